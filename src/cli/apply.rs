@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use compare::Options;
 use planner::Plan;
 
-use crate::apply::manifest::{Item, RequiredTargets};
+use crate::apply::manifest::{Item, RequiredDestination};
 use crate::exit::{Exit, usage};
 use crate::online::{Api, Online};
 use crate::task::selection::confirm;
@@ -34,6 +34,7 @@ mod prune;
 mod renames;
 mod report;
 mod runs;
+mod schema;
 #[cfg(test)]
 mod tests;
 
@@ -107,7 +108,7 @@ pub(super) struct ApplyArgs {
 /// `xcron plan`: prints the changes that `xcron apply` would make, without making them.
 pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
     if args.schema {
-        print(&(serde_json::to_string_pretty(&manifest::schema())? + "\n"))?;
+        print(&(serde_json::to_string_pretty(&schema::file_schema())? + "\n"))?;
         return Ok(ExitCode::SUCCESS);
     }
 
@@ -135,7 +136,7 @@ pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
 }
 
 pub fn is_apply_file(name: &str, text: &str) -> bool {
-    manifest::read(&[(text.to_owned(), name.to_owned())], &|name| Some(name.to_owned())).is_ok()
+    manifest::parse_files(&[(text.to_owned(), name.to_owned())], &|name| Some(name.to_owned())).is_ok()
 }
 
 /// `xcron apply`: prints the plan, asks for confirmation, and makes the changes.
@@ -159,7 +160,7 @@ pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
 
     runtime.block_on(execute::run(&client, &mut plan))?;
 
-    let counts = report::counts(&plan.steps, ["created", "updated", "deleted"]);
+    let counts = report::format_action_counts(&plan.steps, ["created", "updated", "deleted"]);
     print(&format!("applied: {counts}\n"))?;
     Ok(ExitCode::SUCCESS)
 }
@@ -172,7 +173,7 @@ impl Sources {
             return Err(usage("pass a file with -f; 'xcron export --as yaml' writes one"));
         }
         // The files may use environment variables, and may restrict which namespace and cluster they are applied to.
-        let (items, required_targets) = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
+        let (items, destination) = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
 
         let api = self.online.api()?;
         // The flag `--curl` prints requests instead of sending them, but planning needs the responses.
@@ -182,7 +183,7 @@ impl Sources {
         let client_without_retries = api.lookup();
         let now = client_without_retries.clock().await?.now;
         let caller: IdentityInCluster = client_without_retries.whoami().decode_as().await?;
-        let namespace = target_namespace(&api, &caller, &required_targets)?;
+        let namespace = target_namespace(&api, &caller, &destination)?;
         let client = api.with_failover().await?.with_namespace(namespace.clone());
 
         let options = Options {
@@ -232,7 +233,7 @@ async fn check_and_annotate(
 fn target_namespace(
     api: &Api,
     caller: &IdentityInCluster,
-    required_targets: &RequiredTargets,
+    destination: &RequiredDestination,
 ) -> anyhow::Result<Namespace> {
     const UNKNOWN_CLUSTER: &str = "one whose release does not tell its id";
 
@@ -240,15 +241,15 @@ fn target_namespace(
     let token_namespace = caller.identity.namespace.as_deref();
     let selected = flag_or_env_namespace.or(token_namespace);
     if let Some(namespace) = selected {
-        check_required_target(required_targets, "namespace", namespace)?;
+        check_destination_key(destination, "namespace", namespace)?;
     }
 
     // Older releases report no cluster id. Files that require one are then refused, with this phrase in the error.
     let cluster = caller.cluster.as_deref().unwrap_or(UNKNOWN_CLUSTER);
-    check_required_target(required_targets, "cluster", cluster)?;
+    check_destination_key(destination, "cluster", cluster)?;
 
     // The error for an invalid name starts with its file and line. That position is empty if the name is not in a file.
-    let (name, file_position) = match required_targets.get("namespace") {
+    let (name, file_position) = match destination.get("namespace") {
         Some((name, file_position)) => (name.as_str(), file_position.as_str()),
         None => (selected.unwrap_or(DEFAULT), ""),
     };
@@ -256,8 +257,8 @@ fn target_namespace(
 }
 
 /// Fails if the files set the top-level `key` to another value than `actual`.
-fn check_required_target(required_targets: &RequiredTargets, key: &str, actual: &str) -> anyhow::Result<()> {
-    if let Some((required, place)) = required_targets.get(key)
+fn check_destination_key(destination: &RequiredDestination, key: &str, actual: &str) -> anyhow::Result<()> {
+    if let Some((required, place)) = destination.get(key)
         && required != actual
     {
         let message = format!("{place}: it is for the {key} {required:?}, but this command would change {actual}");

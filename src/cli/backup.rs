@@ -141,7 +141,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
                 data,
                 restore,
                 hold_firing,
-            } => restore.fill(&location, data, hold_firing).await,
+            } => restore.restore_into_directory(&location, data, hold_firing).await,
         }
     })?;
     print(&text)?;

@@ -174,7 +174,8 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
         }
         Command::Show { name } => {
             let response = client.get_calendar(segment(&name, "calendar")?).raw().await?;
-            show.one(&response.body, "name")
+            let id_field = "name";
+            show.one(&response.body, id_field)
         }
         Command::Set {
             edit_flags,
@@ -198,7 +199,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
     }
 }
 
-/// `xcron calendar set`: adds and removes the single dates in `dates`.
+/// `xcron calendar set`: adds the holidays and workdays in `dates` to the calendar, and removes `dates.removed`.
 async fn set_dates(api: &Api, show: Show, edit_flags: &EditFlags, dates: &Dates) -> anyhow::Result<()> {
     // The change is applied to `base`: a copy of the stored calendar, or an empty one with `--replace`.
     let (stored, base) = edit_flags.fetch_stored_and_base(api).await?;
@@ -211,13 +212,14 @@ async fn set_dates(api: &Api, show: Show, edit_flags: &EditFlags, dates: &Dates)
     }
 
     let new = edit_flags.merged_calendar(dates, &base);
-    // A dry run previews every difference. A real change only confirms the removals, before its summary.
-    let lines = if edit_flags.dry_run {
+
+    // A dry run lists every date that would change. A real change lists only the removed dates.
+    let change_lines = if edit_flags.dry_run {
         dates.differences(&stored, &new)
     } else {
         dates.removed.iter().map(|date| format!("removed {date}")).collect()
     };
-    edit_flags.save_and_report(api, show, &new, dates, lines).await
+    edit_flags.save_and_report(api, show, &new, dates, change_lines).await
 }
 
 /// `xcron calendar import`: replaces the stored dates in the range that the file covers.
@@ -230,35 +232,39 @@ async fn import_file(
 ) -> anyhow::Result<()> {
     // The file is applied to `base`: a copy of the stored calendar, or an empty one with `--replace`.
     let (stored, base) = edit_flags.fetch_stored_and_base(api).await?;
+
+    // The parser needs the weekend and the end date that the new calendar will have.
     let defaults = CalendarDefinition {
         weekend: edit_flags.weekend().or(base.weekend.clone()),
         valid_until: edit_flags.valid_until,
         ..CalendarDefinition::default()
     };
 
-    let dates =
-        read(file, flags, &defaults).map_err(|reason| usage(format!("cannot import {}: {reason}", file.display())))?;
+    let dates = read_dates(file, flags, &defaults)
+        .map_err(|reason| usage(format!("cannot import {}: {reason}", file.display())))?;
     for skipped in &dates.skipped {
         complain(&format!("not imported: {}", escaped(skipped)));
     }
 
-    // Within the file's range, the stored dates that the file omits are to be removed.
+    // Remove the stored dates that lie within the file's range but are not in the file, and update `valid_until`.
     let dates = dates.with_removals_and_validity(&base);
     let new = edit_flags.merged_calendar(&dates, &base);
     for line in dates.differences(&stored, &new) {
-        // Keep standard output clean if it carries JSON, YAML or a curl command.
-        if show.is_for_people() && !api.only_prints() {
+        // Use standard error if standard output carries JSON, YAML or the output of `--curl`.
+        let prints_curl_commands = api.only_prints();
+        if show.is_for_people() && !prints_curl_commands {
             print(&(line + "\n"))?;
         } else {
             complain(&line);
         }
     }
 
-    // The differences are printed already, so no further lines go with the result.
-    edit_flags.save_and_report(api, show, &new, &dates, Vec::new()).await
+    // The changed dates have been printed above.
+    let change_lines = Vec::new();
+    edit_flags.save_and_report(api, show, &new, &dates, change_lines).await
 }
 
-fn read(file: &Path, flags: &entry::ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
+fn read_dates(file: &Path, flags: &entry::ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
     let bytes = if file == Path::new("-") {
         text_file::bytes_of(io::stdin())
     } else {
@@ -292,15 +298,17 @@ impl EditFlags {
         new
     }
 
-    /// Saves the calendar `new`, or previews it with `--dry-run`. Prints `lines` before the result, and then warns of
-    /// likely mistakes in `dates`, the user's input.
+    /// Saves the calendar `new`, or only previews it with `--dry-run`, and prints the result and any warnings.
+    ///
+    /// `dates` is the user's input from which `new` was built. `change_lines` are printed above the result, unless the
+    /// output is for a program.
     async fn save_and_report(
         &self,
         api: &Api,
         show: Show,
         new: &CalendarDefinition,
         dates: &Dates,
-        mut lines: Vec<String>,
+        change_lines: Vec<String>,
     ) -> anyhow::Result<()> {
         let name = &self.name;
         let request = if self.dry_run {
@@ -311,7 +319,9 @@ impl EditFlags {
         let response = request.send().await?;
         let calendar = response.value;
 
+        let mut lines = change_lines;
         lines.extend(dates.business_days_summary(new));
+        // The node returns an `effect` only for a dry run.
         lines.extend(calendar.effect.map(|effect| describe_dry_run(name, effect)));
         if !self.dry_run {
             lines.push(describe_saved(name, new));
@@ -324,12 +334,7 @@ impl EditFlags {
         }
 
         let mut warnings = Vec::from_iter(calendar.warning);
-        let groups = calendar.unconfirmed_groups;
-        if !groups.is_empty() {
-            warnings.push(format!(
-                "the tasks of groups {groups:?} follow the old calendar until their group has a leader"
-            ));
-        }
+        warnings.extend(unconfirmed_groups_warning(&calendar.unconfirmed_groups));
         warnings.extend(dates.likely_mistakes(new));
         warnings.extend(serde_json::from_slice::<Notes>(&response.body)?.notes);
 
@@ -338,6 +343,16 @@ impl EditFlags {
         }
         Ok(())
     }
+}
+
+/// Returns a warning about the Raft groups that have not confirmed a calendar change yet, if there are any.
+fn unconfirmed_groups_warning(groups: &[u16]) -> Option<String> {
+    if groups.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the tasks of groups {groups:?} follow the old calendar until their group has a leader"
+    ))
 }
 
 fn describe_saved(name: &str, calendar: &CalendarDefinition) -> String {

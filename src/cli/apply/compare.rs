@@ -98,7 +98,7 @@ pub(super) struct Comparer<'a> {
 }
 
 /// Builds the PUT request that makes the task match its file. A stored field that the file lacks is removed.
-pub(super) fn put(
+pub(super) fn put_task_request(
     client: &Client,
     id: &str,
     task: &TaskSpec,
@@ -417,7 +417,7 @@ impl Comparer<'_> {
 
     /// Dry-runs the write without `paused`, and again with it if the task is new: `paused` applies only on creation.
     async fn dry_run_put(&self, id: &str, task: &TaskSpec) -> serde_json::Result<DryRunResponse> {
-        let update = put(self.client, id, task, false, self.node_supports_periods)?;
+        let update = put_task_request(self.client, id, task, false, self.node_supports_periods)?;
         let result = update.revive().dry_run().await;
 
         let is_new = result.as_ref().is_ok_and(|explanation| explanation.diff.is_none());
@@ -425,7 +425,7 @@ impl Comparer<'_> {
             return Ok(result);
         }
 
-        let create = put(self.client, id, task, true, self.node_supports_periods)?;
+        let create = put_task_request(self.client, id, task, true, self.node_supports_periods)?;
         Ok(create.revive().dry_run().await)
     }
 
@@ -447,7 +447,7 @@ impl Comparer<'_> {
             .calendar
             .clone_from(&old.definition.schedule.calendar);
         let is_new = false;
-        let request = put(self.client, id, &with_old_calendar, is_new, self.node_supports_periods)?;
+        let request = put_task_request(self.client, id, &with_old_calendar, is_new, self.node_supports_periods)?;
         if let Ok(Explanation { diff: Some(diff), .. }) = request.dry_run().await {
             // The node's diff covers everything but the calendar, so keep only that from the local comparison.
             differences.retain(|change| change.field.starts_with("schedule.calendar"));

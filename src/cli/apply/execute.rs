@@ -4,7 +4,7 @@
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 
-use crate::apply::compare::{SKIPPED, has_ended, put};
+use crate::apply::compare::{SKIPPED, has_ended, put_task_request};
 use crate::apply::manifest::{Body, Kind};
 use crate::apply::planner::{AT_ONCE, Action, Plan, Step};
 use crate::complain;
@@ -12,45 +12,57 @@ use crate::resource::{self, NO_LIMITS, Stored, found};
 use xcron_client::{Client, Error};
 use xcron_types::json::RawJson;
 use xcron_types::problem::Code;
+use xcron_types::v1::TaskSpec;
 
 /// Executes the plan's steps in order, and stops at the first failure. New tasks that turn out to have no future run
 /// are skipped, and removed from `plan`.
 pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> {
-    // The planner has put parent tasks before the tasks that need them, and deletes last. The steps of one stage do
-    // not depend on each other.
+    // Steps with the same `stage` do not depend on each other, so they may run concurrently. The planner has ordered
+    // the stages: parent tasks come before the tasks that need them, and deletes come last.
     let stage = |step: &Step| (step.kind, step.ancestor_count, step.action == Action::Delete);
 
-    let mut skipped = Vec::new();
+    let mut skipped_ids = Vec::new();
     for steps in plan.steps.chunk_by(|step, next| stage(step) == stage(next)) {
-        // Write resources other than tasks one by one, because the directory (the replicated cluster settings, where
-        // they are stored) takes one edit at a time per namespace.
+        // The cluster accepts only one edit of a namespace's calendars, flows, channels or alert rules at a time.
         let concurrency = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };
 
-        let writes = stream::iter(steps).map(|step| write_or_skip(client, step, plan.node_supports_periods));
-        let skipped_ids: Vec<_> = writes.buffer_unordered(concurrency).try_collect().await?;
-        skipped.extend(skipped_ids.into_iter().flatten());
+        let executions = stream::iter(steps).map(|step| execute_step(client, step, plan.node_supports_periods));
+        let outcomes: Vec<_> = executions.buffer_unordered(concurrency).try_collect().await?;
+        for outcome in outcomes {
+            if let StepOutcome::Skipped { task_id } = outcome {
+                skipped_ids.push(task_id);
+            }
+        }
     }
 
     plan.steps
-        .retain(|step| step.kind != Kind::TASK || !skipped.contains(&step.name));
+        .retain(|step| step.kind != Kind::TASK || !skipped_ids.contains(&step.name));
     Ok(())
 }
 
-/// Executes one step. Returns the task's id if the step was skipped.
-async fn write_or_skip(client: &Client, step: &Step, node_supports_periods: bool) -> anyhow::Result<Option<String>> {
-    let Err(error) = write(client, step, node_supports_periods).await else {
-        return Ok(None);
+enum StepOutcome {
+    Done,
+    /// The task was not created, because its schedule has no future run.
+    Skipped {
+        task_id: String,
+    },
+}
+
+/// Executes one step. A new task that the node refuses for having no future run is skipped. Any other error stops the
+/// apply.
+async fn execute_step(client: &Client, step: &Step, node_supports_periods: bool) -> anyhow::Result<StepOutcome> {
+    let Err(error) = send_request(client, step, node_supports_periods).await else {
+        return Ok(StepOutcome::Done);
     };
     let name = &step.name;
 
-    // Skip a new task that the node refuses for having no future run. Planning could not detect that if the task's
-    // calendar is created by this same apply.
+    // Planning normally leaves such a task out, but it cannot check a task whose calendar this same apply creates.
     if step.action == Action::Create
         && let Some(refusal) = error.downcast_ref::<Error>()
         && has_no_runs_left(refusal)
     {
         complain(&format!("note: task {name}: {SKIPPED}"));
-        return Ok(Some(name.clone()));
+        return Ok(StepOutcome::Skipped { task_id: name.clone() });
     }
 
     let kind = step.kind.word();
@@ -65,53 +77,59 @@ fn has_no_runs_left(refusal: &Error) -> bool {
     refusal.code() != Some(&Code::Past) && has_ended(refusal)
 }
 
-/// Sends the request of one step. A task is written only if it is still as the plan found it: absent, or at the same
-/// revision.
-async fn write(client: &Client, step: &Step, node_supports_periods: bool) -> anyhow::Result<()> {
+/// Sends the request that creates, updates or deletes the step's task or resource.
+async fn send_request(client: &Client, step: &Step, node_supports_periods: bool) -> anyhow::Result<()> {
+    match &step.body {
+        Some(Body::Resource(_, definition)) => write_resource(client, step, definition).await,
+        Some(Body::Task(task)) => write_task(client, step, task, node_supports_periods).await,
+        None => Ok(delete(client, step).await?),
+    }
+}
+
+/// Writes a calendar, flow, channel or alert rule. Warns if some Raft groups have not confirmed the change yet.
+async fn write_resource(client: &Client, step: &Step, definition: &RawJson) -> anyhow::Result<()> {
     let kind = step.kind.word();
     let name = &step.name;
 
-    match &step.body {
-        Some(Body::Resource(_, definition)) => {
-            let request = resource::put(client, kind, name, definition.as_str());
-            // The owner (`--owner`) names the set of files that manages this resource.
-            let response = resource::with_owner(request, step.owner.as_deref()).await?;
+    let request = resource::put(client, kind, name, definition.as_str());
+    let response = resource::with_owner(request, step.owner.as_deref()).await?;
 
-            let lagging_groups = serde_json::from_str::<Stored>(response.as_str())?.unconfirmed_groups;
-            if !lagging_groups.is_empty() {
-                complain(&format!(
-                    "warning: groups {lagging_groups:?} get {kind} {name} once they have a leader"
-                ));
-            }
-        }
-        Some(Body::Task(task)) => {
-            let is_new = step.revision.is_none();
-            // For an older node, the request leaves out the task's field `period`.
-            let request = put(client, name, task, is_new, node_supports_periods)?;
-            match step.revision {
-                Some(revision) => request.if_match(revision).await?,
-                // `revive` allows the id of a deleted task to be reused.
-                None => request.revive().if_absent().await?,
-            };
-        }
-        None => delete(client, step).await?,
+    let lagging_groups = serde_json::from_str::<Stored>(response.as_str())?.unconfirmed_groups;
+    if !lagging_groups.is_empty() {
+        complain(&format!(
+            "warning: groups {lagging_groups:?} get {kind} {name} once they have a leader"
+        ));
     }
     Ok(())
 }
 
-/// Deletes the step's resource, or its task if that is still at the revision that the plan found.
+/// Writes a task, provided that it is still as the plan found it: absent, or at the same revision.
+async fn write_task(client: &Client, step: &Step, task: &TaskSpec, node_supports_periods: bool) -> anyhow::Result<()> {
+    let is_new = step.revision.is_none();
+    let request = put_task_request(client, &step.name, task, is_new, node_supports_periods)?;
+
+    match step.revision {
+        Some(revision) => request.if_match(revision).await?,
+        // `revive` allows the id of a deleted task to be reused.
+        None => request.revive().if_absent().await?,
+    };
+    Ok(())
+}
+
+/// Deletes the step's task or resource. A task is deleted only if it has not changed since the plan was made.
 async fn delete(client: &Client, step: &Step) -> Result<(), Error> {
     let kind = step.kind.word();
     let name = &step.name;
 
     if step.kind == Kind::TASK {
+        // The plan records a revision for every task that it deletes.
         let revision = step.revision.unwrap_or_default();
         client.tasks().delete(name).if_match(revision).await?;
     } else if kind == "flow" {
-        // Flows have no delete request.
+        // The API has no delete request for a flow. Clearing its limits removes it.
         resource::put(client, kind, name, NO_LIMITS).await?;
     } else {
-        // A resource that is already gone is no error.
+        // `found` tolerates a 404, because the resource may already be gone.
         found(client.resource::<RawJson>(Method::DELETE, kind, Some(name)).await)?;
     }
     Ok(())

@@ -11,7 +11,7 @@ use crate::online::Api;
 use crate::output::yaml;
 use crate::resource::{self, NO_LIMITS};
 use xcron_client::Client;
-use xcron_core::directory::resource::RESOURCES;
+use xcron_core::directory::resource::{RESOURCES, ResourceKind};
 use xcron_core::task::{HIDDEN, secret};
 use xcron_types::tasks::{Filter, StatusFilter};
 use xcron_types::v1::TaskSpec;
@@ -23,31 +23,42 @@ const TASKS_MAX: usize = 100_000;
 /// tasks are included.
 pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) -> anyhow::Result<()> {
     let client = api.lookup();
-    let (tasks, omitted) = tasks(client, owner).await?;
+    let (tasks, omitted_count) = fetch_exportable_tasks(client, owner).await?;
 
-    // Build the file as JSON text, which keeps the order of fields and the digits of numbers.
-    let mut lists = Vec::new();
+    // Assemble the document as JSON text. A `serde_json::Value` could reorder fields and change the digits of numbers.
+    let mut resource_lists = Vec::new();
     for kind in RESOURCES {
-        let mut resources = resource::list(client, kind).await?;
-        // A flow without limits has nothing to declare.
-        resources.retain(|(_, definition)| definition.as_str() != NO_LIMITS);
-
-        let named = resources
-            .into_iter()
-            .map(|(stored, definition)| (stored.name, definition));
-        let list = to_raw_value(&named_objects("name", named)?)?;
-        lists.push(format!("\"{}s\":{list}", kind.word));
+        let list = fetch_resources_as_json(client, kind).await?;
+        resource_lists.push(format!("\"{}s\":{list}", kind.word));
     }
     let task_list = to_raw_value(&named_objects("id", tasks)?)?;
-    let json = RawValue::from_string(format!("{{{},\"tasks\":{task_list}}}", lists.join(",")))?;
+    let json = RawValue::from_string(format!("{{{},\"tasks\":{task_list}}}", resource_lists.join(",")))?;
 
     // Escape `${`, which `xcron apply` would read as a variable.
     let text = yaml::with_strings(&json, |text| text.replace("${", "$${"))?;
     out.write_all(text.as_bytes())?;
 
-    if omitted > 0 {
+    print_export_notes(&text, omitted_count);
+    Ok(())
+}
+
+/// Fetches the resources of one kind, such as all calendars, as a JSON array. Each object has a field `name`.
+async fn fetch_resources_as_json(client: &Client, kind: &ResourceKind) -> anyhow::Result<Box<RawValue>> {
+    let mut resources = resource::list(client, kind).await?;
+    // A flow without limits has nothing to declare.
+    resources.retain(|(_, definition)| definition.as_str() != NO_LIMITS);
+
+    let named = resources
+        .into_iter()
+        .map(|(stored, definition)| (stored.name, definition));
+    Ok(to_raw_value(&named_objects("name", named)?)?)
+}
+
+/// Tells the user how many tasks the exported `text` omits, and that it may contain plain or masked secrets.
+fn print_export_notes(text: &str, omitted_count: u64) {
+    if omitted_count > 0 {
         complain(&format!(
-            "not exported: tasks with `after` ({omitted}), which a file cannot hold"
+            "not exported: tasks with `after` ({omitted_count}), which a file cannot hold"
         ));
     }
     complain(
@@ -58,12 +69,14 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
             "note: {HIDDEN} keeps a stored secret; for another cluster, replace it with a variable such as ${{TOKEN}}"
         ));
     }
-    Ok(())
 }
 
 /// Returns the pending tasks sorted by id, and the number of tasks left out because they use `schedule.after`, which
 /// the files of `xcron apply` do not allow.
-async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(String, TaskSpec)>, u64)> {
+async fn fetch_exportable_tasks(
+    client: &Client,
+    owner: Option<&str>,
+) -> anyhow::Result<(Vec<(String, TaskSpec)>, u64)> {
     let filter = Filter {
         status: Some(StatusFilter::Pending),
         owner: owner.map(str::to_owned),
@@ -72,7 +85,7 @@ async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(Str
     let mut pages = client.tasks().list().query(&filter).page_size(1_000).pages();
 
     let mut tasks = Vec::new();
-    let mut omitted = 0;
+    let mut omitted_count = 0;
     while let Some(page) = pages.try_next().await? {
         anyhow::ensure!(
             page.value.incomplete.is_empty(),
@@ -81,9 +94,9 @@ async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(Str
 
         for task in page.value.tasks {
             if task.definition.schedule.after.is_some() {
-                omitted += 1;
+                omitted_count += 1;
             } else {
-                tasks.push((task.id, for_git(task.definition)));
+                tasks.push((task.id, prepare_for_export(task.definition)));
             }
         }
         anyhow::ensure!(
@@ -93,11 +106,11 @@ async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(Str
     }
 
     tasks.sort_by(|(left, _), (right, _)| left.cmp(right));
-    Ok((tasks, omitted))
+    Ok((tasks, omitted_count))
 }
 
 /// Masks the secrets in a definition's URLs, and removes its owner, which comes from `--owner`.
-fn for_git(mut definition: TaskSpec) -> TaskSpec {
+fn prepare_for_export(mut definition: TaskSpec) -> TaskSpec {
     let callback = &mut definition.callback;
     let result_url = callback.on_result.iter_mut().map(|on_result| &mut on_result.url);
     for url in result_url.chain([&mut callback.url]) {

@@ -11,10 +11,10 @@ use xcron_core::task::HIDDEN;
 use xcron_types::json::RawJson;
 use xcron_types::limits::FLOWS_MAX;
 
-/// Fails at the first of a plan's `steps` that would exceed the quota of tasks, or the limits on calendars, flows,
-/// channels and alert rules. `items` are the definitions in the files, for pointing an error to its line.
+/// Checks that the plan's `steps`, taken together, stay within the limits on resources and the quota of tasks.
 ///
-/// `token_namespace` is `None` unless the API token is limited to one namespace.
+/// `items` are used only to add a file and line to an error. `token_namespace` is the namespace to which the caller's
+/// API token is restricted, if any.
 pub(super) async fn check_plan_fits(
     client: &Client,
     items: &[Item],
@@ -22,7 +22,8 @@ pub(super) async fn check_plan_fits(
     namespace: &str,
     token_namespace: Option<&str>,
 ) -> anyhow::Result<()> {
-    if steps.iter().any(|step| step.kind != Kind::TASK) {
+    let changes_resources = steps.iter().any(|step| step.kind != Kind::TASK);
+    if changes_resources {
         let mut settings = copy_cluster_settings(client, namespace).await?;
         for step in steps {
             simulate_step(&mut settings, step, namespace, token_namespace)
@@ -33,8 +34,8 @@ pub(super) async fn check_plan_fits(
     check_task_quota(client, items, steps, namespace).await
 }
 
-/// Tries one step of a plan on a local copy of the cluster's settings, or returns why the cluster would refuse it.
-/// Steps for tasks, and deletes, are ignored.
+/// Applies one step to `settings`, a local copy of the cluster's settings, or returns why the cluster would refuse it.
+/// Only steps that write a calendar, flow, channel or alert rule are simulated.
 fn simulate_step(
     settings: &mut Directory,
     step: &Step,
@@ -44,12 +45,15 @@ fn simulate_step(
     let Some(Body::Resource(kind, definition)) = &step.body else {
         return Ok(());
     };
-    let Some(edit) = edit_for(kind, &format!("{namespace}/{}", step.name), definition) else {
+    let key = format!("{namespace}/{}", step.name);
+    let Some(edit) = edit_for(kind, &key, definition) else {
+        // The definition cannot be converted locally, so leave the checks to the node.
         return Ok(());
     };
 
+    // Check the size limits, and that an alert rule's channels exist.
     settings.check_alerting(&edit).map_err(|error| error.to_string())?;
-    // All namespaces share the limited room in the settings, so a namespace's own token may fill only a part of it.
+    // A token that is restricted to one namespace may use only a fair share of the cluster's limits.
     if let Some(token_namespace) = token_namespace {
         settings
             .allows(token_namespace, &edit)
@@ -58,8 +62,9 @@ fn simulate_step(
 
     match settings.edited(&edit) {
         Some(edited) => *settings = edited,
-        // A flow's edit fails only if the table of flows is full. Other failures are left for the node to report.
+        // A flow's edit fails only if the table of flows is full.
         None if kind.word == "flow" => return Err(format!("at most {FLOWS_MAX} flows can have limits")),
+        // Leave other failures for the node to report.
         None => {}
     }
     Ok(())
@@ -102,14 +107,14 @@ fn step_error(items: &[Item], step: &Step, reason: String) -> anyhow::Error {
     }
 }
 
-/// Builds a local copy of the namespace's calendars, flows (rate-limited queues), channels and alert rules, on which
-/// planned edits can be tried. `Directory` is the type in which the cluster stores these settings.
+/// Downloads the namespace's calendars, flows, channels and alert rules into a local `Directory`, the type in which the
+/// cluster stores its settings. Planned edits can then be tried on this copy.
 async fn copy_cluster_settings(client: &Client, namespace: &str) -> anyhow::Result<Directory> {
     let mut settings = Directory::default();
     for kind in RESOURCES {
         for (stored, mut definition) in resource::list(client, kind).await? {
-            // A flow without limits is listed if it is paused, and then counts towards the maximum number of flows.
-            // Give it a dummy limit, so that it takes up an entry in the local copy too.
+            // A paused flow counts towards the maximum number of flows even if it has no limits. The local copy does
+            // not record pauses, so give the flow a dummy limit to make it count here too.
             if definition.as_str() == NO_LIMITS {
                 definition = RawJson::from_slice(br#"{"concurrency":1}"#)?;
             }

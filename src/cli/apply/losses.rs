@@ -8,18 +8,21 @@ use futures_util::TryStreamExt;
 use crate::apply::manifest::{Body, Item, Kind};
 use crate::apply::needs::parents_if_has_period;
 use crate::apply::planner::{Action, Plan};
-use crate::apply::renames::{is_closed, labels, periods_of};
+use crate::apply::renames::{format_period_labels, is_closed, periods_of};
 use xcron_client::Client;
 use xcron_core::features::periods::notes::ADVICE;
 use xcron_types::alerts::AlertRuleDefinition;
 use xcron_types::fires::FailedFilter;
-use xcron_types::v1::TaskInfo;
+use xcron_types::v1::{TaskInfo, TaskSpec};
 
 /// Maximum number of to-be-deleted tasks whose state is fetched to warn of losses.
 const TASKS_MAX: usize = 200;
 
-/// Adds notes to `plan` on the state that each deleted task loses, and on the alert rules and tasks that still refer to
-/// it. `items` are the definitions in the files that are being applied.
+/// The kind and the name of a task or resource, such as `("alert", "payments")`.
+type KindAndName = (&'static str, String);
+
+/// Adds notes to `plan` about the tasks that it deletes: what state each one loses, and which alert rules and tasks
+/// will still refer to it.
 pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], plan: &mut Plan) -> anyhow::Result<()> {
     let deletes = plan.steps.iter().filter(|step| step.action == Action::Delete);
     let deleted: BTreeSet<_> = deletes.map(|step| (step.kind.word(), step.name.clone())).collect();
@@ -32,11 +35,12 @@ pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], pla
         return Ok(());
     }
 
-    let mut any_has_period = false;
+    let mut may_have_dependent_tasks = false;
     for id in deleted_tasks.iter().take(TASKS_MAX) {
         let task = client.tasks().get(id).await?;
-        any_has_period |= task.definition.period.is_some();
-        for loss in lost_state(client, &task).await? {
+        // Only a task with a `period` can be needed by other tasks.
+        may_have_dependent_tasks |= task.definition.period.is_some();
+        for loss in describe_losses(client, &task).await? {
             plan.notes.push(format!("deleting task {id} {loss}"));
         }
     }
@@ -46,16 +50,26 @@ pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], pla
         ));
     }
 
-    // Other tasks can depend only on a task that has a `period`.
-    let includes_stored_tasks = any_has_period;
-    for (referrer, task_ids) in task_references(client, items, includes_stored_tasks).await? {
+    let references = task_references(client, items, may_have_dependent_tasks).await?;
+    note_dangling_references(references, &deleted, &deleted_tasks, plan);
+    Ok(())
+}
+
+/// Adds a note to `plan` for each reference to a deleted task, unless the referring alert rule or task is deleted too.
+fn note_dangling_references(
+    references: BTreeMap<KindAndName, Vec<String>>,
+    deleted: &BTreeSet<KindAndName>,
+    deleted_tasks: &BTreeSet<&String>,
+    plan: &mut Plan,
+) {
+    for (referrer, task_ids) in references {
         if deleted.contains(&referrer) {
             continue;
         }
 
         let (kind, name) = referrer;
         let effect = match kind {
-            // Renaming a task in the files deletes its old id, which the rule goes on watching.
+            // The delete may be half of a rename. The rule would then keep watching the old id.
             "alert" => "does not follow a rename",
             _ => "will wait for it",
         };
@@ -64,22 +78,14 @@ pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], pla
                 .push(format!("{kind} {name} names the deleted task {id}, and {effect}"));
         }
     }
-    Ok(())
 }
 
-/// Describes the effects of deleting `task`. Each text continues the words "deleting task ID".
-async fn lost_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
+/// Describes what deleting `task` would lose. Each text is a phrase that starts with a verb, such as "discards its
+/// failed runs", to which the caller adds the subject.
+async fn describe_losses(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
     let id = &task.id;
-    // The task's ledger, which records the periods (such as days) that are done, outlives the delete.
     if task.definition.period.is_some() {
-        let periods = periods_of(client, id).await?;
-        let loss = match labels(&periods, |period| !is_closed(period)) {
-            Some(labels) => format!(
-                "leaves unfinished periods behind: {labels}. They are reported until you close each with 'xcron task resolve {id} --period LABEL --note TEXT'"
-            ),
-            None => "keeps its ledger for 90 days, for this id only".to_owned(),
-        };
-        return Ok(vec![loss]);
+        return Ok(vec![describe_ledger_after_delete(client, id).await?]);
     }
 
     let mut losses = Vec::new();
@@ -90,22 +96,43 @@ async fn lost_state(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<Stri
         ));
     }
 
-    let callback = &task.definition.callback;
-    if callback.template == Some(true) && task.definition.schedule.is_recurring() {
-        // A placeholder may have spaces within its braces.
-        let template = serde_json::to_string(callback)?.replace(' ', "");
-        if template.contains("{{last_success") {
-            // Each run processes the time window since the last success, and a new task does not know when that was.
-            losses.push(format!(
-                "discards its `last_success`, so the first window of a new task leaves a gap. {ADVICE}"
-            ));
-        } else if template.contains("{{due") {
-            losses.push(format!(
-                "may drop or repeat a date if a new task takes its place. {ADVICE}"
-            ));
-        }
-    }
+    losses.extend(describe_template_risk(&task.definition)?);
     Ok(losses)
+}
+
+/// Describes what happens to a deleted task's ledger, the record of which periods it has finished. The cluster keeps
+/// the ledger, and goes on reporting its unfinished periods.
+async fn describe_ledger_after_delete(client: &Client, id: &str) -> anyhow::Result<String> {
+    let periods = periods_of(client, id).await?;
+    let unfinished_labels = format_period_labels(&periods, |period| !is_closed(period));
+
+    Ok(match unfinished_labels {
+        Some(labels) => format!(
+            "leaves unfinished periods behind: {labels}. They are reported until you close each with 'xcron task resolve {id} --period LABEL --note TEXT'"
+        ),
+        None => "keeps its ledger for 90 days, for this id only".to_owned(),
+    })
+}
+
+/// Describes the risk of replacing a recurring task whose callback template uses `{{last_success}}` or `{{due}}` to
+/// select the data to process. Returns `None` for any other task.
+fn describe_template_risk(task: &TaskSpec) -> serde_json::Result<Option<String>> {
+    let is_recurring_template = task.callback.template == Some(true) && task.schedule.is_recurring();
+    if !is_recurring_template {
+        return Ok(None);
+    }
+
+    // Remove spaces, so that `{{ due }}` is found too.
+    let template = serde_json::to_string(&task.callback)?.replace(' ', "");
+    let risk = if template.contains("{{last_success") {
+        // Each run processes the time window since the last success, and a new task does not know when that was.
+        "discards its `last_success`, so the first window of a new task leaves a gap"
+    } else if template.contains("{{due") {
+        "may drop or repeat a date if a new task takes its place"
+    } else {
+        return Ok(None);
+    };
+    Ok(Some(format!("{risk}. {ADVICE}")))
 }
 
 async fn count_open_failures(client: &Client, id: &str) -> anyhow::Result<usize> {
@@ -119,15 +146,15 @@ async fn count_open_failures(client: &Client, id: &str) -> anyhow::Result<usize>
     }
 }
 
-/// Finds the task ids that each definition, keyed by kind and name, will refer to after the apply. An alert rule refers
-/// to the tasks that it watches, and a task to those that it `needs`. Other kinds get an empty list.
+/// Maps each alert rule and task to the ids of the tasks that it will refer to after the apply. An alert rule refers to
+/// the tasks that it watches, and a task to those that it `needs`.
 ///
-/// Covers the stored alert rules, the `items` of the files, and optionally the stored tasks.
+/// Reads the stored alert rules and the `items` of the files. Reads the stored tasks only if `includes_stored_tasks`.
 async fn task_references(
     client: &Client,
     items: &[Item],
     includes_stored_tasks: bool,
-) -> anyhow::Result<BTreeMap<(&'static str, String), Vec<String>>> {
+) -> anyhow::Result<BTreeMap<KindAndName, Vec<String>>> {
     let mut references = BTreeMap::new();
     for rule in client.list_alerts().await?.alerts {
         let watched = rule.definition.matches.tasks.unwrap_or_default();
@@ -135,6 +162,7 @@ async fn task_references(
     }
 
     if includes_stored_tasks {
+        // Only a task with a `period` can have `needs`.
         let request = client.tasks().list().param("with_period", true);
         let mut pages = request.page_size(1_000).pages();
         while let Some(page) = pages.try_next().await? {
@@ -151,7 +179,7 @@ async fn task_references(
         let task_ids = match &item.body {
             Body::Task(task) => parents_if_has_period(task),
             Body::Resource(_, json) => {
-                // A calendar, flow or channel does not parse as an alert rule.
+                // For a calendar, flow or channel, parsing fails, which leaves the list of ids empty.
                 let rule = serde_json::from_str::<AlertRuleDefinition>(json.as_str()).ok();
                 rule.and_then(|rule| rule.matches.tasks)
             }

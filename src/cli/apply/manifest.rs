@@ -7,17 +7,11 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use schemars::JsonSchema;
-use schemars::generate::SchemaSettings;
 use serde::Serialize;
-use serde_json::json;
 
 use crate::apply::document::{self, Node, ParseError, Value};
 use crate::exit::usage;
 use xcron_core::directory::resource::{RESOURCES, ResourceKind};
-use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
-use xcron_types::calendars::CalendarDefinition;
-use xcron_types::flows::FlowLimits;
 use xcron_types::json::{Invalid, JsonMembers, RawJson};
 use xcron_types::text_file::{self, Comments};
 use xcron_types::v1::TaskSpec;
@@ -27,7 +21,7 @@ const ERRORS_SHOWN: usize = 20;
 
 /// The top-level keys `namespace` and `cluster` of the files, which restrict where `xcron apply` may apply them. Maps
 /// each key to a pair: its value, and the file and line that set it. The manual calls these keys "pins".
-pub(super) type RequiredTargets = BTreeMap<String, (String, String)>;
+pub(super) type RequiredDestination = BTreeMap<String, (String, String)>;
 pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The kind of an item in a file for `xcron apply`: an index into [`RESOURCES`] (calendars, flows, channels and alert
@@ -58,7 +52,8 @@ impl Kind {
         self.resource().map_or("task", |kind| kind.word)
     }
 
-    fn key(self) -> &'static str {
+    /// The field that identifies an item of this kind in a file.
+    pub(super) fn name_field(self) -> &'static str {
         if self == Self::TASK { "id" } else { "name" }
     }
 }
@@ -121,9 +116,30 @@ pub(super) fn refusal(errors: &[String]) -> anyhow::Error {
     usage(format!("nothing was changed:\n  {}", lines.join("\n  ")))
 }
 
+#[derive(PartialEq, Eq)]
+enum FileFormat {
+    Json,
+    Toml,
+    Yaml,
+}
+
+impl FileFormat {
+    /// Chooses the format by the file's extension. The default is YAML.
+    fn of_file(name: &str) -> Self {
+        match name.to_ascii_lowercase().rsplit('.').next() {
+            Some("json") => Self::Json,
+            Some("toml") => Self::Toml,
+            _ => Self::Yaml,
+        }
+    }
+}
+
 /// Reads and parses the files at `paths`, where `-` is standard input. Returns the tasks and resources that they
 /// define, and the namespace and cluster that they require, if any.
-pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow::Result<(Vec<Item>, RequiredTargets)> {
+pub(super) fn read_files(
+    paths: &[PathBuf],
+    variables: Variables<'_>,
+) -> anyhow::Result<(Vec<Item>, RequiredDestination)> {
     let mut files = Vec::new();
     for path in paths {
         let name = path.display().to_string();
@@ -131,12 +147,11 @@ pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow:
         files.push((text, name));
     }
 
-    let parsed = read(&files, variables).map_err(|errors| refusal(&errors))?;
+    let parsed = parse_files(&files, variables).map_err(|errors| refusal(&errors))?;
 
     for (text, file) in &files {
-        let is_yaml = !matches!(file.to_ascii_lowercase().rsplit('.').next(), Some("json" | "toml"));
-        if is_yaml {
-            note_numbers_kept_as_text(text, file);
+        if FileFormat::of_file(file) == FileFormat::Yaml {
+            warn_of_numbers_read_as_strings(text, file);
         }
     }
     Ok(parsed)
@@ -150,7 +165,8 @@ fn read_text(path: &Path) -> io::Result<String> {
     text_file::read(path, Comments::Trailing)
 }
 
-fn note_numbers_kept_as_text(yaml: &str, file: &str) {
+/// Prints a note for each unquoted value that YAML 1.2 defines as a number, but that xcron reads as a string.
+fn warn_of_numbers_read_as_strings(yaml: &str, file: &str) {
     for (line, value) in document::numbers_kept_as_text(yaml).take(ERRORS_SHOWN) {
         // Do not print longer numbers, which may be PINs.
         let value = if value.len() < 6 { &value } else { "a value" };
@@ -160,18 +176,20 @@ fn note_numbers_kept_as_text(yaml: &str, file: &str) {
     }
 }
 
-/// Parses `files`, given as pairs of text and file name, or returns all their errors. Returns the tasks and resources
-/// sorted by kind and name, and the namespace and cluster that the files require, if any.
-pub(super) fn read(
+/// Parses `files`, given as pairs of text and file name. Returns their tasks and resources, sorted by kind and name,
+/// and the namespace and cluster to which the files are restricted, if any.
+///
+/// Parsing continues after an error, so that the errors of all files are returned together.
+pub(super) fn parse_files(
     files: &[(String, String)],
     variables: Variables<'_>,
-) -> Result<(Vec<Item>, RequiredTargets), Vec<String>> {
-    let mut required_targets = RequiredTargets::new();
+) -> Result<(Vec<Item>, RequiredDestination), Vec<String>> {
+    let mut destination = RequiredDestination::new();
     let mut items = BTreeMap::<_, Item>::new();
     let mut errors = Vec::new();
 
     for (text, file) in files {
-        let entries = match parse_entries(text, file, variables, &mut required_targets) {
+        let entries = match parse_entries(text, file, variables, &mut destination) {
             Ok(entries) => entries,
             Err((line, reason)) => {
                 let hint = special_space_hint(text, line).unwrap_or_default();
@@ -191,7 +209,7 @@ pub(super) fn read(
     if !errors.is_empty() {
         return Err(errors);
     }
-    Ok((items.into_values().collect(), required_targets))
+    Ok((items.into_values().collect(), destination))
 }
 
 fn insert_unique(items: &mut BTreeMap<(Kind, String), Item>, item: Item) -> Result<(), String> {
@@ -218,19 +236,20 @@ fn special_space_hint(text: &str, line: usize) -> Option<String> {
     ))
 }
 
-/// Parses one file into the entries of its lists, and adds its keys `namespace` and `cluster` to `required_targets`.
+/// Parses one file, and returns the entries of its top-level lists (`tasks`, `calendars` and so on), each with its
+/// kind. The top-level keys `namespace` and `cluster` are recorded in `destination`.
 fn parse_entries(
     text: &str,
     file: &str,
     variables: Variables<'_>,
-    required_targets: &mut RequiredTargets,
+    destination: &mut RequiredDestination,
 ) -> Result<Vec<(Kind, Node)>, ParseError> {
     const LISTS: &str = "tasks, calendars, flows, channels and alerts";
 
-    let documents = match file.to_ascii_lowercase().rsplit('.').next() {
-        Some("json") => vec![document::of_json(text)?],
-        Some("toml") => vec![document::of_toml(text)?],
-        _ => document::of_yaml(text)?,
+    let documents = match FileFormat::of_file(file) {
+        FileFormat::Json => vec![document::of_json(text)?],
+        FileFormat::Toml => vec![document::of_toml(text)?],
+        FileFormat::Yaml => document::of_yaml(text)?,
     };
 
     let mut entries = Vec::new();
@@ -238,20 +257,22 @@ fn parse_entries(
     for document in documents {
         let members = match document.value {
             Value::Map(members) => members,
+            // An empty YAML document parses as null.
             Value::Literal(json) if json == "null" => continue,
             _ => return Err((document.line, format!("the file must be a map with the lists {LISTS}"))),
         };
 
         for (name, node) in members {
-            // Ignore `x-` keys, which serve to define YAML anchors, as in Compose files.
+            // `$schema` is for editors. Keys that start with `x-` hold YAML anchors, as in Docker Compose files.
             if name == "$schema" || name.starts_with("x-") {
                 continue;
             }
             if name == "namespace" || name == "cluster" {
-                add_required_target(required_targets, &name, node, file, variables)?;
+                record_destination_key(destination, &name, node, file, variables)?;
                 continue;
             }
 
+            // A list's name is the plural of its kind, such as `tasks`.
             let Some(kind) = Kind::all().find(|kind| name.strip_suffix('s') == Some(kind.word())) else {
                 return Err((node.line, format!("`{name}` is unknown: the lists are {LISTS}")));
             };
@@ -272,25 +293,26 @@ fn parse_entries(
 
 /// Records a top-level line such as `namespace: shop`, which restricts where the files may be applied. `name` is
 /// `namespace` or `cluster`. Fails if an earlier document has set it to another value.
-fn add_required_target(
-    required_targets: &mut RequiredTargets,
+fn record_destination_key(
+    destination: &mut RequiredDestination,
     name: &str,
     mut node: Node,
     file: &str,
     variables: Variables<'_>,
 ) -> Result<(), ParseError> {
-    // The names of namespaces and clusters are no secrets, so the map of fields to mask is discarded.
-    substitute(&mut node, name, variables, &mut BTreeMap::new())?;
+    // `substitute` collects the fields that may hold secrets. These two keys never do.
+    let mut unused_templates = BTreeMap::new();
+    substitute(&mut node, name, variables, &mut unused_templates)?;
+
     let value = match node.value {
         Value::Text(value) => value,
+        // Accept an unquoted number or boolean as its text.
         Value::Literal(value) if value != "null" => value,
         _ => return Err((node.line, format!("`{name}` must be a string"))),
     };
 
     let place = format!("{file}, line {}", node.line);
-    let (first_value, first_place) = required_targets
-        .entry(name.to_owned())
-        .or_insert((value.clone(), place));
+    let (first_value, first_place) = destination.entry(name.to_owned()).or_insert((value.clone(), place));
     if *first_value != value {
         return Err((
             node.line,
@@ -300,20 +322,36 @@ fn add_required_target(
     Ok(())
 }
 
-/// Substitutes the variables in one entry of a list, and parses it as a definition of this `kind`.
-fn parse_item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Result<Item, String> {
-    // Record the variables' values, so that error messages can mask them.
-    let used_variables = RefCell::new(Vec::new());
-    let look_up = |name: &str| {
+/// How one item uses variables. Their values may be secrets, so this is kept in order to mask them in output.
+struct VariableUsage {
+    /// The name and the value of each variable that was read.
+    values: Vec<(String, String)>,
+    /// The original text of each field that has a variable, such as `Bearer ${TOKEN}`.
+    templates_by_path: BTreeMap<String, String>,
+}
+
+/// Substitutes the variables in `node`, and returns which ones were used, and in which fields.
+fn substitute_and_record(node: &mut Node, variables: Variables<'_>) -> Result<VariableUsage, ParseError> {
+    let values = RefCell::new(Vec::new());
+    let look_up_and_record = |name: &str| {
         let value = variables(name)?;
-        used_variables.borrow_mut().push((name.to_owned(), value.clone()));
+        values.borrow_mut().push((name.to_owned(), value.clone()));
         Some(value)
     };
 
-    // Collect the fields that use variables, so that the plan does not print their values.
     let mut templates_by_path = BTreeMap::new();
     let root_path = "";
-    substitute(&mut node, root_path, &look_up, &mut templates_by_path)
+    substitute(node, root_path, &look_up_and_record, &mut templates_by_path)?;
+
+    Ok(VariableUsage {
+        values: values.into_inner(),
+        templates_by_path,
+    })
+}
+
+/// Parses one entry of a top-level list as a task or resource of this `kind`, after substituting its variables.
+fn parse_item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Result<Item, String> {
+    let variable_usage = substitute_and_record(&mut node, variables)
         .map_err(|(line, reason)| format!("{file}, line {line}: {reason}"))?;
 
     let name = take_name(kind, &mut node, file)?;
@@ -322,15 +360,11 @@ fn parse_item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) 
         file: file.to_owned(),
         node,
         subject: format!("{} {name}", kind.word()),
-        variables: used_variables.into_inner(),
+        variables: variable_usage.values,
     };
 
     let body = parse_body(kind, json.as_bytes()).map_err(|invalid| {
-        // A field name with a space suggests that YAML split an unquoted value at a comma, and read the rest as a key.
-        let hint = match invalid.field() {
-            Some(field) if field.contains(' ') => "; within { }, a value with a comma needs quotes",
-            _ => "",
-        };
+        let hint = unquoted_comma_hint(&invalid);
         place.message_at(invalid.field(), format!("{invalid}{hint}"))
     })?;
     if let Body::Task(task) = &body
@@ -344,15 +378,27 @@ fn parse_item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) 
         name,
         body,
         place,
-        templates_by_path,
+        templates_by_path: variable_usage.templates_by_path,
     })
 }
 
-/// Removes the entry's `id` or `name`, which is no part of its definition, and returns it.
+/// Returns a hint about quoting if the name of the invalid field has a space, and otherwise an empty string.
+///
+/// For example, YAML reads `{note: first, then second}` as two fields, of which the second is called `then second`.
+fn unquoted_comma_hint(invalid: &Invalid) -> &'static str {
+    match invalid.field() {
+        Some(field) if field.contains(' ') => "; within { }, a value with a comma needs quotes",
+        _ => "",
+    }
+}
+
+/// Removes the field `id` (of a task) or `name` (of a resource) from `node`, and returns its value. The API takes that
+/// value in the URL, so it must not remain in the request body.
 fn take_name(kind: Kind, node: &mut Node, file: &str) -> Result<String, String> {
-    let key = kind.key();
+    let key = kind.name_field();
     let name = match node.get(key).map(|name| &name.value) {
         Some(Value::Text(name)) if !name.is_empty() => name.clone(),
+        // Accept an unquoted number, as in `id: 42`.
         Some(Value::Literal(name)) if name.bytes().all(|byte| byte.is_ascii_digit()) => name.clone(),
         _ => {
             let line = node.line_of(key);
@@ -417,7 +463,7 @@ fn substitute(
         }
         Value::Text(text) if text.contains("${") => {
             let (expanded, has_variable) =
-                expand(text, variables).map_err(|reason| (node.line, format!("`{field}`: {reason}")))?;
+                expand_variables(text, variables).map_err(|reason| (node.line, format!("`{field}`: {reason}")))?;
 
             let original = std::mem::replace(text, expanded);
             if has_variable {
@@ -430,13 +476,15 @@ fn substitute(
     Ok(())
 }
 
-/// Expands each `${NAME}` and `$${` in one string. Also returns whether it has a variable.
-fn expand(text: &str, variables: Variables<'_>) -> Result<(String, bool), String> {
+/// Replaces each `${NAME}` in `text` with the variable's value, and each escape `$${` with a literal `${`. Returns the
+/// new text, and whether any variable was substituted.
+fn expand_variables(text: &str, variables: Variables<'_>) -> Result<(String, bool), String> {
     let mut expanded = String::new();
     let mut has_variable = false;
     let mut rest = text;
 
     while let Some((before, after_opening)) = rest.split_once("${") {
+        // A preceding `$` makes this the escape `$${`.
         if let Some(before_escape) = before.strip_suffix('$') {
             expanded.push_str(before_escape);
             expanded.push_str("${");
@@ -464,97 +512,4 @@ fn expand(text: &str, variables: Variables<'_>) -> Result<(String, bool), String
 
 fn is_variable_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-}
-
-/// The JSON Schema of the files that `xcron apply` reads.
-pub(super) fn schema() -> serde_json::Value {
-    #[derive(JsonSchema)]
-    #[expect(dead_code, reason = "only its schema is used")]
-    struct File {
-        /// Applies the file to this namespace, and refuses any other.
-        namespace: String,
-        /// Refuses any cluster but the one with this id, which `xcron plan` prints.
-        cluster: String,
-        tasks: Vec<TaskSpec>,
-        calendars: Vec<CalendarDefinition>,
-        flows: Vec<FlowLimits>,
-        channels: Vec<ChannelDefinition>,
-        alerts: Vec<AlertRuleDefinition>,
-    }
-
-    let mut generator = SchemaSettings::draft07().into_generator();
-    // Generate the task's definitions first, in order to drop that of the field `ledger`, which a file must not set.
-    generator.subschema_for::<TaskSpec>();
-    generator.definitions_mut().remove("ExportedLedger");
-    let mut schema = generator.into_root_schema_for::<File>().to_value();
-
-    // Unlike the API's bodies, a file has each id or name as a field, and may have `${VARIABLE}` in any string.
-    adapt_api_types_to_files(&mut schema["definitions"]);
-    remove_string_constraints(&mut schema);
-
-    json!({
-        "$schema": schema["$schema"],
-        "title": "A file for xcron plan and xcron apply",
-        "type": "object",
-        "properties": schema["properties"],
-        "patternProperties": {"^(x-|\\$schema$)": {}},
-        "additionalProperties": false,
-        "definitions": schema["definitions"],
-    })
-}
-
-/// Adapts the schemas of the API's definitions to the way that a file writes them.
-fn adapt_api_types_to_files(definitions: &mut serde_json::Value) {
-    // The API takes an item's id or name in the URL, whereas a file has it as a field.
-    let schema_names = [
-        "CalendarDefinition",
-        "FlowLimits",
-        "ChannelDefinition",
-        "AlertDefinition",
-        "NewTask",
-    ];
-    for (kind, name) in Kind::all().zip(schema_names) {
-        let item = &mut definitions[name];
-        item["properties"][kind.key()] = json!({"type": "string", "description": "Identifies it in its namespace."});
-        let required = item["required"].as_array().into_iter().flatten().cloned();
-        item["required"] = required.chain([json!(kind.key())]).collect();
-    }
-
-    let api_only_fields = [
-        ("NewTask", "owner"),
-        ("NewTask", "progress"),
-        ("NewTask", "ledger"),
-        ("Schedule", "after"),
-    ];
-    for (object, field) in api_only_fields {
-        if let Some(fields) = definitions[object]["properties"].as_object_mut() {
-            fields.remove(field);
-        }
-    }
-
-    // Let editors flag misspelt fields.
-    if let Some(objects) = definitions.as_object_mut() {
-        for object in objects.values_mut() {
-            if object["properties"].is_object() {
-                object["additionalProperties"] = json!(false);
-            }
-        }
-    }
-
-    definitions["NewTask"]["properties"]["paused"] =
-        json!({"type": ["boolean", "object"], "description": "Create the task paused."});
-}
-
-/// Removes all `format` and `pattern` constraints, which would reject the local times and `${VARIABLE}` references that
-/// files may use.
-fn remove_string_constraints(schema: &mut serde_json::Value) {
-    if let Some(object) = schema.as_object_mut() {
-        object.retain(|key, value| !(["format", "pattern"].contains(&key.as_str()) && value.is_string()));
-        object.values_mut().for_each(remove_string_constraints);
-    }
-    schema
-        .as_array_mut()
-        .into_iter()
-        .flatten()
-        .for_each(remove_string_constraints);
 }

@@ -17,12 +17,15 @@ pub(super) fn parents_if_has_period(task: &TaskSpec) -> Option<Vec<String>> {
         .map(|_| task.needs.clone().unwrap_or_default().tasks)
 }
 
-/// Counts the ancestors of each task that has any. A parent has fewer than its child, so writing tasks in order of this
-/// count creates parents first. Fails on a cycle or an unknown parent.
+/// The direct parents of each task that has been read so far. `None` if the task does not exist, or has no `period`.
+type ParentsById = BTreeMap<String, Option<Vec<String>>>;
+
+/// Counts the ancestors of each task in `items`: the tasks that it `needs`, directly or indirectly. Tasks without any
+/// are left out. Fails on a cycle or an unknown parent.
 ///
-/// A task's parents are the tasks that it `needs`. Only tasks with a `period` can be parents or have any.
+/// A parent always has fewer ancestors than its child, so writing tasks in order of this count creates parents first.
 pub(super) async fn count_ancestors(client: &Client, items: &[Item]) -> anyhow::Result<BTreeMap<String, usize>> {
-    let mut parents_by_id = BTreeMap::new();
+    let mut parents_by_id = ParentsById::new();
     for item in items {
         if let Body::Task(task) = &item.body {
             parents_by_id.insert(item.name.clone(), parents_if_has_period(task));
@@ -35,32 +38,50 @@ pub(super) async fn count_ancestors(client: &Client, items: &[Item]) -> anyhow::
         let Some(parent_ids) = parents_if_has_period(task) else {
             continue;
         };
-        let validated_ids = form::parents(parent_ids);
-        let Ok(direct_parents) = validated_ids else {
-            // The list is empty, or has a mistake that the node's dry run will report.
-            continue;
-        };
 
-        // The walk does no I/O: it names one ancestor at a time, and is given that ancestor's parents. `None` tells it
-        // that the ancestor does not exist, or has no `period`.
-        let mut walk = Ancestors::new(&item.name, direct_parents.into_iter());
-        while let Some(ancestor) = walk.wanted().cloned() {
-            if !parents_by_id.contains_key(&ancestor) {
-                parents_by_id.insert(ancestor.clone(), stored_parents(client, &ancestor).await?);
-            }
-
-            let mut ancestor_parents = parents_by_id[&ancestor].clone();
-            if ancestor_parents.is_none() && is_leftover_parent(client, items, item, &ancestor).await? {
-                // A stored task may go on listing a parent that has since been deleted.
-                ancestor_parents = Some(Vec::new());
-            }
-
-            walk.found(ancestor_parents)
-                .map_err(|reason| refusal(&[item.message_at(Some("needs.tasks"), reason)]))?;
-            *ancestor_counts.entry(item.name.clone()).or_default() += 1;
+        let count = count_ancestors_of(client, items, item, parent_ids, &mut parents_by_id).await?;
+        if count > 0 {
+            ancestor_counts.insert(item.name.clone(), count);
         }
     }
     Ok(ancestor_counts)
+}
+
+/// Counts the ancestors of the task `child`, starting from its direct parents. An ancestor that `parents_by_id` lacks
+/// is fetched from the cluster, and cached there.
+async fn count_ancestors_of(
+    client: &Client,
+    items: &[Item],
+    child: &Item,
+    parent_ids: Vec<String>,
+    parents_by_id: &mut ParentsById,
+) -> anyhow::Result<usize> {
+    let Ok(valid_parent_ids) = form::parents(parent_ids) else {
+        // The list is empty, or has a mistake that the node will report when the task is compared.
+        return Ok(0);
+    };
+
+    // The search does no I/O. `wanted` names the next ancestor, and `found` is then given that ancestor's parents.
+    let mut search = Ancestors::new(&child.name, valid_parent_ids.into_iter());
+    let mut count = 0;
+    while let Some(ancestor) = search.wanted().cloned() {
+        if !parents_by_id.contains_key(&ancestor) {
+            parents_by_id.insert(ancestor.clone(), stored_parents(client, &ancestor).await?);
+        }
+
+        let mut ancestor_parents = parents_by_id[&ancestor].clone();
+        let is_missing = ancestor_parents.is_none();
+        if is_missing && is_leftover_parent(client, items, child, &ancestor).await? {
+            // A task may keep a parent that was deleted later. Avoid an error by treating that parent as existing.
+            ancestor_parents = Some(Vec::new());
+        }
+
+        search
+            .found(ancestor_parents)
+            .map_err(|reason| refusal(&[child.message_at(Some("needs.tasks"), reason)]))?;
+        count += 1;
+    }
+    Ok(count)
 }
 
 /// The parents of the stored task `id`. `None` if it does not exist, or has no `period`.

@@ -71,16 +71,16 @@ pub(super) enum Action {
     Delete,
 }
 
-/// Plans a create or an update for each item that differs from the cluster. Fails with a list of all invalid items.
+/// Compares each item in the files with the cluster, and plans a create or an update for those that differ. If any
+/// items are invalid, fails with a list of all of them.
 ///
-/// `node_supports_periods` says whether the node's release supports the field `period`.
+/// `node_supports_periods` is false for an old node that rejects the task field `period`.
 pub(super) async fn plan(
     client: &Client,
     items: &[Item],
     options: Options<'_>,
     node_supports_periods: bool,
 ) -> anyhow::Result<Plan> {
-    // Sorting by this count puts each task after the tasks that it `needs`.
     let ancestor_counts = needs::count_ancestors(client, items).await?;
 
     let comparer = Comparer {
@@ -90,6 +90,7 @@ pub(super) async fn plan(
         node_supports_periods,
     };
     let comparisons = stream::iter(items).map(async |item| {
+        // `body` is the definition to write if the item differs. The comparison may adjust it.
         let mut body = comparer.body_of(item);
         let result = comparer.compare(&item.name, &mut body).await;
         (item, body, result)
@@ -103,7 +104,7 @@ pub(super) async fn plan(
     let mut errors = Vec::new();
     while let Some((item, body, result)) = comparisons.next().await {
         match result {
-            Ok(comparison) => plan.add(item, body, comparison, &ancestor_counts),
+            Ok(comparison) => plan.record_comparison(item, body, comparison, &ancestor_counts),
             Err(ComparisonError::Invalid(field, reason)) => errors.push(item.message_at(field.as_deref(), reason)),
             Err(ComparisonError::Other(error)) => return Err(error.context(item.message_at(None, "cannot compare it"))),
         }
@@ -112,17 +113,23 @@ pub(super) async fn plan(
         return Err(refusal(&errors));
     }
 
+    // Write resources before the tasks that use them, and each task after the tasks that it `needs`.
     plan.steps.sort_by_key(|step| (step.kind, step.ancestor_count));
     Ok(plan)
 }
 
 impl Plan {
-    /// Records a compared item, with a step that writes `body` unless the item is unchanged.
-    ///
-    /// `ancestor_counts` has the number of ancestors of each task that `needs` others, so that parents can be written
-    /// first.
-    fn add(&mut self, item: &Item, body: Body, comparison: Comparison, ancestor_counts: &BTreeMap<String, usize>) {
-        // Protect the item from `--prune`, which looks it up by the cluster's normalised spelling of its name.
+    /// Adds the result of comparing `item` with the cluster to the plan: its notes, and a step that writes `body` if
+    /// the item is new or has changed.
+    fn record_comparison(
+        &mut self,
+        item: &Item,
+        body: Body,
+        comparison: Comparison,
+        ancestor_counts: &BTreeMap<String, usize>,
+    ) {
+        // `--prune` deletes the stored items that are not in `items_in_files`. The cluster may have normalised the
+        // name, so record it as the cluster spells it.
         let stored_name = comparison.stored_name.unwrap_or(item.name.clone());
         self.items_in_files.insert((item.kind, stored_name));
 
@@ -132,6 +139,7 @@ impl Plan {
         }
 
         let (action, changes) = match comparison.changes {
+            // The cluster does not have the item yet.
             None => (Action::Create, Vec::new()),
             Some(changes) if changes.is_empty() => {
                 self.unchanged += 1;
@@ -139,6 +147,8 @@ impl Plan {
             }
             Some(changes) => (Action::Update, changes),
         };
+
+        // The counts are keyed by task id, and a resource may have the same name as a task.
         let ancestor_count = match ancestor_counts.get(&item.name) {
             Some(ancestor_count) if item.kind == Kind::TASK => *ancestor_count,
             _ => 0,
@@ -158,8 +168,7 @@ impl Plan {
     }
 }
 
-/// Masks possible secrets in a change before it is shown: values that come from variables, and all strings of the
-/// stored callback request, which may have come from variables in an earlier apply.
+/// Hides the values in `change` that may be secrets, so that the plan can be printed.
 fn mask_secrets(mut change: FieldChange, item: &Item) -> FieldChange {
     const REQUEST_FIELDS: [&str; 4] = [
         "callback.url",
@@ -169,12 +178,15 @@ fn mask_secrets(mut change: FieldChange, item: &Item) -> FieldChange {
     ];
 
     let field = change.field.to_lowercase();
+
+    // Any string in the stored callback request may have come from a secret variable in an earlier apply.
     let is_request = REQUEST_FIELDS.iter().any(|prefix| field.starts_with(prefix));
     if is_request && change.from.as_ref().is_some_and(contains_string) {
         change.from = RawJson::of(&HIDDEN).ok();
     }
 
-    // Show a value with variables as the file has it, such as `Bearer ${TOKEN}`.
+    // If the file uses a variable in this field, or in a parent or child of it, hide the old value. Show the new value
+    // with the variable unexpanded, such as `Bearer ${TOKEN}`.
     let overlapping_template = item
         .templates_by_path
         .iter()
@@ -202,19 +214,21 @@ fn is_within(inner: &str, outer: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
-/// Lists the affected runs in each step that creates, deletes or reschedules a task.
+/// Fills in `Step::runs` for the steps that create, delete or reschedule a task. Each preview takes several requests,
+/// so only the first [`PREVIEWED_TASKS_MAX`] such steps get one.
 pub(super) async fn preview_affected_runs(client: &Client, plan: &mut Plan, now: Timestamp) -> anyhow::Result<()> {
     let calendar_steps = plan.steps.iter().filter(|step| step.kind.word() == "calendar");
     let changed_calendars: BTreeSet<String> = calendar_steps.map(|step| step.name.clone()).collect();
 
-    let mut steps = plan.steps.iter_mut().filter(|step| moves_runs(step));
+    let mut steps = plan.steps.iter_mut().filter(|step| affects_task_runs(step));
     stream::iter(steps.by_ref().take(PREVIEWED_TASKS_MAX))
         .map(|step| preview_runs(client, step, &changed_calendars, now))
         .buffer_unordered(PREVIEWS_AT_ONCE)
         .try_collect::<()>()
         .await?;
 
-    if steps.next().is_some() {
+    let has_steps_beyond_limit = steps.next().is_some();
+    if has_steps_beyond_limit {
         plan.notes.push(format!(
             "runs are listed for the first {PREVIEWED_TASKS_MAX} tasks only"
         ));
@@ -222,7 +236,7 @@ pub(super) async fn preview_affected_runs(client: &Client, plan: &mut Plan, now:
     Ok(())
 }
 
-fn moves_runs(step: &Step) -> bool {
+fn affects_task_runs(step: &Step) -> bool {
     let changes_schedule = step.changes.iter().any(|change| change.field.starts_with("schedule"));
     step.kind == Kind::TASK && (step.action != Action::Update || changes_schedule)
 }
@@ -244,21 +258,19 @@ async fn preview_runs(
         _ => None,
     };
 
-    // The node can preview a schedule only with the stored version of its calendar.
+    // The node previews a schedule with the stored calendar, so the preview would be wrong if this plan changes that.
     let calendar = new.and_then(|new| new.schedule.calendar.as_ref()?.name.as_ref());
     step.runs = if calendar.is_some_and(|name| changed_calendars.contains(name)) {
-        Runs {
-            unknown: true,
-            ..Runs::default()
-        }
+        Runs::unknown()
     } else {
         runs::of_task(client, &step.name, old.as_ref(), new, now).await?
     };
 
-    // Count the running jobs and pending retries that this step cancels. Leave out edits of a recurring task, because
-    // the node's dry run already lists those runs in a note.
+    // Count the running jobs and pending retries that are cancelled by a delete, or by an edit of a one-shot. For an
+    // edit of a recurring task, the plan already has a note from the node about them.
+    let is_delete = new.is_none();
     if let Some(old) = old
-        && (new.is_none() || !old.definition.schedule.is_recurring())
+        && (is_delete || !old.definition.schedule.is_recurring())
     {
         step.runs.cancelled = old.running.len() + old.retrying.len();
     }

@@ -23,15 +23,15 @@ pub(super) async fn add_deletes(
 ) -> anyhow::Result<()> {
     let Some(owner) = options.owner else { return Ok(()) };
 
-    let tasks_per_calendar = prune_tasks(client, owner, options.prunes, plan).await?;
-    prune_resources(client, items, owner, options.prunes_all, &tasks_per_calendar, plan).await
+    let own_tasks_per_calendar = prune_tasks(client, owner, options.prunes, plan).await?;
+    prune_resources(client, items, owner, options.prunes_all, &own_tasks_per_calendar, plan).await
 }
 
-/// Finds the tasks of `owner` that the files no longer define. Plans their deletes if `prunes`, and otherwise adds a
-/// note. The owner is the name with which `xcron apply --owner` tags everything that it writes.
+/// Finds the tasks that were applied with `--owner OWNER`, but are no longer in the files. Plans their deletes if
+/// `should_delete`, and otherwise only adds a note.
 ///
-/// Returns how many of the owner's pending tasks use each calendar.
-async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan) -> anyhow::Result<TaskCounts> {
+/// Also returns how many of the owner's pending tasks use each calendar, which decides whether it can be pruned.
+async fn prune_tasks(client: &Client, owner: &str, should_delete: bool, plan: &mut Plan) -> anyhow::Result<TaskCounts> {
     let filter = Filter {
         owner: Some(owner.to_owned()),
         ..Filter::default()
@@ -39,7 +39,7 @@ async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan
     let mut pages = client.tasks().list().query(&filter).page_size(1_000).pages();
 
     let mut orphans = BTreeSet::new();
-    let mut tasks_per_calendar = TaskCounts::new();
+    let mut own_tasks_per_calendar = TaskCounts::new();
     while let Some(page) = pages.try_next().await? {
         anyhow::ensure!(
             page.value.incomplete.is_empty(),
@@ -48,25 +48,27 @@ async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan
 
         for task in page.value.tasks {
             let calendar = task.definition.schedule.calendar.clone().and_then(|rule| rule.name);
+            let is_pending = task.next_due_at.is_some();
             if let Some(calendar) = calendar
-                && task.next_due_at.is_some()
+                && is_pending
             {
-                *tasks_per_calendar.entry(calendar).or_default() += 1;
+                *own_tasks_per_calendar.entry(calendar).or_default() += 1;
             }
 
             if plan.items_in_files.contains(&(Kind::TASK, task.id.clone())) {
                 continue;
             }
             orphans.insert((task.id.clone(), task.revision));
-            // A task with `period` records under its id which days or months it has processed, so renaming it could
-            // repeat that work. Keep it for the later check for renames.
+
+            // The task may have been renamed in the files. If it has a `period`, a rename could repeat finished work,
+            // so save the task for `flag_likely_renames`.
             if task.definition.period.is_some() {
                 plan.tasks_missing_from_files.insert(task.id.clone(), task);
             }
         }
     }
 
-    if prunes {
+    if should_delete {
         for (id, revision) in orphans {
             plan.steps.push(delete_step(Kind::TASK, id, Some(revision)));
         }
@@ -76,19 +78,17 @@ async fn prune_tasks(client: &Client, owner: &str, prunes: bool, plan: &mut Plan
             orphans.len()
         ));
     }
-    Ok(tasks_per_calendar)
+    Ok(own_tasks_per_calendar)
 }
 
-/// Finds the owner's calendars, flows, channels and alert rules that the files lack. Plans the deletes of the unused
-/// ones if `prunes`, and adds a note for each that stays.
-///
-/// `tasks_per_calendar` counts only this owner's tasks.
+/// Finds the calendars, flows, channels and alert rules of `owner` that are no longer in the files. If `should_delete`,
+/// plans the deletes of those that nothing uses. Adds a note for each one that is kept.
 async fn prune_resources(
     client: &Client,
     items: &[Item],
     owner: &str,
-    prunes: bool,
-    tasks_per_calendar: &TaskCounts,
+    should_delete: bool,
+    own_tasks_per_calendar: &TaskCounts,
     plan: &mut Plan,
 ) -> anyhow::Result<()> {
     // Go in reverse order of creation, so that an alert rule is deleted before the channels that it refers to.
@@ -97,38 +97,47 @@ async fn prune_resources(
         let kind_name = resource.word;
 
         for (stored, definition) in resource::list(client, resource).await? {
-            let name = stored.name;
+            let name = &stored.name;
             if stored.owner.as_deref() != Some(owner) || plan.items_in_files.contains(&(kind, name.clone())) {
                 continue;
             }
 
             let note = format!("{kind_name} {name} of {owner} is not in the files");
-            if !prunes {
+            if !should_delete {
                 plan.notes.push(note + "; --prune-all deletes it");
                 continue;
             }
 
-            let is_used_by_files = items.iter().any(|item| depends_on(&item.body, kind_name, &name));
-            // `used_by` lists stored alert rules. Ignore those that this plan deletes or rewrites: the new version of a
-            // rule is in the files, which were checked above.
-            let mut is_used_by_others = stored.used_by.iter().any(|rule| !changes_alert_rule(plan, rule));
-            if kind_name == "calendar" {
-                // A dry run counts the calendar's tasks, including those of other owners.
-                let dry_run = resource::put(client, kind_name, &name, definition.as_str()).param("dry_run", true);
-                let all_tasks = dry_run.decode_as::<Stored>().await?.effect.unwrap_or_default().tasks;
-                let own_tasks = tasks_per_calendar.get(&name).copied().unwrap_or(0);
-                is_used_by_others |= all_tasks > own_tasks;
-            }
+            let is_used_by_files = items.iter().any(|item| depends_on(&item.body, kind_name, name));
+            // A stored alert rule does not count if this plan deletes it or replaces it with a version from the files.
+            let is_used_by_stored_rule = stored.used_by.iter().any(|rule| !changes_alert_rule(plan, rule));
+            let is_used_by_foreign_task = kind_name == "calendar"
+                && has_tasks_of_other_owners(client, name, definition.as_str(), own_tasks_per_calendar).await?;
 
-            if is_used_by_files || is_used_by_others {
+            if is_used_by_files || is_used_by_stored_rule || is_used_by_foreign_task {
                 plan.notes.push(note + ", but stays while it is in use");
             } else {
                 let expected_revision = None;
-                plan.steps.push(delete_step(kind, name, expected_revision));
+                plan.steps.push(delete_step(kind, stored.name, expected_revision));
             }
         }
     }
     Ok(())
+}
+
+/// Whether the stored `calendar`, whose JSON is `definition`, is used by more tasks than those of the current owner.
+async fn has_tasks_of_other_owners(
+    client: &Client,
+    calendar: &str,
+    definition: &str,
+    own_tasks_per_calendar: &TaskCounts,
+) -> anyhow::Result<bool> {
+    // A dry run of writing the calendar unchanged reports how many tasks use it, whoever owns them.
+    let dry_run = resource::put(client, "calendar", calendar, definition).param("dry_run", true);
+    let all_tasks = dry_run.decode_as::<Stored>().await?.effect.unwrap_or_default().tasks;
+
+    let own_tasks = own_tasks_per_calendar.get(calendar).copied().unwrap_or(0);
+    Ok(all_tasks > own_tasks)
 }
 
 fn changes_alert_rule(plan: &Plan, name: &str) -> bool {

@@ -19,11 +19,11 @@ use xcron_types::v1::{TaskInfo, TaskPatch, TaskSpec};
 /// Maximum number of period labels listed in one message.
 const LABELS_SHOWN: usize = 10;
 
-/// Checks each new task that looks like a rename of an old one. If the rename could repeat or miss periods, adds a
-/// message to `plan.objections`, which stops `apply` unless `--force-rename` is given. A safe rename only adds a note.
+/// Looks for new tasks that seem to be renames of old ones, and checks whether each rename is safe. An unsafe rename
+/// adds to `plan.objections`, which stops `apply` unless `--force-rename` is given. A safe one only adds a note.
 ///
-/// For example, if `clearing` has processed every day up to 5 March, a copy under a new id that begins with 1 March
-/// would process five days again, because the record of finished periods stays with the old id.
+/// The record of a task's finished periods stays with its old id. So if a daily task is done up to 5 March, and its
+/// renamed copy starts at 1 March, five days would be processed again.
 pub(super) async fn flag_likely_renames(
     client: &Client,
     items: &[Item],
@@ -35,54 +35,113 @@ pub(super) async fn flag_likely_renames(
         let id = &step.name;
         let Some(Body::Task(new)) = &step.body else { continue };
         let Some(old) = likeliest_predecessor(&plan.tasks_missing_from_files, id, new) else {
-            // The old task may have been deleted earlier. Then only its ledger, the record of its periods, is left.
+            // No stored task resembles this one, but the old task may already have been deleted.
             let objection = objection_from_deleted_tasks(client, id, new, &mut deleted_task_ledgers).await?;
             plan.objections.extend(objection);
             continue;
         };
 
-        let old_id = &old.id;
-        let old_periods = periods_of(client, old_id).await?;
-        let new_first = first_period(client, id, new).await?;
-
-        // Check the past: the new task may repeat finished periods, or hide unfinished ones from tasks that wait for
-        // it.
-        let mut harm = describe_repeated_periods(&old_periods, new_first.as_deref());
-        if harm.is_none() && has_dependent_tasks(items, id) {
-            harm = describe_abandoned_periods(&old_periods, new_first.as_deref());
-        }
-
-        // Check the future: some periods may be run by neither task, or by both. Require equal callback bodies for
-        // this, because tasks that share just a URL path, such as the jobs of one worker, may be unrelated.
-        if harm.is_none() && old.next_due_at.is_some() && body_of(&old.definition) == body_of(new) {
-            harm = if deletes_old_tasks {
-                describe_gap(client, old_id, new_first.as_deref()).await?
-            } else {
-                Some("both would run every period from now on".to_owned())
-            };
-        }
-
-        let newest = old_periods.last().map_or("none", |newest| &newest.period);
-        let finding = format!("task {id} looks like a rename of {old_id} (newest period: {newest})");
-        if let Some(harm) = harm {
-            plan.objections.push(format!(
-                "{finding}, and {harm}. Retry or resolve the unfinished periods of {old_id}, pause it, set `period.first` of {id} to the \
-                 period after the last closed one, and apply with --prune. If the id {id} was used before, also resolve the periods that \
-                 it left behind. To go on regardless, apply with --force-rename"
-            ));
-        } else if let Some(new_first) = new_first {
-            let taken_over = match labels(&old_periods, |period| period.period >= new_first) {
-                Some(labels) => format!(
-                    ". It takes over {labels}: after this apply, resolve these under {old_id}, and do not retry them"
-                ),
-                None => String::new(),
-            };
-            plan.notes.push(format!(
-                "{finding}, and begins with {new_first} at its next due time{taken_over}"
-            ));
+        let rename = LikelyRename {
+            old,
+            old_periods: periods_of(client, &old.id).await?,
+            new_id: id,
+            new,
+            new_first_period: fetch_first_period(client, id, new).await?,
+        };
+        match rename.find_harm(client, items, deletes_old_tasks).await? {
+            Some(harm) => plan.objections.push(rename.objection(&harm)),
+            None => plan.notes.extend(rename.note()),
         }
     }
     Ok(())
+}
+
+/// A new task in the plan, and the stored task that it seems to replace under another id.
+struct LikelyRename<'a> {
+    old: &'a TaskInfo,
+    /// The old task's periods, oldest first.
+    old_periods: Vec<PeriodStatus>,
+    new_id: &'a String,
+    new: &'a TaskSpec,
+    /// The label of the first period that the new task would run. `None` if it cannot be determined.
+    new_first_period: Option<String>,
+}
+
+impl LikelyRename<'_> {
+    /// Describes the first way found in which the rename would repeat or miss periods. `None` means that it is safe.
+    async fn find_harm(
+        &self,
+        client: &Client,
+        items: &[Item],
+        deletes_old_task: bool,
+    ) -> Result<Option<String>, Error> {
+        let new_first = self.new_first_period.as_deref();
+
+        // The new task may run periods again that the old task has finished.
+        if let Some(harm) = describe_repeated_periods(&self.old_periods, new_first) {
+            return Ok(Some(harm));
+        }
+
+        // Tasks that depend on the new task would not wait for the periods that the old task left unfinished.
+        if has_dependent_tasks(items, self.new_id)
+            && let Some(harm) = describe_abandoned_periods(&self.old_periods, new_first)
+        {
+            return Ok(Some(harm));
+        }
+
+        // Future periods matter only if the old task still runs, and does the same work. Tasks that share a URL but
+        // send different bodies may be unrelated jobs of one worker.
+        let old_task_still_runs = self.old.next_due_at.is_some();
+        if !old_task_still_runs || callback_body(&self.old.definition) != callback_body(self.new) {
+            return Ok(None);
+        }
+        if deletes_old_task {
+            describe_gap(client, &self.old.id, new_first).await
+        } else {
+            Ok(Some("both would run every period from now on".to_owned()))
+        }
+    }
+
+    /// The opening of a message about this rename, which names both tasks.
+    fn summary(&self) -> String {
+        let id = self.new_id;
+        let old_id = &self.old.id;
+        let newest = self.old_periods.last().map_or("none", |newest| &newest.period);
+        format!("task {id} looks like a rename of {old_id} (newest period: {newest})")
+    }
+
+    /// The message for an unsafe rename: the `harm` that it would do, and how to rename the task safely.
+    fn objection(&self, harm: &str) -> String {
+        let summary = self.summary();
+        let id = self.new_id;
+        let old_id = &self.old.id;
+        format!(
+            "{summary}, and {harm}. Retry or resolve the unfinished periods of {old_id}, pause it, set `period.first` of {id} to the \
+             period after the last closed one, and apply with --prune. If the id {id} was used before, also resolve the periods that \
+             it left behind. To go on regardless, apply with --force-rename"
+        )
+    }
+
+    /// The message for a safe rename: where the new task begins, and which of the old task's periods it takes over.
+    /// `None` if the new task's first period is unknown.
+    fn note(&self) -> Option<String> {
+        let new_first = self.new_first_period.as_deref()?;
+        let old_id = &self.old.id;
+
+        // Period labels, such as `2027-03-02`, sort by date.
+        let taken_over = format_period_labels(&self.old_periods, |period| period.period.as_str() >= new_first);
+        let advice = match taken_over {
+            Some(labels) => format!(
+                ". It takes over {labels}: after this apply, resolve these under {old_id}, and do not retry them"
+            ),
+            None => String::new(),
+        };
+
+        let summary = self.summary();
+        Some(format!(
+            "{summary}, and begins with {new_first} at its next due time{advice}"
+        ))
+    }
 }
 
 /// Finds the stored task that the new task `id` resembles most: first by its URL, and then by its body.
@@ -96,7 +155,7 @@ fn likeliest_predecessor<'a>(
         .filter(|old| is_alike(&old.id, &old.definition, id, new));
     candidates.max_by_key(|old| {
         let has_same_url = old.definition.callback.url == new.callback.url;
-        let has_same_body = body_of(&old.definition) == body_of(new);
+        let has_same_body = callback_body(&old.definition) == callback_body(new);
         (has_same_url, has_same_body)
     })
 }
@@ -109,27 +168,24 @@ fn has_dependent_tasks(items: &[Item], id: &String) -> bool {
     })
 }
 
-/// Returns a reason to stop the apply if a new task would repeat periods of a task that was deleted earlier. A deleted
-/// task leaves behind only a retired ledger (its record of finished periods), which has no URL to compare. So an equal
-/// `period.first` is the only sign of a rename. `retired` caches the namespace's retired ledgers between calls.
+/// Returns a reason to stop the apply if the new task `id` would repeat periods of a task that is already deleted.
+///
+/// All that remains of a deleted task is its ledger, the record of its periods. So the only sign of a rename is that
+/// both tasks have the same `period.first`. The ledgers are fetched once, and kept in `ledger_cache`.
 async fn objection_from_deleted_tasks(
     client: &Client,
     id: &str,
     new: &TaskSpec,
-    retired: &mut Option<Vec<RetiredLedger>>,
+    ledger_cache: &mut Option<Vec<RetiredLedger>>,
 ) -> Result<Option<String>, Error> {
     let Some(first) = new.period.as_ref().and_then(|period| period.first.as_ref()) else {
         return Ok(None);
     };
 
-    if retired.is_none() {
-        *retired = Some(match client.list_ledgers().items().try_collect().await {
-            // Treat a 404 as an empty list: release 0.3.0 has no route for listing the period records of deleted tasks.
-            Err(error) if error.status().is_some_and(|status| status == 404) => Vec::new(),
-            ledgers => ledgers?,
-        });
+    if ledger_cache.is_none() {
+        *ledger_cache = Some(fetch_ledgers_of_deleted_tasks(client).await?);
     }
-    let ledgers = retired.as_deref().unwrap_or_default();
+    let ledgers = ledger_cache.as_deref().unwrap_or_default();
 
     // A task that is re-created under its old id continues its own ledger, so it is not a rename.
     if ledgers.iter().any(|ledger| ledger.id == id) {
@@ -149,9 +205,18 @@ async fn objection_from_deleted_tasks(
     Ok(None)
 }
 
+/// Fetches the ledgers that the namespace's deleted tasks have left behind.
+async fn fetch_ledgers_of_deleted_tasks(client: &Client) -> Result<Vec<RetiredLedger>, Error> {
+    match client.list_ledgers().items().try_collect().await {
+        // A node of release 0.3.0 does not have this route.
+        Err(error) if error.status().is_some_and(|status| status == 404) => Ok(Vec::new()),
+        result => result,
+    }
+}
+
 /// The callback's JSON body in canonical form, for comparison. A missing body counts as `{}`, which is what a node
 /// stores.
-fn body_of(task: &TaskSpec) -> String {
+fn callback_body(task: &TaskSpec) -> String {
     canonical(task.callback.body.as_ref().map_or("{}", RawJson::as_str))
 }
 
@@ -198,7 +263,7 @@ fn describe_repeated_periods(periods: &[PeriodStatus], first: Option<&str>) -> O
         return Some("its first period cannot be determined in advance".to_owned());
     };
 
-    let repeated = labels(periods, |period| {
+    let repeated = format_period_labels(periods, |period| {
         let may_be_done = is_closed(period) || period.in_doubt || period.state == PeriodState::Running;
         period.period.as_str() >= first && may_be_done
     })?;
@@ -209,29 +274,33 @@ fn describe_repeated_periods(periods: &[PeriodStatus], first: Option<&str>) -> O
 /// new task would not wait for these. Returns `None` if there are none, or if `first` is unknown.
 fn describe_abandoned_periods(periods: &[PeriodStatus], first: Option<&str>) -> Option<String> {
     let first = first?;
-    let abandoned = labels(periods, |period| period.period.as_str() < first && !is_closed(period))?;
+    let abandoned = format_period_labels(periods, |period| period.period.as_str() < first && !is_closed(period))?;
     Some(format!("the tasks that need it would no longer wait for {abandoned}"))
 }
 
-/// Asks the node for the oldest period that a new task would run. Falls back to `period.first` if the node cannot tell,
-/// because the task's calendar does not exist yet or the node runs release 0.3.0.
+/// Returns the label, such as `2027-03-02`, of the oldest period that a new task would run.
 ///
-/// Returns the period's label, such as `2027-03-02`. Labels sort by date.
-async fn first_period(client: &Client, id: &str, task: &TaskSpec) -> Result<Option<String>, Error> {
+/// Asks the node with a dry run. Falls back to the task's `period.first` if the node cannot tell, because the task's
+/// calendar does not exist yet or the node runs release 0.3.0.
+async fn fetch_first_period(client: &Client, id: &str, task: &TaskSpec) -> Result<Option<String>, Error> {
     // Leave `needs` out of the dry run, because the parent tasks may not exist until this apply creates them.
     let mut without_needs = task.clone();
     without_needs.needs = None;
 
+    // `revive` allows the id of a deleted task to be reused.
     let dry_run = client.tasks().put(id, &without_needs).revive().dry_run();
     let effect = match dry_run.decode_as::<LedgerPreview>().await {
         Err(error) if error.code() == Some(&Code::UnknownCalendar) => None,
         preview => preview?.periods,
     };
 
-    match effect {
-        Some(effect) => Ok(effect.would_run.into_iter().chain([effect.next]).min()),
-        None => Ok(without_needs.period.and_then(|period| period.first)),
-    }
+    let Some(effect) = effect else {
+        return Ok(without_needs.period.and_then(|period| period.first));
+    };
+
+    // The task would catch up on some past periods, and then go on with its next one. Labels sort by date.
+    let past_periods = effect.would_run.into_iter();
+    Ok(past_periods.chain([effect.next]).min())
 }
 
 /// All periods of a task, oldest first.
@@ -247,7 +316,7 @@ pub(super) fn is_closed(period: &PeriodStatus) -> bool {
 }
 
 /// Lists the labels of the periods that match `test`, shortened for a message. `None` if no period matches.
-pub(super) fn labels(periods: &[PeriodStatus], test: impl Fn(&PeriodStatus) -> bool) -> Option<String> {
+pub(super) fn format_period_labels(periods: &[PeriodStatus], test: impl Fn(&PeriodStatus) -> bool) -> Option<String> {
     let labels: Vec<_> = periods
         .iter()
         .filter(|period| test(period))

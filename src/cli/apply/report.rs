@@ -32,14 +32,16 @@ pub(super) fn text(plan: &Plan) -> String {
     if plan.steps.is_empty() {
         lines.push(format!("no changes; unchanged: {}", plan.unchanged));
     } else {
-        let counts = counts(&plan.steps, ["to create", "to update", "to delete"]);
+        let counts = format_action_counts(&plan.steps, ["to create", "to update", "to delete"]);
         lines.push(format!("plan: {counts}, {} unchanged", plan.unchanged));
     }
 
+    // Escape control characters, so that stored names and values cannot affect the terminal.
     lines.iter().map(|line| escaped(line).into_owned() + "\n").collect()
 }
 
-pub(super) fn counts(steps: &[Step], words: [&str; 3]) -> String {
+/// Formats the numbers of creates, updates and deletes. Each is followed by its word from `words`, in that order.
+pub(super) fn format_action_counts(steps: &[Step], words: [&str; 3]) -> String {
     let count = |(action, word)| format!("{} {word}", steps.iter().filter(|step| step.action == action).count());
     [Action::Create, Action::Update, Action::Delete]
         .into_iter()
@@ -93,17 +95,13 @@ fn describe_value(value: Option<&RawJson>, zone: Option<&str>) -> String {
     }
 }
 
-/// Counts the runs that a step moves, adds, removes or cancels, with a few examples.
+/// Returns the lines that say how many runs a step moves, adds, removes or cancels, with a few examples.
 fn describe_runs(runs: &Runs) -> Vec<String> {
     let at_least = if runs.truncated { "at least " } else { "" };
 
     let mut lines = Vec::new();
-    for (verb, has_old_time, has_new_time) in [("move", true, true), ("appear", false, true), ("vanish", true, false)] {
-        let matching: Vec<&RunChange> = runs
-            .changes
-            .iter()
-            .filter(|run| run.from.is_some() == has_old_time && run.to.is_some() == has_new_time)
-            .collect();
+    for verb in ["move", "appear", "vanish"] {
+        let matching: Vec<&RunChange> = runs.changes.iter().filter(|run| verb_for(run) == Some(verb)).collect();
         if matching.is_empty() {
             continue;
         }
@@ -112,11 +110,10 @@ fn describe_runs(runs: &Runs) -> Vec<String> {
         lines.extend(matching.iter().take(RUNS_SHOWN).map(|run| describe_run(run, runs)));
     }
 
-    // Runs are unknown for one of two reasons.
-    let has_changed_calendar = runs.unknown && !runs.has_fixed_delay;
     if runs.has_fixed_delay {
         lines.push("its runs are not listed, because a fixed delay counts from the end of each run".to_owned());
-    } else if has_changed_calendar {
+    } else if runs.unknown {
+        // Otherwise, runs are unknown because they depend on a calendar that is not stored in its new form yet.
         lines.push("its runs are not listed, because this plan changes its calendar too".to_owned());
     }
     if runs.cancelled > 0 {
@@ -126,6 +123,16 @@ fn describe_runs(runs: &Runs) -> Vec<String> {
         ));
     }
     lines
+}
+
+/// The verb under which the plan lists a change of a run. `None` if the run has neither an old nor a new due time.
+fn verb_for(run: &RunChange) -> Option<&'static str> {
+    match (run.from, run.to) {
+        (Some(_), Some(_)) => Some("move"),
+        (None, Some(_)) => Some("appear"),
+        (Some(_), None) => Some("vanish"),
+        (None, None) => None,
+    }
 }
 
 /// Formats a run's old and new due time, in the zone of its task.

@@ -39,6 +39,14 @@ pub(super) struct Runs {
 }
 
 impl Runs {
+    /// The result for a change whose runs cannot be previewed.
+    pub(super) fn unknown() -> Self {
+        Self {
+            unknown: true,
+            ..Self::default()
+        }
+    }
+
     /// Fetches the time zone of each affected task. If a task cannot be read, its runs are shown in UTC.
     pub(super) async fn add_zones(&mut self, client: &Client) {
         for id in self.changes.iter().filter_map(|run| run.task.as_ref()) {
@@ -92,56 +100,65 @@ pub(super) async fn of_task(
     new: Option<&TaskSpec>,
     now: Timestamp,
 ) -> Result<Runs, Error> {
-    let old_if_pending = old.filter(|old| old.next_due_at.is_some()).map(|old| &old.definition);
-    let old_schedule = old_if_pending.map(|task| &task.schedule);
+    let pending_old_task = old.filter(|old| old.next_due_at.is_some()).map(|old| &old.definition);
+    let old_schedule = pending_old_task.map(|task| &task.schedule);
     let new_schedule = new.map(|task| &task.schedule);
 
     // A fixed delay counts from the end of each run, so its due times cannot be predicted.
     let mut schedules = old_schedule.into_iter().chain(new_schedule);
     if schedules.any(|schedule| schedule.fixed_delay == Some(true)) {
         return Ok(Runs {
-            unknown: true,
             has_fixed_delay: true,
-            ..Runs::default()
+            ..Runs::unknown()
         });
     }
 
     let created_at = old.map(|old| old.created_at);
-    let old_runs = due_times(client, id, old_schedule, created_at).await?;
-    let new_runs = due_times(client, id, new_schedule, created_at).await?;
-    let (Some(mut old_runs), Some(mut new_runs)) = (old_runs, new_runs) else {
-        return Ok(Runs {
-            unknown: true,
-            ..Runs::default()
-        });
+    let old_times = fetch_due_times(client, id, old_schedule, created_at).await?;
+    let new_times = fetch_due_times(client, id, new_schedule, created_at).await?;
+    let (Some(mut old_times), Some(mut new_times)) = (old_times, new_times) else {
+        // The node has refused to preview one of the schedules.
+        return Ok(Runs::unknown());
     };
+    let truncated_at = earliest_truncation(&old_times, &new_times);
 
-    // A preview of the maximum length may have been cut short, so runs after its last one cannot be compared.
-    let known_until = [&old_runs, &new_runs]
-        .into_iter()
-        .filter_map(|runs| runs.get(PREVIEWED_RUNS_MAX - 1).copied())
-        .min();
-
-    // A task with `period` runs once per period (such as a month), so drop its other due times from both lists. That
-    // takes a request for the task's first run, which is passed unsent because other tasks do not need it.
-    if let Some(task) = old_if_pending {
-        retain_period_starts(&mut old_runs, task, client.tasks().explain(id)).await?;
+    // A task with a `period` does not run at every due time. The requests here are sent only for such a task.
+    if let Some(task) = pending_old_task {
+        let first_run_request = client.tasks().explain(id);
+        keep_one_time_per_period(&mut old_times, task, first_run_request).await?;
     }
-    if let Some(mut task) = new.cloned() {
-        // Drop `needs` and `paused`: neither affects due times, and either could make the dry run fail.
-        task.needs = None;
-        task.paused = Patch::Keep;
-        // With `revive`, the node accepts the id even if a deleted task still reserves it.
-        let dry_run = client.tasks().put(id, &task).revive().dry_run();
-        retain_period_starts(&mut new_runs, &task, dry_run).await?;
+    if let Some(task) = new {
+        let first_run_request = dry_run_request(client, id, task);
+        keep_one_time_per_period(&mut new_times, task, first_run_request).await?;
     }
 
     let zone = new_schedule.or(old_schedule).and_then(zone);
-    Ok(compare(&old_runs, &new_runs, known_until, zone, now.as_millis()))
+    Ok(compare(&old_times, &new_times, truncated_at, zone, now.as_millis()))
 }
 
-/// Asks the node for the next due times of a schedule. `None` if the node refuses the schedule.
-async fn due_times(
+/// Returns the time after which two previews cannot be compared, because one of them was cut off there at
+/// [`PREVIEWED_RUNS_MAX`] due times. `None` if both are shorter.
+fn earliest_truncation(old_times: &[Timestamp], new_times: &[Timestamp]) -> Option<Timestamp> {
+    [old_times, new_times]
+        .into_iter()
+        .filter_map(|times| times.get(PREVIEWED_RUNS_MAX - 1).copied())
+        .min()
+}
+
+/// Builds a dry run of writing `task`, whose response lists the task's next runs.
+fn dry_run_request(client: &Client, id: &str, task: &TaskSpec) -> Request<Explanation> {
+    // Drop `needs` and `paused`: neither affects due times, and either could make the dry run fail.
+    let mut task = task.clone();
+    task.needs = None;
+    task.paused = Patch::Keep;
+
+    // `revive` allows the id of a deleted task to be reused.
+    client.tasks().put(id, &task).revive().dry_run()
+}
+
+/// Asks the node for the next due times of `schedule`. Returns an empty list if there is no schedule, and `None` if the
+/// node rejects the schedule as invalid. `created_at` is when the task was created, if it exists already.
+async fn fetch_due_times(
     client: &Client,
     id: &str,
     schedule: Option<&Schedule>,
@@ -151,7 +168,8 @@ async fn due_times(
         return Ok(Some(Vec::new()));
     };
 
-    // Without an anchor, `every` counts from the task's creation, even after an update.
+    // An `every` schedule without an anchor counts its intervals from the task's creation. The preview does not know
+    // that time, so pass it as the anchor.
     if schedule.every.is_some()
         && let Some(created_at) = created_at
     {
@@ -168,48 +186,53 @@ async fn due_times(
     }
 }
 
-/// For a task with `period`, removes from `dues` the due times that would start no run, because each period (such as a
-/// day or a month) is run only once. `explanation` is a request whose response gives the first due time that does start
-/// a run.
-async fn retain_period_starts(
-    dues: &mut Vec<Timestamp>,
+/// Removes the due times at which a task with a `period` would not run. For example, a task with a daily schedule and a
+/// monthly period runs only once a month. Does nothing for a task without a `period`.
+///
+/// `first_run_request` is an unsent request for the task's next runs. Due times before the first of those are removed.
+async fn keep_one_time_per_period(
+    due_times: &mut Vec<Timestamp>,
     task: &TaskSpec,
-    explanation: Request<Explanation>,
+    first_run_request: Request<Explanation>,
 ) -> Result<(), Error> {
     let Some(period) = &task.period else { return Ok(()) };
     let Ok(clock) = LocalClock::new(zone(&task.schedule).unwrap_or("UTC")) else {
         return Ok(());
     };
 
-    match explanation.await?.next.first() {
-        Some(first_run) => dues.retain(|due| *due >= first_run.at),
-        None => dues.clear(),
+    match first_run_request.await?.next.first() {
+        Some(first_run) => due_times.retain(|due| *due >= first_run.at),
+        None => due_times.clear(),
     }
 
-    // Keep one due time per period. If holidays can move runs, keep one per day instead: a run that is moved into
-    // another week or month still processes its original period, so it is no duplicate of the run already there.
-    let unit = match task.schedule.calendar.as_ref().and_then(|rule| rule.on_holiday) {
+    // A run that is moved off a holiday may land in another week or month, but still processes its original period. So
+    // if holidays can move runs, only due times on the same day are duplicates.
+    let on_holiday = task.schedule.calendar.as_ref().and_then(|rule| rule.on_holiday);
+    let unit = match on_holiday {
         Some(OnHoliday::Next | OnHoliday::Previous) => Unit::Day,
+        // Convert the API's enum of units to the scheduler's, which has the same order.
         _ => Unit::ALL[period.unit as usize],
     };
-    dues.dedup_by_key(|due| unit.index(clock.day(due.as_millis())));
+    due_times.dedup_by_key(|due| unit.index(clock.day(due.as_millis())));
     Ok(())
 }
 
-/// Compares the due times before and after a change. A removed and an added run count as one moved run if they share a
-/// local date, or if both schedules have only one run. `known_until` is the time at which either list was truncated.
+/// Lists the runs that move, appear or vanish when a task's due times change from `old` to `new`.
+///
+/// `truncated_at` is the time at which either list was cut off, if one was. Later changes are left out.
 pub(super) fn compare(
     old: &[Timestamp],
     new: &[Timestamp],
-    known_until: Option<Timestamp>,
+    truncated_at: Option<Timestamp>,
     zone: Option<&str>,
     now_ms: u64,
 ) -> Runs {
     let horizon_ms = now_ms + HORIZON_MS;
-    let mut end_ms = known_until.map_or(u64::MAX, Timestamp::as_millis);
+    let mut end_ms = truncated_at.map_or(u64::MAX, Timestamp::as_millis);
     let mut pairing = Pairing::AnyDate;
 
-    // A single run is listed however far ahead it is, and may move to any date.
+    // A one-shot's run is listed however far ahead it is, and counts as moved whatever its new date. Recurring runs are
+    // listed only up to the horizon, and count as moved only within the same local date.
     let is_recurring = old.len() > 1 || new.len() > 1;
     if is_recurring {
         end_ms = end_ms.min(horizon_ms);
@@ -220,7 +243,7 @@ pub(super) fn compare(
 
     // Drop the changes after `end_ms` only once removed and added runs are paired. Otherwise a run that moves across
     // `end_ms` would be shown as removed or added.
-    let mut changes = pair_by_date(old, new, &pairing);
+    let mut changes = diff_due_times(old, new, &pairing);
     changes.retain(|run| run.from.iter().chain(&run.to).any(|time| time.as_millis() <= end_ms));
 
     Runs {
@@ -238,9 +261,9 @@ enum Pairing {
     SameDateIn(LocalClock),
 }
 
-/// Lists the differences between two sorted lists of due times, and pairs a removed time with an added one where
-/// `pairing` allows it.
-fn pair_by_date(old: &[Timestamp], new: &[Timestamp], pairing: &Pairing) -> Vec<RunChange> {
+/// Lists the due times that are removed from `old` or added in `new`. Both lists must be sorted. A removed and an added
+/// time that `pairing` matches are combined into one moved run.
+fn diff_due_times(old: &[Timestamp], new: &[Timestamp], pairing: &Pairing) -> Vec<RunChange> {
     let mut removed = old
         .iter()
         .copied()
@@ -257,6 +280,8 @@ fn pair_by_date(old: &[Timestamp], new: &[Timestamp], pairing: &Pairing) -> Vec<
         Pairing::SameDateIn(time_zone) => Some(time_zone.day(time.as_millis())),
     };
 
+    // Merge the two lists by date. Each change takes the next removed time, the next added time, or both if their dates
+    // are equal.
     let mut changes = Vec::new();
     loop {
         let next_times = removed.peek().into_iter().chain(added.peek());

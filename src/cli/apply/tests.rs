@@ -1,11 +1,12 @@
 //! Reading files, and comparing runs. `tests/it/apply.rs` has the rest.
 
-use super::manifest::{Body, Item, read, schema};
+use super::manifest::{Body, Item, parse_files};
 use super::runs::compare;
+use super::schema::file_schema;
 use xcron_types::json::Timestamp;
 
 fn items(file: &str, text: &str) -> Result<Vec<Item>, Vec<String>> {
-    read(&[(text.to_owned(), file.to_owned())], &|name| {
+    parse_files(&[(text.to_owned(), file.to_owned())], &|name| {
         (name == "KEY").then(|| "a\"b".to_owned())
     })
     .map(|(items, _)| items)
@@ -134,5 +135,5 @@ fn the_schema_in_the_manual_is_current() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../doc/xcron.schema.json");
     let stored: serde_json::Value =
         serde_json::from_str(&std::fs::read_to_string(path).expect("it is there")).expect("JSON");
-    assert!(stored == schema(), "run scripts/renew.sh");
+    assert!(stored == file_schema(), "run scripts/renew.sh");
 }

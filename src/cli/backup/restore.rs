@@ -10,7 +10,7 @@ use crate::backup::source::{Point, Source};
 use crate::exit::{CliError, Exit};
 use crate::online::Api;
 use crate::{complain, print, process};
-use xcron_backup::history::directory_in;
+use xcron_backup::history::{Tip, directory_in};
 use xcron_core::apply::digest_of_row;
 use xcron_core::backup::{BackupCheck, BackupPart, BackupRow, Provenance, RestoreStep};
 use xcron_core::directory::{Directory, Edit};
@@ -38,7 +38,7 @@ const STOP_OLD: &str = "  next: stop the old cluster, or both will run the tasks
 const REHEARSAL: &str =
     "This is a rehearsal: the new cluster sends no callbacks or alerts, and cannot write to a backup.\n";
 /// Maximum number of retries of one upload step while the node is unavailable.
-const TRIES_MAX: u32 = 240;
+const RETRIES_MAX: u32 = 240;
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Args)]
@@ -68,66 +68,63 @@ pub(crate) fn store_config() -> anyhow::Result<Config> {
 }
 
 impl Restore {
-    /// Returns the new cluster's number of Raft groups, and the facts that it records about the backup.
-    fn plan(&self, source: &Source) -> anyhow::Result<(GroupCount, Provenance)> {
+    /// Returns the number of Raft groups for the new cluster: `--groups`, or else the number in the backup.
+    fn group_count(&self, source: &Source) -> anyhow::Result<GroupCount> {
+        match self.groups {
+            Some(groups) => Ok(groups),
+            // Validate the backup's count with the parser of `--groups`, which takes text.
+            None => Ok(parse_groups(&source.manifest.groups.to_string())?),
+        }
+    }
+
+    /// Collects what the new cluster records about its backup. Warns if the backup's time is ahead of the local clock.
+    fn provenance(&self, source: &Source) -> anyhow::Result<Provenance> {
         let at_ms = source.at_ms()?;
-        // Callbacks carry a rising number, the generation, by which receivers reject outdated senders. A restored
-        // cluster derives its first generation from the clock.
+        // Each callback carries a generation number, and receivers may reject one that is lower than they have seen. A
+        // restored cluster derives its first generation from the clock.
         if at_ms > SystemClock::default().wall_ms() {
             complain(
                 "warning: this machine's clock is behind the time of the backup, so receivers may refuse the new generations",
             );
         }
 
-        let groups = match self.groups {
-            Some(groups) => groups,
-            // Validate the backup's count with the parser of `--groups`, which takes text.
-            None => parse_groups(&source.manifest.groups.to_string())?,
-        };
-        let user_says_cluster_was_unfrozen = self.ran_since;
-        let old_cluster_ran_after_backup = user_says_cluster_was_unfrozen || !self.point_in_time.is_latest();
-        let provenance = Provenance {
+        // The old cluster has run since the restore point if the user says so, or restores to an earlier time.
+        let has_run_since = self.ran_since || !self.point_in_time.is_latest();
+        Ok(Provenance {
             at_ms,
             secrets: source.manifest.details.secrets.clone(),
-            has_run_since: old_cluster_ran_after_backup,
-        };
-        Ok((groups, provenance))
+            has_run_since,
+        })
     }
 
-    /// Passes each backup part to `on_part`, and returns the running totals and checksums of those parts.
+    /// Reads the backup and passes each part to `on_part`. Returns the totals and checksums of the parts passed.
     ///
-    /// On the way, edits the backup's directory (the replicated cluster settings): clears the old cluster's backup
-    /// problem, and records either that this is a rehearsal, or the new cluster's lineage (which cluster it was
-    /// restored from). As part of the restored data, this record cannot be missing when a node starts.
+    /// The cluster settings in the backup are adapted to the new cluster on the way. Editing them here, and not after
+    /// the restore, ensures that no node ever starts with the old cluster's settings.
     async fn read_parts_for_new_cluster(
         &self,
         source: &mut Source,
         mut on_part: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
     ) -> anyhow::Result<BackupCheck> {
-        let cluster = source.cluster().to_owned();
-        // With these, a later restore can tell whether an old cluster has added to its backup since.
+        let old_cluster = source.cluster().to_owned();
         let last_backup_positions = source.last_backup_positions.clone();
         let mut totals = BackupCheck::default();
         let mut digest_change = 0;
 
         let edit_and_forward = async |mut part: BackupPart| {
-            let is_directory = part.head.group == GroupId::DIRECTORY;
-            let starts_group = part.from.is_empty();
-            if is_directory && starts_group {
-                let directory = directory_in(&part)?;
-                let now_ms = SystemClock::default().wall_ms();
-                let mut lineage = directory
-                    .lineage()
-                    .restored_from(&cluster, &last_backup_positions, now_ms);
-                lineage.is_rewound = !self.point_in_time.is_latest();
-
-                let directory = self.adapt_cluster_settings(directory, Edit::lineage(&lineage))?;
-                digest_change = replace_directory(&mut part.rows, &directory);
+            // The settings are in the first part of the Raft group `DIRECTORY`.
+            let is_settings_group = part.head.group == GroupId::DIRECTORY;
+            let is_first_part_of_group = part.from.is_empty();
+            if is_settings_group && is_first_part_of_group {
+                let old_settings = directory_in(&part)?;
+                let record_lineage = self.lineage_edit(&old_settings, &old_cluster, &last_backup_positions);
+                let new_settings = self.adapt_cluster_settings(old_settings, record_lineage)?;
+                digest_change = replace_directory(&mut part.rows, &new_settings);
             }
 
-            // Every part of a group repeats the group's digest. That is the wrapping sum of its rows' hashes, so adding
-            // the difference accounts for the edit.
-            if is_directory {
+            // Every part carries the digest of its whole group, so all of them need the correction. The digest is the
+            // wrapping sum of the rows' hashes.
+            if is_settings_group {
                 part.head.state.digest = part.head.state.digest.wrapping_add(digest_change);
             }
 
@@ -139,28 +136,41 @@ impl Restore {
         Ok(totals)
     }
 
-    /// Adapts the backup's cluster settings to the new cluster. `lineage` records which cluster it was restored from. A
-    /// rehearsal, which is only for inspection, is marked as such instead, and has no continuous backup.
-    fn adapt_cluster_settings(&self, mut settings: Directory, lineage: Edit) -> anyhow::Result<Directory> {
-        // The "follower" is `xcron backup follow`, the process that writes a continuous backup.
+    /// Builds the edit that adds `old_cluster` to the lineage, the list of clusters from which this data was restored.
+    ///
+    /// The lineage also stores `last_backup_positions`, which say how far the backups had got. From them, a later
+    /// restore can tell whether an old cluster has written more since.
+    fn lineage_edit(&self, settings: &Directory, old_cluster: &str, last_backup_positions: &[Tip]) -> Edit {
+        let now_ms = SystemClock::default().wall_ms();
+        let mut lineage = settings
+            .lineage()
+            .restored_from(old_cluster, last_backup_positions, now_ms);
+        lineage.is_rewound = !self.point_in_time.is_latest();
+        Edit::lineage(&lineage)
+    }
+
+    /// Turns the cluster settings from the backup into those of the new cluster.
+    ///
+    /// A real restore applies `record_lineage`, which notes the cluster that the data came from. A trial restore
+    /// (`--rehearsal`) is marked as a trial instead, and expects no continuous backup.
+    fn adapt_cluster_settings(&self, mut settings: Directory, record_lineage: Edit) -> anyhow::Result<Directory> {
+        // The "follower" is `xcron backup follow`. A problem that it reported concerns only the old cluster.
         let clear_backup_problem = Edit::follower_problem("");
         let mut edits = vec![clear_backup_problem];
         if self.rehearsal {
             let expect_no_backup = Edit::followed(None);
             edits.extend([expect_no_backup, Edit::rehearsal()]);
         } else {
-            edits.push(lineage);
+            edits.push(record_lineage);
         }
 
-        // The settings have no fields for these facts, and store each as a special entry in the table of rate limits
-        // (flows). So an edit can fail if that table is full.
+        // These edits are stored as special entries in the table of flows, so they can fail if that table is full.
         for edit in edits {
             match settings.edited(&edit) {
                 Some(edited) => settings = edited,
                 None if self.rehearsal => bail!("too many flows have limits, so the rehearsal cannot be recorded"),
                 None => {
-                    // A full table may have no room for the lineage, without which the new cluster cannot show that it
-                    // continues the old cluster's backup.
+                    // Without its lineage, the new cluster cannot prove that it may continue the old backup.
                     complain("warning: too many flows have limits, so the new cluster may need a new backup location");
                 }
             }
@@ -179,20 +189,27 @@ impl Restore {
         format!("restored into {} groups: {}\n{next}", groups.get(), source.manifest)
     }
 
-    /// Restores the backup into the empty directory `data`, and returns the message to print.
-    pub(super) async fn fill(&self, location: &str, data: PathBuf, hold_firing: bool) -> anyhow::Result<String> {
+    /// Restores the backup at `location` into the empty data directory `data`, and returns the message to print.
+    ///
+    /// With `hold_firing`, the new cluster runs no tasks until the operator resumes them.
+    pub(super) async fn restore_into_directory(
+        &self,
+        location: &str,
+        data: PathBuf,
+        hold_firing: bool,
+    ) -> anyhow::Result<String> {
         Restoring::check_empty(&data)?;
         let config = store_config()?;
         let mut source = self.point_in_time.open(location, &data, &config).await?;
-        let (groups, backup_metadata) = self.plan(&source)?;
+        let provenance = self.provenance(&source)?;
+        let groups = self.group_count(&source)?;
 
         let config = Config { data, groups, ..config };
-        // On hold, the new cluster runs nothing until the operator has reviewed it and resumes its runs. Only a plain
-        // restore of a single backup leaves that choice to the user.
+        // A rehearsal, a restore with `--until` and a restore of a continuous backup always start with runs paused.
         let pauses_runs =
             hold_firing || self.rehearsal || self.point_in_time.is_given() || source.is_continuous_backup();
         let mut restoring = Restoring::begin(&config)?;
-        restoring.set_provenance(backup_metadata);
+        restoring.set_provenance(provenance);
         if pauses_runs {
             restoring.hold_firing();
         }
@@ -202,10 +219,11 @@ impl Restore {
             .read_parts_for_new_cluster(&mut source, async |part| Ok(restoring.add(part)?))
             .await
             .with_context(failure_context)?;
+        // A restore is exact if the old cluster has done nothing since the backup.
         let is_exact = restoring.is_exact();
         restoring.finish(totals.finish()?).await.with_context(failure_context)?;
 
-        // A restore is exact if the old cluster has done nothing since the backup. Otherwise deleted tasks may be back.
+        // Tasks that were deleted after the backup are back, and would run as soon as the node starts.
         if !pauses_runs && !is_exact {
             complain(DELETED_TASKS_WARNING);
         }
@@ -223,53 +241,36 @@ impl Restore {
     ) -> anyhow::Result<ClusterFounded> {
         // The flag `--curl` prints requests instead of sending them, but a restore needs the responses.
         api.refuse_curl()?;
-        if let Ok(status) = api.lookup().cluster().await {
-            let text = format!(
-                "this node already belongs to cluster {}, and a restore never overwrites data",
-                status.cluster
-            );
-            return Err(CliError::new(Exit::Conflict, text)
-                .next("'xcron cluster status' shows it. To replace it, see doc/backup.md")
-                .into());
-        }
+        check_node_has_no_cluster(api).await?;
 
+        // A continuous backup is replayed into temporary files, which contain the tasks' data.
         process::make_files_private();
         let mut source = self
             .point_in_time
             .open(location, &std::env::temp_dir(), &store_config()?)
             .await?;
-        let (groups, backup_metadata) = self.plan(&source)?;
-        let has_run_since = backup_metadata.has_run_since;
+        let provenance = self.provenance(&source)?;
+        let groups = self.group_count(&source)?;
+        let has_run_since = provenance.has_run_since;
 
-        // All steps carry the same random id, by which the node tells this restore from another one.
-        let mut request = RestoreRequest::default();
-        request.restore = u32::try_from(SystemEntropy::default().next_u64() >> 32)?;
-        // A rehearsal creates a cluster for inspection only, which sends no callbacks.
-        if self.rehearsal {
-            request.rehearsal = Some(true);
-        }
+        // The upload is a sequence of numbered steps: `Begin`, one `Part` for each part of the backup, and `Finish`.
+        let mut request = self.new_upload_request()?;
         let begin = RestoreStep::Begin {
             groups,
-            provenance: backup_metadata,
+            provenance,
             allows_other_secret,
         };
-        send(api, &mut request, &begin).await?;
+        send_step(api, &mut request, &begin).await?;
 
         let upload_part = async |part| {
             request.number += 1;
-            send(api, &mut request, &RestoreStep::Part(part)).await.map(drop)
+            send_step(api, &mut request, &RestoreStep::Part(part)).await.map(drop)
         };
         let totals = self.read_parts_for_new_cluster(&mut source, upload_part).await?;
 
-        // Repeat the last step until the node has initialised the cluster.
         request.number += 1;
         let finish = RestoreStep::Finish(totals.finish()?);
-        let cluster = loop {
-            if let Some(cluster) = send(api, &mut request, &finish).await? {
-                break cluster;
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-        };
+        let cluster = send_until_cluster_exists(api, &mut request, &finish).await?;
 
         // Nothing is lost or repeated if the old cluster has stayed frozen since the backup.
         let is_exact = totals.is_frozen() && !has_run_since;
@@ -277,6 +278,49 @@ impl Restore {
         let pauses_runs = true;
         print(&self.report(groups, &source, &[STOP_OLD, &advice(pauses_runs, is_exact)]))?;
         Ok(cluster)
+    }
+
+    /// Builds the request that is reused for every step of one upload.
+    fn new_upload_request(&self) -> anyhow::Result<RestoreRequest> {
+        // The node uses this id to tell the steps of this restore from those of another one.
+        let random_id = u32::try_from(SystemEntropy::default().next_u64() >> 32)?;
+
+        let mut request = RestoreRequest::default();
+        request.restore = random_id;
+        // Set the field only if needed, because nodes before release 0.4.0 reject it.
+        if self.rehearsal {
+            request.rehearsal = Some(true);
+        }
+        Ok(request)
+    }
+}
+
+/// Fails if the node reports that it already belongs to a cluster.
+async fn check_node_has_no_cluster(api: &Api) -> anyhow::Result<()> {
+    let Ok(status) = api.lookup().cluster().await else {
+        return Ok(());
+    };
+
+    let text = format!(
+        "this node already belongs to cluster {}, and a restore never overwrites data",
+        status.cluster
+    );
+    Err(CliError::new(Exit::Conflict, text)
+        .next("'xcron cluster status' shows it. To replace it, see doc/backup.md")
+        .into())
+}
+
+/// Repeats the last step of a restore until the node has initialised the new cluster, and returns that cluster.
+async fn send_until_cluster_exists(
+    api: &Api,
+    request: &mut RestoreRequest,
+    last_step: &RestoreStep,
+) -> anyhow::Result<ClusterFounded> {
+    loop {
+        if let Some(cluster) = send_step(api, request, last_step).await? {
+            return Ok(cluster);
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -305,8 +349,13 @@ fn advice(pauses_runs: bool, is_exact: bool) -> String {
     .concat()
 }
 
-/// Sends one step of a restore, and retries while the node is unavailable. Returns the new cluster once it exists.
-async fn send(api: &Api, request: &mut RestoreRequest, step: &RestoreStep) -> anyhow::Result<Option<ClusterFounded>> {
+/// Stores `step` in `request` and sends it, with retries while the node is unavailable. Returns the new cluster if the
+/// node has initialised it by now, and `None` while the restore is still in progress.
+async fn send_step(
+    api: &Api,
+    request: &mut RestoreRequest,
+    step: &RestoreStep,
+) -> anyhow::Result<Option<ClusterFounded>> {
     request.step = BASE64_STANDARD.encode(step.encode());
 
     let mut retries = 0;
@@ -316,10 +365,11 @@ async fn send(api: &Api, request: &mut RestoreRequest, step: &RestoreStep) -> an
             Err(error) => error,
         };
 
-        // To "found" a cluster is to initialise it. This code means that the node has given up, so retrying is useless.
+        // `NotFounded` means that the node has given up initialising the cluster, so a retry cannot succeed.
         let has_restore_failed = error.problem().is_some_and(|problem| problem.code == Code::NotFounded);
         let error = anyhow::Error::from(error);
-        if has_restore_failed || Exit::of_error(&error) != Exit::Unavailable || retries == TRIES_MAX {
+        let is_retryable = !has_restore_failed && Exit::of_error(&error) == Exit::Unavailable;
+        if !is_retryable || retries == RETRIES_MAX {
             return Err(error);
         }
 

@@ -106,8 +106,8 @@ impl Point {
         self.open_for(ErrorWording::ExportDeleted, text, scratch, config).await
     }
 
-    /// Opens the backup at `location`, as of this restore point. A continuous backup is replayed in the directory
-    /// `scratch`.
+    /// Opens the backup at `location`, at the point in time that these flags select. A continuous backup is replayed in
+    /// the directory `scratch`. `wording` decides which command's flags the error messages mention.
     async fn open_for(
         &self,
         wording: ErrorWording,
@@ -141,8 +141,10 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    /// Loads the location's continuous backup, whose subdirectories each hold one series (a snapshot and its log). If
-    /// there is none, loads the backup at the location's root.
+    /// Detects which kind of backup the location holds, and loads it.
+    ///
+    /// A continuous backup has one subdirectory for each series, which is a full snapshot and the log of later writes.
+    /// A single backup has its manifest directly in the location.
     async fn load(self) -> anyhow::Result<Source> {
         let (manifest, listing) = tokio::join!(self.root.manifest(), series::names(&self.root));
 
@@ -157,17 +159,17 @@ impl Loader<'_> {
                 false
             }
             Err(error) => {
-                // Try a read first, because its error identifies a missing bucket or permission better than a listing's.
+                // A failed read explains a missing bucket or permission better, so return its error if it fails too.
                 self.root.read(MANIFEST).await?;
                 return Err(error);
             }
         };
 
-        // Prefer a continuous backup over a single backup that a release before 0.3.0 may have put beside it.
+        // Releases before 0.3.0 could write both kinds of backup to one location. Prefer the continuous one.
         if has_series {
-            let histories = series::survey(&self.root, &self.keys.all).await?;
-            if !histories.is_empty() {
-                return self.load_continuous(&histories).await;
+            let series_by_cluster = series::survey(&self.root, &self.keys.all).await?;
+            if !series_by_cluster.is_empty() {
+                return self.load_continuous(&series_by_cluster).await;
             }
         }
 
@@ -187,7 +189,8 @@ impl Loader<'_> {
         Ok(source)
     }
 
-    /// Loads a location that has a manifest of its own: a single backup, or one series of a continuous backup.
+    /// Loads the backup whose `manifest` is directly in the location. That is either a single backup, or one series (a
+    /// snapshot and its log) whose subdirectory the user has named within a continuous backup.
     async fn load_root(self, manifest: Manifest) -> anyhow::Result<Source> {
         let path = &self.root.text;
         if let Some(wanted) = self.wanted_cluster
@@ -197,7 +200,7 @@ impl Loader<'_> {
             return Err(CliError::new(Exit::NotFound, text).into());
         }
 
-        // Only the base snapshot of a series records its end time.
+        // The manifest of a single backup has no `ended_ms`.
         let is_series = manifest.details.ended_ms.is_some();
         if is_series {
             let history = [BackupSeries::inspect(self.root.clone(), &self.keys.all).await?];
@@ -210,38 +213,34 @@ impl Loader<'_> {
                 "{path} is not a continuous backup, so {flag} cannot choose a time"
             )));
         }
-        Source::unlock(self.root, manifest, &self.keys)
+        Source::from_manifest(self.root, manifest, &self.keys)
     }
 
-    /// Loads the latest base snapshot in `history` that ended by the restore point, and replays its log up to that
-    /// point. `history` has one cluster's series (each a base snapshot and its log), latest first.
+    /// Rebuilds the state at `self.until_ms` in a temporary store, by loading a snapshot and replaying its log.
+    ///
+    /// `history` lists one cluster's series, newest first. A series is a snapshot and the log of later writes.
     async fn restore_to_scratch_store(&self, history: &[BackupSeries]) -> anyhow::Result<Source> {
-        let (index, manifest) = self.choose_base(history).await?;
+        let (index, manifest) = self.choose_snapshot(history).await?;
+        let newer_series = &history[..index];
         let series = &history[index];
-        let mut source = Source::unlock(series.location.clone(), manifest, &self.keys)?;
+        let older_series = &history[index + 1..];
+        let mut source = Source::from_manifest(series.location.clone(), manifest, &self.keys)?;
 
         std::fs::create_dir_all(self.scratch).with_context(|| format!("cannot create {}", self.scratch.display()))?;
         let directory = TempDir::with_prefix_in(Restoring::SCRATCH_PREFIX, self.scratch)?;
         let mut store = Replaying::begin(directory.path(), self.config)?;
 
-        if let Err(error) = source.load_base(&mut store).await {
-            return Err(explain_base_error(error, series, &history[index + 1..]));
+        if let Err(error) = source.load_snapshot(&mut store).await {
+            return Err(explain_snapshot_error(error, series, older_series));
         }
         let log_file_count = series.length;
         let end_ms = source
             .replay_log(&mut store, log_file_count, self.until_ms, self.wording)
             .await?;
 
-        // The logs of newer series come after the restore point. Remember them, because an export of deleted tasks
-        // reads on from there.
-        for newer in history[..index].iter().rev() {
-            // A restore of the latest state passes over a newer series only if its snapshot has no manifest. Fail if
-            // that would lose writes.
-            if self.until_ms == LATEST && has_later_writes(newer, series, end_ms) {
-                let path = &newer.location.text;
-                let text = format!("{path}/{MANIFEST} is missing: the newest base is unfinished or lost");
-                return Err(self.wording.error_suggesting_time(text, end_ms));
-            }
+        // Remember the logs of the newer series, oldest first. `xcron export --deleted-since` reads them.
+        for newer in newer_series.iter().rev() {
+            self.check_no_writes_are_lost(newer, series, end_ms)?;
             source.unreplayed_logs.push((newer.location.clone(), 1..=newer.length));
         }
 
@@ -249,34 +248,57 @@ impl Loader<'_> {
         Ok(source)
     }
 
-    /// Returns the index and the manifest of the latest series whose base snapshot ended by the restore point.
+    /// Fails if the latest state was requested, but the series `skipped` has writes that the restored one lacks.
     ///
-    /// `history` lists the series (each a snapshot and its log) from latest to earliest. If all are too recent, the
-    /// error names the earliest time that can be restored.
-    async fn choose_base(&self, history: &[BackupSeries]) -> anyhow::Result<(usize, Manifest)> {
+    /// Such a restore skips a newer series only if its snapshot is unfinished. `end_ms` is the time that replaying the
+    /// log of `restored` has reached.
+    fn check_no_writes_are_lost(
+        &self,
+        skipped: &BackupSeries,
+        restored: &BackupSeries,
+        end_ms: u64,
+    ) -> anyhow::Result<()> {
+        if self.until_ms == LATEST && has_later_writes(skipped, restored, end_ms) {
+            let path = &skipped.location.text;
+            let text = format!("{path}/{MANIFEST} is missing: the newest base is unfinished or lost");
+            return Err(self.wording.error_suggesting_time(text, end_ms));
+        }
+        Ok(())
+    }
+
+    /// Finds the newest snapshot that was complete by `self.until_ms`. Returns its index in `history` and its manifest.
+    ///
+    /// `history` lists one cluster's series, newest first. A series is a snapshot and the log of later writes.
+    async fn choose_snapshot(&self, history: &[BackupSeries]) -> anyhow::Result<(usize, Manifest)> {
         let mut earliest_ms = None;
         for (index, series) in history.iter().enumerate() {
-            // A snapshot is finished once its manifest has been stored.
-            let has_manifest_file = series.finished_ms.is_some();
+            let is_unfinished = series.finished_ms.is_none();
             let began_too_late = series.start.began_ms > self.until_ms;
             let manifest = match &series.manifest {
                 Some(manifest) => manifest.clone(),
-                None if !has_manifest_file || began_too_late => continue,
+                // This snapshot could not be used anyway, so it does not matter that it has no readable manifest.
+                None if is_unfinished || began_too_late => continue,
                 // The manifest exists, but could not be decoded. Read it again to learn why.
                 None => series
                     .location
                     .manifest()
                     .await
-                    .map_err(|error| explain_base_error(error, series, &history[index + 1..]))?,
+                    .map_err(|error| explain_snapshot_error(error, series, &history[index + 1..]))?,
             };
 
-            // Reject a snapshot only if its manifest shows that it may contain writes from after the restore point.
             match manifest.details.ended_ms {
+                // This snapshot may contain writes from after the requested time, so try an older one.
                 Some(ended_ms) if ended_ms > self.until_ms => earliest_ms = Some(ended_ms),
                 _ => return Ok((index, manifest)),
             }
         }
 
+        Err(self.no_snapshot_error(earliest_ms))
+    }
+
+    /// The error for a backup that has no usable snapshot at the requested time. `earliest_ms` is the earliest time
+    /// that can be restored, or `None` if no snapshot has a manifest.
+    fn no_snapshot_error(&self, earliest_ms: Option<u64>) -> anyhow::Error {
         let reason = match (earliest_ms.map(rfc3339_ms), self.wording) {
             (None, _) => format!("cannot be restored to that time: none of its bases has a {MANIFEST}"),
             (Some(earliest), ErrorWording::Restore) => {
@@ -286,7 +308,7 @@ impl Loader<'_> {
                 format!("does not go back that far. To read all its deletes, pass --deleted-since {earliest}")
             }
         };
-        Err(CliError::new(Exit::NotFound, format!("{} {reason}", self.root.text)).into())
+        CliError::new(Exit::NotFound, format!("{} {reason}", self.root.text)).into()
     }
 }
 
@@ -296,9 +318,9 @@ fn is_damage(error: &anyhow::Error) -> bool {
     !error.is::<BackupError>()
 }
 
-/// Adds the path of `series` (a base snapshot and its log) to an error in reading its snapshot. If the snapshot is
-/// damaged, suggests restoring the latest of the `older` series that has a readable manifest.
-fn explain_base_error(error: anyhow::Error, series: &BackupSeries, older: &[BackupSeries]) -> anyhow::Error {
+/// Adds the location of `series` to an error from reading its snapshot. If the snapshot is damaged, also suggests a
+/// fallback: the first of the `older` series, which are sorted newest first, that has a readable manifest.
+fn explain_snapshot_error(error: anyhow::Error, series: &BackupSeries, older: &[BackupSeries]) -> anyhow::Error {
     let path = &series.location.text;
 
     if is_damage(&error)
@@ -333,8 +355,9 @@ enum ReplayStop {
 }
 
 impl Source {
-    /// Opens the backup with the key that its manifest names, if it is encrypted. No log is replayed yet.
-    fn unlock(mut location: Location, manifest: Manifest, keys: &Keys) -> anyhow::Result<Self> {
+    /// Creates a source for the snapshot that `manifest` describes. If the snapshot is encrypted, selects its key from
+    /// `keys`. No data is read yet.
+    fn from_manifest(mut location: Location, manifest: Manifest, keys: &Keys) -> anyhow::Result<Self> {
         location.key = keys.find(manifest.details.key.as_ref())?;
         let is_key_publicly_known = location.key.as_ref().is_some_and(|key| key.is_public);
         if is_key_publicly_known {
@@ -365,7 +388,7 @@ impl Source {
         instant_ms(&self.manifest.began_at).context("the backup has no valid time")
     }
 
-    async fn load_base(&mut self, store: &mut Replaying) -> anyhow::Result<()> {
+    async fn load_snapshot(&mut self, store: &mut Replaying) -> anyhow::Result<()> {
         let add_part = async |part: BackupPart| {
             let starts_group = part.from.is_empty();
             if starts_group {
@@ -378,8 +401,10 @@ impl Source {
         Ok(())
     }
 
-    /// Applies the backup's numbered log files to `store`, and stops before the first one that ends after `until_ms`.
-    /// Returns the time reached. Each file holds one batch of writes, and the checksum of the file before it.
+    /// Applies the log files 1 to `file_count` to `store`, and stops before the first one that ends after `until_ms`.
+    /// Returns the time that the store has reached.
+    ///
+    /// Also updates the manifest to describe the new state, and records the remaining files in `unreplayed_logs`.
     async fn replay_log(
         &mut self,
         store: &mut Replaying,
@@ -401,17 +426,18 @@ impl Source {
 
         while let Some(file) = files.next().await {
             progress.inc(1);
-            let damage_error = |cause: anyhow::Error| {
+            let damaged_file_error = |cause: anyhow::Error| {
                 let text = format!("{}/{}: {cause:#}", location.text, log_name(applied_files + 1));
                 wording.error_suggesting_time(text, reached_ms)
             };
 
+            // Each file has the checksum of the one before it, which reveals a missing or foreign file.
             let file = file.and_then(|file| check_chain(file, &previous_checksum, &self.manifest.cluster));
             let (batch, checksum) = match file {
                 Ok(file) => (file.read, file.checksum),
-                // The requested time has been reached exactly, so this file is not needed.
+                // Ignore an unreadable file if the store is already exactly at the requested time.
                 Err(_) if reached_ms == until_ms => break,
-                Err(error) if is_damage(&error) => return Err(damage_error(error)),
+                Err(error) if is_damage(&error) => return Err(damaged_file_error(error)),
                 Err(error) => {
                     return Err(error.context(format!("cannot read the log after {}", rfc3339_ms(reached_ms))));
                 }
@@ -426,7 +452,7 @@ impl Source {
             let on_delete = None;
             store
                 .replay_with(&batch, on_delete)
-                .map_err(|error| damage_error(error.into()))?;
+                .map_err(|error| damaged_file_error(error.into()))?;
 
             previous_checksum = checksum;
             applied_files += 1;
@@ -434,9 +460,11 @@ impl Source {
             record_replayed_batch(batch, &mut self.manifest, &mut self.last_log_indexes);
         }
 
-        self.unreplayed_logs
-            .push((location.clone(), applied_files + 1..=file_count));
-        if until_ms != LATEST && until_ms != reached_ms {
+        let remaining_files = applied_files + 1..=file_count;
+        self.unreplayed_logs.push((location.clone(), remaining_files));
+
+        let missed_requested_time = until_ms != LATEST && until_ms != reached_ms;
+        if missed_requested_time {
             self.check_stopped_close_to(until_ms, stop)
                 .map_err(|text| wording.error_suggesting_time(text, reached_ms))?;
         }
@@ -458,46 +486,50 @@ impl Source {
         Err(format!("{path} has no point at {}: {reason}", rfc3339_ms(until_ms)))
     }
 
-    /// Passes the log entries after the restore point to `take`, in order and without duplicates. A gap is an error.
+    /// Passes each batch of log entries after the restore point to `on_batch`, in order. Entries that appear in two
+    /// overlapping logs are passed only once. Fails if entries are missing.
     pub(crate) async fn read_log_after_restore_point(
         &self,
-        mut take: impl AsyncFnMut(LogRead) -> anyhow::Result<()>,
+        mut on_batch: impl AsyncFnMut(LogRead) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let mut last_log_indexes = self.last_log_indexes.clone();
-        for (location, numbers) in &self.unreplayed_logs {
+        for (location, file_numbers) in &self.unreplayed_logs {
             let path = &location.text;
-            let mut objects = stream::iter(numbers.clone())
+            let mut files = stream::iter(file_numbers.clone())
                 .map(|number| location.log_object(number))
                 .buffered(REQUESTS_AT_ONCE);
 
-            while let Some(object) = objects.next().await {
-                let mut object =
-                    object.with_context(|| format!("cannot read a log object of {path}; is its key in --key-file?"))?;
-                skip_known_entries(&mut object.read, &mut last_log_indexes)?;
-                take(object.read).await?;
+            while let Some(file) = files.next().await {
+                let file =
+                    file.with_context(|| format!("cannot read a log object of {path}; is its key in --key-file?"))?;
+                let mut batch = file.read;
+                skip_known_entries(&mut batch, &mut last_log_indexes)?;
+                on_batch(batch).await?;
             }
         }
         Ok(())
     }
 
-    /// Verifies each part of the backup and passes it to `take`. Returns the task counts and the digest.
+    /// Verifies each part of the backup and passes it to `on_part`. Returns the task counts and the digest.
+    ///
+    /// For a continuous backup, also stores these totals in the manifest.
     pub(crate) async fn read(
         &mut self,
-        mut take: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
+        mut on_part: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
     ) -> anyhow::Result<Inventory> {
         // A single backup is read straight from its files. A continuous one has been rebuilt in a temporary store.
         let Some((store, _)) = &self.scratch_store else {
-            return read_parts(&self.location, &self.manifest, take).await;
+            return read_parts(&self.location, &self.manifest, on_part).await;
         };
 
         let mut check = BackupCheck::default();
         for part in store.parts() {
             let part = part?;
             check.add(&part)?;
-            take(part).await?;
+            on_part(part).await?;
         }
 
-        // The manifest still has the totals of the base snapshot. This replaces them, and returns the new ones.
+        // The manifest's totals predate the log replay. `count` overwrites them, and returns the new totals.
         self.manifest.count(&check)
     }
 }
@@ -524,20 +556,20 @@ fn check_chain(object: LogObject, link: &ChainLink, cluster: &str) -> anyhow::Re
     Ok(object)
 }
 
-/// Removes from `batch` the entries that each Raft group has seen already, and advances the groups' `last_log_indexes`.
-/// Entries repeat because a continuous backup starts a new log with each full snapshot, and the old log overlaps the
-/// new one.
+/// Removes the log entries from `batch` that have been seen already. `last_log_indexes` has the last index seen for
+/// each Raft group, and is advanced past the batch. Fails if entries are missing before the batch.
+///
+/// Entries repeat because each snapshot starts a new log, which overlaps the end of the previous one.
 fn skip_known_entries(batch: &mut LogRead, last_log_indexes: &mut [u64]) -> anyhow::Result<()> {
     for (last_index, slice) in last_log_indexes.iter_mut().zip(&mut batch.slices) {
-        // `last_index` is the index of the group's last known entry, and the slice starts after the index
-        // `slice.after`.
+        // For example, a slice with `after == 10` starts at index 11. If `last_index` is 12, two entries are known.
         let Some(known_count) = last_index.checked_sub(slice.after) else {
             anyhow::bail!("the backup has a gap before {}", rfc3339_ms(batch.began_ms));
         };
         let known_count = usize::try_from(known_count)?;
 
         if known_count > slice.entries.len() {
-            // The digest describes an earlier state than the one that the group has reached.
+            // The slice ends before `last_index`, so its digest describes an outdated state and must not be verified.
             slice.digest = None;
             slice.entries.clear();
         } else {

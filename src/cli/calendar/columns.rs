@@ -24,9 +24,11 @@ const FORMATS: [&str; 8] = [
     "dmy", "mdy", "%d.%m.%y", "%d/%m/%y", "%m/%d/%y", "%d-%m-%y", "%d-%b-%y", "%d %b %y",
 ];
 
-/// Whether a cell looks like a date, even one that cannot be parsed: it starts with a digit and has several numbers, or
-/// it has a month's name and two numbers.
+/// Guesses whether a table cell was meant as a date, even if it cannot be parsed as one.
 pub(super) fn is_meant_as_date(cell: &str) -> bool {
+    /// A text of this many bytes is more likely a sentence that mentions a date.
+    const PROSE_BYTES_MIN: usize = 32;
+
     if cell.parse::<Date>().is_ok() {
         return true;
     }
@@ -37,8 +39,9 @@ pub(super) fn is_meant_as_date(cell: &str) -> bool {
         0 | 1 => false,
         // A date without a year, such as 12/24 or 12月24日.
         2 if starts_with_digit && cell.contains(['/', '月']) => true,
-        // A date such as "24 Dec 2027". A long text is more likely prose.
-        2 => cell.len() < 32 && has_month_name(cell),
+        // A date such as "24 Dec 2027".
+        2 => cell.len() < PROSE_BYTES_MIN && has_month_name(cell),
+        // A date with three or more numbers, such as 24.12.2027.
         _ => starts_with_digit,
     }
 }
@@ -49,14 +52,17 @@ fn has_month_name(cell: &str) -> bool {
         .any(|start| words::is_in("jan feb mar apr may jun jul aug sep oct nov dec", start))
 }
 
-/// Returns `--date-format`, or else the only format that fits all cells. `None` if no cell needs a format. Fails if the
-/// format is ambiguous.
-pub(super) fn date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Option<&'r str>, String> {
+/// Determines the format of the table's dates, such as `dmy` for 24/12/2027. Uses `--date-format` if given, and
+/// otherwise the only format that fits all cells.
+///
+/// Returns `None` if all dates can be parsed without a format. Fails if no format or several formats fit.
+pub(super) fn detect_date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Option<&'r str>, String> {
     if flags.date_format.is_some() {
         return Ok(flags.date_format.as_deref());
     }
 
     let mut candidates = FORMATS.to_vec();
+    // The first cell that needs a format, for error messages.
     let mut example = None;
     for Row { file_position, cells } in rows {
         for (heading, cell) in cells {
@@ -65,7 +71,7 @@ pub(super) fn date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Op
                 continue;
             }
 
-            // A cell that fits no format is not a date, so it rules out none of them.
+            // Keep only the formats that fit this cell. A cell that fits no format at all is not a date, so ignore it.
             let fits = |date_format: &&str| read_date(cell, Some(date_format)).is_some();
             if FORMATS.iter().any(fits) {
                 candidates.retain(fits);
@@ -78,7 +84,7 @@ pub(super) fn date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Op
         return Ok(None);
     };
     match candidates[..] {
-        // The other formats have a two-digit year, and are never chosen without the user's consent.
+        // Choose only these two automatically. The others have a two-digit year, which the user must confirm.
         [only @ ("dmy" | "mdy")] => Ok(Some(only)),
         [] => Err(format!(
             "{file_position}: {cell:?} has another format than later dates: write them all alike"
@@ -113,7 +119,7 @@ fn by_heading<'r>(rows: &'r [Row], date_format: Option<&str>) -> BTreeMap<&'r st
 }
 
 /// Counts the distinct cell values that contain a letter.
-fn variety(cells: &[Cell<'_>]) -> usize {
+fn count_distinct_texts(cells: &[Cell<'_>]) -> usize {
     cells
         .iter()
         .map(|cell| cell.text)
@@ -145,9 +151,10 @@ enum UnclearContent {
 }
 
 impl UnclearContent {
-    /// The error that asks for the role of the column `heading`.
-    fn question(self, heading: &str, example: &Cell<'_>) -> String {
-        let (content, choices) = match self {
+    /// Builds the error that asks the user to state the role of the column `heading` with `--column`. The message says
+    /// what the column contains, quotes `example`, and lists the roles that suit such content.
+    fn error_message(self, heading: &str, example: &Cell<'_>) -> String {
+        let (content, suitable_roles) = match self {
             Self::Dates => ("further dates", "end, observed (instead of the date), holiday, workday"),
             Self::YesOrNo => ("yes and no", "holiday, workday, kind"),
             Self::Durations => ("numbers that may be durations", "days, kind"),
@@ -158,16 +165,14 @@ impl UnclearContent {
             text, file_position, ..
         } = example;
         format!(
-            "{file_position}: the column {heading:?} has {content}, such as {text:?}: pass --column HEADING=ROLE, where the role is {choices} or ignore"
+            "{file_position}: the column {heading:?} has {content}, such as {text:?}: pass --column HEADING=ROLE, where the role is {suitable_roles} or ignore"
         )
     }
 }
 
-/// Maps each heading to its column's role. Fails if a column with an unknown role could affect the dates.
-///
-/// A role comes from `--column`, or else from a known heading, or else from the cells. The main column of dates
-/// needs no role, because the row parser reads dates from columns of unknown role too.
-pub(super) fn roles<'r>(
+/// Decides the role of each column of a holiday table, such as the end date or the holiday's name. Returns the roles by
+/// heading. Fails if a column whose role is unknown could affect the dates, so that it is never dropped silently.
+pub(super) fn assign_roles<'r>(
     rows: &'r [Row],
     flags: &ImportFlags,
     date_format: Option<&str>,
@@ -179,40 +184,31 @@ pub(super) fn roles<'r>(
 
     let mut roles = BTreeMap::new();
     for (&heading, cells) in &columns {
-        let role = match words::column(heading) {
-            // Some tables use the date as the row's id.
-            Column::Ignored if is_id_heading(heading) && has_dates(cells, date_format) => Column::Unknown,
-            role => role,
-        };
-        roles.insert(heading, user_choice_for(&flags.columns, heading).unwrap_or(role));
+        let user_choice = user_choice_for(&flags.columns, heading);
+        let role = user_choice.unwrap_or(role_from_heading(heading, cells, date_format));
+        roles.insert(heading, role);
     }
 
-    // Set the main column of dates aside, and judge the other columns by their content.
+    // The main column of dates needs no check. The row parser reads its dates even if its role is `Unknown`.
     let main_date_heading = main_date_column(&columns, &roles, rows.len(), date_format);
     if let Some(heading) = main_date_heading {
         columns.remove(heading);
     }
+
+    let table = TableContext {
+        row_count: rows.len(),
+        date_format,
+        has_main_date_column: main_date_heading.is_some(),
+        user_declared_content: flags.declared_content.is_some(),
+    };
     for (&heading, cells) in &columns {
-        let unclear_content = match roles[heading] {
-            Column::Unknown | Column::Remark if has_dates(cells, date_format) => UnclearContent::Dates,
-            Column::Unknown if cells.len() == rows.len() && repeats_row_number_or_date(cells) => {
+        match check_content(roles[heading], cells, &table) {
+            ContentCheck::KeepRole => {}
+            ContentCheck::Redundant => {
                 roles.insert(heading, Column::Ignored);
-                continue;
             }
-            Column::Unknown if cells.iter().all(|cell| words::yes_or_no(cell.text).is_some()) => {
-                // Tolerate this column if the user has said what the dates are, as with `--as holidays`.
-                if flags.declared_content.is_some() {
-                    continue;
-                }
-                UnclearContent::YesOrNo
-            }
-            Column::Unknown | Column::Remark if cells.iter().all(is_duration) => UnclearContent::Durations,
-            Column::Unknown if main_date_heading.is_some() && cells.iter().all(|cell| is_meant_as_date(cell.text)) => {
-                UnclearContent::UnreadableDates
-            }
-            _ => continue,
-        };
-        return Err(unclear_content.question(heading, &cells[0]));
+            ContentCheck::Unclear(content) => return Err(content.error_message(heading, &cells[0])),
+        }
     }
 
     let has_names = roles.values().any(|role| *role == Column::Name);
@@ -222,12 +218,69 @@ pub(super) fn roles<'r>(
     Ok(roles)
 }
 
+/// The role that a column's heading suggests, or `Unknown` if the heading is not recognised.
+fn role_from_heading(heading: &str, cells: &[Cell<'_>], date_format: Option<&str>) -> Column {
+    match words::column(heading) {
+        // An id column is normally ignored, but some tables use the date as the row's id.
+        Column::Ignored if is_id_heading(heading) && has_dates(cells, date_format) => Column::Unknown,
+        role => role,
+    }
+}
+
+/// The facts about the whole table that are needed to judge one of its columns.
+struct TableContext<'a> {
+    row_count: usize,
+    date_format: Option<&'a str>,
+    has_main_date_column: bool,
+    /// Whether the user has said what the dates are, as with `--as holidays`.
+    user_declared_content: bool,
+}
+
+/// The result of inspecting a column's cells.
+enum ContentCheck {
+    KeepRole,
+    /// The column only numbers the rows or repeats a part of their dates, so it can be ignored.
+    Redundant,
+    /// The column could affect the dates, so the user must state its role.
+    Unclear(UnclearContent),
+}
+
+/// Checks whether an unrecognised column, or a column of remarks, has content that could affect the imported dates.
+/// Columns with any other `role` always keep it.
+fn check_content(role: Column, cells: &[Cell<'_>], table: &TableContext<'_>) -> ContentCheck {
+    let fills_every_row = cells.len() == table.row_count;
+
+    match role {
+        Column::Unknown | Column::Remark if has_dates(cells, table.date_format) => {
+            ContentCheck::Unclear(UnclearContent::Dates)
+        }
+        Column::Unknown if fills_every_row && repeats_row_number_or_date(cells) => ContentCheck::Redundant,
+        Column::Unknown if cells.iter().all(|cell| words::yes_or_no(cell.text).is_some()) => {
+            // Yes and no may say which rows are holidays. That is settled if the user has said what the dates are.
+            if table.user_declared_content {
+                ContentCheck::KeepRole
+            } else {
+                ContentCheck::Unclear(UnclearContent::YesOrNo)
+            }
+        }
+        Column::Unknown | Column::Remark if cells.iter().all(is_duration) => {
+            ContentCheck::Unclear(UnclearContent::Durations)
+        }
+        Column::Unknown if table.has_main_date_column && cells.iter().all(|cell| is_meant_as_date(cell.text)) => {
+            ContentCheck::Unclear(UnclearContent::UnreadableDates)
+        }
+        _ => ContentCheck::KeepRole,
+    }
+}
+
 fn is_id_heading(heading: &str) -> bool {
     words::is_in("id index", heading)
 }
 
-/// Chooses the table's main column of dates, which has each row's only or first day. Prefers a recognised heading, then
-/// the most cells, then the earliest first date.
+/// Returns the heading of the column that has each row's date, or its start date if the row spans several days.
+///
+/// Among several columns of dates, prefers a recognised heading, then the fewest empty cells, then the earliest date in
+/// the first cell.
 fn main_date_column<'r>(
     columns: &BTreeMap<&'r str, Vec<Cell<'r>>>,
     roles: &BTreeMap<&str, Column>,
@@ -235,8 +288,7 @@ fn main_date_column<'r>(
     date_format: Option<&str>,
 ) -> Option<&'r str> {
     let candidates = columns.iter().filter(|(heading, cells)| {
-        // A table lists either days off, under a heading such as "Holiday", or all business days, under one such as
-        // "Trading day".
+        // The heading is either unrecognised, or says which days the table lists, such as "Holiday" or "Trading day".
         let may_be_main_column = matches!(
             roles[*heading],
             Column::Unknown | Column::MarksDaysAs(DayType::DayOff | DayType::ListedBusinessDay)
@@ -259,12 +311,12 @@ fn guess_name_column<'r>(
     roles: &BTreeMap<&str, Column>,
 ) -> Option<&'r str> {
     let mut best_heading = None;
-    let mut best_variety = 0;
+    let mut best_text_count = 0;
     for (&heading, cells) in columns {
-        let variety = variety(cells);
-        if roles[heading] == Column::Unknown && variety > best_variety {
+        let text_count = count_distinct_texts(cells);
+        if roles[heading] == Column::Unknown && text_count > best_text_count {
             best_heading = Some(heading);
-            best_variety = variety;
+            best_text_count = text_count;
         }
     }
     best_heading

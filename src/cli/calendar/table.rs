@@ -17,8 +17,8 @@ const DATES_PER_ROW_MAX: usize = 31;
 /// Converts the rows of a table into calendar entries. The date format, the columns' roles, and whether end dates are
 /// inclusive come from `flags`, or are inferred from the table.
 pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, String> {
-    let date_format = columns::date_format(rows, flags)?;
-    let roles = columns::roles(rows, flags, date_format)?;
+    let date_format = columns::detect_date_format(rows, flags)?;
+    let roles = columns::assign_roles(rows, flags, date_format)?;
     let parsed_rows = parse_rows(rows, &roles, date_format)?;
 
     let end = match flags.end {
