@@ -70,8 +70,9 @@ impl Seniority {
         free.saturating_sub(wanted_ahead)
     }
 
-    /// Records that a node has asked for `wanted` slots of a rate or concurrency limit, and got `granted`. If it lacks
-    /// any, the node waits in line with its `rank`, until its next request is overdue.
+    /// Puts a node in line for a flow's free slots if it was `granted` fewer than it `wanted`. `rank` is its place.
+    ///
+    /// The node will ask again in `next_request_in_us`. If it does not, it may have died, and loses its place.
     pub(super) fn note_grant(
         &mut self,
         mut rank: Rank,
@@ -84,7 +85,7 @@ impl Seniority {
             return;
         }
 
-        // Among nodes whose runs are equally old, the one that was served last goes last.
+        // The time of the latest grant breaks ties between ranks, so that nodes with equally old runs take turns.
         if granted > 0 {
             rank.granted_at_us = now_us;
         }

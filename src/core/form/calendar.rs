@@ -5,6 +5,8 @@ use xcron_types::calendars::CalendarDefinition;
 use xcron_types::json::{Date, Invalid, malformed, must_be};
 use xcron_types::limits::{CALENDAR_DATES_MAX, CALENDAR_YEAR_MAX};
 
+/// Days are stored as a count from the start of this year.
+const EPOCH_YEAR: i16 = 1970;
 const SATURDAY_AND_SUNDAY: u8 = 0b100_0001;
 const DAY_NAMES: [&str; 7] = [
     "sunday",
@@ -30,9 +32,12 @@ pub fn read(given: &CalendarDefinition) -> Result<BusinessDays, Invalid> {
     };
     let days = BusinessDays {
         weekend,
-        holidays: sorted_days("holidays", &given.holidays)?,
-        workdays: sorted_days("workdays", &given.workdays)?,
-        valid_until: sorted_days("valid_until", given.valid_until.as_slice())?.pop(),
+        holidays: read_sorted_days("holidays", &given.holidays)?,
+        workdays: read_sorted_days("workdays", &given.workdays)?,
+        valid_until: given
+            .valid_until
+            .map(|date| read_day("valid_until", date))
+            .transpose()?,
     };
 
     for day in &days.workdays {
@@ -59,17 +64,24 @@ fn weekday_bits(names: &[String]) -> Result<u8, Invalid> {
     Ok(bits)
 }
 
-fn sorted_days(field: &str, dates: &[Date]) -> Result<Vec<Day>, Invalid> {
-    if let Some(date) = dates
-        .iter()
-        .find(|date| !(1970..=CALENDAR_YEAR_MAX).contains(&date.0.year()))
-    {
+/// Validates a date, and converts it to its stored form. `field` is the field name for errors.
+fn read_day(field: &str, date: Date) -> Result<Day, Invalid> {
+    let Date(civil_date) = date;
+    if !(EPOCH_YEAR..=CALENDAR_YEAR_MAX).contains(&civil_date.year()) {
         return Err(malformed(format!(
-            "`{field}` has {date}, but dates must be from 1970 to {CALENDAR_YEAR_MAX}"
+            "`{field}` has {date}, but dates must be from {EPOCH_YEAR} to {CALENDAR_YEAR_MAX}"
         )));
     }
+    Ok(Day::of(civil_date))
+}
 
-    let mut days: Vec<Day> = dates.iter().map(|date| Day::of(date.0)).collect();
+/// Validates a list of dates, and returns it sorted and without duplicates.
+fn read_sorted_days(field: &str, dates: &[Date]) -> Result<Vec<Day>, Invalid> {
+    let mut days = Vec::with_capacity(dates.len());
+    for &date in dates {
+        days.push(read_day(field, date)?);
+    }
+
     days.sort_unstable();
     days.dedup();
     Ok(days)

@@ -20,13 +20,19 @@ use xcron_types::v1::{self as api, StatusPattern};
 /// The stored `timeout_ms` of a callback that leaves its timeout to the node's settings.
 const USE_NODE_TIMEOUT: u64 = 0;
 
+// A class of HTTP statuses is stored as its first digit.
+const ANY_2XX: u16 = 2;
+const ANY_4XX: u16 = 4;
+const ANY_5XX: u16 = 5;
+
 /// Like [`from_spec`], for the type of earlier releases.
 pub fn read(given: xcron_types::task::Callback) -> Result<Callback, Invalid> {
     from_spec(json::convert(given).map_err(|error| malformed(format!("`callback` {error}")))?)
 }
 
-/// Validates a callback and converts it to its stored form. The URL is checked separately, so that schedule errors are
-/// reported before URL errors.
+/// Validates a callback from a request, and converts it to its stored form.
+///
+/// Does not validate `url`. The caller does that later with [`check_url`], so that schedule errors are reported first.
 pub fn from_spec(given: api::Callback) -> Result<Callback, Invalid> {
     let api::Callback {
         url,
@@ -53,30 +59,32 @@ pub fn from_spec(given: api::Callback) -> Result<Callback, Invalid> {
     let (body_format, body) = read_body(method, body, body_text, body_base64)?;
     check_body_size(body.len())?;
     check_content_type(content_type.as_deref())?;
-    let headers = self::headers(headers)?;
+    let headers = read_headers(headers)?;
 
-    // Few tasks set these options, so they are boxed to keep a callback small.
+    // `Handling` groups the options that few tasks set. It is stored in a box, to keep a callback small.
     let rare_options = Handling {
         capture: capture.map(Into::into),
         success_if: success_if
-            .map(|given| handling::success_if(given, method))
+            .map(|given| handling::read_success_if(given, method))
             .transpose()?,
-        completion: completion.as_ref().map(handling::completion).transpose()?,
-        batch_max: batch.as_ref().map(handling::batch_max).transpose()?,
+        completion: completion.as_ref().map(handling::read_completion).transpose()?,
+        batch_max: batch.as_ref().map(handling::read_batch_max).transpose()?,
         is_template: template == Some(true),
     };
     let callback = Callback {
         url,
         method,
-        secret_headers: self::secret_headers(secret_headers, &headers)?,
+        secret_headers: read_secret_headers(secret_headers, &headers)?,
         headers,
         body,
         form: body_format,
         content_type,
         timeout_ms: duration_within("callback.timeout", timeout, 1..=ATTEMPT_TIMEOUT_MS_MAX)?
             .unwrap_or(USE_NODE_TIMEOUT),
-        success: success.as_deref().map_or(Ok(Success::default()), self::success)?,
-        on_result: on_result.map(self::on_result).transpose()?,
+        success: success
+            .as_deref()
+            .map_or(Ok(Success::default()), read_success_statuses)?,
+        on_result: on_result.map(read_on_result).transpose()?,
         sign_with,
         handling: rare_options.boxed(),
     };
@@ -134,7 +142,7 @@ pub fn check_name(field: &str, name: &str) -> Result<TaskId, Invalid> {
 }
 
 /// Validates `callback.headers`, and returns them sorted and with lower-case names.
-fn headers(given: BTreeMap<String, String>) -> Result<Vec<(String, String)>, Invalid> {
+fn read_headers(given: BTreeMap<String, String>) -> Result<Vec<(String, String)>, Invalid> {
     if given.len() > HEADERS_MAX {
         return Err(sizes::too_many_headers());
     }
@@ -147,30 +155,29 @@ fn headers(given: BTreeMap<String, String>) -> Result<Vec<(String, String)>, Inv
 
     for (index, (name, value)) in headers.iter().enumerate() {
         let is_repeated = headers[..index].iter().any(|(other, _)| other == name);
-        let fault = if is_repeated {
-            Some("it is given twice")
-        } else {
-            header_fault(name, value)
-        };
-        let Some(fault) = fault else {
-            continue;
-        };
-
-        let hint = if name == "content-type" {
-            "; use `callback.content_type`"
-        } else {
-            ""
-        };
-        return Err(malformed(format!(
-            "`callback.headers` cannot have {name:?}: {fault}{hint}"
-        )));
+        if is_repeated {
+            return Err(header_error(name, "it is given twice"));
+        }
+        if let Some(problem) = header_fault(name, value) {
+            return Err(header_error(name, problem));
+        }
     }
     Ok(headers)
 }
 
+/// Builds the error for a header that is not allowed in `callback.headers`.
+fn header_error(name: &str, problem: &str) -> Invalid {
+    let hint = if name == "content-type" {
+        "; use `callback.content_type`"
+    } else {
+        ""
+    };
+    malformed(format!("`callback.headers` cannot have {name:?}: {problem}{hint}"))
+}
+
 /// Normalises `callback.secret_headers`. Each name must be in `headers`, because a misspelt name would leave the secret
 /// visible.
-fn secret_headers(mut names: Vec<String>, headers: &[(String, String)]) -> Result<Vec<String>, Invalid> {
+fn read_secret_headers(mut names: Vec<String>, headers: &[(String, String)]) -> Result<Vec<String>, Invalid> {
     for name in &mut names {
         name.make_ascii_lowercase();
         if !headers.iter().any(|(header, _)| header == name) {
@@ -184,16 +191,9 @@ fn secret_headers(mut names: Vec<String>, headers: &[(String, String)]) -> Resul
     Ok(names)
 }
 
-/// Converts `callback.success` to a sorted list of statuses, in which a single digit stands for its whole class.
-fn success(patterns: &[StatusPattern]) -> Result<Success, Invalid> {
-    let status = |StatusPattern(pattern): &StatusPattern| match pattern.as_str() {
-        "2xx" => Some(2),
-        "4xx" => Some(4),
-        "5xx" => Some(5),
-        number => number.parse().ok().filter(|status| (200..=599).contains(status)),
-    };
-
-    let statuses: Option<Vec<u16>> = patterns.iter().map(status).collect();
+/// Validates `callback.success`, the HTTP statuses that count as success, and converts it to a sorted list.
+fn read_success_statuses(patterns: &[StatusPattern]) -> Result<Success, Invalid> {
+    let statuses: Option<Vec<u16>> = patterns.iter().map(parse_status).collect();
     let expected = r#"a non-empty array of statuses from 200 to 599, "2xx", "4xx" or "5xx""#;
     let mut statuses = statuses
         .filter(|statuses| !statuses.is_empty())
@@ -201,11 +201,23 @@ fn success(patterns: &[StatusPattern]) -> Result<Success, Invalid> {
 
     statuses.sort_unstable();
     statuses.dedup();
-    // Store an explicit "2xx" like the default, so that equivalent tasks compare equal.
-    Ok(Success(if statuses == [2] { Vec::new() } else { statuses }))
+
+    // The default, "2xx" alone, is always stored as an empty list, so that equivalent tasks compare equal.
+    let is_default = statuses == [ANY_2XX];
+    Ok(Success(if is_default { Vec::new() } else { statuses }))
 }
 
-fn on_result(api::OnResult { url, when, .. }: api::OnResult) -> Result<OnResult, Invalid> {
+/// Parses an HTTP status such as "204", or a class of statuses such as "4xx". `None` if the pattern is invalid.
+fn parse_status(StatusPattern(pattern): &StatusPattern) -> Option<u16> {
+    match pattern.as_str() {
+        "2xx" => Some(ANY_2XX),
+        "4xx" => Some(ANY_4XX),
+        "5xx" => Some(ANY_5XX),
+        number => number.parse().ok().filter(|status| (200..=599).contains(status)),
+    }
+}
+
+fn read_on_result(api::OnResult { url, when, .. }: api::OnResult) -> Result<OnResult, Invalid> {
     url::check(&url).map_err(|error| Invalid::new(Fault::BadUrl, format!("`callback.on_result.url` {error}")))?;
     let when = match when {
         None => Verdicts::TOLD.iter().map(|(_, verdict)| *verdict).collect(),
@@ -223,36 +235,43 @@ pub fn check_url(url: &str) -> Result<(), Invalid> {
     url::check(url).map_err(|error| Invalid::new(Fault::BadUrl, format!("`callback.url` {error}")))
 }
 
-/// Ensures that no hidden value (`***`, as responses show a secret) is stored: each is replaced with the secret from
-/// the `old` callback, or else the callback is refused.
+/// Replaces each `***` in the callback's headers and URLs with the secret that the `old` callback has there. Fails if
+/// there is no such secret, or if the callback becomes too large.
 ///
-/// The URL's scheme, host and port must be unchanged, so that a client cannot send a secret that it may not read to
-/// another host. Also fails if the callback becomes too large.
+/// Responses show secrets as `***`, so a client that reads a task and writes it back sends them in that form.
 pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<(), Invalid> {
-    let missing_secret_error = |field: &str, name: &str, hint: &str| {
-        malformed(format!(
-            "`{field}` needs the value of {name:?}: {HIDDEN:?} stands for a stored value, but none is stored under this name for \
-             this scheme, host and port{hint}"
-        ))
-    };
-
-    let at_same_target = old.filter(|old| target_of(&old.url) == target_of(&callback.url));
-    let restored = callback.restore_secrets(at_same_target);
-    restored.map_err(|name| missing_secret_error("callback.headers", &name, ""))?;
+    // Reuse secrets only for the same scheme, host and port. Otherwise a client could have them sent to its own server.
+    let old_at_same_host = old.filter(|old| target_of(&old.url) == target_of(&callback.url));
+    if let Err(header) = callback.restore_secrets(old_at_same_host) {
+        return Err(missing_secret_error("callback.headers", &header, ""));
+    }
 
     for (field, url) in callback.urls_mut() {
-        let mut old_urls = old.into_iter().flat_map(Callback::urls);
-        let matching =
-            old_urls.find(|(old_field, old_url)| *old_field == field && target_of(old_url) == target_of(url));
-
-        // An empty URL has no secrets, so without a match every `***` is refused.
-        let old_url = matching.map_or("", |(_, old_url)| old_url);
-
-        // The client may have meant literal asterisks, so the error suggests their percent-encoded form, `ASTERISKS`.
-        let restored = secret::restored(url, old_url);
-        *url = restored
-            .map_err(|name| missing_secret_error(field, &name, &format!(". Write {ASTERISKS} for three asterisks")))?;
+        // Without an old URL there are no secrets to restore, so any `***` is an error.
+        let old_url = old.and_then(|old| url_at_same_host(old, field, url)).unwrap_or("");
+        *url = secret::restored(url, old_url).map_err(|parameter| {
+            let hint = format!(". Write {ASTERISKS} for three asterisks");
+            missing_secret_error(field, &parameter, &hint)
+        })?;
     }
 
     sizes::check(callback, old)
+}
+
+/// Returns the URL that `old` has in `field`, if it has the same scheme, host and port as `new_url`.
+fn url_at_same_host<'c>(old: &'c Callback, field: &str, new_url: &str) -> Option<&'c str> {
+    let (_, old_url) = old.urls().find(|(old_field, _)| *old_field == field)?;
+    if target_of(old_url) == target_of(new_url) {
+        Some(old_url.as_str())
+    } else {
+        None
+    }
+}
+
+/// Builds the error for a `***` that matches no stored secret. `name` is the header or query parameter.
+fn missing_secret_error(field: &str, name: &str, hint: &str) -> Invalid {
+    malformed(format!(
+        "`{field}` needs the value of {name:?}: {HIDDEN:?} stands for a stored value, but none is stored under this name for \
+         this scheme, host and port{hint}"
+    ))
 }

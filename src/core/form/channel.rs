@@ -13,44 +13,35 @@ use xcron_types::limits::{CHANNEL_SECRET_BYTES_MAX, MAIL_RECIPIENTS_MAX};
 /// Limits of RFC 5321: bytes of an address, and of its part before the `@`.
 const ADDRESS_BYTES_MAX: usize = 254;
 const LOCAL_PART_BYTES_MAX: usize = 64;
+/// Maximum length of each dot-separated part of a host name (RFC 1035).
+const DOMAIN_LABEL_BYTES_MAX: usize = 63;
 
-/// Validates a channel and converts it to its stored form. Where the request has `***`, the possibly encrypted secret
-/// of `old` is kept.
+/// Validates an alert channel from a request, and converts it to its stored form.
 ///
-/// A secret is kept only if the channel's kind and its URL's scheme, host and port are unchanged, so that a client
-/// cannot send a secret that it may not read to another host. No error message quotes a secret.
+/// Responses show the channel's URL and secret as `***`. A request may send `***` back to keep the value that the `old`
+/// channel has. No error message quotes a secret.
 pub fn read(given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, Invalid> {
     refuse_fields_of_other_kinds(&given)?;
     let kind = given.kind;
     let old = old.filter(|old| old.kind == kind);
 
+    // `target` is the URL's scheme, host and port. The rest of the URL may contain a token, so it is a secret.
     let (target, url) = if given.url == HIDDEN {
-        let old = old.ok_or_else(|| nothing_to_keep("url", "this name and kind"))?;
+        let old = old.ok_or_else(|| no_stored_value_error("url", "this name and kind"))?;
         (old.target.clone(), old.url.clone())
     } else {
         (target_of(kind, &given.url)?, Secret(given.url.clone()))
     };
 
-    let (secret_field, given_secret) = match kind {
-        ChannelKind::Email => ("password", &given.password),
-        _ => ("secret", &given.secret),
-    };
-    let secret = match given_secret.as_deref() {
-        Some(HIDDEN) => {
-            let kept = old
-                .filter(|old| old.target == target)
-                .and_then(|old| old.secret.clone());
-            Some(kept.ok_or_else(|| nothing_to_keep(secret_field, "this name, kind and host"))?)
-        }
-        Some(text) => Some(Secret(credential(secret_field, text)?)),
-        None => None,
-    };
+    // Keep a secret only for the same target. Otherwise a client could have it sent to its own server.
+    let old_at_same_target = old.filter(|old| old.target == target);
+    let secret = read_secret(&given, old_at_same_target)?;
 
     if let Some(name) = &given.sign_with {
         check_name("sign_with", name)?;
     }
     let mail = match kind {
-        ChannelKind::Email => Some(mail(&given, &target)?),
+        ChannelKind::Email => Some(read_mail_settings(&given, &target)?),
         _ => None,
     };
 
@@ -64,18 +55,35 @@ pub fn read(given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, 
     })
 }
 
+/// Validates the `password` of an email channel, or the `secret` of any other. `***` keeps the value of `old`.
+fn read_secret(given: &ChannelDefinition, old: Option<&Channel>) -> Result<Option<Secret>, Invalid> {
+    let (field, value) = match given.kind {
+        ChannelKind::Email => ("password", &given.password),
+        _ => ("secret", &given.secret),
+    };
+
+    match value.as_deref() {
+        Some(HIDDEN) => match old.and_then(|old| old.secret.clone()) {
+            Some(old_secret) => Ok(Some(old_secret)),
+            None => Err(no_stored_value_error(field, "this name, kind and host")),
+        },
+        Some(text) => Ok(Some(Secret(read_credential(field, text)?))),
+        None => Ok(None),
+    }
+}
+
 /// Converts a channel to its API form, with `***` in place of its secrets.
 pub fn show(channel: &Channel) -> ChannelDefinition {
-    with_secrets(channel, |_| HIDDEN.to_owned())
+    to_api_form(channel, |_| HIDDEN.to_owned())
 }
 
 /// Converts a channel to its API form including its secrets, which must already be decrypted.
 pub fn reveal(channel: &Channel) -> ChannelDefinition {
-    with_secrets(channel, |secret| secret.0.clone())
+    to_api_form(channel, |secret| secret.0.clone())
 }
 
 /// Converts a channel to its API form, passing its URL and its secret or password through `show_secret`.
-fn with_secrets(channel: &Channel, show_secret: impl Fn(&Secret) -> String) -> ChannelDefinition {
+fn to_api_form(channel: &Channel, show_secret: impl Fn(&Secret) -> String) -> ChannelDefinition {
     let base = ChannelDefinition::new(channel.kind, show_secret(&channel.url));
     let secret = channel.secret.as_ref().map(show_secret);
 
@@ -90,13 +98,14 @@ fn with_secrets(channel: &Channel, show_secret: impl Fn(&Secret) -> String) -> C
             to: mail.to,
             username: mail.username,
             password: secret,
+            // STARTTLS is the default, so the field is shown only if it is turned off.
             starttls: (mail.security == Security::Plain).then_some(false),
             ..base
         },
     }
 }
 
-fn nothing_to_keep(field: &str, same: &str) -> Invalid {
+fn no_stored_value_error(field: &str, same: &str) -> Invalid {
     malformed(format!(
         "`{field}` is \"{HIDDEN}\", but no channel with {same} has a value to keep: send the value itself"
     ))
@@ -105,6 +114,8 @@ fn nothing_to_keep(field: &str, same: &str) -> Invalid {
 /// Rejects a field that this kind of channel does not use, such as `password` for a webhook.
 fn refuse_fields_of_other_kinds(given: &ChannelDefinition) -> Result<(), Invalid> {
     use ChannelKind::{Dingtalk, Email, Feishu, Webhook};
+
+    // Each row has a field's name, whether the request sets it, and the kinds of channel that use it.
     let fields: [(&str, bool, &[ChannelKind]); 7] = [
         ("secret", given.secret.is_some(), &[Dingtalk, Feishu]),
         ("sign_with", given.sign_with.is_some(), &[Webhook]),
@@ -177,7 +188,7 @@ fn bad_url(problem: impl std::fmt::Display) -> Invalid {
     Invalid::new(Fault::BadUrl, format!("`url` {problem}"))
 }
 
-fn credential(field: &str, text: &str) -> Result<String, Invalid> {
+fn read_credential(field: &str, text: &str) -> Result<String, Invalid> {
     if !(1..=CHANNEL_SECRET_BYTES_MAX).contains(&text.len()) || text.contains(char::is_control) {
         let expected = format_args!("1 to {CHANNEL_SECRET_BYTES_MAX} bytes long, without control characters");
         return Err(must_be(field, expected));
@@ -185,24 +196,9 @@ fn credential(field: &str, text: &str) -> Result<String, Invalid> {
     Ok(text.to_owned())
 }
 
-/// Validates the settings of an email channel whose server is `target`.
-fn mail(given: &ChannelDefinition, target: &str) -> Result<Mail, Invalid> {
-    // A target that does not begin with `smtp://` is `smtps://`, which uses TLS from the start.
-    let security = match (target.strip_prefix("smtp://"), given.starttls) {
-        (None, None) => Security::Implicit,
-        (None, Some(_)) => {
-            return Err(malformed(
-                "`starttls` is only for smtp://: smtps:// is always encrypted",
-            ));
-        }
-        (Some(_), None | Some(true)) => Security::StartTls,
-        (Some(server), Some(false)) if given.password.is_some() && !is_loopback(server) => {
-            return Err(malformed(
-                "`password` would be sent unencrypted: remove `starttls`, or use a server that needs no login",
-            ));
-        }
-        (Some(_), Some(false)) => Security::Plain,
-    };
+/// Validates the settings of an email channel. `server_url` is the normalised URL of its mail server.
+fn read_mail_settings(given: &ChannelDefinition, server_url: &str) -> Result<Mail, Invalid> {
+    let security = read_mail_security(given, server_url)?;
 
     if given.username.is_some() != given.password.is_some() {
         return Err(malformed("`username` and `password` must be given together"));
@@ -214,13 +210,13 @@ fn mail(given: &ChannelDefinition, target: &str) -> Result<Mail, Invalid> {
         ));
     }
 
-    let from = address("from", given.from.as_deref().unwrap_or_default())?;
+    let from = read_address("from", given.from.as_deref().unwrap_or_default())?;
     let mut to = Vec::new();
     for (index, recipient) in given.to.iter().enumerate() {
-        to.push(address(&format!("to[{index}]"), recipient)?);
+        to.push(read_address(&format!("to[{index}]"), recipient)?);
     }
     let username = match &given.username {
-        Some(name) => Some(credential("username", name)?),
+        Some(name) => Some(read_credential("username", name)?),
         None => None,
     };
 
@@ -232,6 +228,29 @@ fn mail(given: &ChannelDefinition, target: &str) -> Result<Mail, Invalid> {
     })
 }
 
+/// Decides how the connection to a mail server is encrypted, from the scheme of `server_url` and the `starttls` option.
+fn read_mail_security(given: &ChannelDefinition, server_url: &str) -> Result<Security, Invalid> {
+    let Some(host_and_port) = server_url.strip_prefix("smtp://") else {
+        // The only other scheme is `smtps://`, which uses TLS from the start.
+        if given.starttls.is_some() {
+            return Err(malformed(
+                "`starttls` is only for smtp://: smtps:// is always encrypted",
+            ));
+        }
+        return Ok(Security::Implicit);
+    };
+
+    if given.starttls.unwrap_or(true) {
+        return Ok(Security::StartTls);
+    }
+    if given.password.is_some() && !is_loopback(host_and_port) {
+        return Err(malformed(
+            "`password` would be sent unencrypted: remove `starttls`, or use a server that needs no login",
+        ));
+    }
+    Ok(Security::Plain)
+}
+
 fn is_loopback(host_and_port: &str) -> bool {
     match host_and_port.rsplit_once(':').map(|(host, _)| Host::parse(host)) {
         Some(Ok(Host::Domain(name))) => name == "localhost",
@@ -241,19 +260,10 @@ fn is_loopback(host_and_port: &str) -> bool {
     }
 }
 
-/// Accepts the addresses that every server takes: a dot-atom and a host name (RFC 5321), in ASCII.
-fn address(field: &str, text: &str) -> Result<String, Invalid> {
-    let is_atom = |atom: &str| {
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~".contains(c);
-        !atom.is_empty() && atom.chars().all(is_allowed)
-    };
-    let is_label = |label: &str| {
-        let has_valid_ends = !label.starts_with('-') && !label.ends_with('-');
-        (1..64).contains(&label.len()) && has_valid_ends && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
-    };
-
-    let is_valid = text.split_once('@').is_some_and(|(local, domain)| {
-        local.len() <= LOCAL_PART_BYTES_MAX && local.split('.').all(is_atom) && domain.split('.').all(is_label)
+/// Validates an email address. Accepts only the plain ASCII form `name@host` of RFC 5321, which every server supports.
+fn read_address(field: &str, text: &str) -> Result<String, Invalid> {
+    let is_valid = text.split_once('@').is_some_and(|(local_part, domain)| {
+        is_valid_local_part(local_part) && domain.split('.').all(is_valid_domain_label)
     });
     if !is_valid || text.len() > ADDRESS_BYTES_MAX {
         return Err(must_be(
@@ -262,4 +272,19 @@ fn address(field: &str, text: &str) -> Result<String, Invalid> {
         ));
     }
     Ok(text.to_owned())
+}
+
+/// Whether `text` may precede the `@` of an email address: non-empty words of allowed characters, separated by dots.
+fn is_valid_local_part(text: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~".contains(c);
+    let is_word = |word: &str| !word.is_empty() && word.chars().all(is_allowed);
+    text.len() <= LOCAL_PART_BYTES_MAX && text.split('.').all(is_word)
+}
+
+/// Whether `label` is valid as one of the dot-separated parts of a host name.
+fn is_valid_domain_label(label: &str) -> bool {
+    (1..=DOMAIN_LABEL_BYTES_MAX).contains(&label.len())
+        && !label.starts_with('-')
+        && !label.ends_with('-')
+        && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
 }

@@ -9,18 +9,26 @@ use xcron_types::fires::{Attempt, AttemptError, AttemptReport, AttemptResponse, 
 use xcron_types::id::NodeHex;
 use xcron_types::json::Timestamp;
 
-/// Converts an attempt to its API form. With [`UrlVisibility::Masked`], all text written by the target or the job is omitted.
+/// Converts an attempt to its API form.
+///
+/// [`UrlVisibility::Masked`] is for clients that may not see secrets. It omits response bodies, error messages and the
+/// text of a job's reports, which could contain some.
 pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibility: UrlVisibility) -> Attempt {
     let shows_text = visibility == UrlVisibility::Whole;
     let show_report = |stored: &StoredReport| report(stored, shows_text);
-    let (response, error, fault) = captured(detail.and_then(|detail| detail.captured.as_ref()), visibility);
+    let stored_result = detail.and_then(|detail| detail.captured.as_ref());
+    let (response, error, body_fault) = captured(stored_result, visibility);
+
+    // If the response's body failed a check, that is the cause of the failure.
+    let cause = body_fault.map(BodyFault::name).or(record.reason.cause());
+    let ended_ms = record.at_ms;
 
     Attempt {
         attempt: record.number,
-        started_at: Timestamp::from_millis(record.at_ms.saturating_sub(record.took_ms)),
+        started_at: Timestamp::from_millis(ended_ms.saturating_sub(record.took_ms)),
         took_ms: record.took_ms,
         reason: record.reason.name().into_owned(),
-        cause: fault.map(BodyFault::name).or(record.reason.cause()).map(str::to_owned),
+        cause: cause.map(str::to_owned),
         sent: record.is_sent,
         node: NodeHex(record.node).to_string(),
         generation: record.generation,
@@ -32,14 +40,16 @@ pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibilit
     }
 }
 
-/// Converts an attempt's captured result to its API form: the response, the error if there was no response, and why the
-/// body was rejected if it was.
+/// Converts the stored result of an attempt to its API form. With [`UrlVisibility::Masked`], the response's body and
+/// the error's message are omitted, because they could contain secrets.
+///
+/// Returns the response, the error if no response came, and the reason if the response's body failed a check.
 pub fn captured(
-    kept: Option<&Captured>,
+    stored: Option<&Captured>,
     visibility: UrlVisibility,
 ) -> (Option<AttemptResponse>, Option<AttemptError>, Option<BodyFault>) {
     let shows_text = visibility == UrlVisibility::Whole;
-    match kept {
+    match stored {
         Some(Captured::Response {
             status,
             content_type,
@@ -47,10 +57,13 @@ pub fn captured(
             is_truncated,
             rejection,
         }) => {
-            let (body, body_base64) = match str::from_utf8(body) {
-                _ if !shows_text => (None, None),
-                Ok(text) => (Some(text.to_owned()), None),
-                Err(_) => (None, Some(STANDARD.encode(body))),
+            let (body, body_base64) = if shows_text {
+                match str::from_utf8(body) {
+                    Ok(text) => (Some(text.to_owned()), None),
+                    Err(_) => (None, Some(STANDARD.encode(body))),
+                }
+            } else {
+                (None, None)
             };
 
             let response = AttemptResponse {

@@ -5,48 +5,52 @@ use crate::release::Feature;
 use crate::task::secret;
 use xcron_types::json::parse;
 use xcron_types::periods::PeriodFields;
-use xcron_types::v1::{CallbackPatch, RetryPreset, TaskPatch};
+use xcron_types::v1::{CallbackPatch, RetryPreset, Schedule, TaskPatch};
 
-/// Finds the newest feature that a JSON merge patch of a task uses, which determines the oldest release that can apply
-/// it. The fields of a malformed patch are ignored, because a leader of any release rejects what it cannot store.
+/// Returns the newest feature that a JSON merge patch of a task uses. Nodes of releases before that feature cannot
+/// apply the patch.
 pub(crate) fn of_patch(patch: &str) -> Feature {
+    // A patch that does not parse counts as empty here, because every release rejects it anyway.
     let TaskPatch {
         schedule,
         callback,
         owner,
         ..
     } = parse(patch.as_bytes()).unwrap_or_default();
-
-    // The schedule is parsed only to learn its features, so the real time is not needed.
-    let now_ms = 0;
-    let schedule = schedule
-        .value()
-        .and_then(|given| schedule::from_spec(given.clone(), now_ms).ok());
     let fields = json::fields(patch.as_bytes());
-    let mentions_owner = !owner.is_keep();
+    let changes_owner = !owner.is_keep();
+    let changes_period = PeriodFields::NAMES.iter().any(|name| fields.contains_key(*name));
 
     Feature::newest([
-        schedule.map_or(Feature::Base, |(schedule, bounds)| schedule.feature(&bounds)),
+        schedule.value().map_or(Feature::Base, of_schedule),
         callback.value().map_or(Feature::Base, of_callback),
-        Feature::Owners.used_if(mentions_owner),
-        Feature::Periods.used_if(PeriodFields::NAMES.iter().any(|name| fields.contains_key(*name))),
+        Feature::Owners.used_if(changes_owner),
+        Feature::Periods.used_if(changes_period),
         Feature::Overdue.used_if(fields.contains_key("overdue_after")),
-        // Persistent retries are part of the feature for recovering from outages.
-        Feature::Recovery.used_if(names_persistent_retry(patch)),
+        Feature::Recovery.used_if(sets_persistent_retry(patch)),
         Feature::FixedDelay.used_if(json::value_at(patch, "schedule.fixed_delay").is_some()),
-        // A secret mark is `***` in place of a stored secret.
-        Feature::SecretMarks.used_if(has_secret_mark_in_url(patch)),
+        Feature::SecretMarks.used_if(has_masked_secret_in_url(patch)),
     ])
 }
 
-fn names_persistent_retry(patch: &str) -> bool {
+/// Returns the newest feature that a schedule uses. An invalid schedule uses none, because every release rejects it.
+fn of_schedule(given: &Schedule) -> Feature {
+    // The features do not depend on the current time, so any value will do.
+    let now_ms = 0;
+    match schedule::from_spec(given.clone(), now_ms) {
+        Ok((schedule, bounds)) => schedule.feature(&bounds),
+        Err(_) => Feature::Base,
+    }
+}
+
+fn sets_persistent_retry(patch: &str) -> bool {
     let preset = json::value_at(patch, "retry").and_then(|value| serde_json::from_str(value).ok());
     preset == Some(RetryPreset::Persistent)
         || json::value_at(patch, "retry.persistent").is_some_and(|value| value != "null")
 }
 
-/// The newest feature among the callback fields that the patch sets or removes, which determines the oldest release
-/// that can apply it. A field that the patch leaves out keeps its value (`is_keep`), and needs no feature.
+/// Returns the newest feature that the `callback` of a merge patch uses. Nodes of releases before that feature cannot
+/// apply the patch.
 fn of_callback(patch: &CallbackPatch) -> Feature {
     let CallbackPatch {
         secret_headers,
@@ -58,6 +62,7 @@ fn of_callback(patch: &CallbackPatch) -> Feature {
         ..
     } = patch;
 
+    // `is_keep` means that the patch omits the field. Both setting and removing a field use its feature.
     Feature::newest([
         Feature::SecretMarks.used_if(!secret_headers.is_keep()),
         Feature::Responses.used_if(!success_if.is_keep() || !capture.is_keep()),
@@ -69,7 +74,7 @@ fn of_callback(patch: &CallbackPatch) -> Feature {
 
 /// Whether a URL in the patch has `***` for a secret. Checked even in a malformed patch, because release 0.1.0 would
 /// overwrite the secret with the asterisks.
-fn has_secret_mark_in_url(patch: &str) -> bool {
+fn has_masked_secret_in_url(patch: &str) -> bool {
     let values = ["callback.url", "callback.on_result.url"].map(|path| json::value_at(patch, path));
     let mut urls = values
         .into_iter()

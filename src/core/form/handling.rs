@@ -12,8 +12,10 @@ use xcron_types::limits::{
 };
 use xcron_types::v1 as api;
 
-/// Validates `callback.success_if`, which names a value in the JSON response and the values that mean success.
-pub(super) fn success_if(given: api::SuccessIf, method: Method) -> Result<SuccessIf, Invalid> {
+/// Validates `callback.success_if`, which judges an attempt by the JSON body of its response.
+///
+/// For example, with `{"pointer":"/code","in":[0]}` an attempt succeeds only if the response's `code` is 0.
+pub(super) fn read_success_if(given: api::SuccessIf, method: Method) -> Result<SuccessIf, Invalid> {
     let api::SuccessIf { pointer, values, .. } = given;
     if method == Method::Head {
         return Err(malformed(
@@ -57,7 +59,7 @@ fn is_pointer(text: &str) -> bool {
         && escapes.all(|rest| rest.starts_with(['0', '1']))
 }
 
-pub(super) fn completion(given: &api::Completion) -> Result<Completion, Invalid> {
+pub(super) fn read_completion(given: &api::Completion) -> Result<Completion, Invalid> {
     let range_ms = JOB_INTERVAL_MS_MIN..=JOB_TIMEOUT_MS_MAX;
     let timeout_ms = duration_within("callback.completion.timeout", given.timeout, range_ms)?;
     let timeout_ms =
@@ -70,13 +72,13 @@ pub(super) fn completion(given: &api::Completion) -> Result<Completion, Invalid>
     })
 }
 
-pub(super) fn batch_max(given: &api::Batching) -> Result<u16, Invalid> {
+pub(super) fn read_batch_max(given: &api::Batching) -> Result<u16, Invalid> {
     let max = given.max.map_or(Ok(BATCHED_RUNS_MAX), u16::try_from).ok();
     max.filter(|max| (1..=BATCHED_RUNS_MAX).contains(max))
         .ok_or_else(|| must_be("callback.batch.max", format_args!("from 1 to {BATCHED_RUNS_MAX}")))
 }
 
-/// Rejects `callback.batch` in combination with settings that need a separate request or response for each run.
+/// Rejects `callback.batch` in combination with a setting that cannot work when several runs share one request.
 pub(super) fn check_batch(callback: &Callback, delivery: Option<api::Delivery>) -> Result<(), Invalid> {
     if callback.batch_max().is_none() {
         return Ok(());

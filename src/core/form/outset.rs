@@ -11,16 +11,13 @@ struct Paused {
     paused: PauseRequest,
 }
 
-/// Converts `paused` and `progress` to a new task's initial state. `None` if the task starts unpaused and without
-/// progress.
+/// Converts the request fields `paused` and `progress` to a new task's initial state. `progress` carries over the
+/// history of an exported task. Returns `None` if the task starts unpaused and without progress.
 pub(super) fn read(paused: Option<&RawJson>, progress: Option<Progress>) -> Result<Option<Box<InitialState>>, Invalid> {
-    let request = match paused.map(RawJson::as_str) {
-        None | Some("false") if progress.is_none() => return Ok(None),
-        None | Some("false") => None,
-        Some("true") => Some(PauseRequest::default()),
-        // Parse the object under its field name, so that errors show the full path.
-        Some(object) => Some(parse::<Paused>(format!(r#"{{"paused":{object}}}"#).as_bytes())?.paused),
-    };
+    let pause_request = parse_paused(paused)?;
+    if pause_request.is_none() && progress.is_none() {
+        return Ok(None);
+    }
 
     let Progress {
         created_at,
@@ -29,11 +26,24 @@ pub(super) fn read(paused: Option<&RawJson>, progress: Option<Progress>) -> Resu
         ..
     } = progress.unwrap_or_default();
     Ok(Some(Box::new(InitialState {
-        pause: request.map(|request| pause(request, "paused.note")).transpose()?,
+        pause: pause_request.map(|request| pause(request, "paused.note")).transpose()?,
         created_ms: created_at.map(Timestamp::as_millis),
         runs: runs.unwrap_or(0),
         last_success_ms: last_success.map(Timestamp::as_millis),
     })))
+}
+
+/// Parses the field `paused`, which is a boolean, or an object with the pause's details. `None` means not paused.
+fn parse_paused(paused: Option<&RawJson>) -> Result<Option<PauseRequest>, Invalid> {
+    match paused.map(RawJson::as_str) {
+        None | Some("false") => Ok(None),
+        Some("true") => Ok(Some(PauseRequest::default())),
+        Some(object) => {
+            // Wrap the object in its field again, so that an error names `paused.until` rather than `until`.
+            let wrapped = format!(r#"{{"paused":{object}}}"#);
+            Ok(Some(parse::<Paused>(wrapped.as_bytes())?.paused))
+        }
+    }
 }
 
 /// Validates a pause request, and returns its optional end time and its note. `note_field` is the field name for

@@ -18,20 +18,21 @@ pub fn is_written_back(body: &str) -> bool {
     value_at(body, "delivery").is_some()
 }
 
-/// Lists the fields that keep their stored values when a request replaces a task.
+/// Lists the fields that keep their stored values although `body`, which replaces a task, omits them.
 ///
-/// An old client that reads a task and writes it back drops the fields of later releases ([`LATER_FIELDS`]). So an
-/// omitted field is kept, unless `client_knows` it, or the rest of `body` shows that it is unwanted. `given` is the
-/// result of parsing `body` alone.
+/// An old client that reads a task and writes it back drops the fields that later releases added ([`LATER_FIELDS`]).
+/// Such a field is kept, unless the client knows it, or it contradicts the rest of `body`. `parsed_body` is the result
+/// of parsing `body` without any stored values.
 pub fn fields_to_keep(
     body: &str,
-    given: &Result<Definition, DefinitionError>,
+    parsed_body: &Result<Definition, DefinitionError>,
     client_knows: impl Fn(&str) -> bool,
 ) -> Vec<&'static str> {
-    let allows_period = match given {
+    let allows_period = match parsed_body {
         Ok(definition) => !excludes_period(definition),
-        // An error about a missing `period`, caused by `needs` or a placeholder, may go away with the stored one.
+        // The body uses something that requires `period`, so keeping the stored one may make it valid.
         Err(DefinitionError::MissingPeriod(_)) => true,
+        // No stored field can make this body valid.
         Err(DefinitionError::Other(_)) => return Vec::new(),
     };
 
@@ -39,9 +40,9 @@ pub fn fields_to_keep(
     for &path in LATER_FIELDS.iter().filter(|path| !client_knows(path)) {
         let is_still_wanted = match path {
             "period" => allows_period,
-            // `needs` requires `period`.
+            // `needs` requires `period`, which comes before it in `LATER_FIELDS`.
             "needs" => fields.contains(&"period"),
-            _ => may_still_want(path, body, given.as_ref().ok()),
+            _ => may_still_want(path, body, parsed_body.as_ref().ok()),
         };
         if is_still_wanted && is_omitted(body, path) {
             fields.push(path);
@@ -101,11 +102,7 @@ pub fn keeping(
     let mut kept = Vec::new();
     for &path in fields {
         if let Some(value) = value_at(&stored_json, path) {
-            // Nest the value under its path: `retry.persistent` gives `{"retry":{"persistent":value}}`.
-            let patch = path
-                .rsplit('.')
-                .fold(value.to_owned(), |inner, name| format!(r#"{{"{name}":{inner}}}"#));
-            merged = merge(&merged, &patch);
+            merged = merge(&merged, &patch_that_sets(path, value));
             kept.push(path);
         }
     }
@@ -118,10 +115,21 @@ pub fn keeping(
     match parsed {
         Ok(definition) => Ok((definition, Some(kept_fields_note(&kept)))),
         Err(mut invalid) => {
+            // A kept field may be the cause of the error, so tell the client about it.
             invalid.message = format!("{}. {}", invalid.message, kept_fields_note(&kept));
             Err(invalid)
         }
     }
+}
+
+/// Builds a JSON merge patch that sets the field at a dotted `path`. For example, `retry.persistent` and `true` give
+/// `{"retry":{"persistent":true}}`.
+fn patch_that_sets(path: &str, value: &str) -> String {
+    let mut patch = value.to_owned();
+    for name in path.rsplit('.') {
+        patch = format!(r#"{{"{name}":{patch}}}"#);
+    }
+    patch
 }
 
 /// The definition in the API's JSON format. Secret headers are hidden, and URLs are left as they are.
@@ -139,11 +147,10 @@ fn kept_fields_note(kept: &[&str]) -> String {
     format!("The task keeps its `{fields}`, which the request omits. To remove `{fields}`, set `{nulls}` to null.")
 }
 
-/// Parses the `body` of a request that replaces a task, keeping the `stored` task's `period`, and also its `needs`
-/// unless the body has that field. Returns the new definition, and a note that tells the client what was kept.
+/// Like [`keeping`], for the fields `period` and `needs`. `needs` is kept only if `body` omits it. The caller must have
+/// checked that `stored` has `period`, and that `body` omits it.
 ///
-/// The caller must have checked that `stored` has `period`, and that `body` omits it. Exists for programs written
-/// against release 0.4.0; new code uses [`keeping`].
+/// Exists for programs written against release 0.4.0.
 pub fn keeping_period(
     body: &[u8],
     stored: &Definition,
@@ -164,7 +171,7 @@ pub fn keeping_period(
     };
     let (definition, note) = keeping(fields, body, stored, namespace, now_ms)?;
 
-    // Release 0.4.0 returns this note even if `stored` has no `period` after all.
+    // There is no note only if the caller was wrong and `stored` has no `period`. Release 0.4.0 returns one even then.
     let note = note.unwrap_or_else(|| kept_fields_note(&["period"]));
     Ok((definition, note))
 }

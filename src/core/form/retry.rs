@@ -14,40 +14,46 @@ pub(super) fn read(rule: RetryRule) -> Result<RetryPolicy, Invalid> {
     match rule {
         RetryRule::Preset(RetryPreset::Persistent) => Ok(RetryPolicy::PERSISTENT),
         RetryRule::Preset(preset) => Ok(RetryPolicy::PRESETS[preset as usize].1),
-        RetryRule::Policy(given) if given.persistent == Some(true) => persistent(&given),
-        RetryRule::Policy(given) => with_defaults(&given, RetryPolicy::default()),
+        RetryRule::Policy(given) if given.persistent == Some(true) => read_persistent(&given),
+        RetryRule::Policy(given) => read_with_defaults(&given, RetryPolicy::default()),
         _ => Err(must_be("retry", "the name of a policy, or an object")),
     }
 }
 
 /// Validates the fields of a retry policy, and takes those that are omitted from `default`.
-fn with_defaults(given: &Retry, default: RetryPolicy) -> Result<RetryPolicy, Invalid> {
+fn read_with_defaults(given: &Retry, default: RetryPolicy) -> Result<RetryPolicy, Invalid> {
     let attempts_max = integer_within("retry.max_attempts", given.max_attempts, 1..=ATTEMPTS_MAX)?;
-    let delay_max_ms =
-        duration_within("retry.max_delay", given.max_delay, 1..=DELAY_MS_MAX)?.unwrap_or(default.delay_max_ms);
+    let delay_max_ms = duration_within("retry.max_delay", given.max_delay, 1..=DELAY_MS_MAX)?;
     let first_delay_ms = duration_within("retry.initial_delay", given.initial_delay, 1..=DELAY_MS_MAX)?;
+    let factor_percent = given.factor.map(read_factor_percent).transpose()?;
+    let jitter_percent = given.jitter.as_deref().map(read_jitter_percent).transpose()?;
+    let age_max_ms = duration_within("retry.max_age", given.max_age, 1..=AGE_MS_MAX)?;
+
+    // `max_delay` caps every delay, including the first.
+    let delay_max_ms = delay_max_ms.unwrap_or(default.delay_max_ms);
+    let first_delay_ms = first_delay_ms.unwrap_or(default.first_delay_ms).min(delay_max_ms);
 
     Ok(RetryPolicy {
         attempts_max: attempts_max.unwrap_or(default.attempts_max),
-        first_delay_ms: first_delay_ms.unwrap_or(default.first_delay_ms).min(delay_max_ms),
-        factor_percent: given.factor.map_or(Ok(default.factor_percent), factor_percent)?,
+        first_delay_ms,
+        factor_percent: factor_percent.unwrap_or(default.factor_percent),
         delay_max_ms,
-        jitter_percent: given
-            .jitter
-            .as_deref()
-            .map_or(Ok(default.jitter_percent), jitter_percent)?,
-        age_max_ms: duration_within("retry.max_age", given.max_age, 1..=AGE_MS_MAX)?.unwrap_or(default.age_max_ms),
+        jitter_percent: jitter_percent.unwrap_or(default.jitter_percent),
+        age_max_ms: age_max_ms.unwrap_or(default.age_max_ms),
     })
 }
 
 /// Validates a persistent retry policy, which retries until `max_age` instead of counting attempts.
-fn persistent(given: &Retry) -> Result<RetryPolicy, Invalid> {
+fn read_persistent(given: &Retry) -> Result<RetryPolicy, Invalid> {
     if given.max_attempts.is_some() {
         let problem = "cannot be combined with `retry.persistent`, which is limited by age";
-        return Err(contradiction("max_attempts", problem, r#""max_age":"1d""#));
+        let valid_example = r#""max_age":"1d""#;
+        return Err(persistent_policy_error("max_attempts", problem, valid_example));
     }
 
-    let policy = with_defaults(given, RetryPolicy::PERSISTENT)?;
+    let policy = read_with_defaults(given, RetryPolicy::PERSISTENT)?;
+
+    // Check the value in the request, because the one in `policy` is already capped at `max_delay`.
     if given
         .initial_delay
         .is_some_and(|delay| delay.as_millis() > policy.delay_max_ms)
@@ -56,11 +62,8 @@ fn persistent(given: &Retry) -> Result<RetryPolicy, Invalid> {
             "must not exceed `retry.max_delay`, which is {}",
             duration(policy.delay_max_ms)
         );
-        return Err(contradiction(
-            "initial_delay",
-            &problem,
-            r#""initial_delay":"10s","max_delay":"1h""#,
-        ));
+        let valid_example = r#""initial_delay":"10s","max_delay":"1h""#;
+        return Err(persistent_policy_error("initial_delay", &problem, valid_example));
     }
 
     if policy.age_max_ms <= policy.first_delay_ms {
@@ -68,37 +71,22 @@ fn persistent(given: &Retry) -> Result<RetryPolicy, Invalid> {
             "must exceed `retry.initial_delay`, which is {}, to leave time for a retry",
             duration(policy.first_delay_ms)
         );
-        return Err(contradiction(
-            "max_age",
-            &problem,
-            r#""initial_delay":"10s","max_age":"1d""#,
-        ));
+        let valid_example = r#""initial_delay":"10s","max_age":"1d""#;
+        return Err(persistent_policy_error("max_age", &problem, valid_example));
     }
 
     check_attempts_reach_max_age(&policy)?;
     Ok(policy)
 }
 
-/// Refuses a policy whose attempts would run out before its `max_age`.
+/// Refuses a persistent policy whose delays are so short that it would need more than [`PERSISTENT_ATTEMPTS_MAX`]
+/// attempts to reach its `max_age`.
 fn check_attempts_reach_max_age(policy: &RetryPolicy) -> Result<(), Invalid> {
-    let needed_ms = total_delay_to_reach_max_age_ms(policy);
-    let mut elapsed_ms = 0;
-    let mut delay_ms = policy.first_delay_ms;
+    let Some(delay_ms) = last_delay_if_attempts_run_out(policy) else {
+        return Ok(());
+    };
 
-    for delays_left in (1..PERSISTENT_ATTEMPTS_MAX).rev() {
-        // Delays never shrink, so it is enough if the remaining attempts last at the current delay.
-        if elapsed_ms + delay_ms * delays_left >= needed_ms {
-            return Ok(());
-        }
-
-        let next_ms = (delay_ms * u64::from(policy.factor_percent) / 100).min(policy.delay_max_ms);
-        if next_ms == delay_ms {
-            break;
-        }
-        elapsed_ms += delay_ms;
-        delay_ms = next_ms;
-    }
-
+    // Blame the field that keeps the delays from growing.
     let field = if delay_ms == policy.delay_max_ms {
         "max_delay"
     } else {
@@ -110,7 +98,32 @@ fn check_attempts_reach_max_age(policy: &RetryPolicy) -> Result<(), Invalid> {
         duration(policy.age_max_ms)
     );
     let valid_example = r#""factor":2,"max_delay":"1m","max_age":"3d""#;
-    Err(contradiction(field, &problem, valid_example))
+    Err(persistent_policy_error(field, &problem, valid_example))
+}
+
+/// Simulates the policy's backoff. If [`PERSISTENT_ATTEMPTS_MAX`] attempts are used up before `max_age`, returns the
+/// delay that the backoff has reached by then, in milliseconds. Returns `None` if the attempts last long enough.
+fn last_delay_if_attempts_run_out(policy: &RetryPolicy) -> Option<u64> {
+    let needed_ms = total_delay_to_reach_max_age_ms(policy);
+    let mut elapsed_ms = 0;
+    let mut delay_ms = policy.first_delay_ms;
+
+    for retries_left in (1..PERSISTENT_ATTEMPTS_MAX).rev() {
+        // Delays never shrink, so all retries together take at least this long.
+        let total_ms = elapsed_ms + delay_ms * retries_left;
+        if total_ms >= needed_ms {
+            return None;
+        }
+
+        let next_delay_ms = (delay_ms * u64::from(policy.factor_percent) / 100).min(policy.delay_max_ms);
+        if next_delay_ms == delay_ms {
+            // The delay has stopped growing, so the total cannot grow either.
+            break;
+        }
+        elapsed_ms += delay_ms;
+        delay_ms = next_delay_ms;
+    }
+    Some(delay_ms)
 }
 
 /// The sum of delays, before jitter, that lasts until `max_age` on average.
@@ -121,13 +134,13 @@ fn total_delay_to_reach_max_age_ms(policy: &RetryPolicy) -> u64 {
 }
 
 /// `example` has the members of a valid policy, besides `persistent`.
-fn contradiction(field: &str, problem: &str, example: &str) -> Invalid {
+fn persistent_policy_error(field: &str, problem: &str, example: &str) -> Invalid {
     malformed(format!(
         r#"`retry.{field}` {problem}; a valid policy is {{"persistent":true,{example}}}"#
     ))
 }
 
-fn factor_percent(factor: f64) -> Result<u16, Invalid> {
+fn read_factor_percent(factor: f64) -> Result<u16, Invalid> {
     // A float is displayed with the fewest digits that identify it, so 1.15 has two decimals here too.
     let text = factor.to_string();
     let (whole, decimals) = text.split_once('.').unwrap_or((&text, ""));
@@ -137,7 +150,7 @@ fn factor_percent(factor: f64) -> Result<u16, Invalid> {
         .ok_or_else(|| must_be("retry.factor", "a number from 1 to 10 with at most two decimals"))
 }
 
-fn jitter_percent(jitter: &str) -> Result<u8, Invalid> {
+fn read_jitter_percent(jitter: &str) -> Result<u8, Invalid> {
     let percent = jitter.strip_suffix('%').and_then(|digits| digits.parse().ok());
     percent
         .filter(|percent| *percent <= 100)

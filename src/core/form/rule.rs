@@ -17,7 +17,7 @@ mod compat;
 pub use compat::read;
 
 const SECOND_MS: u64 = 1_000;
-const DIGEST_MS: u64 = 60_000;
+const DEFAULT_DIGEST_MS: u64 = 60_000;
 
 /// Validates an alert rule and converts it to its stored form, with `now_ms` as its creation time.
 pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invalid> {
@@ -28,37 +28,53 @@ pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invali
     if tasks.is_some() && !match_labels.is_empty() {
         return Err(malformed("`match` must have either `labels` or `tasks`, not both"));
     }
-    let tasks = tasks.map(|ids| names("match.tasks", ids, RULE_TASKS_MAX));
 
-    // The API has `cluster` and `incidents` in `when`, but they are not conditions on tasks, and are stored apart.
-    let mut conditions = given.when.unwrap_or_default();
-    let options = [
-        (RuleOption::Cluster, conditions.cluster.take()),
-        (RuleOption::Incidents, conditions.incidents.take()),
-    ];
-
-    // By default, a rule reports failed and lost runs. An explicitly empty `when` is refused by `read_conditions`.
-    let has_only_options = conditions == AlertConditions::default() && options.iter().any(|(_, value)| value.is_some());
-    if given.when.is_none() || has_only_options {
-        conditions.failed = Some(WhenFailed::default());
-        conditions.lost = true;
-    }
+    let match_labels = labels(match_labels.into_iter().collect())?;
+    let tasks = match tasks {
+        Some(ids) => read_names("match.tasks", ids, RULE_TASKS_MAX)?,
+        None => Vec::new(),
+    };
+    let channels = read_names("channels", given.channels, RULE_CHANNELS_MAX)?;
+    let conditions = read_conditions(task_conditions_or_default(given.when))?;
+    let digest_ms = duration_within("digest", given.digest, SECOND_MS..=ALERT_DIGEST_MS_MAX)?;
 
     let mut rule = Rule {
-        labels: labels(match_labels.into_iter().collect())?.into_iter().collect(),
-        tasks: tasks.transpose()?.unwrap_or_default(),
-        channels: names("channels", given.channels, RULE_CHANNELS_MAX)?,
-        when: read_conditions(conditions)?,
-        digest_ms: duration_within("digest", given.digest, SECOND_MS..=ALERT_DIGEST_MS_MAX)?.unwrap_or(DIGEST_MS),
+        labels: match_labels.into_iter().collect(),
+        tasks,
+        channels,
+        when: conditions,
+        digest_ms: digest_ms.unwrap_or(DEFAULT_DIGEST_MS),
         created_ms: now_ms,
         revision: 0,
     };
-    for (option, value) in options {
-        if let Some(value) = value {
-            rule.set_option(option, value);
-        }
+
+    // The API has `cluster` and `incidents` in `when`, but they are stored as options of the rule.
+    let when = given.when.unwrap_or_default();
+    if let Some(is_enabled) = when.cluster {
+        rule.set_option(RuleOption::Cluster, is_enabled);
+    }
+    if let Some(is_enabled) = when.incidents {
+        rule.set_option(RuleOption::Incidents, is_enabled);
     }
     Ok(rule)
+}
+
+/// Returns a rule's `when` without `cluster` and `incidents`, which are options rather than conditions on tasks.
+///
+/// If `when` is omitted or has only those options, the rule reports failed and lost runs. An explicitly empty `when`
+/// stays empty, so that validation rejects it.
+fn task_conditions_or_default(when: Option<AlertConditions>) -> AlertConditions {
+    let mut conditions = when.unwrap_or_default();
+    let has_options = conditions.cluster.is_some() || conditions.incidents.is_some();
+    conditions.cluster = None;
+    conditions.incidents = None;
+
+    let has_only_options = has_options && conditions == AlertConditions::default();
+    if when.is_none() || has_only_options {
+        conditions.failed = Some(WhenFailed::default());
+        conditions.lost = true;
+    }
+    conditions
 }
 
 pub fn show_rule(rule: &Rule) -> AlertRuleDefinition {
@@ -101,7 +117,7 @@ pub fn show(rule: &Rule) -> AlertDefinition {
 }
 
 /// Validates a list of 1 to `count_max` names, and returns it sorted and without duplicates.
-fn names(field: &str, given: Vec<String>, count_max: usize) -> Result<Vec<String>, Invalid> {
+fn read_names(field: &str, given: Vec<String>, count_max: usize) -> Result<Vec<String>, Invalid> {
     if !(1..=count_max).contains(&given.len()) {
         return Err(must_be(field, format_args!("a list of 1 to {count_max} names")));
     }
@@ -113,8 +129,12 @@ fn names(field: &str, given: Vec<String>, count_max: usize) -> Result<Vec<String
 
 /// Validates an alert rule's `when`, which must have at least one condition, and converts it to its stored form.
 fn read_conditions(mut given: AlertConditions) -> Result<Conditions, Invalid> {
-    // `overdue` defaults to whether failures are reported, and is stored only if it differs from that.
-    given.overdue = given.overdue.filter(|overdue| *overdue != given.failed.is_some());
+    // By default, a rule reports overdue runs if it reports failures. Store `overdue` only if it overrides that.
+    let default_overdue = given.failed.is_some();
+    if given.overdue == Some(default_overdue) {
+        given.overdue = None;
+    }
+
     if given == AlertConditions::default() {
         return Err(malformed(
             "`when` must have at least one of `failed`, `overdue`, `lost`, `skipped`, `late`, `running_longer_than` and `no_success_for`",
@@ -123,7 +143,6 @@ fn read_conditions(mut given: AlertConditions) -> Result<Conditions, Invalid> {
 
     let threshold_ms =
         |field: &str, given| duration_within(field, given, ALERT_DURATION_MS_MIN..=ALERT_CONDITION_MS_MAX);
-    let failures_needed = |failed: WhenFailed| failed.after.map_or(1, |after| after.0.try_into().unwrap_or(u32::MAX));
     Ok(Conditions {
         failed_after: given.failed.map(failures_needed),
         skipped: given.skipped,
@@ -133,4 +152,12 @@ fn read_conditions(mut given: AlertConditions) -> Result<Conditions, Invalid> {
         running_longer_than_ms: threshold_ms("when.running_longer_than", given.running_longer_than)?,
         no_success_for_ms: threshold_ms("when.no_success_for", given.no_success_for)?,
     })
+}
+
+/// The number of failures after which a rule alerts: `when.failed.after`, or 1 by default.
+fn failures_needed(failed: WhenFailed) -> u32 {
+    match failed.after {
+        Some(Bounded(count)) => u32::try_from(count).unwrap_or(u32::MAX),
+        None => 1,
+    }
 }

@@ -5,19 +5,21 @@ use crate::task::Callback;
 use xcron_types::json::{Fault, Invalid, malformed};
 use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, URL_BYTES_MAX};
 
-/// Rejects a callback whose content type, headers or URLs exceed their size limits. Older releases allowed larger
-/// content types and headers, so those pass if the excess was already in the `stored` callback.
+/// Rejects a callback whose content type, headers or URLs exceed their size limits.
+///
+/// Older releases allowed larger content types and headers. So that such a task can still be edited, it may keep the
+/// content type of its `stored` callback, and headers up to their stored size.
 pub fn check(callback: &Callback, stored: Option<&Callback>) -> Result<(), Invalid> {
     let content_type = &callback.content_type;
-    if content_type.as_ref().map_or(0, String::len) > CONTENT_TYPE_BYTES_MAX
-        && stored.is_none_or(|stored| stored.content_type != *content_type)
-    {
+    let is_too_long = content_type.as_ref().map_or(0, String::len) > CONTENT_TYPE_BYTES_MAX;
+    if is_too_long && stored.is_none_or(|stored| stored.content_type != *content_type) {
         return Err(malformed(format!(
             "`callback.content_type` must have at most {CONTENT_TYPE_BYTES_MAX} bytes"
         )));
     }
 
-    if callback.header_bytes() > HEADER_BYTES_MAX.max(stored.map_or(0, Callback::header_bytes)) {
+    let stored_header_bytes = stored.map_or(0, Callback::header_bytes);
+    if callback.header_bytes() > HEADER_BYTES_MAX.max(stored_header_bytes) {
         return Err(too_many_headers());
     }
 

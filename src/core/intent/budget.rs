@@ -11,14 +11,14 @@ pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms
     find_first_due_of_new(timetable, bounds, after_ms).map_err(|error| error.to_string())
 }
 
-/// Finds the first due time after `after_ms` of a schedule that a client has just submitted. Rejects a schedule that
-/// takes too many steps to search.
+/// Finds the first due time after `after_ms` of a schedule that a client has just submitted. Rejects a schedule whose
+/// due times are too expensive to compute, meaning that the search takes more than [`SCHEDULE_STEPS_MAX`] steps.
 pub(super) fn find_first_due_of_new(
     timetable: Option<&Timetable>,
     bounds: &Bounds,
     after_ms: u64,
 ) -> Result<u64, ScheduleError> {
-    let within_budget = steps::within(SCHEDULE_STEPS_MAX, || {
+    let result = steps::within(SCHEDULE_STEPS_MAX, || {
         let due_ms = find_first_due(timetable, bounds, after_ms)?;
 
         // If the schedule is more than a single expression or interval, its first due time may be cheap to find and
@@ -26,12 +26,14 @@ pub(super) fn find_first_due_of_new(
         if let Some(timetable) = timetable
             && !matches!(timetable.rhythm, Rhythm::Single(_))
         {
-            timetable.following(due_ms, 1);
+            let runs_begun = 1;
+            let _second_due_ms = timetable.following(due_ms, runs_begun);
         }
         Ok(due_ms)
     });
 
-    within_budget.unwrap_or(Err(ScheduleError::TooManySteps))
+    // `steps::within` returns `None` if the search ran out of steps.
+    result.unwrap_or(Err(ScheduleError::TooManySteps))
 }
 
 /// The due times that a backfill of this range would run. Returns up to one more than the limit, so that the caller can

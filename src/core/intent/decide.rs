@@ -79,7 +79,7 @@ pub fn decide_with<V: View>(
 ) -> Result<Decision, Undecided<V::Error>> {
     let decider = Decider {
         sends,
-        calendar: Cell::new(None),
+        seen_calendar: Cell::new(None),
         request,
         key: request.id.key(),
         view,
@@ -140,7 +140,10 @@ impl View for Unused {
 
 /// The definition with its hidden values replaced by those that the old one has, and without its outset. Most have neither, and are
 /// not copied.
-fn without_hidden<'d>(definition: &'d Definition, old: Option<&Definition>) -> Result<Cow<'d, Definition>, Rejection> {
+fn definition_to_store<'d>(
+    definition: &'d Definition,
+    old: Option<&Definition>,
+) -> Result<Cow<'d, Definition>, Rejection> {
     if !definition.callback.has_hidden() && definition.outset.is_none() {
         return Ok(Cow::Borrowed(definition));
     }
@@ -162,7 +165,7 @@ struct Decider<'d, V> {
     received_ms: u64,
     sends: Option<Sends>,
     /// The calendar by which due times were computed, as it was first read.
-    calendar: Cell<Option<SeenCalendar>>,
+    seen_calendar: Cell<Option<SeenCalendar>>,
 }
 
 type Decided<V> = Result<Decision, Undecided<<V as View>::Error>>;
@@ -185,10 +188,10 @@ impl<V: View> Decider<'_, V> {
         match self.request.intent.bare() {
             Intent::Create(definition) => self.create(definition, None),
             Intent::Put(definition, Condition::None | Condition::Absent | Condition::Unclaimed) => {
-                self.create(definition, Some(self.stamp()))
+                self.create(definition, Some(self.idempotency_stamp()))
             }
             Intent::Arm(definition, Condition::None | Condition::Absent | Condition::Unclaimed, arming) => {
-                self.start(definition, *arming, None)
+                self.create_or_revive(definition, *arming, None)
             }
             _ => Err(Rejection::NotFound.into()),
         }
@@ -202,8 +205,10 @@ impl<V: View> Decider<'_, V> {
                 Intent::Put(_, Condition::Revision(_)) | Intent::Arm(_, Condition::Revision(_), _) => {
                     Err(Rejection::NotFound.into())
                 }
-                Intent::Create(new) | Intent::Put(new, _) => self.start(new, Arming::default(), Some(state.revision)),
-                Intent::Arm(new, _, arming) => self.start(new, *arming, Some(state.revision)),
+                Intent::Create(new) | Intent::Put(new, _) => {
+                    self.create_or_revive(new, Arming::default(), Some(state.revision))
+                }
+                Intent::Arm(new, _, arming) => self.create_or_revive(new, *arming, Some(state.revision)),
                 _ => Err(Rejection::NotFound.into()),
             };
         }
@@ -223,7 +228,7 @@ impl<V: View> Decider<'_, V> {
             }
             Intent::Arm(definition, condition, arming) if arming.revives => match condition {
                 Condition::None | Condition::Absent | Condition::Unclaimed => {
-                    self.start(definition, *arming, Some(state.revision))
+                    self.create_or_revive(definition, *arming, Some(state.revision))
                 }
                 Condition::Revision(_) => Err(Rejection::NotFound.into()),
             },
@@ -250,7 +255,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     fn create(&self, definition: &Definition, stamp: Option<Stamp>) -> Decided<V> {
-        let definition = without_hidden(definition, None)?;
+        let definition = definition_to_store(definition, None)?;
         let created_ms = self.created_ms()?;
         let due_ms = self.first_due(&definition, created_ms)?;
         let id = &self.request.id;
@@ -262,7 +267,7 @@ impl<V: View> Decider<'_, V> {
             target: target_in(id.other_namespace(), &definition.callback.url),
             stamp,
         };
-        let op = match self.delay_ms(&definition) {
+        let op = match self.jitter_offset_ms(&definition) {
             0 => Op::Create(create),
             delay_ms => Op::CreateDelayed(create, delay_ms),
         };
@@ -275,8 +280,8 @@ impl<V: View> Decider<'_, V> {
 
     /// The same task again is a success: the first answer may have been lost.
     fn create_again(&self, definition: &Definition, state: &TaskState) -> Decided<V> {
-        let old = self.task(state)?.definition;
-        if without_hidden(definition, Some(&old)).is_ok_and(|definition| definition.is_same(&old)) {
+        let old = self.read_task(state)?.definition;
+        if definition_to_store(definition, Some(&old)).is_ok_and(|definition| definition.is_same(&old)) {
             return Ok(Decision::Already(written(state.revision)));
         }
         self.first_due(definition, self.at.now_ms)?;
@@ -284,7 +289,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     fn delete(&self, condition: Condition, state: &TaskState) -> Decided<V> {
-        check(condition, state.revision)?;
+        check_precondition(condition, state.revision)?;
         let passed = match self.passed_of(state) {
             // A schedule that this release cannot read must not prevent the deletion.
             Err(Undecided::Rejected(_)) => None,
@@ -300,7 +305,8 @@ impl<V: View> Decider<'_, V> {
         let Some(sends) = self.sends else {
             return Ok(Decision::Propose(Op::Delete(delete), written(state.revision)));
         };
-        let fired = fired::fired(self.view, self.key, state, sends, self.at.now_ms).map_err(Undecided::View)?;
+        let fired =
+            fired::was_callback_sent(self.view, self.key, state, sends, self.at.now_ms).map_err(Undecided::View)?;
         let op = LifecycleOp::Delete {
             delete,
             request: self.request.key,
@@ -327,7 +333,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// The task, in the revision that `state` has.
-    fn task(&self, state: &TaskState) -> Result<Task, Undecided<V::Error>> {
+    fn read_task(&self, state: &TaskState) -> Result<Task, Undecided<V::Error>> {
         let task = self.view.task(self.key).map_err(Undecided::View)?;
         task.filter(|task| task.revision == state.revision)
             .ok_or(Undecided::Raced)
@@ -354,7 +360,7 @@ impl<V: View> Decider<'_, V> {
             Schedule::Manual => return Ok(TaskState::NO_DUE),
             Schedule::Cron { .. } | Schedule::Every { .. } | Schedule::Any(_) => {}
         }
-        let definition = self.with_calendar(definition)?;
+        let definition = self.attach_calendar(definition)?;
         let timetable = definition.timetable(self.seed(), created_ms);
         let timetable = timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
         let after_ms = self.received_ms.max(fired_ms);
@@ -384,16 +390,16 @@ impl<V: View> Decider<'_, V> {
         if !is_any {
             return Ok(None);
         }
-        Ok(self.passed(&self.task(state)?, state)?)
+        Ok(self.due_times_passed_in_pause(&self.read_task(state)?, state)?)
     }
 
-    fn passed(&self, task: &Task, state: &TaskState) -> Result<Option<Passed>, Rejection> {
+    fn due_times_passed_in_pause(&self, task: &Task, state: &TaskState) -> Result<Option<Passed>, Rejection> {
         let timetable = task.timetable();
         let timetable = timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
         Ok(timetable.and_then(|timetable| passed(&timetable, state, self.at.now_ms)))
     }
 
-    fn delay_ms(&self, definition: &Definition) -> u64 {
+    fn jitter_offset_ms(&self, definition: &Definition) -> u64 {
         self.seed().delay_ms(definition.bounds.jitter_ms)
     }
 
@@ -401,7 +407,7 @@ impl<V: View> Decider<'_, V> {
         Seed::of(self.key)
     }
 
-    fn stamp(&self) -> Stamp {
+    fn idempotency_stamp(&self) -> Stamp {
         Stamp {
             request: self.request.key,
             at_ms: self.at.now_ms,
@@ -474,7 +480,7 @@ pub fn is_past(at_ms: u64, now_ms: u64) -> bool {
     at_ms.saturating_add(PAST_MS) <= now_ms
 }
 
-fn check(condition: Condition, revision: u32) -> Result<(), Rejection> {
+fn check_precondition(condition: Condition, revision: u32) -> Result<(), Rejection> {
     match condition {
         Condition::Revision(wanted) if wanted != revision => Err(Rejection::Outdated { revision }),
         Condition::Absent | Condition::Unclaimed => Err(Rejection::Exists { revision }),

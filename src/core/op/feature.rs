@@ -17,8 +17,7 @@ pub fn needs(op: &Op<'_>) -> u16 {
 }
 
 impl Op<'_> {
-    /// The feature that a node's release must have to read this operation. A feature is a set of formats that came with
-    /// one release. Features are ordered by release, so the greater of two is the one to wait for.
+    /// The feature that introduced this operation. Nodes of releases before that feature cannot decode the operation.
     fn feature(&self) -> Feature {
         match self {
             Self::Lead { .. }
@@ -68,7 +67,7 @@ impl Op<'_> {
             ) => Feature::Lifecycle,
             Self::Lifecycle(LifecycleOp::Undelete(_)) => Feature::Undeletes,
             Self::Calendar(op) => op.feature(),
-            // This wrapper, which adds a check of the calendar's version, came with calendars.
+            // The wrapper itself came with calendars. Features are ordered by release, so `max` picks the newer one.
             Self::With(_, wrapped) => wrapped.feature().max(Feature::Calendars),
             Self::Period(op) => op.change.feature(),
             Self::Ledger(_) => Feature::Ledgers,
@@ -94,8 +93,7 @@ impl Op<'_> {
 }
 
 impl AlertOp {
-    /// The feature that a node's release must have to read this operation. Each feature names a set of formats that
-    /// came with one release.
+    /// The feature that introduced this operation. Nodes of releases before that feature cannot decode the operation.
     pub fn feature(&self) -> Feature {
         match self {
             Self::SetRules { .. }
@@ -108,7 +106,7 @@ impl AlertOp {
             | Self::NotSent { .. }
             | Self::Discard { .. } => Feature::Alerts,
             Self::Shared(op) => op.feature(),
-            // `Charging` is named after counting stored output against a quota. These two merely shipped with it.
+            // These two have nothing to do with charging for stored output, but were released together with it.
             Self::EditRules { .. } | Self::Close { .. } => Feature::Charging,
             Self::ReportOverdue(_) | Self::ResolveExpired(..) => Feature::Overdue,
         }

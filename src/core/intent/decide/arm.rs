@@ -2,7 +2,7 @@
 //! `schedule.after`).
 
 use crate::apply::View;
-use crate::intent::decide::{Decided, Decider, Decision, check, without_hidden, written};
+use crate::intent::decide::{Decided, Decider, Decision, check_precondition, definition_to_store, written};
 use crate::intent::{Arming, Condition, Rejection, Written};
 use crate::op::{Create, LifecycleOp, Op, Rearm, Seen, Start};
 use crate::stored;
@@ -30,7 +30,37 @@ enum RestartEffect {
     StartOver,
 }
 
+impl RestartEffect {
+    /// Chooses what restarting a countdown does to the task's runs. `keeps_due_runs` forbids cancelling a run that is
+    /// already due.
+    fn choose(countdown: Countdown<'_>, keeps_due_runs: bool, state: &TaskState) -> Self {
+        let is_counting_down = matches!(countdown, Countdown::Running(_));
+        let has_unfinished_run = state.live.iter().any(|run| run.fire.trigger == Trigger::Schedule);
+        let must_cancel_run = has_unfinished_run && !keeps_due_runs;
+
+        if is_counting_down && !must_cancel_run {
+            Self::MoveRun
+        } else if keeps_due_runs {
+            Self::AddRun
+        } else {
+            Self::StartOver
+        }
+    }
+
+    /// The latest due time that an earlier run of the task occupies after a restart with this effect.
+    fn last_used_due_ms(self, state: &TaskState) -> Option<u64> {
+        match self {
+            Self::MoveRun => state.latest_due_ms(),
+            // The old next due time gets its run too.
+            Self::AddRun => state.latest_due_ms().max(state.next_due_ms),
+            // A task that starts over gets new run ids, so it may reuse any due time.
+            Self::StartOver => None,
+        }
+    }
+}
+
 /// The result of restarting a countdown.
+#[derive(Clone, Copy)]
 struct RestartPlan {
     effect: RestartEffect,
     /// The new due time, and the time from which `max_wait` counts.
@@ -45,21 +75,26 @@ impl Task {
 }
 
 impl<V: View> Decider<'_, V> {
-    /// Decides a `PUT` that creates a task. `options` are the request's parameters, such as `restart`. `deleted` is the
-    /// revision of the id's deleted task, or `None` if the id is unused.
-    pub(super) fn start(&self, definition: &Definition, options: Arming, deleted: Option<u32>) -> Decided<V> {
+    /// Decides a `PUT` that creates a task. If a deleted task had the same id, `deleted` is its last revision.
+    ///
+    /// `options` are the request's parameters. With the option `restart`, the task is a debounce timer, which each
+    /// further `PUT` postpones.
+    pub(super) fn create_or_revive(
+        &self,
+        definition: &Definition,
+        options: Arming,
+        deleted: Option<u32>,
+    ) -> Decided<V> {
         // Masked secrets (`***`) are rejected, because there is no old definition to take their values from.
-        let definition = without_hidden(definition, None)?.into_owned();
+        let definition = definition_to_store(definition, None)?.into_owned();
         let created_ms = self.created_ms()?;
 
-        // With `restart`, the task is debounced: each further request starts its delay again. `series` records when the
-        // first of these requests came, and the due time that the latest has set.
-        let series = if options.restarts {
+        let restart_series = if options.restarts {
             Some(self.countdown_after_restart(&definition, options, Countdown::New)?)
         } else {
             None
         };
-        let due_ms = match series {
+        let due_ms = match restart_series {
             Some(series) => series.due_ms,
             None => self.first_due(&definition, created_ms)?,
         };
@@ -76,13 +111,11 @@ impl<V: View> Decider<'_, V> {
                 task: stored::encode_task(&task).into(),
                 due_ms,
                 target: task.callback_target(),
-                // The request's idempotency key and time.
-                stamp: Some(self.stamp()),
+                stamp: Some(self.idempotency_stamp()),
             },
-            // The task's jitter.
-            delay_ms: self.delay_ms(&task.definition),
+            delay_ms: self.jitter_offset_ms(&task.definition),
             revives: deleted,
-            series,
+            series: restart_series,
         };
 
         let response = Written {
@@ -92,8 +125,8 @@ impl<V: View> Decider<'_, V> {
         Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Start(start)), response))
     }
 
-    /// Decides a `PUT` on an existing task. `options` are the request's parameters, which may ask to restart the task's
-    /// countdown (the delay in `schedule.after`).
+    /// Decides a `PUT` on an existing task. It replaces the definition, and with the option `restart` also starts the
+    /// delay in `schedule.after` again from now.
     pub(super) fn put_or_restart(
         &self,
         definition: &Definition,
@@ -102,20 +135,19 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
     ) -> Decided<V> {
         if options.restarts {
-            check(condition, state.revision)?;
+            check_precondition(condition, state.revision)?;
             self.reject_initial_state_on_existing(state)?;
             return self.restart(definition, options, state);
         }
 
         Ok(match self.put(definition, condition, state)? {
-            // The task already has this definition. Record the request in the Raft log all the same, so that its retry
-            // cannot re-create the task after a delete.
+            // The task already has this definition, but the request's idempotency key must still be stored. Otherwise
+            // a retry of this request that arrives after a delete would create the task again.
             Decision::Already(written) => {
                 let confirm = LifecycleOp::Confirm {
                     key: self.key,
                     revision: state.revision,
-                    // The request's idempotency key and time.
-                    stamp: self.stamp(),
+                    stamp: self.idempotency_stamp(),
                 };
                 Decision::Propose(Op::Lifecycle(confirm), written)
             }
@@ -128,46 +160,63 @@ impl<V: View> Decider<'_, V> {
         start_ms <= self.at.now_ms + TOUCH_BEFORE_MS
     }
 
-    /// Decides a `PUT` that restarts a task's countdown (the delay in `schedule.after`), as in debouncing. Proposes
-    /// `Postpone` if only the due time changes, and otherwise `Rearm`, which also stores a new revision.
+    /// Decides a `PUT` that restarts a task's countdown (the delay in `schedule.after`), as in debouncing.
     fn restart(&self, definition: &Definition, options: Arming, state: &TaskState) -> Decided<V> {
-        let old = self.task(state)?;
+        let old = self.read_task(state)?;
 
         // Masked secrets (`***`) keep their old values.
-        let definition = &without_hidden(definition, Some(&old.definition))?;
+        let definition = &definition_to_store(definition, Some(&old.definition))?;
+        let plan = self.plan_restart(&old, definition, options, state)?;
 
-        let RestartPlan { effect, restarts } = self.plan_restart(&old, definition, options, state)?;
-
-        if effect == RestartEffect::MoveRun && old.definition.is_same(definition) {
-            let postpone = LifecycleOp::Postpone {
-                key: self.key,
-                revision: state.revision,
-                dues_past: state.dues_past,
-                series: restarts,
-                stamp: self.stamp(),
-            };
-            return Ok(Decision::Propose(Op::Lifecycle(postpone), written(state.revision)));
+        let only_due_time_changes = plan.effect == RestartEffect::MoveRun && old.definition.is_same(definition);
+        if only_due_time_changes {
+            Ok(self.postpone_countdown(plan.restarts, state))
+        } else {
+            self.restart_as_new_revision(old, definition, plan, state)
         }
+    }
 
-        // If the task's runs continue, the operation is valid only while the schedule stands where it does now.
-        let expected_position = match effect {
+    /// Proposes to move a countdown's next run to the due time in `restarts`, without a new revision of the task.
+    fn postpone_countdown(&self, restarts: Restarts, state: &TaskState) -> Decision {
+        let postpone = LifecycleOp::Postpone {
+            key: self.key,
+            revision: state.revision,
+            dues_past: state.dues_past,
+            series: restarts,
+            stamp: self.idempotency_stamp(),
+        };
+        Decision::Propose(Op::Lifecycle(postpone), written(state.revision))
+    }
+
+    /// Proposes to store `definition` as the task's next revision, and to restart its countdown according to `plan`.
+    fn restart_as_new_revision(
+        &self,
+        old: Task,
+        definition: &Definition,
+        plan: RestartPlan,
+        state: &TaskState,
+    ) -> Decided<V> {
+        let RestartPlan { effect, restarts } = plan;
+
+        // A plan that keeps the task's runs is valid only if the task makes no progress before it is applied.
+        let expected_progress = match effect {
             RestartEffect::MoveRun | RestartEffect::AddRun => Some(Seen::of(state)),
             RestartEffect::StartOver => None,
         };
         let old_due_time_still_runs = effect == RestartEffect::AddRun && state.next_due_ms.is_some();
+
         let rearm = Rearm {
-            replace: self.replacement(old, definition, (restarts.due_ms, expected_position), state)?,
-            // The task's jitter.
-            delay_ms: self.delay_ms(definition),
+            replace: self.replacement(old, definition, (restarts.due_ms, expected_progress), state)?,
+            delay_ms: self.jitter_offset_ms(definition),
             keeps_due: old_due_time_still_runs,
             since_ms: restarts.since_ms,
         };
-        let written = written(rearm.replace.revision);
-        Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Rearm(rearm)), written))
+        let response = written(rearm.replace.revision);
+        Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Rearm(rearm)), response))
     }
 
-    /// Computes the due time of a task whose countdown (the delay in `schedule.after`) a client restarts, and what
-    /// becomes of its current runs. The request's option `max_wait` limits how long restarts can postpone a run.
+    /// Plans the restart of a task's countdown (the delay in `schedule.after`): its new due time, and what happens to
+    /// its current runs.
     fn plan_restart(
         &self,
         old: &Task,
@@ -176,45 +225,37 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
     ) -> Result<RestartPlan, Rejection> {
         let was_countdown = is_countdown(old, state);
-
-        // Treat a run that is about to be due as due: it would be sent before this restart is committed.
-        let is_due = |start_ms| self.is_imminent(start_ms) && state.pause.is_none();
-        let is_counting_down = was_countdown && state.next_start_ms().is_some_and(|start_ms| !is_due(start_ms));
-        let countdown = if is_counting_down {
+        let countdown = if was_countdown && self.can_still_postpone_next_run(state) {
             Countdown::Running(state)
         } else {
             Countdown::New
         };
         let mut restarts = self.countdown_after_restart(definition, options, countdown)?;
 
-        // With `max_wait`, keep the runs that are due. Otherwise continuous restarts would cancel every run that
-        // `max_wait` forces.
+        // The option `max_wait` promises a run even if the restarts never stop. So with it, a restart must not cancel
+        // a run that is already due.
         let keeps_due_runs = was_countdown && options.max_wait_ms.is_some() && state.life == Life::Pending;
-        let has_unfinished_run = state.live.iter().any(|run| run.fire.trigger == Trigger::Schedule);
-        let must_cancel_run = has_unfinished_run && !keeps_due_runs;
-        let effect = if is_counting_down && !must_cancel_run {
-            RestartEffect::MoveRun
-        } else if keeps_due_runs {
-            RestartEffect::AddRun
-        } else {
-            RestartEffect::StartOver
-        };
+        let effect = RestartEffect::choose(countdown, keeps_due_runs, state);
 
-        // Make the new due time later than any already used, because two runs with one due time would have the same id.
-        // A task that starts over gets new ids anyway.
-        let last_used_ms = match effect {
-            RestartEffect::MoveRun => state.latest_due_ms(),
-            RestartEffect::AddRun => state.latest_due_ms().max(state.next_due_ms),
-            RestartEffect::StartOver => None,
-        };
-        if let Some(last_used_ms) = last_used_ms {
+        // A run's id is derived from its due time, so the new due time must be later than any already used.
+        if let Some(last_used_ms) = effect.last_used_due_ms(state) {
             restarts.due_ms = restarts.due_ms.max(last_used_ms + 1);
         }
         Ok(RestartPlan { effect, restarts })
     }
 
-    /// Computes a countdown's due time after this restart. Restarts with no run in between form a series, and the due
-    /// time is at most `max_wait` after the series' first restart.
+    /// Whether the task has a next run that cannot be sent before this decision is committed.
+    fn can_still_postpone_next_run(&self, state: &TaskState) -> bool {
+        let Some(start_ms) = state.next_start_ms() else {
+            return false;
+        };
+        !self.is_imminent(start_ms) || state.pause.is_some()
+    }
+
+    /// Computes a countdown's due time after this restart: `schedule.after` from now, limited by the option `max_wait`.
+    ///
+    /// `max_wait` counts from the first restart since the last run. For example, with `after` 10s and `max_wait` 60s,
+    /// a task that is restarted every second still runs 60s after the first restart.
     fn countdown_after_restart(
         &self,
         definition: &Definition,
@@ -227,19 +268,21 @@ impl<V: View> Decider<'_, V> {
         };
 
         let now_ms = self.at.now_ms;
-        let (old_due_ms, since_ms) = match countdown {
-            // A series continues only while the task still has the due time that its last restart set.
+        let (old_due_ms, first_restart_ms) = match countdown {
             Countdown::Running(state) => (state.next_due_ms, state.lifecycle.series_since_ms(state.next_due_ms)),
             Countdown::New => (None, None),
         };
-        let since_ms = since_ms.unwrap_or(now_ms);
-        let max_wait_end_ms = since_ms.saturating_add(options.max_wait_ms.unwrap_or(u64::MAX));
+        let first_restart_ms = first_restart_ms.unwrap_or(now_ms);
+        let max_wait_end_ms = first_restart_ms.saturating_add(options.max_wait_ms.unwrap_or(u64::MAX));
 
-        // If `max_wait` has already elapsed, the task is due now, or keeps its earlier due time.
-        let soonest_ms = now_ms.min(old_due_ms.unwrap_or(now_ms));
-        let latest_allowed_ms = max_wait_end_ms.max(soonest_ms);
+        // `max_wait` may have ended already. It must not move the due time into the past, unless it was there before.
+        let earliest_allowed_ms = now_ms.min(old_due_ms.unwrap_or(now_ms));
+        let latest_allowed_ms = max_wait_end_ms.max(earliest_allowed_ms);
         let due_ms = now_ms.saturating_add(after_ms).min(latest_allowed_ms);
-        Ok(Restarts { since_ms, due_ms })
+        Ok(Restarts {
+            since_ms: first_restart_ms,
+            due_ms,
+        })
     }
 }
 

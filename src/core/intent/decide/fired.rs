@@ -35,11 +35,11 @@ impl Sends {
     }
 }
 
-/// Tells a client that deletes a task whether its callback was sent already. The answer is about the latest due time
-/// that has come, and the runs that a client has started since. If there are none, it is about the next due time.
+/// Determines whether the callback of a task that is being deleted was already sent: yes, no or maybe. For a recurring
+/// task, only its current run counts.
 ///
 /// `sends` says which runs the leader may have sent without having recorded them yet.
-pub(super) fn fired<V: View>(
+pub(super) fn was_callback_sent<V: View>(
     view: &V,
     key: TaskKey,
     state: &TaskState,
@@ -58,40 +58,14 @@ pub(super) fn fired<V: View>(
         return Ok(Fired::Maybe);
     }
 
-    // Begin with the recent history in the task's state, and add older pages, newest first, until the verdict is
-    // certain.
-    let mut history = SendHistory {
+    let recent_history = SendHistory {
         state,
         sends,
         now_ms,
         outcomes: state.outcomes.clone(),
         attempts: state.attempts.clone(),
     };
-
-    // Pages are numbered from 0, oldest first. Those before `pages.first` have been discarded.
-    let mut page_number = state.pages.end;
-    loop {
-        let fired = history.verdict();
-
-        // Stop reading history at an outcome from before the latest due time, because older outcomes cannot concern
-        // that run.
-        let oldest = history.outcomes.first();
-        let has_read_enough = page_number == 0 || oldest.is_some_and(|oldest| oldest.at_ms < history.latest_due_ms());
-        if has_read_enough || fired == Fired::Yes {
-            return Ok(fired);
-        }
-
-        page_number -= 1;
-        let may_read = page_number >= state.pages.first && state.pages.end - page_number <= DELETE_PAGES_MAX;
-        if !may_read {
-            return Ok(Fired::Maybe);
-        }
-        let Some(page) = view.page(key, page_number)? else {
-            return Ok(Fired::Maybe);
-        };
-        history.outcomes.splice(..0, page.outcomes);
-        history.attempts.extend(page.attempts);
-    }
+    recent_history.read_pages_until_verdict(view, key)
 }
 
 /// A task's state with the part of its history that was read.
@@ -105,6 +79,41 @@ struct SendHistory<'s> {
 }
 
 impl SendHistory<'_> {
+    /// Determines whether the task's callback was sent, reading as many older pages of its history as that takes.
+    /// Returns `Maybe` if a page that is needed cannot be read.
+    fn read_pages_until_verdict<V: View>(mut self, view: &V, key: TaskKey) -> Result<Fired, V::Error> {
+        // Pages are numbered from 0, oldest first, so read them backwards.
+        let state = self.state;
+        let mut page_number = state.pages.end;
+        loop {
+            let verdict = self.verdict();
+            let has_read_enough = page_number == 0 || self.covers_latest_run();
+            if has_read_enough || verdict == Fired::Yes {
+                return Ok(verdict);
+            }
+
+            page_number -= 1;
+            let is_discarded = page_number < state.pages.first;
+            let exceeds_read_limit = state.pages.end - page_number > DELETE_PAGES_MAX;
+            if is_discarded || exceeds_read_limit {
+                return Ok(Fired::Maybe);
+            }
+            let Some(page) = view.page(key, page_number)? else {
+                return Ok(Fired::Maybe);
+            };
+
+            // Prepend the outcomes, to keep them oldest first.
+            self.outcomes.splice(..0, page.outcomes);
+            self.attempts.extend(page.attempts);
+        }
+    }
+
+    /// Whether the history read so far begins before the latest due time. Older pages then cannot concern that run.
+    fn covers_latest_run(&self) -> bool {
+        let oldest = self.outcomes.first();
+        oldest.is_some_and(|oldest| oldest.at_ms < self.latest_due_ms())
+    }
+
     /// The latest due time of the schedule that has come; 0 if none has.
     fn latest_due_ms(&self) -> u64 {
         let ended = self.outcomes.iter().filter(|outcome| has_come(outcome));
@@ -114,12 +123,13 @@ impl SendHistory<'_> {
         dues.map(|fire| fire.due_ms).chain(next).max().unwrap_or(0)
     }
 
-    /// Whether the task's callback was sent, judging by the history read so far. The strongest evidence wins.
-    ///
-    /// A client that deletes a task asks about its current run, so runs before the latest due time do not count.
-    /// Neither do notifications of a run's result (`Trigger::Result`).
+    /// Whether the task's callback was sent, judging by the history read so far. The answer is `Yes` if any relevant
+    /// run was sent, `No` if none can have been, and otherwise `Maybe`.
     fn verdict(&self) -> Fired {
         let latest_ms = self.latest_due_ms();
+
+        // A client that deletes a task asks about its current run. Earlier runs do not count, and neither do
+        // notifications of a run's result.
         let is_relevant = |fire: FireKey| fire.due_ms >= latest_ms && fire.trigger != Trigger::Result;
         let live = self.state.live.iter().filter(|live| is_relevant(live.fire));
         let ended = self.outcomes.iter().filter(|outcome| is_relevant(outcome.fire));
@@ -127,7 +137,11 @@ impl SendHistory<'_> {
         let verdicts = live
             .map(|live| self.unfinished_run_was_sent(live))
             .chain(ended.map(|outcome| self.ended_run_was_sent(outcome)))
-            .chain(self.state.next_due_ms.map(|due_ms| self.was_sent_unrecorded(due_ms)))
+            .chain(
+                self.state
+                    .next_due_ms
+                    .map(|due_ms| self.was_sent_without_record(due_ms)),
+            )
             // A client may have moved the next run just as its old due time came.
             .chain([self.was_sent_before_rescheduling(latest_ms)]);
 
@@ -140,7 +154,7 @@ impl SendHistory<'_> {
     }
 
     /// Whether a run with no recorded send may have been sent all the same, because the record is not committed yet.
-    fn was_sent_unrecorded(&self, due_ms: u64) -> Fired {
+    fn was_sent_without_record(&self, due_ms: u64) -> Fired {
         if due_ms <= self.sends.unrecorded_to_ms {
             Fired::Maybe
         } else {
@@ -157,7 +171,7 @@ impl SendHistory<'_> {
             // An attempt was reported that matched no pending run, so it may have been for the original due time.
             _ if state.repeated > 0 => Fired::Maybe,
             due_ms if due_ms < latest_ms || due_ms > written_ms.saturating_add(NEAR_MS) => Fired::No,
-            due_ms => self.was_sent_unrecorded(due_ms),
+            due_ms => self.was_sent_without_record(due_ms),
         }
     }
 
@@ -179,14 +193,15 @@ impl SendHistory<'_> {
         self.any_attempt_was_sent(outcome.fire, outcome.attempts, !outcome.is_sent)
     }
 
-    /// Whether the run `fire` was sent, judging by the records of its attempts.
+    /// Whether any of the `attempt_count` attempts of the run `fire` was sent, judging by their records.
     ///
-    /// `is_last_unsent` means that the run's own state rules out a send by its last attempt. The records alone cannot
-    /// do that, because an attempt gets its record only when it has ended.
+    /// An attempt is recorded only when it ends, so the last one may be in flight without a record. The caller sets
+    /// `is_last_unsent` if it knows from the run's state that the last attempt was not sent.
     fn any_attempt_was_sent(&self, fire: FireKey, attempt_count: u16, is_last_unsent: bool) -> Fired {
         let records = || self.attempts.iter().filter(move |record| record.fire == fire);
 
-        // A job or a response proves that the receiver got the request. `Reason::None` stands for no response.
+        // A response, or a long job that the receiver started, proves that it got the request. `Reason::None` means
+        // that no response came.
         let got_response = |record: &AttemptRecord| !matches!(record.reason, Reason::None(_));
         if self.state.was_job(fire) || records().any(got_response) {
             return Fired::Yes;
@@ -196,8 +211,8 @@ impl SendHistory<'_> {
         let are_all_unsent =
             is_last_unsent && (1..=attempt_count).all(is_recorded) && records().all(|record| !record.is_sent);
         if are_all_unsent {
-            // A further attempt may be under way.
-            self.was_sent_unrecorded(fire.due_ms)
+            // No known attempt was sent, but the leader may have started one that is not counted yet.
+            self.was_sent_without_record(fire.due_ms)
         } else {
             Fired::Maybe
         }

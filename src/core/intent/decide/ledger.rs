@@ -12,23 +12,24 @@ use crate::task::{Life, TaskState};
 use xcron_types::json::malformed;
 
 impl<V: View> Decider<'_, V> {
-    /// Decides a request to import or purge a ledger (a task's record of which days, weeks or months are done), or to
-    /// resolve a period in a retired ledger. `None` for any other request. A refused request is an error.
+    /// Decides a request that changes only a task's ledger, which records the days, weeks or months that are done.
+    /// Returns `None` for any other request.
     ///
-    /// A ledger is retired when its task is deleted or loses its `period` setting.
+    /// A ledger is *retired* once its task is deleted or loses its `period` setting. Only then can it be purged, and
+    /// only then are its periods resolved here rather than through the task.
     pub(super) fn decide_ledger_request(
         &self,
         state: Option<&TaskState>,
     ) -> Result<Option<Decision>, Undecided<V::Error>> {
         let is_in_use = state.is_some_and(|state| state.ledger.is_some() && state.life != Life::Deleted);
-        let retired = if is_in_use {
+        let retired_ledger = if is_in_use {
             None
         } else {
             state.and_then(TaskState::any_ledger)
         };
 
         let conflict = |message: &str| Err(Rejection::PeriodConflict(message.to_owned()).into());
-        let action = match (self.intent_without_options(), retired) {
+        let action = match (self.intent_without_options(), retired_ledger) {
             (Intent::ImportLedger(ledger), _) => return self.import_ledger(&ledger.unpack(), state).map(Some),
             (Intent::PurgeLedger, Some(_)) => Action::Purge,
             (Intent::PurgeLedger, None) if is_in_use => {
@@ -41,8 +42,9 @@ impl<V: View> Decider<'_, V> {
             _ => return Ok(None),
         };
 
-        let request_key_and_time = self.stamp();
-        let op = action.on(self.key, request_key_and_time);
+        let op = action.on(self.key, self.idempotency_stamp());
+
+        // `state` is always `Some` here, because it holds the retired ledger.
         let response = state.map(|state| written(state.revision));
         Ok(response.map(|response| Decision::Propose(op, response)))
     }
@@ -58,58 +60,78 @@ impl<V: View> Decider<'_, V> {
             .filter(|ledger| ledger.is_imported)
     }
 
-    /// Decides the import of a ledger. An existing ledger that already records periods is never changed, so the import
-    /// then succeeds only if it adds nothing, as when it is repeated.
+    /// Decides the import of a ledger (a task's record of which periods are done) from an export.
+    ///
+    /// The import never overwrites a stored ledger that has records. If the two agree, as when an import is repeated,
+    /// it succeeds without a write. Otherwise it fails.
     pub(super) fn import_ledger(&self, imported: &PeriodLedger, state: Option<&TaskState>) -> Decided<V> {
-        let written = written(state.map_or(1, |state| state.revision));
-        let conflict = |cause: String| {
-            Err(Rejection::PeriodConflict(format!(
-            "the exported ledger conflicts with the one that this id has here: {cause}. To use the exported one, delete the task, purge its ledger and import again"
-        )).into())
-        };
+        // An id without a task responds with the revision of a new one.
+        let response = written(state.map_or(1, |state| state.revision));
 
-        match state.and_then(TaskState::any_ledger) {
-            Some(stored) if stored.unit != imported.unit => conflict("their units differ".to_owned()),
-            Some(stored) if !stored.is_unused() => match &conflicts(stored, imported)[..] {
-                [] => Ok(Decision::Already(written)),
-                labels => conflict(format!("they disagree about {}", join_labels(labels))),
-            },
-            _ => {
-                let action = Action::Import(self.request.id.clone(), Box::new(PackedLedger::of(imported)));
-                Ok(Decision::Propose(action.on(self.key, self.stamp()), written))
+        if let Some(stored) = state.and_then(TaskState::any_ledger) {
+            if stored.unit != imported.unit {
+                return Err(import_conflict("their units differ").into());
+            }
+            if !stored.is_unused() {
+                check_ledgers_agree(stored, imported)?;
+                return Ok(Decision::Already(response));
             }
         }
+
+        let action = Action::Import(self.request.id.clone(), Box::new(PackedLedger::of(imported)));
+        Ok(Decision::Propose(
+            action.on(self.key, self.idempotency_stamp()),
+            response,
+        ))
     }
 }
 
-/// The labels of the periods on which the ledgers disagree: keeping `stored` would repeat work that `imported` has closed,
-/// or drop work that it has not.
-///
-/// Periods are numbered consecutively. A ledger begins at the period `first`, and `next` is the first that has not come
-/// due. A period is unopened at first, then open, and closed once it has succeeded or was resolved.
-fn conflicts(stored: &PeriodLedger, imported: &PeriodLedger) -> Vec<String> {
-    // Check every period that `imported` records, and any gap between those and the start of `stored`.
+/// Fails if the `stored` and `imported` ledgers disagree about any period. The error names those periods.
+fn check_ledgers_agree(stored: &PeriodLedger, imported: &PeriodLedger) -> Result<(), Rejection> {
+    // Periods are numbered consecutively. Check every one that `imported` records, and any gap between those and the
+    // first period of `stored`.
     let end_index = imported.recorded_indexes().end.max(stored.first);
-    let is_rerun_requested = |index| stored.latest_run(index).round != 0;
+    let labels: Vec<String> = (imported.first..end_index)
+        .filter(|&index| disagree_about_period(stored, imported, index))
+        .map(|index| stored.unit.label(index))
+        .collect();
 
-    let mut labels = Vec::new();
-    for index in imported.first..end_index {
-        let disagrees = if imported.mark(index) == Mark::Unopened {
-            // `imported` has yet to run this period, but `stored` begins after it.
-            (imported.next..stored.first).contains(&index)
-        } else if imported.is_closed(index) {
-            // The period is done, but `stored` would run it again unasked.
-            !stored.is_closed(index) && !is_rerun_requested(index)
-        } else {
-            // The period is unfinished, but `stored` does not know of it.
-            index < stored.first || stored.mark(index) == Mark::Unopened
-        };
-
-        if disagrees {
-            labels.push(stored.unit.label(index));
-        }
+    if labels.is_empty() {
+        return Ok(());
     }
-    labels
+    Err(import_conflict(&format!(
+        "they disagree about {}",
+        join_labels(&labels[..])
+    )))
+}
+
+/// Whether keeping the `stored` ledger instead of the `imported` one would repeat or lose the work of the period
+/// `index`. A period is unopened at first, then open, and closed once it has succeeded or was resolved.
+fn disagree_about_period(stored: &PeriodLedger, imported: &PeriodLedger, index: u32) -> bool {
+    let is_before_stored_ledger = index < stored.first;
+
+    if imported.mark(index) == Mark::Unopened {
+        // The work is lost if `imported` would still run the period, but `stored` begins after it.
+        let is_still_to_come = index >= imported.next;
+        is_still_to_come && is_before_stored_ledger
+    } else if imported.is_closed(index) {
+        // The work is repeated if `stored` has not closed the period too. That is fine if a client asked for a rerun.
+        !stored.is_closed(index) && !is_rerun_requested(stored, index)
+    } else {
+        // The period is open, so its work is lost if `stored` has no record of it.
+        is_before_stored_ledger || stored.mark(index) == Mark::Unopened
+    }
+}
+
+/// Whether the period `index` has been started again after its first run, which is round 0.
+fn is_rerun_requested(ledger: &PeriodLedger, index: u32) -> bool {
+    ledger.latest_run(index).round != 0
+}
+
+fn import_conflict(cause: &str) -> Rejection {
+    Rejection::PeriodConflict(format!(
+        "the exported ledger conflicts with the one that this id has here: {cause}. To use the exported one, delete the task, purge its ledger and import again"
+    ))
 }
 
 /// The index of the period with this `label`, which must have been opened and not closed yet.

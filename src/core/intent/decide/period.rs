@@ -14,6 +14,8 @@ use xcron_schedule::Day;
 use xcron_types::json::must_be;
 use xcron_types::limits::PERIOD_FIRST_DAYS_MAX;
 
+const DAYS_PER_LEAP_YEAR: i64 = 366;
+
 /// How a write changes a task's `period` setting.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PeriodChange {
@@ -24,66 +26,76 @@ enum PeriodChange {
 }
 
 impl<V: View> Decider<'_, V> {
-    /// Decides a request about the periods of a task, such as a run, a retry or a resolve.
+    /// Decides a request to run, retry or resolve periods: the days, weeks or months that a task processes.
     pub(super) fn decide_period_request(&self, state: &TaskState) -> Decided<V> {
-        let task = self.task(state)?;
+        let task = self.read_task(state)?;
         let latest_restore = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
         let response = written(state.revision);
 
-        // After a restore, an edit or a calendar change, the record of the task's periods must be updated first.
-        // Applying that update replies `Changed`, so the leader discards `response` and decides the request again.
-        if let Some(maintenance) = due::review(&task, state, latest_restore, self.at.now_ms) {
-            return Ok(Decision::Propose(maintenance, response));
+        // A restore, an edit or a calendar change may have left the task's record of periods out of date. If so,
+        // propose its update instead. The leader then discards `response`, and decides the request again.
+        if let Some(update) = due::review(&task, state, latest_restore, self.at.now_ms) {
+            return Ok(Decision::Propose(update, response));
         }
 
         // Runs that were due up to this time may have been sent without being recorded yet.
         let in_flight_until_ms = self.unrecorded_to_ms();
         let intent = &self.request.intent;
-        match request::decide(intent, &task, state, self.stamp(), in_flight_until_ms)? {
+        match request::decide(intent, &task, state, self.idempotency_stamp(), in_flight_until_ms)? {
             Some(op) => Ok(Decision::Propose(op, response)),
             None => Ok(Decision::Already(response)),
         }
     }
 
-    /// Makes a client's write consistent with the task's ledger: its record of which periods (days, weeks or months)
-    /// are done. A ledger outlives its task, so even a new task may find one under its id.
+    /// Checks `op`, the operation decided for a client's write, against the task's ledger, and adjusts it if needed.
     ///
-    /// If `op` stores a definition with `period`, checks it against that ledger, and embeds an initial ledger if
-    /// needed. If `op` deletes the task or removes its `period`, `op` may be replaced by a last update of the ledger,
-    /// after which the request is decided again.
+    /// The ledger records which periods (days, weeks or months) are done. It is kept when its task is deleted or loses
+    /// its `period` setting, so even a new task may find one in `stored`.
     pub(super) fn reconcile_with_ledger(
         &self,
         op: &mut Op<'_>,
         stored: Option<&TaskState>,
     ) -> Result<(), Undecided<V::Error>> {
         let intent = self.intent_without_options();
-
-        // This also finds the retired ledger of a task that was deleted or has lost its `period`.
-        let ledger = stored.and_then(TaskState::any_ledger);
+        let has_ledger = stored.and_then(TaskState::any_ledger).is_some();
         let may_set_period = intent.period().is_some() || matches!(intent, Intent::Patch(..));
-        if ledger.is_none() && !may_set_period {
+        if !has_ledger && !may_set_period {
             return Ok(());
         }
 
         let state_with_period = stored.filter(|state| state.life != Life::Deleted && state.ledger.is_some());
         let had_period = state_with_period.is_some();
 
-        // Every period must still run whatever the schedule is, so a new schedule cancels none of their runs.
+        // Every period must run, whatever the schedule. So a schedule change cancels no run, and warns of none.
         if had_period && let Op::ChangeSchedule(_, change) = op {
             change.cancelled.clear();
             change.notes.clear();
         }
 
-        let Some((mut task, mut rule)) = task_with_period(op) else {
-            // `op` deletes the task, stores a definition without `period`, or leaves the definition alone.
-            return match state_with_period {
-                Some(state) => self.prepare_if_retiring_ledger(op, state),
-                None => Ok(()),
-            };
-        };
+        if let Some((task, rule)) = task_with_period(op) {
+            return self.prepare_task_with_period(op, task, rule, stored, had_period);
+        }
+        if let Some(state) = state_with_period {
+            // The task has `period` now, and `op` may delete the task or remove the setting.
+            return self.prepare_if_retiring_ledger(op, state);
+        }
+        Ok(())
+    }
 
-        // A change of unit, as from days to weeks, passes only if the old ledger can be discarded.
-        if let Some(ledger) = ledger
+    /// Checks a task with the `period` setting `rule` against the ledger (record of finished periods) in `stored`. Then
+    /// rewrites `op`, which stores the task, so that it includes an initial ledger if the task needs one.
+    ///
+    /// `had_period` tells whether the task already exists with a `period` setting.
+    fn prepare_task_with_period(
+        &self,
+        op: &mut Op<'_>,
+        mut task: Task,
+        mut rule: Box<PeriodRule>,
+        stored: Option<&TaskState>,
+        had_period: bool,
+    ) -> Result<(), Undecided<V::Error>> {
+        // A change of unit, as from days to weeks, is allowed only if the old ledger can be discarded.
+        if let Some(ledger) = stored.and_then(TaskState::any_ledger)
             && ledger.unit != rule.unit
         {
             self.check_unit_change(ledger, had_period)?;
@@ -110,10 +122,11 @@ impl<V: View> Decider<'_, V> {
         self.import_ledger(imported, stored).map(drop)
     }
 
-    /// Builds the empty ledger (record of finished periods) that tells a task at which period to start. `rule` is the
+    /// Builds an empty ledger (record of finished periods), which tells a task at which period to start. `rule` is the
     /// task's new `period` setting.
     ///
-    /// `None` if the ledger in the `stored` state simply continues. Fails if an existing task cannot get `period` now.
+    /// Returns `None` if the task can continue with its `stored` ledger. Fails if an existing task cannot get `period`
+    /// now.
     fn initial_ledger_if_needed(
         &self,
         task: &Task,
@@ -124,7 +137,8 @@ impl<V: View> Decider<'_, V> {
             .and_then(TaskState::any_ledger)
             .filter(|ledger| ledger.unit == rule.unit);
 
-        let change = match stored.filter(|state| state.life != Life::Deleted) {
+        let existing_task = stored.filter(|state| state.life != Life::Deleted);
+        let change = match existing_task {
             None => PeriodChange::Added,
             Some(task_without_period) if task_without_period.ledger.is_none() => {
                 let knows_first_period = rule.first.is_some() || reusable_ledger.is_some();
@@ -132,15 +146,16 @@ impl<V: View> Decider<'_, V> {
                 PeriodChange::Added
             }
             Some(state) => {
-                let old_rule = self.task(state)?.definition.period;
+                let old_rule = self.read_task(state)?.definition.period;
                 let had_first = old_rule.is_some_and(|old| old.first.is_some());
                 PeriodChange::Edited { had_first }
             }
         };
 
-        // Building a ledger rejects a `period.first` that is too long ago. Build none for a ledger that continues, so
-        // that a stored definition does not become invalid as it ages.
-        if reusable_ledger.is_none_or(|ledger| moves_ledger_start(rule, ledger, change)) {
+        // Build a ledger only if it is needed, because that rejects a `period.first` that is too long ago. Otherwise an
+        // old task could no longer be edited.
+        let needs_new_start = reusable_ledger.is_none_or(|ledger| moves_ledger_start(rule, ledger, change));
+        if needs_new_start {
             self.initial_ledger(task.clone())
         } else {
             Ok(None)
@@ -160,37 +175,37 @@ impl<V: View> Decider<'_, V> {
         Err(Rejection::PeriodConflict(message.to_owned()).into())
     }
 
-    /// Checks a delete, or an edit that removes `period`, and ignores other operations. Those two retire the task's
-    /// ledger: this record of its periods is kept, but starts no more runs.
+    /// Prepares to retire a task's ledger (record of finished periods), if `op` deletes the task or removes its
+    /// `period`. A retired ledger is kept, but starts no more runs. `op` must not store a definition with `period`.
     ///
     /// If the ledger must be brought up to date first, replaces `op` with that update. The leader decides the client's
     /// request again once the update is applied.
     fn prepare_if_retiring_ledger(&self, op: &mut Op<'_>, state: &TaskState) -> Result<(), Undecided<V::Error>> {
-        let new_definition = op.task();
-        let is_edit = new_definition.is_some();
+        // Any definition that `op` stores lacks `period`.
+        let removes_period = op.task().is_some();
         let is_delete = matches!(
             self.intent_without_options(),
             Intent::Delete(_) | Intent::DeleteIfUnsent(_)
         );
-        if !is_edit && !is_delete {
+        if !removes_period && !is_delete {
             return Ok(());
         }
 
-        // Until every replica can keep a retired ledger, removing `period` would lose the unfinished periods.
-        let keeps_ledgers = self.view.keeps_ledgers().map_err(Undecided::View)?;
+        // Older releases discard the ledger instead of retiring it, which would lose its unfinished periods.
+        let supports_retired_ledgers = self.view.keeps_ledgers().map_err(Undecided::View)?;
         let conflict = |cause: &str| Rejection::PeriodConflict(format!("`period` cannot be removed while {cause}"));
-        if is_edit && !keeps_ledgers && state.ledger_has_work() {
+        if removes_period && !supports_retired_ledgers && state.ledger_has_work() {
             return Err(conflict("a period is waiting, running or open").into());
         }
-        if is_edit && state.is_running() {
+        if removes_period && state.is_running() {
             return Err(conflict("the job of a period is running: wait for it, or cancel its run").into());
         }
 
         // A retired ledger has no schedule, so it must first record the periods that have come due. After a restore
         // from a backup, it must also mark those that the old cluster may have run.
         let latest_restore = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
-        if keeps_ledgers
-            && let Some(update) = due::before_retiring(&self.task(state)?, state, latest_restore, self.at.now_ms)
+        if supports_retired_ledgers
+            && let Some(update) = due::before_retiring(&self.read_task(state)?, state, latest_restore, self.at.now_ms)
         {
             *op = update;
         }
@@ -202,20 +217,21 @@ impl<V: View> Decider<'_, V> {
     /// records.
     fn check_can_add_period(&self, old: &TaskState, knows_first: bool) -> Result<(), Rejection> {
         let scheduled_outcomes = &old.counts;
-        let has_run = scheduled_outcomes.total() > scheduled_outcomes.cancelled || old.manual_fires > 0;
+        let has_run_on_schedule = scheduled_outcomes.total() > scheduled_outcomes.cancelled;
+        let has_run = has_run_on_schedule || old.manual_fires > 0;
         if has_run && !knows_first {
             let message =
                 "`period.first` is required, because this task has run: name the first period that it has not done";
             return Err(Rejection::PeriodConflict(message.to_owned()));
         }
 
-        if !old.live.is_empty() || !old.failed.is_empty() {
+        let has_unfinished_run = !old.live.is_empty();
+        if has_unfinished_run || !old.failed.is_empty() {
             let message = "`period` cannot be added while the task has a run in progress or an open failure";
             return Err(Rejection::PeriodConflict(message.to_owned()));
         }
 
-        // A run that is about to start could be sent before this edit is committed, so the task counts as sending
-        // (firing) already.
+        // A run that is about to start could be sent before this edit is committed, so treat it as in progress.
         let is_about_to_start = old.next_start_ms().is_some_and(|start_ms| self.is_imminent(start_ms));
         if is_about_to_start && old.pause.is_none() {
             return Err(Rejection::Firing);
@@ -223,31 +239,48 @@ impl<V: View> Decider<'_, V> {
         Ok(())
     }
 
-    /// Builds an empty ledger that starts at `period.first`, or by default at the period of the first due time after
-    /// the request arrived. Rejects a `first` too far in the past or future.
+    /// Builds an empty ledger (record of finished periods) that starts at `period.first`. By default, it starts at the
+    /// period of the task's next due time. Rejects a start too far in the past or future.
     ///
-    /// `None` if the task has no `period`, or its schedule cannot be evaluated.
+    /// Returns `None` if the task has no `period`, or its schedule cannot be evaluated.
     fn initial_ledger(&self, mut task: Task) -> Result<Option<Box<PeriodLedger>>, Undecided<V::Error>> {
-        task.definition = self.with_calendar(&task.definition)?.into_owned();
-        let next_period = Dates::of(&task).map(|dates| dates.first_after(self.received_ms));
-        let (Some(rule), Some(next_period)) = (task.definition.period, next_period) else {
+        task.definition = self.attach_calendar(&task.definition)?.into_owned();
+        let next_due_period = Dates::of(&task).map(|dates| dates.first_after(self.received_ms));
+        let (Some(rule), Some(next_due_period)) = (task.definition.period, next_due_period) else {
             return Ok(None);
         };
-        let first = rule.first.unwrap_or(next_period);
 
-        let day_after_first = rule.unit.first_day(first + 1);
-        if day_after_first.0 + PERIOD_FIRST_DAYS_MAX < Day::at(self.at.now_ms).0 {
-            return Err(Rejection::Invalid(must_be("period.first", "at most ten years back")).into());
-        }
-
-        // A mistyped future year would silently skip every run, and child tasks would treat the skipped periods as
-        // done.
-        if rule.unit.first_day(first).0 > rule.unit.first_day(next_period).0 + 366 {
-            return Err(Rejection::Invalid(must_be("period.first", "at most a year after the first due time")).into());
-        }
-
-        Ok(Some(Box::new(PeriodLedger::new(rule.unit, first))))
+        let first_period = rule.first.unwrap_or(next_due_period);
+        check_first_period(&rule, first_period, next_due_period, self.at.now_ms)?;
+        Ok(Some(Box::new(PeriodLedger::new(rule.unit, first_period))))
     }
+}
+
+/// Rejects a ledger's first period if it is too far in the past or future. Periods are consecutively numbered days,
+/// weeks or months, and `next_due_period` is the one that the task's next due time belongs to.
+fn check_first_period(
+    rule: &PeriodRule,
+    first_period: u32,
+    next_due_period: u32,
+    now_ms: u64,
+) -> Result<(), Rejection> {
+    let Day(today) = Day::at(now_ms);
+    let Day(first_period_end) = rule.unit.first_day(first_period + 1);
+    if first_period_end + PERIOD_FIRST_DAYS_MAX < today {
+        return Err(Rejection::Invalid(must_be("period.first", "at most ten years back")));
+    }
+
+    // A mistyped future year would silently skip every run until then, and tasks that wait for this one would
+    // treat the skipped periods as done.
+    let Day(first_period_start) = rule.unit.first_day(first_period);
+    let Day(next_due_period_start) = rule.unit.first_day(next_due_period);
+    if first_period_start > next_due_period_start + DAYS_PER_LEAP_YEAR {
+        return Err(Rejection::Invalid(must_be(
+            "period.first",
+            "at most a year after the first due time",
+        )));
+    }
+    Ok(())
 }
 
 /// The task that `op` stores, and its `period`. `None` if `op` stores no task, or one without `period`.

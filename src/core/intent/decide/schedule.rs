@@ -35,7 +35,7 @@ impl<V: View> Decider<'_, V> {
             return Ok(false);
         }
 
-        // The schedule's options, such as its start and end, must match. The cron dialect is exempt, because it only
+        // The schedule's options (`bounds`), such as its start and end, must match. Ignore the cron dialect, which only
         // says how the expression is written.
         let new_bounds = Bounds {
             dialect: bounds.dialect,
@@ -52,13 +52,15 @@ impl<V: View> Decider<'_, V> {
             return Ok(true);
         }
 
-        // Different timetables can still give the same due times. That matters with `max_runs`, whose count a new
-        // schedule restarts, so such a task is also compared by its next due times.
+        // Different timetables can still give the same due times. That matters only with `max_runs`, because a new
+        // schedule would reset the count of runs.
+        let has_max_runs = bounds.runs_max != 0;
         let next_dues = |table| dues_after(table, self.at.now_ms).take(DUES_COMPARED);
-        Ok(bounds.runs_max != 0 && next_dues(&new_table).eq(next_dues(&old_table)))
+        Ok(has_max_runs && next_dues(&new_table).eq(next_dues(&old_table)))
     }
 
-    /// Whether this edit must go through [`Self::change_schedule`], which keeps or cancels each unfinished run.
+    /// Whether an edit affects the task's unfinished runs, so that [`Self::change_schedule`] must keep or cancel each
+    /// of them. `new_due_ms` is the first due time after the edit.
     pub(super) fn needs_decision_on_runs(
         &self,
         old: &Task,
@@ -69,24 +71,23 @@ impl<V: View> Decider<'_, V> {
         let affects_runs = if old.definition.schedule.is_periodic() {
             !is_same_schedule || self.requested_keep_or_cancel() == Some(OpenRuns::Cancel)
         } else {
-            // A one-shot task with another due time simply starts afresh. But a new schedule may begin at the very time
-            // of the pending run, which must then not be sent twice.
+            // A new schedule normally just replaces the run of a one-shot task. But if it begins at that run's due
+            // time, the run must be kept, or it could be sent twice.
             !is_same_schedule && has_pending_run_at(state, new_due_ms)
         };
         if !affects_runs {
             return Ok(false);
         }
 
-        // Release 0.2.0 cannot apply the operation that `change_schedule` proposes.
-        let replicas_are_newer_than_0_2 = self.is_tracking()?;
-        Ok(replicas_are_newer_than_0_2)
+        // During an upgrade, a replica may run release 0.2.0, which cannot apply what `change_schedule` proposes.
+        let all_replicas_support_it = self.is_tracking()?;
+        Ok(all_replicas_support_it)
     }
 
-    /// Decides an edit of the schedule: which runs are cancelled, what is due next, and which warnings to return.
-    /// `new_first_ms` is the new schedule's first due time.
+    /// Decides an edit of a task's schedule: what is due next, which runs are cancelled, and which warnings the client
+    /// gets. `new_first_ms` is the new schedule's first due time.
     ///
-    /// An edit that keeps the schedule (`is_same_schedule`) comes here if the client asks to cancel the unfinished
-    /// runs.
+    /// Also handles an edit that keeps the schedule (`is_same_schedule`), but asks to cancel the unfinished runs.
     pub(super) fn change_schedule(
         &self,
         old: Task,
@@ -96,37 +97,33 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
     ) -> Decided<V> {
         let after_pause = self.skip_paused_due_times(&old, state)?;
-        let edit = self.schedule_edit(&old, definition, new_first_ms, &after_pause)?;
+        let edit = self.describe_schedule_edit(&old, definition, new_first_ms, &after_pause)?;
 
+        // A new schedule resets the count of runs for `max_runs`.
         let runs_towards_max = if is_same_schedule { state.begun } else { 0 };
-        let (old_due_treatment, new_due_ms) = edit.next_due(runs_towards_max).ok_or(Rejection::Finished)?;
+        let plan = edit.plan_next_due(runs_towards_max).ok_or(Rejection::Finished)?;
 
-        // The edit turns old due times that have come into runs, which it may also cancel: the next one, and one that
-        // came just before a pause.
-        let queued_ms = match old_due_treatment {
+        // Up to two old due times have passed without becoming runs yet: one from just before a pause, and the next
+        // one. The edit queues their runs, and then keeps or cancels them like any other.
+        let queued_next_ms = match plan.old_due_treatment {
             NextDue::QueueRun { .. } => after_pause.next_due_ms,
             _ => None,
         };
-        let cancelled = edit.cancelled_runs(after_pause.due_before_pause_ms.into_iter().chain(queued_ms));
+        let all_queued_ms = after_pause.due_before_pause_ms.into_iter().chain(queued_next_ms);
+        let cancelled = edit.cancelled_runs(all_queued_ms);
 
-        let notes = [
-            edit.warn_of_cancelled_runs(&cancelled),
-            edit.warn_of_second_run(new_due_ms, queued_ms)
-                .map(|note| with_advice(note, definition)),
-            edit.warn_of_dropped_run(old_due_treatment, new_due_ms)
-                .map(|note| with_advice(note, definition)),
-        ];
+        let notes = edit.warnings(plan, queued_next_ms, &cancelled, definition);
         let change = ScheduleChange {
-            jitter_ms: self.delay_ms(definition),
-            next: old_due_treatment,
+            jitter_ms: self.jitter_offset_ms(definition),
+            next: plan.old_due_treatment,
             cancelled,
             resets_run_count: !is_same_schedule,
-            notes: notes.into_iter().flatten().collect(),
+            notes,
         };
 
-        // The operation is valid only while the old schedule stands where it does now.
-        let expected_position = Some(Seen::of(state));
-        let replace = self.replacement(old, definition, (new_due_ms, expected_position), state)?;
+        // The operation is valid only if the task makes no progress before it is applied.
+        let expected_progress = Some(Seen::of(state));
+        let replace = self.replacement(old, definition, (plan.new_due_ms, expected_progress), state)?;
         let response = written(replace.revision);
         let op = Op::ChangeSchedule(replace, Box::new(change));
         Ok(Decision::Propose(op, response))
@@ -134,7 +131,7 @@ impl<V: View> Decider<'_, V> {
 
     /// Collects the facts about the `old` task and its `new` definition that decide what becomes of its runs.
     /// `after_pause` is where the task stands once the due times that have passed during a pause are skipped.
-    fn schedule_edit<'e>(
+    fn describe_schedule_edit<'e>(
         &self,
         old: &'e Task,
         new: &'e Definition,
@@ -156,14 +153,15 @@ impl<V: View> Decider<'_, V> {
             old_next_ms: after_pause.next_due_ms,
             moved_from_ms: after_pause.moved_from_ms,
             keep_or_cancel,
-            has_jobs: old.definition.callback.completion().is_some(),
+            starts_long_jobs: old.definition.callback.completion().is_some(),
             has_fixed_delay: new.schedule.is_fixed_delay() || old.definition.schedule.is_fixed_delay(),
             timezone: new.timezone().or(old.definition.timezone()),
             now_ms: self.at.now_ms,
         })
     }
 
-    /// Computes where the task stands once the due times that have passed during a pause are skipped.
+    /// Computes a task's position in its schedule after skipping the due times that have passed while it was paused.
+    /// Changes nothing that is stored.
     fn skip_paused_due_times(&self, task: &Task, state: &TaskState) -> Result<AfterPause, Undecided<V::Error>> {
         let mut after_pause = AfterPause {
             state: state.clone(),
@@ -171,14 +169,14 @@ impl<V: View> Decider<'_, V> {
             moved_from_ms: state.moved_from_ms,
             due_before_pause_ms: None,
         };
-        let passed_during_pause = self.passed(task, state)?;
-        let Some(skipped) = passed_during_pause else {
+        let Some(skipped) = self.due_times_passed_in_pause(task, state)? else {
             return Ok(after_pause);
         };
 
-        // If a run was brought forward and then skipped by the pause, its original due time must not run either.
-        // `moved_from_ms` is that time, or 0 if the run was not moved.
-        let original_ms = std::mem::take(&mut after_pause.moved_from_ms);
+        // A client may have moved the skipped run forward from a time that is still to come. Mark that time as used
+        // (spent), so that the run does not come back. `moved_from_ms` is 0 if the run was not moved.
+        let original_ms = after_pause.moved_from_ms;
+        after_pause.moved_from_ms = 0;
         if original_ms > self.at.now_ms {
             let tracking = &mut after_pause.state.tracking;
             tracking.edit(|tracked| tracked.spent_due_times.push(original_ms));
@@ -210,7 +208,7 @@ impl<V: View> Decider<'_, V> {
         definition: &Definition,
         old: &Task,
     ) -> Result<Option<Timetable>, Undecided<V::Error>> {
-        let timetable = self.with_calendar(definition)?.timetable(self.seed(), old.created_ms);
+        let timetable = self.attach_calendar(definition)?.timetable(self.seed(), old.created_ms);
         Ok(timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?)
     }
 }
@@ -237,11 +235,20 @@ struct ScheduleEdit<'e> {
     old_next_ms: Option<u64>,
     moved_from_ms: u64,
     keep_or_cancel: Option<OpenRuns>,
-    has_jobs: bool,
+    starts_long_jobs: bool,
     /// Whether either schedule is a fixed delay. The two then have no due times to compare, so open runs continue.
     has_fixed_delay: bool,
     timezone: Option<&'e str>,
     now_ms: u64,
+}
+
+/// What a schedule edit does with a task's next due time.
+#[derive(Clone, Copy)]
+struct NextDuePlan {
+    /// What becomes of the old schedule's next due time.
+    old_due_treatment: NextDue,
+    /// The task's next due time after the edit, in milliseconds since the Unix epoch.
+    new_due_ms: u64,
 }
 
 impl ScheduleEdit<'_> {
@@ -273,7 +280,8 @@ impl ScheduleEdit<'_> {
 
     /// Whether an unfinished run survives the edit.
     fn keeps_run(&self, live: &LiveFire) -> bool {
-        // Always keep calls to `on_result`, and claimed at-most-once attempts, which cannot be taken back.
+        // Always keep the notification of a run's result. Also keep an at-most-once attempt that is already logged
+        // (claimed), because it cannot be taken back.
         if live.fire.trigger == Trigger::Result || live.is_claimed() {
             return true;
         }
@@ -283,63 +291,85 @@ impl ScheduleEdit<'_> {
             return choice == OpenRuns::Keep;
         }
 
-        // A long job may finish.
+        // Let a long job finish that the receiver is working on.
         if live.is_running() || self.may_be_starting_job(live) {
             return true;
         }
 
-        // A run that stands for a due time survives if the new schedule keeps that time. Other runs cannot be judged
-        // like this, and neither can those of a fixed delay, which has no set times.
-        self.has_fixed_delay || !stands_for_due_time(live.fire) || self.keeps_due_time(live.fire.due_ms)
+        // Cancel a run only if the new schedule drops its due time. That does not apply to a manual run, or to a
+        // fixed delay, which has no set times.
+        let is_tied_to_schedule = !self.has_fixed_delay && stands_for_due_time(live.fire);
+        !is_tied_to_schedule || self.keeps_due_time(live.fire.due_ms)
     }
 
     /// Whether a receiver may have accepted this run as a long job, although that is not recorded yet.
     fn may_be_starting_job(&self, run: &LiveFire) -> bool {
-        self.has_jobs && run.at_ms() <= self.now_ms && !self.state.must_stay(run)
+        self.starts_long_jobs && run.at_ms() <= self.now_ms && !self.state.must_stay(run)
     }
 
-    /// Decides what a schedule edit does with the old next due time, and returns that with the next due time after the
-    /// edit. `None` if the new schedule has none left.
-    ///
-    /// Due times that a client has skipped or run early are *spent*, and never come due again. `runs_begun` is the
-    /// number of runs that already count towards `max_runs`.
-    fn next_due(&self, runs_begun: u64) -> Option<(NextDue, u64)> {
+    /// Decides what becomes of the old schedule's next due time, and what is due next after the edit. Returns `None` if
+    /// the new schedule has no due time left. `runs_begun` is the number of runs that count towards `max_runs`.
+    fn plan_next_due(&self, runs_begun: u64) -> Option<NextDuePlan> {
         let Some(old_next_ms) = self.old_next_ms else {
-            return Some((NextDue::DropSilently, self.first_unspent()?));
+            return self.plan_fresh_start();
         };
+
+        // With a fixed delay, an unfinished run sets the next due time when it ends. Until then, the stored one is only
+        // provisional, and running it too would start a second sequence of runs.
         if self.has_fixed_delay && self.state.first_in_line().is_some() {
-            // An unfinished run is first in line, so nothing was sent for the due time behind it. With a fixed delay,
-            // each run schedules the next, and making that due time a run would start a second sequence of runs.
-            return Some((NextDue::DropSilently, self.first_unspent()?));
+            return self.plan_fresh_start();
         }
 
         let is_due = old_next_ms <= self.now_ms;
         let fits_new_schedule = self.fits_new_schedule(old_next_ms);
 
-        // The client cancels the unfinished runs. Queue the due run, so that the caller cancels it with the others.
+        // If the client cancels the unfinished runs, queue the due run too, so that it is cancelled with the others.
         if is_due && self.keep_or_cancel == Some(OpenRuns::Cancel) {
-            let first_due_ms = self.first_due_after_cancelling(old_next_ms, fits_new_schedule, runs_begun);
-            return Some((self.queue_due_run(old_next_ms, first_due_ms), first_due_ms?));
+            let new_due_ms = self.first_due_after_cancelling(old_next_ms, fits_new_schedule, runs_begun);
+            return Some(NextDuePlan {
+                old_due_treatment: self.queue_due_run(old_next_ms, new_due_ms),
+                new_due_ms: new_due_ms?,
+            });
         }
 
-        // A run that is due or was moved stays next if it fits, even if the new schedule would begin with another time.
-        let first_due_ms = self.first_unspent();
+        // The old due time stays next if the new schedule begins with it. It also stays if it fits the new schedule,
+        // and has already come or was chosen by a client.
+        let new_due_ms = self.first_unused_due();
         let is_moved_by_client = self.moved_from_ms != 0;
-        let stays_next = first_due_ms == Some(old_next_ms) || (fits_new_schedule && (is_due || is_moved_by_client));
-        if stays_next {
-            let following_ms = self.unspent_after(self.later_of_due_and_original_ms(old_next_ms), runs_begun + 1);
-            return Some((NextDue::Keep { following_ms }, old_next_ms));
+        if new_due_ms == Some(old_next_ms) || (fits_new_schedule && (is_due || is_moved_by_client)) {
+            return Some(self.plan_to_keep(old_next_ms, runs_begun));
         }
 
-        let treatment = if is_due {
-            self.queue_due_run(old_next_ms, first_due_ms)
+        let old_due_treatment = if is_due {
+            self.queue_due_run(old_next_ms, new_due_ms)
         } else if fits_new_schedule {
             // The new schedule reaches this due time later, so nothing is lost.
             NextDue::DropSilently
         } else {
             NextDue::Cancel
         };
-        Some((treatment, first_due_ms?))
+        Some(NextDuePlan {
+            old_due_treatment,
+            new_due_ms: new_due_ms?,
+        })
+    }
+
+    /// Plans to forget the old next due time, and to start the new schedule. `None` if that has no due time left.
+    fn plan_fresh_start(&self) -> Option<NextDuePlan> {
+        Some(NextDuePlan {
+            old_due_treatment: NextDue::DropSilently,
+            new_due_ms: self.first_unused_due()?,
+        })
+    }
+
+    /// Plans to run the old next due time first, and to continue with the new schedule after it.
+    fn plan_to_keep(&self, old_next_ms: u64, runs_begun: u64) -> NextDuePlan {
+        let continue_after_ms = self.later_of_due_and_original_ms(old_next_ms);
+        let following_ms = self.unused_due_after(continue_after_ms, runs_begun + 1);
+        NextDuePlan {
+            old_due_treatment: NextDue::Keep { following_ms },
+            new_due_ms: old_next_ms,
+        }
     }
 
     /// Whether the new schedule also has the old one's next run.
@@ -361,24 +391,24 @@ impl ScheduleEdit<'_> {
     /// The new schedule's first due time that does not bring back the run that the client cancels with this edit.
     fn first_due_after_cancelling(&self, cancelled_ms: u64, fits_new_schedule: bool, runs_begun: u64) -> Option<u64> {
         if self.new_first_ms > self.later_of_due_and_original_ms(cancelled_ms) {
-            return self.first_unspent();
+            return self.first_unused_due();
         }
 
         // If the run was brought forward from a time that the new schedule has too, skip that time as well.
         let original_ms = if fits_new_schedule { self.moved_from_ms } else { 0 };
-        self.unspent_after(self.now_ms.max(original_ms), runs_begun)
+        self.unused_due_after(self.now_ms.max(original_ms), runs_begun)
     }
 
     /// The new schedule's first due time that a client has neither skipped nor run early.
-    fn first_unspent(&self) -> Option<u64> {
+    fn first_unused_due(&self) -> Option<u64> {
         match &self.new_timetable {
             Some(new) => skip_spent_due_times(new, self.state, Some(self.new_first_ms)),
             None => Some(self.new_first_ms),
         }
     }
 
-    /// Like [`Self::first_unspent`], but after `after_ms`, when `begun` runs count towards `max_runs`.
-    fn unspent_after(&self, after_ms: u64, begun: u64) -> Option<u64> {
+    /// Like [`Self::first_unused_due`], but after `after_ms`, when `begun` runs count towards `max_runs`.
+    fn unused_due_after(&self, after_ms: u64, begun: u64) -> Option<u64> {
         let new = self.new_timetable.as_ref()?;
         skip_spent_due_times(new, self.state, new.following(after_ms, begun))
     }
@@ -418,6 +448,25 @@ impl ScheduleEdit<'_> {
         gap_ms.is_none_or(|gap_ms| gap_ms >= DAY_MS_MIN)
     }
 
+    /// Collects the warnings for the client about runs that this edit cancels, adds or drops. `queued_ms` is an old due
+    /// time that the edit turns into a run.
+    fn warnings(
+        &self,
+        plan: NextDuePlan,
+        queued_ms: Option<u64>,
+        cancelled: &[FireKey],
+        definition: &Definition,
+    ) -> Vec<String> {
+        let add_advice = |note: String| with_advice(note, definition);
+        let warnings = [
+            self.warn_of_cancelled_runs(cancelled),
+            self.warn_of_second_run(plan.new_due_ms, queued_ms).map(add_advice),
+            self.warn_of_dropped_run(plan).map(add_advice),
+        ];
+        warnings.into_iter().flatten().collect()
+    }
+
+    /// Builds the warning that lists the due times of the first few `cancelled` runs. `None` if there are none.
     fn warn_of_cancelled_runs(&self, cancelled: &[FireKey]) -> Option<String> {
         let runs = match cancelled.len() {
             0 => return None,
@@ -439,24 +488,7 @@ impl ScheduleEdit<'_> {
     /// For example, moving a daily task from 09:00 to 17:00 at noon runs it twice that day. `queued_ms` is an old due
     /// time that this edit turns into a run.
     fn warn_of_second_run(&self, due_ms: u64, queued_ms: Option<u64>) -> Option<String> {
-        // Also get the last due time from the old schedule, because newer outcomes may have evicted its outcome.
-        let was_ever_due = self.state.dues_past > 0;
-        let last_scheduled_ms = match &self.old_timetable {
-            Some(old) if was_ever_due => old.previous(self.now_ms + 1),
-            _ => None,
-        };
-        let previous_ms = self.state.latest_due_ms().max(queued_ms).max(last_scheduled_ms);
-
-        // If a client has brought the next run forward, the schedule continues after that run's original time.
-        let following_ms = match &self.new_timetable {
-            Some(new) if due_ms != TaskState::NO_DUE => new.next_after(self.later_of_due_and_original_ms(due_ms)),
-            _ => None,
-        };
-
-        let skipped_or_run_early = self.state.tracking.spent_due_times.iter().copied();
-        let mut nearby_dues_ms = previous_ms.into_iter().chain(skipped_or_run_early).chain(following_ms);
-        let other_ms =
-            nearby_dues_ms.find(|&other_ms| other_ms != due_ms && self.date(other_ms) == self.date(due_ms))?;
+        let other_ms = self.other_due_on_same_date(due_ms, queued_ms)?;
         if !self.was_daily_or_rarer() {
             return None;
         }
@@ -468,20 +500,50 @@ impl ScheduleEdit<'_> {
         ))
     }
 
-    /// Warns if the edit cancels a run that a client has moved, or the only run of a date.
-    fn warn_of_dropped_run(&self, old_due_treatment: NextDue, new_next_ms: u64) -> Option<String> {
-        if old_due_treatment != NextDue::Cancel {
+    /// Finds another due time on the same date as `due_ms`, the task's next due time after the edit. `queued_ms` is an
+    /// old due time that the edit turns into a run.
+    fn other_due_on_same_date(&self, due_ms: u64, queued_ms: Option<u64>) -> Option<u64> {
+        let previous_ms = self.latest_past_due_ms().max(queued_ms);
+        let skipped_or_run_early = self.state.tracking.spent_due_times.iter().copied();
+        let following_ms = match &self.new_timetable {
+            Some(new) if due_ms != TaskState::NO_DUE => new.next_after(self.later_of_due_and_original_ms(due_ms)),
+            _ => None,
+        };
+
+        let mut candidates_ms = previous_ms.into_iter().chain(skipped_or_run_early).chain(following_ms);
+        candidates_ms.find(|&other_ms| other_ms != due_ms && self.date(other_ms) == self.date(due_ms))
+    }
+
+    /// The task's latest due time that has come, if it has had any.
+    fn latest_past_due_ms(&self) -> Option<u64> {
+        // The state remembers only the latest outcomes, so ask the old schedule too.
+        let was_ever_due = self.state.dues_past > 0;
+        let from_schedule_ms = match &self.old_timetable {
+            Some(old) if was_ever_due => old.previous(self.now_ms + 1),
+            _ => None,
+        };
+        self.state.latest_due_ms().max(from_schedule_ms)
+    }
+
+    /// Warns if the edit cancels the next run, and that run was moved by a client or was the only one on its date.
+    fn warn_of_dropped_run(&self, plan: NextDuePlan) -> Option<String> {
+        if plan.old_due_treatment != NextDue::Cancel {
             return None;
         }
         let dropped_ms = self.old_next_ms?;
 
-        if self.moved_from_ms != 0 {
+        let is_moved_by_client = self.moved_from_ms != 0;
+        if is_moved_by_client {
             let time = self.time(dropped_ms);
             return Some(format!("This edit drops the run that was moved to {time}."));
         }
 
         let date = self.date(dropped_ms);
-        if !self.was_daily_or_rarer() || self.has_run_on(&date, dropped_ms) || self.date(new_next_ms) == date {
+        if !self.was_daily_or_rarer() {
+            return None;
+        }
+        let date_still_has_run = self.has_run_on(&date, dropped_ms) || self.date(plan.new_due_ms) == date;
+        if date_still_has_run {
             return None;
         }
         Some(format!(

@@ -14,28 +14,20 @@ use crate::op::tracking::TrackingOp;
 use crate::task::{Definition, InitialState, TaskState};
 
 impl<V: View> Decider<'_, V> {
-    /// If the write depends on a next due time that predates a calendar change, returns the operation that must update
-    /// that time first.
+    /// Decides whether a task's next due time must be recomputed before the client's write, because its calendar of
+    /// business days has changed. Returns that update, or `None` if the write can go ahead.
     ///
-    /// Applying that operation replies `Changed`, so the leader discards the response and decides the write again.
+    /// Once the update is applied, the leader discards its response and decides the client's write again.
     pub(super) fn decide_calendar_update(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
-        let ignores_due_time = matches!(
-            self.request.intent,
-            Intent::Create(_)
-                | Intent::Delete(_)
-                | Intent::DeleteIfUnsent(_)
-                | Intent::Resolve(..)
-                | Intent::Run
-                | Intent::Redrive(_)
-        );
-        if ignores_due_time {
+        if ignores_next_due_time(&self.request.intent) {
             return Ok(None);
         }
+
+        // Only a task that has a calendar, and a valid schedule that uses it, can be out of date.
         let Some(calendar_id) = state.extract.calendar else {
             return Ok(None);
         };
-
-        let task = self.task(state)?;
+        let task = self.read_task(state)?;
         let Ok(Some(timetable)) = task.timetable() else {
             return Ok(None);
         };
@@ -43,13 +35,13 @@ impl<V: View> Decider<'_, V> {
             return Ok(None);
         };
 
-        // Remember which version of the calendar was read, so that the operation is refused if the calendar changes
-        // before it is applied. A version is identified by the time since which it has been in force.
+        // Remember the calendar's version, which is the time of its last change. The operation that is decided will be
+        // refused if the calendar changes again before it is applied.
         let seen = SeenCalendar {
             id: calendar_id,
             since_ms: business_days.calendar.since_ms,
         };
-        self.calendar.set(Some(seen));
+        self.seen_calendar.set(Some(seen));
 
         // The new calendar may leave the task without a due time. It then finishes, and expires at this time.
         let expire_ms = self.finished_expire_ms(&task, state);
@@ -63,38 +55,38 @@ impl<V: View> Decider<'_, V> {
         Ok(Some(Decision::Propose(op, written(state.revision))))
     }
 
-    /// Returns the definition with the dates of the calendar that it names loaded into its `attached` field. A deleted
-    /// calendar is accepted only for a task that already uses it.
+    /// Reads the calendar of business days that `definition` names, and returns the definition with it attached. A
+    /// definition without a calendar is returned unchanged.
     ///
-    /// Also notes the calendar's version in `self.calendar`, so that the client's write is not applied if the calendar
-    /// changes before the write is committed.
-    pub(super) fn with_calendar<'d>(
+    /// Also records the calendar's version in `self.seen_calendar`, so that the client's write is not applied if the
+    /// calendar changes first.
+    pub(super) fn attach_calendar<'d>(
         &self,
         definition: &'d Definition,
     ) -> Result<Cow<'d, Definition>, Undecided<V::Error>> {
-        let Some(used) = &definition.bounds.calendar else {
+        let Some(calendar_ref) = &definition.bounds.calendar else {
             return Ok(Cow::Borrowed(definition));
         };
-        let id = CalendarId::of(self.request.id.namespace(), &used.name);
+        let id = CalendarId::of(self.request.id.namespace(), &calendar_ref.name);
+        let is_already_seen = self.seen_calendar.get().is_some_and(|seen| seen.id == id);
 
-        // A write to an existing task begins by reading that task's calendar. So a deleted calendar that was read
-        // before is one that the task already uses.
-        let was_read_before = self.calendar.get().is_some_and(|seen| seen.id == id);
-
+        // A deleted calendar is accepted only for a task that already uses it. Such a calendar has been seen by now,
+        // because every edit first reads the calendar of the existing task.
         let calendar = match CalendarCopy::read(self.view, id).map_err(Undecided::View)? {
-            Some(copy) if !copy.is_deleted || was_read_before => copy.calendar,
-            _ => return Err(Rejection::UnknownCalendar(used.name.clone()).into()),
+            Some(stored) if !stored.is_deleted || is_already_seen => stored.calendar,
+            _ => return Err(Rejection::UnknownCalendar(calendar_ref.name.clone()).into()),
         };
 
-        // The first read counts. A version is identified by the time since which it has been in force.
-        if !was_read_before {
+        // Keep the version of the first read, so that a change between two reads is noticed too. A version is the time
+        // of the calendar's last change.
+        if !is_already_seen {
             let since_ms = calendar.since_ms;
-            self.calendar.set(Some(SeenCalendar { id, since_ms }));
+            self.seen_calendar.set(Some(SeenCalendar { id, since_ms }));
         }
 
         let mut definition = definition.clone();
-        if let Some(used) = &mut definition.bounds.calendar {
-            used.attached = Some(Arc::new(calendar));
+        if let Some(calendar_ref) = &mut definition.bounds.calendar {
+            calendar_ref.attached = Some(Arc::new(calendar));
         }
         Ok(Cow::Owned(definition))
     }
@@ -130,15 +122,17 @@ impl<V: View> Decider<'_, V> {
         Ok(())
     }
 
-    /// Wraps the decided operation with the calendar version on which its due time depends, and with the initial state of
-    /// a new task. Most operations need neither.
+    /// Wraps the decided operation in an [`Op::With`] if it needs either of two extras:
+    ///
+    /// - a check that the calendar from which its due time was computed has not changed since;
+    /// - the initial state of a new task, such as being paused.
     pub(super) fn with_calendar_check_and_initial_state(&self, decision: Decision) -> Decision {
         let Decision::Propose(op, response) = decision else {
             return decision;
         };
 
         let calendar_version = if sets_next_due_time(&op) {
-            self.calendar.get()
+            self.seen_calendar.get()
         } else {
             None
         };
@@ -150,7 +144,6 @@ impl<V: View> Decider<'_, V> {
             return Decision::Propose(op, response);
         }
 
-        // Applying the wrapper checks the calendar version, applies `op`, and gives a new task its initial state.
         let extras = Terms {
             key: self.key,
             calendar: calendar_version,
@@ -159,6 +152,19 @@ impl<V: View> Decider<'_, V> {
         let wrapped_op = Op::With(Box::new(extras), Box::new(op));
         Decision::Propose(wrapped_op, response)
     }
+}
+
+/// Whether the request is decided in the same way whatever the task's next due time is.
+fn ignores_next_due_time(intent: &Intent) -> bool {
+    matches!(
+        intent,
+        Intent::Create(_)
+            | Intent::Delete(_)
+            | Intent::DeleteIfUnsent(_)
+            | Intent::Resolve(..)
+            | Intent::Run
+            | Intent::Redrive(_)
+    )
 }
 
 /// Whether `op` sets the task's next due time.

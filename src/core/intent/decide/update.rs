@@ -3,7 +3,7 @@
 
 use crate::apply::View;
 use crate::form::read;
-use crate::intent::decide::{Decided, Decider, Decision, Undecided, check, without_hidden, written};
+use crate::intent::decide::{Decided, Decider, Decision, Undecided, check_precondition, definition_to_store, written};
 use crate::intent::{Condition, Rejection};
 use crate::op::{Amend, Op, Replace, Seen};
 use crate::stored;
@@ -13,8 +13,8 @@ use xcron_types::limits::FAILED_MS_MAX;
 
 impl<V: View> Decider<'_, V> {
     pub(super) fn put(&self, definition: &Definition, condition: Condition, state: &TaskState) -> Decided<V> {
-        let task = self.task(state)?;
-        let definition = &without_hidden(definition, Some(&task.definition))?;
+        let task = self.read_task(state)?;
+        let definition = &definition_to_store(definition, Some(&task.definition))?;
         // Without a revision, the client asks for a result, not for a change: if the task is the same already, nothing is done. A
         // periodic task that has ended before its schedule was over starts again. A one-shot that has fired at this instant does not fire
         // again.
@@ -29,7 +29,7 @@ impl<V: View> Decider<'_, V> {
         };
         let is_same = is_done && task.definition.is_same(definition);
         if !is_same {
-            check(condition, state.revision)?;
+            check_precondition(condition, state.revision)?;
         }
         self.reject_initial_state_on_existing(state)?;
         if is_same {
@@ -39,14 +39,14 @@ impl<V: View> Decider<'_, V> {
     }
 
     pub(super) fn patch(&self, patch: &str, condition: Condition, state: &TaskState) -> Decided<V> {
-        let task = self.task(state)?;
+        let task = self.read_task(state)?;
         let patched = read::patched(&task.definition, patch, self.at.now_ms);
         let (patched, has_schedule) = patched.map_err(Rejection::Invalid)?;
-        let patched = &without_hidden(&patched, Some(&task.definition))?;
+        let patched = &definition_to_store(&patched, Some(&task.definition))?;
         let is_same = patched.is_same(&task.definition);
         let is_repeated = matches!(condition, Condition::Revision(old) if old.checked_add(1) == Some(state.revision));
         if !(is_same && is_repeated) {
-            check(condition, state.revision)?;
+            check_precondition(condition, state.revision)?;
         }
         if is_same {
             return Ok(Decision::Already(written(state.revision)));
@@ -78,7 +78,7 @@ impl<V: View> Decider<'_, V> {
             task: stored::encode_task(task).into(),
             revision: task.revision,
             target: target_in(task.id.other_namespace(), &task.definition.callback.url),
-            stamp: self.stamp(),
+            stamp: self.idempotency_stamp(),
             expire_ms: self.at.now_ms.saturating_add(
                 task.definition
                     .retention_ms
@@ -121,7 +121,7 @@ impl<V: View> Decider<'_, V> {
     fn kept_due(&self, old: &Task, state: &TaskState) -> Result<Option<u64>, Rejection> {
         if let Some(due_ms) = state.next_due_ms {
             // Those that have passed during a pause are skipped.
-            let passed = self.passed(old, state)?;
+            let passed = self.due_times_passed_in_pause(old, state)?;
             return Ok(passed.map_or(Some(due_ms), |passed| passed.next_due_ms));
         }
         let mut live = state.live.iter();
@@ -159,7 +159,7 @@ impl<V: View> Decider<'_, V> {
     fn replace(&self, old: Task, definition: &Definition, due: (u64, Option<Seen>), state: &TaskState) -> Decided<V> {
         let replace = self.replacement(old, definition, due, state)?;
         let written = written(replace.revision);
-        let op = match self.delay_ms(definition) {
+        let op = match self.jitter_offset_ms(definition) {
             0 => Op::Replace(replace),
             delay_ms => Op::ReplaceDelayed(replace, delay_ms),
         };
@@ -174,7 +174,7 @@ impl<V: View> Decider<'_, V> {
         due: (u64, Option<Seen>),
         state: &TaskState,
     ) -> Result<Replace<'static>, Rejection> {
-        let passed = self.passed(&old, state)?;
+        let passed = self.due_times_passed_in_pause(&old, state)?;
         let task = revised(old, definition);
         Ok(Replace {
             key: task.id.key(),
@@ -183,7 +183,7 @@ impl<V: View> Decider<'_, V> {
             due_ms: due.0,
             target: target_in(task.id.other_namespace(), &definition.callback.url),
             passed,
-            stamp: self.stamp(),
+            stamp: self.idempotency_stamp(),
             seen: due.1,
         })
     }

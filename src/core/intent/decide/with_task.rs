@@ -66,7 +66,7 @@ impl<V: View> Decider<'_, V> {
             revision: state.revision,
             until_ms,
             note: note.to_owned(),
-            stamp: self.stamp(),
+            stamp: self.idempotency_stamp(),
         });
         Ok(Decision::Propose(op, written(state.revision)))
     }
@@ -79,8 +79,8 @@ impl<V: View> Decider<'_, V> {
             key: self.key,
             revision: state.revision,
             passed: self.passed_of(state)?,
-            stamp: self.stamp(),
-            expire_ms: self.finished_expire_ms(&self.task(state)?, state),
+            stamp: self.idempotency_stamp(),
+            expire_ms: self.finished_expire_ms(&self.read_task(state)?, state),
         });
         Ok(Decision::Propose(op, written(state.revision)))
     }
@@ -93,7 +93,7 @@ impl<V: View> Decider<'_, V> {
         let op = Op::Run(Run {
             key: self.key,
             revision: state.revision,
-            stamp: self.stamp(),
+            stamp: self.idempotency_stamp(),
         });
         Ok(Decision::Propose(op, written(state.revision)))
     }
@@ -129,14 +129,14 @@ impl<V: View> Decider<'_, V> {
             revision: state.revision,
             expected_ms,
             due_ms,
-            stamp: self.stamp(),
+            stamp: self.idempotency_stamp(),
         };
         let op = match self.passed_over(expected_ms.max(state.moved_from_ms), due_ms, state)? {
             Some((from_ms, count)) => Op::Tracking(Box::new(TrackingOp::Postpone { touch, from_ms, count })),
             None => Op::Touch(touch),
         };
         let task = (state.extract.is_template && state.is_recurring())
-            .then(|| self.task(state))
+            .then(|| self.read_task(state))
             .transpose()?;
         let clock = task
             .filter(|task| notes::sends_formatted_due_date(&task.definition))
@@ -163,7 +163,7 @@ impl<V: View> Decider<'_, V> {
         }
         // Counting takes time, and a touch may go a century ahead.
         let end_ms = before_ms.min(self.at.now_ms.saturating_add(COUNTED_AHEAD_MS));
-        Ok(self.task(state)?.timetable().ok().flatten().and_then(|timetable| {
+        Ok(self.read_task(state)?.timetable().ok().flatten().and_then(|timetable| {
             let from_ms = timetable.next_between(after_ms, end_ms)?;
             Some((from_ms, timetable.missed(from_ms, end_ms - 1).skipped + 1))
         }))
@@ -172,7 +172,7 @@ impl<V: View> Decider<'_, V> {
     /// The due times from `from_ms` on and before `to_ms` once more. Those that the schedule has yet to fire are left out: their
     /// instant is ahead, or their jitter is not over.
     fn backfill(&self, from_ms: u64, to_ms: u64, state: &TaskState) -> Decided<V> {
-        let task = self.task(state)?;
+        let task = self.read_task(state)?;
         // A pause fires none of the due times that it holds, so they may be made up for.
         let next_ms = state.next_due_ms.filter(|_| state.pause.is_none());
         let to_ms = to_ms.min(self.at.now_ms).min(next_ms.unwrap_or(u64::MAX));
@@ -185,7 +185,7 @@ impl<V: View> Decider<'_, V> {
             key: self.key,
             revision: state.revision,
             dues_ms,
-            stamp: self.stamp(),
+            stamp: self.idempotency_stamp(),
         });
         Ok(Decision::Propose(op, written(state.revision)))
     }
@@ -242,14 +242,14 @@ impl<V: View> Decider<'_, V> {
             if state.may_be_in_flight(&run, self.at.now_ms, self.unrecorded_to_ms()) {
                 return Err(Rejection::Firing.into());
             }
-            let expire_ms = self.finished_expire_ms(&self.task(state)?, state);
+            let expire_ms = self.finished_expire_ms(&self.read_task(state)?, state);
             let action = Action::ResolveWaiting {
                 run,
                 note: note.to_owned(),
                 expire_ms,
             };
             return Ok(Decision::Propose(
-                action.on(self.key, self.stamp()),
+                action.on(self.key, self.idempotency_stamp()),
                 written(state.revision),
             ));
         }
@@ -257,14 +257,14 @@ impl<V: View> Decider<'_, V> {
             key: self.key,
             run: self.open_failure(id, state)?.run(),
             note: note.to_owned(),
-            stamp: self.stamp(),
+            stamp: self.idempotency_stamp(),
         };
         Ok(Decision::Propose(Op::Tracking(Box::new(op)), written(state.revision)))
     }
 
     fn redrive(&self, id: FireId, state: &TaskState) -> Decided<V> {
         if let Some(run) = self.retrying(id, state) {
-            let op = request::retry_now(self.key, state, run, self.stamp())?;
+            let op = request::retry_now(self.key, state, run, self.idempotency_stamp())?;
             return Ok(Decision::Propose(op, written(state.revision)));
         }
         let (key, failed) = (self.key, self.open_failure(id, state)?);
@@ -273,7 +273,7 @@ impl<V: View> Decider<'_, V> {
         }
         if state.extract.is_template
             && !failed.fire.is_backfill()
-            && uses_last_success(&self.task(state)?.definition.callback)
+            && uses_last_success(&self.read_task(state)?.definition.callback)
         {
             if state.last_success_ms() >= Some(failed.fire.due_ms) {
                 return Err(Rejection::Covered.into());
@@ -297,7 +297,7 @@ impl<V: View> Decider<'_, V> {
             revision: state.revision,
             fire: failed.fire,
             fired_revision: failed.revision,
-            stamp: self.stamp(),
+            stamp: self.idempotency_stamp(),
         });
         Ok(Decision::Propose(op, written(state.revision)))
     }
@@ -313,7 +313,7 @@ impl<V: View> Decider<'_, V> {
         if expected_ms + state.delay_ms <= self.at.now_ms + TOUCH_BEFORE_MS && state.pause.is_none() {
             return Err(Rejection::Firing.into());
         }
-        let task = self.task(state)?;
+        let task = self.read_task(state)?;
         let timetable = task.timetable();
         let timetable = timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
         let op = Op::SkipNext(SkipNext {
@@ -328,7 +328,7 @@ impl<V: View> Decider<'_, V> {
                     timetable.following(expected_ms.max(state.moved_from_ms), state.begun),
                 )
             }),
-            stamp: self.stamp(),
+            stamp: self.idempotency_stamp(),
             expire_ms: self.finished_expire_ms(&task, state),
         });
         Ok(Decision::Propose(op, written(state.revision)))
