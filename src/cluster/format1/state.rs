@@ -30,23 +30,30 @@ fn damaged(what: impl Display) -> MigrationError {
     MigrationError::Damaged(format!("cannot read the state: {what}"))
 }
 
+/// Opens the fjall database at `path`. The database library panics on some kinds of corruption, so this runs it on a
+/// separate thread, and turns a panic into an error.
+fn open_database(path: &Path) -> Result<Database, MigrationError> {
+    let builder = Database::builder(path).worker_threads(1);
+    let builder = builder.max_cached_files(Some(FILES_OPEN_MAX));
+
+    let thread = std::thread::Builder::new().name(OPENING_THREAD.to_owned());
+    let handle = thread.spawn(move || builder.open()).map_err(files::io_error_at(path))?;
+    let Ok(result) = handle.join() else {
+        return Err(damaged("its files are inconsistent"));
+    };
+
+    result.map_err(|error| match error {
+        // A full disk does not mean that the data is damaged.
+        fjall::Error::Io(error) if error.kind() == std::io::ErrorKind::StorageFull => files::io_error_at(path)(error),
+        error => damaged(error),
+    })
+}
+
 impl OldState {
     /// Opens the old store. `path` must be a copy, because opening modifies the files.
     pub fn open(path: &Path) -> Result<Self, MigrationError> {
         check_journals(path).map_err(damaged)?;
-        let builder = Database::builder(path).worker_threads(1);
-        let builder = builder.max_cached_files(Some(FILES_OPEN_MAX));
-
-        // Open on a separate thread, because fjall panics on some kinds of corruption.
-        let thread = std::thread::Builder::new().name(OPENING_THREAD.to_owned());
-        let opening = thread.spawn(move || builder.open()).map_err(files::io_error_at(path))?;
-        let opened = opening.join().map_err(|_| damaged("its files are inconsistent"))?;
-        let database = opened.map_err(|error| match error {
-            fjall::Error::Io(error) if error.kind() == std::io::ErrorKind::StorageFull => {
-                files::io_error_at(path)(error)
-            }
-            error => damaged(error),
-        })?;
+        let database = open_database(path)?;
 
         let open_table = |name| {
             if !database.keyspace_exists(name) {
@@ -113,10 +120,12 @@ impl OldState {
         let shards = groups.shards_of(group);
         let mut actual_digest = 0_u64;
         for row in self.states.range(key::shard(shards.start)..key::shard(shards.end)) {
-            let (row, state) = row.into_inner().map_err(damaged)?;
-            let key = key::parse_task(&row).ok_or_else(|| damaged("a row has an unexpected layout"))?;
-            actual_digest = actual_digest.wrapping_add(digest_of_row(key, &state));
-            visit(key, &self.decode_and_load_definition(key, &state)?)?;
+            let (key_bytes, state_bytes) = row.into_inner().map_err(damaged)?;
+            let key = key::parse_task(&key_bytes).ok_or_else(|| damaged("a row has an unexpected layout"))?;
+            actual_digest = actual_digest.wrapping_add(digest_of_row(key, &state_bytes));
+
+            let task = self.decode_and_load_definition(key, &state_bytes)?;
+            visit(key, &task)?;
         }
 
         if actual_digest != expected_digest {

@@ -21,20 +21,21 @@ const HEARTBEAT_AND_VERSIONS_BYTES: usize = 24;
 
 /// The dead incarnations (earlier processes) of nodes that have since restarted and gossiped their new state.
 #[derive(Debug, Default)]
-pub(super) struct Retired(BTreeSet<ChitchatId>);
+pub(super) struct Retired {
+    process_ids: BTreeSet<ChitchatId>,
+}
 
 impl Retired {
-    /// Finds the dead processes whose node has restarted since. A restart counts once the new process, which has a
-    /// higher `generation_id`, has gossiped some state.
+    /// Finds the dead processes whose node has restarted since. Each start of a node has a higher `generation_id`.
     pub fn of(chitchat: &Chitchat) -> Self {
         let mut newest_generations = BTreeMap::new();
-        for (id, _) in chitchat
-            .node_states()
-            .iter()
-            .filter(|(_, state)| state.max_version() > 0)
-        {
-            let generation = newest_generations.entry(&id.node_id).or_insert(0);
-            *generation = id.generation_id.max(*generation);
+        for (id, state) in chitchat.node_states() {
+            // A restart counts only once the new process has gossiped some state.
+            let has_gossiped_state = state.max_version() > 0;
+            if has_gossiped_state {
+                let newest = newest_generations.entry(&id.node_id).or_insert(0);
+                *newest = id.generation_id.max(*newest);
+            }
         }
 
         let is_replaced = |id: &&ChitchatId| {
@@ -42,29 +43,29 @@ impl Retired {
                 .get(&id.node_id)
                 .is_some_and(|newest| *newest > id.generation_id)
         };
-        Self(chitchat.dead_nodes().filter(is_replaced).cloned().collect())
+        let process_ids = chitchat.dead_nodes().filter(is_replaced).cloned().collect();
+        Self { process_ids }
     }
 
-    /// Removes the retired incarnations (dead earlier processes of restarted nodes) from the list of nodes in an
-    /// outgoing gossip message. Returns `None` if the message should be sent unchanged.
+    /// Returns a copy of an outgoing gossip message without the entries for the dead processes of restarted nodes.
+    /// Returns `None` if the message should be sent unchanged.
+    ///
+    /// A message consists of a header, a count, that many entries for known nodes, and a payload.
     pub fn remove_from(&self, message: &[u8]) -> Option<Vec<u8>> {
-        let (header, entry_count, mut rest) = self.split_at_node_list(message)?;
+        let (header, entry_count, mut unread) = self.split_at_node_list(message)?;
 
-        let mut entries = Vec::new();
+        let mut kept_entries = Vec::new();
         let mut kept_count = 0_u16;
         for _ in 0..entry_count {
-            // Entries vary in length, so an entry's end is known only after its id is decoded.
-            let entry = rest;
-            let id = ChitchatId::deserialize(&mut rest).ok()?;
-            rest = rest.get(HEARTBEAT_AND_VERSIONS_BYTES..)?;
-
-            if !self.0.contains(&id) {
-                entries.extend_from_slice(&entry[..entry.len() - rest.len()]);
+            let (id, entry_bytes) = take_node_entry(&mut unread)?;
+            if !self.process_ids.contains(&id) {
+                kept_entries.extend_from_slice(entry_bytes);
                 kept_count += 1;
             }
         }
 
-        Some([header, &kept_count.to_le_bytes(), &entries, rest].concat())
+        let payload = unread;
+        Some([header, &kept_count.to_le_bytes(), &kept_entries, payload].concat())
     }
 
     /// Adds the retired incarnations (dead earlier processes of restarted nodes) to the list of nodes in an incoming
@@ -75,9 +76,9 @@ impl Retired {
     /// come back.
     pub fn add_to(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (header, count, rest) = self.split_at_node_list(message)?;
-        let count = u16::try_from(usize::from(count) + self.0.len()).ok()?;
+        let count = u16::try_from(usize::from(count) + self.process_ids.len()).ok()?;
         let mut entries = Vec::new();
-        for id in &self.0 {
+        for id in &self.process_ids {
             id.serialize(&mut entries);
             // The heartbeat, the collected version and the newest version. No state is newer than `u64::MAX`.
             entries.extend([0, 0, u64::MAX].map(u64::to_le_bytes).as_flattened());
@@ -89,9 +90,23 @@ impl Retired {
     /// message has no digest or no incarnation is retired.
     fn split_at_node_list<'a>(&self, message: &'a [u8]) -> Option<(&'a [u8], u16, &'a [u8])> {
         let (header, mut rest) = message.split_at_checked(HEADER_BYTES)?;
-        if self.0.is_empty() || header[HEADER_BYTES - 1] > SYN_ACK {
+        if self.process_ids.is_empty() || header[HEADER_BYTES - 1] > SYN_ACK {
             return None;
         }
         Some((header, u16::deserialize(&mut rest).ok()?, rest))
     }
+}
+
+/// Decodes the entry at the start of a gossip message's list of nodes, and advances `unread` past it. Returns the
+/// entry's id and all its bytes, or `None` if it is malformed.
+fn take_node_entry<'a>(unread: &mut &'a [u8]) -> Option<(ChitchatId, &'a [u8])> {
+    let input = *unread;
+
+    // An entry is an id of variable length, followed by fields of fixed length.
+    let mut after_id = input;
+    let id = ChitchatId::deserialize(&mut after_id).ok()?;
+    let after_entry = after_id.get(HEARTBEAT_AND_VERSIONS_BYTES..)?;
+
+    *unread = after_entry;
+    Some((id, &input[..input.len() - after_entry.len()]))
 }

@@ -39,9 +39,17 @@ pub(super) struct Outgoing {
     /// The ids of the messages for which an empty part must be sent. An empty part announces a queued message to the
     /// peer, or withdraws a partly sent one.
     empty_part_ids: Vec<u64>,
-    /// The queued messages: a frame with the unsent rest of the body, and the body's original size. The full size
-    /// counts against the limit, because the memory is freed only after the last part.
-    messages: VecDeque<(PeerFrame, usize)>,
+    messages: VecDeque<QueuedMessage>,
+}
+
+/// A large message that is not completely sent yet.
+#[derive(Debug)]
+struct QueuedMessage {
+    /// The message's frame, with only the unsent rest of its body.
+    unsent: PeerFrame,
+    /// The body's original size. All of it counts against the limit, because the memory is freed only after the last
+    /// part.
+    total_bytes: usize,
 }
 
 impl Outgoing {
@@ -56,7 +64,7 @@ impl Outgoing {
         self.empty_part_ids.clear();
         let refused = self.messages.drain(..);
         refused
-            .map(|(frame, bytes)| (frame.id, MultipartError::OlderPeer(bytes)))
+            .map(|message| (message.unsent.id, MultipartError::OlderPeer(message.total_bytes)))
             .collect()
     }
 
@@ -65,55 +73,62 @@ impl Outgoing {
         if self.is_older_peer {
             return Err(MultipartError::OlderPeer(bytes));
         }
-        if bytes + self.messages.iter().map(|(_, bytes)| bytes).sum::<usize>() > PEER_PARTS_BYTES_MAX {
+        let queued_bytes: usize = self.messages.iter().map(|message| message.total_bytes).sum();
+        if bytes + queued_bytes > PEER_PARTS_BYTES_MAX {
             return Err(MultipartError::Full(bytes));
         }
 
         self.empty_part_ids.push(frame.id);
-        self.messages.push_back((frame, bytes));
+        self.messages.push_back(QueuedMessage {
+            unsent: frame,
+            total_bytes: bytes,
+        });
         Ok(())
     }
 
     /// Withdraws a queued or partly sent message. Returns `None` if the message is no longer in the queue.
     pub(super) fn remove(&mut self, id: u64) -> Option<PeerFrame> {
-        let at = self.messages.iter().position(|(frame, _)| frame.id == id)?;
-        let (frame, bytes) = self.messages.remove(at)?;
+        let at = self.messages.iter().position(|message| message.unsent.id == id)?;
+        let QueuedMessage { unsent, total_bytes } = self.messages.remove(at)?;
         self.empty_part_ids.retain(|marked| *marked != id);
-        if frame.body.len() < bytes {
+        if unsent.body.len() < total_bytes {
             self.empty_part_ids.push(id);
         }
-        Some(frame)
+        Some(unsent)
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.empty_part_ids.is_empty() && self.messages.is_empty()
     }
 
-    /// Appends the frames to send next to `frames`: all pending empty parts, and then one part of the first queued
-    /// message. Returns the kind of that last frame, or `None` if no message is queued.
+    /// Appends the frames to send next to `frames`, and puts the sender's time and log position `stamp` on each.
     ///
-    /// Every frame carries `stamp`: the sender's current wall-clock time and durable log position.
+    /// Sends only one part of one large message, so that other traffic can pass between the parts. Returns the kind of
+    /// the frame with that part, or `None` if no message is queued.
     pub(super) fn next_frames(&mut self, stamp: Stamp, frames: &mut Vec<PeerFrame>) -> Option<Kind> {
-        // An empty part resets a message to zero bytes at the peer. For a new message, that announces that parts will
-        // follow. For a cancelled one, it discards the parts sent so far.
+        // First tell the peer which messages were queued or cancelled. A part without a body signals either event.
         let empty_part_ids = self.empty_part_ids.drain(..);
         frames.extend(empty_part_ids.map(|id| PeerFrame::bare(Kind::Part, id).stamped(stamp)));
 
-        let (message, _) = self.messages.front_mut()?;
-        let frame = if message.body.len() > PART_BYTES {
-            PeerFrame {
-                body: message.body.split_to(PART_BYTES),
-                ..PeerFrame::bare(Kind::Part, message.id)
-            }
-        } else {
-            // The last bytes travel in the message's own frame.
-            let (last_frame, _) = self.messages.pop_front()?;
-            last_frame
-        };
-
+        let frame = self.take_next_part()?;
         let kind = frame.kind;
         frames.push(frame.stamped(stamp));
         Some(kind)
+    }
+
+    /// Takes up to `PART_BYTES` of the first queued message, and returns them as a frame. The last frame of a message
+    /// has the message's own kind instead of `Kind::Part`, which tells the peer that the message is complete.
+    fn take_next_part(&mut self) -> Option<PeerFrame> {
+        let unsent = &mut self.messages.front_mut()?.unsent;
+        if unsent.body.len() > PART_BYTES {
+            return Some(PeerFrame {
+                body: unsent.body.split_to(PART_BYTES),
+                ..PeerFrame::bare(Kind::Part, unsent.id)
+            });
+        }
+
+        let message = self.messages.pop_front()?;
+        Some(message.unsent)
     }
 }
 
@@ -125,28 +140,18 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    /// Processes a received frame. Buffers a part and returns `None`; returns any other frame with its complete body.
+    /// Takes a received frame, and returns the message that it completes, or `None` if more frames must follow.
+    ///
+    /// A large message arrives as several `Part` frames, and then a `Request` or `Response` frame with the last bytes.
+    /// Any other frame is a complete message by itself.
     pub(super) fn reassemble(&mut self, frame: PeerFrame) -> Result<Option<PeerFrame>, Breach> {
-        let continues_message = frame.id == self.id && !self.body.is_empty();
         match frame.kind {
-            // An empty part cancels the message that is being received. For any other id, it only tells a waiting
-            // caller that parts will follow, so there is nothing to buffer.
-            Kind::Part if frame.body.is_empty() => {
-                if continues_message {
-                    self.body = Vec::new();
-                }
+            Kind::Part => {
+                self.receive_part(&frame)?;
                 Ok(None)
             }
-            Kind::Part if continues_message || self.body.is_empty() => {
-                self.id = frame.id;
-                self.add(&frame.body)?;
-                Ok(None)
-            }
-            // The parts of two messages must not interleave.
-            Kind::Part => Err(Breach::Garbage),
-            // The message's ordinary frame carries its last bytes.
-            Kind::Request | Kind::Response if continues_message => {
-                self.add(&frame.body)?;
+            Kind::Request | Kind::Response if self.has_parts_of(frame.id) => {
+                self.append(&frame.body)?;
                 let body = std::mem::take(&mut self.body).into();
                 Ok(Some(PeerFrame { body, ..frame }))
             }
@@ -154,7 +159,31 @@ impl Incoming {
         }
     }
 
-    fn add(&mut self, bytes: &[u8]) -> Result<(), Breach> {
+    /// Buffers one part of a large message. An empty part instead discards what is buffered of its message, which is
+    /// how the sender cancels it.
+    fn receive_part(&mut self, part: &PeerFrame) -> Result<(), Breach> {
+        if part.body.is_empty() {
+            if self.has_parts_of(part.id) {
+                self.body = Vec::new();
+            }
+            return Ok(());
+        }
+
+        // The peer must finish one large message before it begins the next.
+        let is_receiving_other_message = !self.body.is_empty() && part.id != self.id;
+        if is_receiving_other_message {
+            return Err(Breach::Garbage);
+        }
+
+        self.id = part.id;
+        self.append(&part.body)
+    }
+
+    fn has_parts_of(&self, message_id: u64) -> bool {
+        message_id == self.id && !self.body.is_empty()
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> Result<(), Breach> {
         if self.body.len() + bytes.len() > PEER_PARTS_BYTES_MAX {
             return Err(Breach::TooManyParts);
         }

@@ -42,11 +42,11 @@ impl RoomCheck {
         }
     }
 
-    /// Replaces each node in `planned_nodes` (the nodes planned to hold the group's replicas) that lacks disk space for
-    /// a new replica. A current member of the group is preferred as the substitute, so that nothing is copied.
+    /// Edits `planned_nodes`, the nodes that should hold the group's replicas: replaces each new node that has reported
+    /// too little disk space, if there is a substitute.
     ///
-    /// Returns whether a replica may be added now: the plan has a new node, and the first such node is known to have
-    /// space. Always `true` if the checking of disk space is turned off.
+    /// Returns whether a replica may be added now, which requires that the first new node has reported enough space.
+    /// Always `true` if the checking of disk space is turned off.
     pub fn adjust(
         &mut self,
         group: GroupId,
@@ -56,38 +56,63 @@ impl RoomCheck {
         node_states: &Standing,
     ) -> bool {
         let is_new = |node: &NodeId| !raft_group.members.contains_key(node);
-        // `None` means that the node has not reported its disk space.
-        let has_room = |node: &NodeId| self.has_room.get(node).copied();
-        let zone = |node: &NodeId| cluster.members.get(node).map(|member| &member.facts.zone);
-        // Have the next refresh ask the nodes for their space.
-        self.needs_space_reports |= planned_nodes.iter().any(is_new);
+        if planned_nodes.iter().any(is_new) {
+            // The next call of `refresh` then asks the nodes for their disk space.
+            self.needs_space_reports = true;
+        }
 
         for index in 0..planned_nodes.len() {
-            let planned = planned_nodes[index];
-            let lacks_room = is_new(&planned) && has_room(&planned) == Some(false);
-            if !lacks_room {
-                continue;
-            }
-
-            let candidates = node_states
-                .alive
-                .difference(&node_states.draining)
-                .filter(|node| !planned_nodes.contains(node))
-                .filter(|node| !is_new(node) || has_room(node) == Some(true));
-            let substitute = candidates.min_by_key(|node| {
-                let changes_zone = zone(node) != zone(&planned);
-                // Rotating the id's bits breaks ties differently for each group, which spreads the groups over the nodes.
-                let tie_breaker = node.rotate_left(group.0.into());
-                (is_new(node), changes_zone, tie_breaker)
-            });
-            if let Some(&substitute) = substitute {
+            let node = planned_nodes[index];
+            if is_new(&node)
+                && self.has_reported_full(node)
+                && let Some(substitute) =
+                    self.find_substitute(node, group, planned_nodes, raft_group, cluster, node_states)
+            {
                 planned_nodes[index] = substitute;
             }
         }
 
-        let next_new_node = planned_nodes.iter().find(|node| is_new(node));
+        let first_new_node = planned_nodes.iter().find(|node| is_new(node));
         let is_checking_off = self.fetch_space_reports.is_none();
-        is_checking_off || next_new_node.and_then(has_room) == Some(true)
+        is_checking_off || first_new_node.is_some_and(|node| self.has_reported_room(*node))
+    }
+
+    /// Picks a live node to hold the group's replica instead of `full_node`. Prefers a node that already has a replica,
+    /// because nothing must be copied to it, and then a node in the same zone as `full_node`.
+    fn find_substitute(
+        &self,
+        full_node: NodeId,
+        group: GroupId,
+        planned_nodes: &[NodeId],
+        raft_group: &Members,
+        cluster: &ClusterView,
+        node_states: &Standing,
+    ) -> Option<NodeId> {
+        let has_replica = |node: NodeId| raft_group.members.contains_key(&node);
+        let zone_of = |node: NodeId| cluster.members.get(&node).map(|member| &member.facts.zone);
+
+        let usable_nodes = node_states.alive.difference(&node_states.draining).copied();
+        let candidates = usable_nodes
+            .filter(|node| !planned_nodes.contains(node))
+            .filter(|&node| has_replica(node) || self.has_reported_room(node));
+
+        candidates.min_by_key(|&node| {
+            let needs_copy = !has_replica(node);
+            let changes_zone = zone_of(node) != zone_of(full_node);
+            // Rotating the id's bits orders the nodes differently for each group, so that not all pick the same node.
+            let tie_breaker = node.rotate_left(group.0.into());
+            (needs_copy, changes_zone, tie_breaker)
+        })
+    }
+
+    /// Whether `node` has reported enough disk space for its planned replicas. `false` if it has not responded.
+    fn has_reported_room(&self, node: NodeId) -> bool {
+        self.has_room.get(&node) == Some(&true)
+    }
+
+    /// Whether `node` has reported too little disk space for its planned replicas. `false` if it has not responded.
+    fn has_reported_full(&self, node: NodeId) -> bool {
+        self.has_room.get(&node) == Some(&false)
     }
 }
 

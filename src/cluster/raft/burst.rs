@@ -38,14 +38,14 @@ const DEFERRED_BYTES_MAX: usize = 64 << 20;
 /// All fields count Raft heartbeat intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    Calm { busy: u32 },
-    Burst { age: u32, idle: u32 },
-    Recovery { age: u32, length: u32 },
+    Calm { busy_streak: u32 },
+    Burst { age: u32, idle_streak: u32 },
+    Recovery { age: u32, min_age: u32 },
 }
 
 impl Default for Phase {
     fn default() -> Self {
-        Self::Calm { busy: 0 }
+        Self::Calm { busy_streak: 0 }
     }
 }
 
@@ -53,29 +53,47 @@ impl Phase {
     /// Returns the phase after one more heartbeat interval. `is_busy` says whether many runs began in that interval.
     ///
     /// The phases cycle from `Calm` through `Burst`, which defers background work, to `Recovery`, which catches up on
-    /// it. All fields count intervals: `age` since the phase began, `busy` and `idle` in a row.
+    /// it. Ages and streaks are counted in heartbeat intervals.
     fn next(self, is_busy: bool) -> Self {
         match self {
-            Self::Calm { .. } if !is_busy => Self::default(),
-            Self::Calm { busy } if busy + 1 < START_BEATS => Self::Calm { busy: busy + 1 },
-            Self::Calm { .. } => Self::Burst { age: 1, idle: 0 },
+            Self::Calm { busy_streak } => {
+                let busy_streak = if is_busy { busy_streak + 1 } else { 0 };
+                if busy_streak >= START_BEATS {
+                    Self::Burst { age: 1, idle_streak: 0 }
+                } else {
+                    Self::Calm { busy_streak }
+                }
+            }
+            Self::Burst { age, idle_streak } => {
+                if idle_streak >= END_BEATS || age >= BURST_BEATS_MAX {
+                    Self::recovery_after(age)
+                } else {
+                    let idle_streak = if is_busy { 0 } else { idle_streak + 1 };
+                    Self::Burst {
+                        age: age + 1,
+                        idle_streak,
+                    }
+                }
+            }
+            Self::Recovery { age, min_age } => {
+                if age >= min_age && !is_busy {
+                    Self::Calm { busy_streak: 0 }
+                } else {
+                    let age = age.saturating_add(1);
+                    Self::Recovery { age, min_age }
+                }
+            }
+        }
+    }
 
-            Self::Burst { age, idle } if idle >= END_BEATS || age >= BURST_BEATS_MAX => Self::Recovery {
-                age: 0,
-                // The groups resume in waves, one per interval, and every wave needs its turn.
-                length: age.max(WAVES.into()),
-            },
-            Self::Burst { age, idle } => Self::Burst {
-                age: age + 1,
-                idle: if is_busy { 0 } else { idle + 1 },
-            },
-
-            // A recovery lasts at least as long as its burst, so that deferred work gets half of the time.
-            Self::Recovery { age, length } if age >= length && !is_busy => Self::default(),
-            Self::Recovery { age, length } => Self::Recovery {
-                age: age.saturating_add(1),
-                length,
-            },
+    /// Starts the recovery from a burst that has lasted `burst_length` heartbeat intervals.
+    ///
+    /// A recovery lasts at least as long as its burst, so that background work gets half of the time. It also lasts at
+    /// least `WAVES` intervals, because it takes that long until all Raft groups have resumed their work.
+    fn recovery_after(burst_length: u32) -> Self {
+        Self::Recovery {
+            age: 0,
+            min_age: burst_length.max(WAVES.into()),
         }
     }
 
@@ -163,7 +181,7 @@ mod tests {
 
     #[test]
     fn all_groups_together_defer_at_most_the_nodes_limit() {
-        let burst = Phase::Burst { age: 1, idle: 0 };
+        let burst = Phase::Burst { age: 1, idle_streak: 0 };
         for count in (1..=10_240).filter_map(GroupCount::new) {
             let limits = count
                 .with_directory()

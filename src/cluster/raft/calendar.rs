@@ -13,33 +13,13 @@ use xcron_runtime::clock::Clock;
 use xcron_types::limits::CALENDAR_DELAY_MS;
 
 impl Group {
-    /// Commits a new version of a calendar. The version takes effect after a short delay, which exceeds the clock skew
-    /// between leaders.
+    /// Commits a new version of a calendar, which takes effect a short delay after this call.
     ///
-    /// The commit may take longer than that delay. So the change is listed in `calendar_changes` meanwhile, and runs
-    /// wait for any listed change that should already be in effect.
+    /// If the commit takes longer than that delay, the runs that use the calendar must wait for it. So the change is
+    /// registered as pending until its result is known.
     pub async fn set_calendar(&self, update: CalendarUpdate, clock: &dyn Clock) -> Result<(), ProposeError> {
         let generation = self.leads().ok_or(ProposeError::NotLeader)?.generation;
-
-        let change = {
-            // Read the clock while holding the lock. A run that has checked the list without seeing this change has
-            // then done so before `at_ms`, when the old version still applied.
-            let mut changes = self.0.calendar_changes.lock();
-            let change = ProposedChange {
-                id: CalendarId::of_key(&update.key),
-                generation,
-                version: update.version,
-                at_ms: clock.wall_ms() + CALENDAR_DELAY_MS,
-            };
-
-            // Forget the proposals of this node's earlier leaderships.
-            changes.retain(|other| other.generation == generation);
-            // Deleting a calendar reschedules no run, so runs need not wait for it.
-            if update.days.is_some() {
-                changes.push(change);
-            }
-            change
-        };
+        let change = self.register_calendar_change(&update, generation, clock);
 
         let op = Op::Calendar(Box::new(CalendarOp::Set {
             update,
@@ -47,20 +27,44 @@ impl Group {
         }));
         let result = self.propose(&op).await;
 
-        let mut changes = self.0.calendar_changes.lock();
+        let mut pending_changes = self.0.calendar_changes.lock();
         match result {
-            // Runs need no longer wait for this version of the calendar, or for an older one.
-            Ok(_) => changes.retain(|other| other.id != change.id || other.version > change.version),
-            // The change may still be committed, so runs must keep waiting for it.
+            // The committed version also supersedes the older pending versions of this calendar.
+            Ok(_) => pending_changes.retain(|other| other.id != change.id || other.version > change.version),
+            // The change may still be committed, so it stays pending.
             Err(ProposeError::Unknown) => {}
-            // The change was refused, so nothing must wait for it.
+            // The change will never be committed.
             Err(ProposeError::NotLeader | ProposeError::Overloaded) => {
-                if let Some(index) = changes.iter().position(|other| *other == change) {
-                    changes.swap_remove(index);
+                if let Some(index) = pending_changes.iter().position(|other| *other == change) {
+                    pending_changes.swap_remove(index);
                 }
             }
         }
         result.map(drop)
+    }
+
+    /// Chooses the time `at_ms` at which `update` takes effect, and adds it to the pending changes that runs check
+    /// before they start. `generation` identifies this node's current leadership.
+    fn register_calendar_change(&self, update: &CalendarUpdate, generation: u64, clock: &dyn Clock) -> ProposedChange {
+        // Lock before reading the clock, so that every run that checks the list after `at_ms` sees this change.
+        let mut pending_changes = self.0.calendar_changes.lock();
+        let change = ProposedChange {
+            id: CalendarId::of_key(&update.key),
+            generation,
+            version: update.version,
+            // The delay exceeds the clock skew between leaders.
+            at_ms: clock.wall_ms() + CALENDAR_DELAY_MS,
+        };
+
+        // The changes from earlier leaderships have been applied or lost by now.
+        pending_changes.retain(|other| other.generation == generation);
+
+        // Deleting a calendar reschedules no run, so runs need not wait for it.
+        let is_deletion = update.days.is_none();
+        if !is_deletion {
+            pending_changes.push(change);
+        }
+        change
     }
 
     /// Returns the highest version of calendar `id` that should already be in effect at `now_ms`, but that this leader

@@ -25,7 +25,7 @@ use xcron_types::id::GroupId;
 const POSITION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request for a check's result waits. If the check is still running then, the response gives its progress
 /// instead.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const RESULT_WAIT: Duration = Duration::from_secs(1);
 
 impl CheckPace {
     /// Returns how long to sleep after a step that took `worked` and read `bytes`, so that checks stay within their CPU
@@ -49,15 +49,16 @@ impl Groups {
 
         let (publish, progress) = watch::channel(Progress::Steps(0));
         let view = group.machine().view_at_blank(after.index);
-        let task = tokio::spawn(check(group.clone(), view, pace, publish)).abort_handle();
+        let task = tokio::spawn(check_snapshot(group.clone(), view, pace, publish)).abort_handle();
         let mut checks = self.0.checks.lock();
         checks.insert(group.id(), Check { after, progress, task });
         RaftAnswer::Checking(0)
     }
 
-    /// Returns the result of the integrity check of this node's replica, or its progress if it does not finish within
-    /// `REPORT_EVERY`. A check is identified by `started_after`, the leader's last log entry when it asked for the
-    /// check.
+    /// Waits up to `RESULT_WAIT` for the integrity check of this node's replica. Returns its result, or its progress if
+    /// it is still running.
+    ///
+    /// `started_after` identifies the check. It is the leader's last log entry at the time when it requested the check.
     pub(super) async fn check_result(&self, group: GroupId, started_after: LogId) -> Result<RaftAnswer, String> {
         let mut progress = match self.0.checks.lock().get(&group) {
             Some(check) if check.after == started_after => check.progress.clone(),
@@ -65,8 +66,9 @@ impl Groups {
         };
 
         let done = progress.wait_for(|progress| matches!(progress, Progress::Done(_)));
-        let is_abandoned = timeout(REPORT_EVERY, done).await.is_ok_and(|waited| waited.is_err());
-        if is_abandoned {
+        // A timeout is no error. The inner error means that the task that runs the check has dropped its sender.
+        let is_sender_dropped = matches!(timeout(RESULT_WAIT, done).await, Ok(Err(_)));
+        if is_sender_dropped {
             return Err("the check ended without a result".into());
         }
 
@@ -77,9 +79,11 @@ impl Groups {
     }
 }
 
-/// Checks a snapshot of this replica chunk by chunk at the given pace, and publishes its digest, which the leader
-/// compares with those of the other replicas. Publishes nothing if the snapshot does not arrive in time.
-async fn check(
+/// Checks the rows of a replica's snapshot, pausing after each chunk to keep to `pace`. Publishes its progress, and at
+/// the end the digest of the rows, which the leader compares with those of the other replicas.
+///
+/// Gives up if the snapshot does not arrive in time.
+async fn check_snapshot(
     group: Group,
     pending_snapshot: oneshot::Receiver<(Snapshot, LogId)>,
     pace: CheckPace,
@@ -91,15 +95,16 @@ async fn check(
     let shared = &group.0.shared;
     let mut chunks = snapshot.chunks();
 
-    for steps in 1.. {
-        // Hold the lock during the sleep too, so that all checks with the same pace share one CPU and I/O budget.
-        let _turn = shared.check_turns[pace as usize].lock().await;
+    for chunks_done in 1.. {
+        // Only one check per pace works at a time. It holds the lock while it sleeps too, so that concurrent checks
+        // together stay within the pace's CPU and I/O budget.
+        let _guard = shared.check_turns[pace as usize].lock().await;
 
-        // The reader moves to a blocking thread for each chunk, and comes back with the result.
+        // Read on a blocking thread. The closure takes ownership of `chunks`, so it must hand it back.
         let clock = shared.parts.clock.clone();
         let check_chunk = move || {
             let began = clock.monotonic();
-            // Skipping a chunk checks its rows without returning them.
+            // `skip_chunk` checks the rows and adds them to the digest, but returns only their size.
             let bytes_read = chunks.skip_chunk();
             let work_time = clock.monotonic().saturating_sub(began);
             (bytes_read, work_time, chunks)
@@ -110,10 +115,14 @@ async fn check(
 
         match bytes_read {
             Ok(Some(bytes)) => sleep(pace.pause(work_time, bytes)).await,
+            // No chunk is left.
             Ok(None) => break,
-            Err(error) => return shared.parts.failure.report(error.to_string()),
+            Err(error) => {
+                shared.parts.failure.report(error.to_string());
+                return;
+            }
         }
-        publish.send_replace(Progress::Steps(steps));
+        publish.send_replace(Progress::Steps(chunks_done));
     }
 
     shared.parts.metrics.replica_checks.inc();
@@ -160,7 +169,7 @@ impl Group {
                     "a replica on this node is damaged and out of service until it receives a snapshot from the \
                      leader. Check this machine's disk and memory"
                 );
-                // Spawn a task, because the request that delivered the verdict may be cancelled.
+                // Spawn a task, so that this finishes even if the leader's request is cancelled.
                 tokio::spawn(self.clone().take_out_of_service(cause));
             }
         }

@@ -12,6 +12,9 @@ use xcron_types::id::GroupId;
 /// Maximum number of on-demand verifications whose results are kept.
 const VERIFICATIONS_KEPT: usize = 8;
 
+/// The results of one verification. `None` means that the group is queued or being verified.
+type ResultsByGroup = BTreeMap<GroupId, Option<Verified>>;
+
 /// The groups that await an on-demand verification on this node, and the recent results.
 #[derive(Debug, Default)]
 pub(super) struct VerifyQueue {
@@ -21,11 +24,27 @@ pub(super) struct VerifyQueue {
 
 #[derive(Debug, Default)]
 struct VerifyQueueState {
-    /// Each verification's id and its results by group, least recently polled first. `None` means that the group is
-    /// queued or being verified.
-    verifications: VecDeque<(u64, BTreeMap<GroupId, Option<Verified>>)>,
+    /// Each verification's id and results, least recently polled first.
+    verifications: VecDeque<(u64, ResultsByGroup)>,
     /// The groups that are waiting to be verified.
     queue: BTreeSet<GroupId>,
+}
+
+impl VerifyQueueState {
+    /// Removes a verification and returns its results, or `None` if it is unknown.
+    fn take_results(&mut self, verification_id: u64) -> Option<ResultsByGroup> {
+        let index = self.verifications.iter().position(|(id, _)| *id == verification_id)?;
+        let (_, results) = self.verifications.remove(index)?;
+        Some(results)
+    }
+
+    /// Stores a verification as the most recently polled one. If there are too many, evicts the least recently polled.
+    fn store_results(&mut self, verification_id: u64, results: ResultsByGroup) {
+        self.verifications.push_back((verification_id, results));
+        if self.verifications.len() > VERIFICATIONS_KEPT {
+            self.verifications.pop_front();
+        }
+    }
 }
 
 impl VerifyQueue {
@@ -35,31 +54,26 @@ impl VerifyQueue {
         self.wake.notify_one();
     }
 
-    /// Queues each group in `led_groups` once for the verification with the id `verification_id`. Returns the results
-    /// so far, and the number of groups still pending.
+    /// Starts or polls an on-demand verification. Queues those `led_groups` that the verification does not cover yet.
+    /// Returns the results so far, and the number of groups still pending.
     pub fn poll(&self, verification_id: u64, led_groups: Vec<GroupId>) -> (Vec<Verified>, usize) {
-        let VerifyQueueState { verifications, queue } = &mut *self.state.lock();
-        let index = verifications.iter().position(|(id, _)| *id == verification_id);
-        let (_, mut results_by_group) = index.and_then(|index| verifications.remove(index)).unwrap_or_default();
+        let mut state = self.state.lock();
+        let mut results_by_group = state.take_results(verification_id).unwrap_or_default();
 
         for group in led_groups {
             if let Entry::Vacant(entry) = results_by_group.entry(group) {
                 // `None` marks the group as pending.
                 entry.insert(None);
-                queue.insert(group);
+                state.queue.insert(group);
                 self.wake.notify_one();
             }
         }
 
-        let results: Vec<Verified> = results_by_group.values().flatten().cloned().collect();
-        let waiting = results_by_group.len() - results.len();
+        let finished: Vec<Verified> = results_by_group.values().flatten().cloned().collect();
+        let pending_count = results_by_group.len() - finished.len();
 
-        // The verification moves to the back, so that the least recently polled one is evicted.
-        verifications.push_back((verification_id, results_by_group));
-        if verifications.len() > VERIFICATIONS_KEPT {
-            verifications.pop_front();
-        }
-        (results, waiting)
+        state.store_results(verification_id, results_by_group);
+        (finished, pending_count)
     }
 
     /// Dequeues the next group, with the ids of the verifications that are waiting for it now. A verification that

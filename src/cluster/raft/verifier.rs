@@ -36,29 +36,32 @@ impl Groups {
             .collect()
     }
 
-    /// Verifies the replicas of each Raft group that this node leads, one group after the other. A full round takes
-    /// `interval`, plus the time of the checks themselves. Runs until the future is dropped.
-    ///
-    /// A verification on demand interrupts the round. Meanwhile, this node's damaged replicas keep asking for their
-    /// repair.
+    /// Keeps verifying the Raft groups that this node leads, each about once per `interval`. Also keeps requesting the
+    /// repair of this node's damaged replicas. Runs until the future is dropped.
     pub async fn keep_verified(self, interval: Duration) {
-        let verify = async {
-            // Start at a random group, so that a node that restarts often does not always verify the same ones.
-            let mut last_verified = self.random_group();
-            // Only the pause before the first verification is capped.
-            let mut pause_max = FIRST_PAUSE_MAX;
+        join(self.verify_round_robin(interval), self.ask_for_repairs()).await;
+    }
 
-            loop {
-                let pause = self.pause_between_groups(interval).min(pause_max);
-                tokio::select! {
-                    biased;
-                    () = self.0.shared.demand.wake.notified() => self.serve_demand().await,
-                    () = self.verify_next(pause, &mut last_verified) => pause_max = Duration::MAX,
-                }
+    /// Verifies the groups that this node leads one after the other, forever. The pauses of one round add up to
+    /// `interval`. A request for an on-demand verification interrupts the round.
+    async fn verify_round_robin(&self, interval: Duration) {
+        // A node that restarts often should still get to verify all groups. So start at a random group, and soon.
+        let mut last_verified = self.random_group();
+        let mut is_first_pause = true;
+
+        loop {
+            let mut pause = self.pause_between_groups(interval);
+            if is_first_pause {
+                pause = pause.min(FIRST_PAUSE_MAX);
             }
-        };
 
-        join(verify, self.ask_for_repairs()).await;
+            let on_demand_request = self.0.shared.demand.wake.notified();
+            tokio::select! {
+                biased;
+                () = on_demand_request => self.verify_queued_groups().await,
+                () = self.sleep_then_verify_next(pause, &mut last_verified) => is_first_pause = false,
+            }
+        }
     }
 
     fn led(&self) -> impl Iterator<Item = Group> + '_ {
@@ -77,7 +80,7 @@ impl Groups {
         interval / led.unwrap_or(u32::from(self.count().get()) + 1)
     }
 
-    async fn verify_next(&self, pause: Duration, last: &mut GroupId) {
+    async fn sleep_then_verify_next(&self, pause: Duration, last: &mut GroupId) {
         sleep(pause).await;
         let next = self.led().find(|group| group.id() > *last);
         if let Some(group) = next.or_else(|| self.led().next()) {
@@ -86,14 +89,14 @@ impl Groups {
         }
     }
 
-    async fn serve_demand(&self) {
-        let demand = &self.0.shared.demand;
-        while let Some((id, runs)) = demand.next() {
+    async fn verify_queued_groups(&self) {
+        let queue = &self.0.shared.demand;
+        while let Some((id, runs)) = queue.next() {
             let verified = match self.get(id) {
                 Some(group) => self.verify(&group, CheckPace::OnDemand).await,
                 None => None,
             };
-            demand.finish(id, &runs, verified.as_ref());
+            queue.finish(id, &runs, verified.as_ref());
         }
     }
 

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use crate::net::Service;
 use crate::raft::group::Group;
 use crate::raft::groups::Groups;
+use crate::raft::members::Members;
 use crate::raft::records::LogId;
 use crate::raft::replica::Replica;
 use crate::raft::transfer::{DRAIN_TIMEOUT, TransferMode};
@@ -23,37 +24,22 @@ const CALL_DEADLINE: Duration = Duration::from_secs(3);
 const LAG_MAX: u64 = 4_096;
 /// The leader gives up on a replica's check after this many consecutive polls without progress. There is about one poll
 /// a second.
-const REPORTS_WITHOUT_PROGRESS_MAX: u32 = 120;
+const STALLED_POLLS_MAX: u32 = 120;
 
 impl Groups {
     /// Checks that the replicas of a Raft group are intact and equal. Returns `None` if this node does not lead the
     /// group.
     ///
-    /// All replicas must check the same state, so the leader marks a log position with a blank entry. A replica that
-    /// lags or does not respond gets no verdict.
+    /// A replica that lags or does not respond gets no verdict.
     pub(super) async fn verify(&self, group: &Group, pace: CheckPace) -> Option<Verified> {
         let (last_entry, members) =
             group.with(|replica| Some((replica.last_entry_if_leading()?, replica.members())))?;
-        let nodes = || members.members.keys().copied();
 
-        // Ask the replicas to check their rows at the next blank entry, and then append that entry.
-        let is_caught_up = |node: &NodeId| members.members[node].lag.is_some_and(|lag| lag <= LAG_MAX);
-        let begin_check = async |node| {
-            let request = RaftRequest::Check {
-                after: last_entry,
-                pace,
-            };
-            (node, self.ask(group, node, request).await)
-        };
-        let first_answers = join_all(nodes().filter(is_caught_up).map(begin_check)).await;
+        // All replicas must check the same state. So each waits for the next blank log entry, which the leader appends
+        // once it has asked them all. Appending fails if this node has lost the leadership.
+        let first_answers = self.request_checks(group, &members, last_entry, pace).await;
         group.with(Replica::append_blank)?;
-
-        let checking = first_answers
-            .iter()
-            .filter(|(_, answer)| matches!(answer, Some(RaftAnswer::Checking(_))));
-        let await_result = async |node| Some((node, self.await_check(group, node, last_entry).await?));
-        let results = join_all(checking.map(|(node, _)| await_result(*node))).await;
-        let results_by_node = results.into_iter().flatten().collect();
+        let results_by_node = self.await_checks(group, &first_answers, last_entry).await;
 
         let mut verdicts = judge(&results_by_node, &members.voters());
         self.send_verdicts(group, &verdicts).await;
@@ -64,29 +50,67 @@ impl Groups {
                 verdicts.insert(node, Integrity::Damaged(cause));
             }
         }
+        let nodes = members.members.keys().copied();
         Some(Verified {
             group: group.id(),
-            replicas: nodes().map(|node| (node, verdicts.remove(&node))).collect(),
+            replicas: nodes.map(|node| (node, verdicts.remove(&node))).collect(),
         })
     }
 
+    /// Asks each replica that is caught up to check its rows at the first blank log entry after `last_entry`. Returns
+    /// each node's immediate answer, which is `None` if it did not respond.
+    async fn request_checks(
+        &self,
+        group: &Group,
+        members: &Members,
+        last_entry: LogId,
+        pace: CheckPace,
+    ) -> Vec<(NodeId, Option<RaftAnswer>)> {
+        let is_caught_up = |node: &NodeId| members.members[node].lag.is_some_and(|lag| lag <= LAG_MAX);
+        let request_check = async |node| {
+            let request = RaftRequest::Check {
+                after: last_entry,
+                pace,
+            };
+            (node, self.ask(group, node, request).await)
+        };
+        join_all(members.members.keys().copied().filter(is_caught_up).map(request_check)).await
+    }
+
+    /// Waits for the replicas whose first answer says that they have begun a check, and returns their results. Omits
+    /// those that do not finish.
+    async fn await_checks(
+        &self,
+        group: &Group,
+        first_answers: &[(NodeId, Option<RaftAnswer>)],
+        started_after: LogId,
+    ) -> BTreeMap<NodeId, Checked> {
+        let checking = first_answers
+            .iter()
+            .filter(|(_, answer)| matches!(answer, Some(RaftAnswer::Checking(_))));
+        let await_result = async |node| Some((node, self.await_check(group, node, started_after).await?));
+        let results = join_all(checking.map(|(node, _)| await_result(*node))).await;
+        results.into_iter().flatten().collect()
+    }
+
     /// Polls the replica on `node` until it has checked the integrity of its rows. Returns `None` if it stops
-    /// responding or makes no progress. The check is identified by `started_after`, the leader's last log entry when it
-    /// began.
+    /// responding or makes no progress.
+    ///
+    /// `started_after` identifies the check. It is the leader's last log entry at the time when it requested the check.
     async fn await_check(&self, group: &Group, node: NodeId, started_after: LogId) -> Option<Checked> {
         let mut steps_done = 0;
-        let mut without_progress = 0;
+        let mut stalled_polls = 0;
 
-        while without_progress < REPORTS_WITHOUT_PROGRESS_MAX {
+        while stalled_polls < STALLED_POLLS_MAX {
             // The replica holds each request for up to a second, so this loop needs no sleep.
             let request = RaftRequest::CheckResult { after: started_after };
             match self.ask(group, node, request).await? {
                 RaftAnswer::Checked(checked) => return Some(checked),
                 RaftAnswer::Checking(steps) if steps != steps_done => {
                     steps_done = steps;
-                    without_progress = 0;
+                    stalled_polls = 0;
                 }
-                RaftAnswer::Checking(_) => without_progress += 1,
+                RaftAnswer::Checking(_) => stalled_polls += 1,
                 _ => break,
             }
         }
@@ -96,22 +120,10 @@ impl Groups {
     /// Sends each replica its verification result. Failures are not retried, because the next verification finds the
     /// same fault.
     async fn send_verdicts(&self, group: &Group, verdicts: &BTreeMap<NodeId, Integrity>) {
-        let is_damaged = |node: &NodeId| matches!(verdicts.get(node), Some(Integrity::Damaged(_)));
         let send = async |(node, integrity): (&NodeId, &Integrity)| {
-            if *node == self.node() && is_damaged(node) {
-                // A damaged leader transfers its leadership first, which gives the successor the whole log. Otherwise
-                // elections could stall: a damaged replica must not lead, yet refuses its vote to any shorter log.
-                let voters = group.members().voters();
-                let mut undamaged_voters = voters.into_iter().filter(|voter| !is_damaged(voter));
-                if let Some(successor) =
-                    undamaged_voters.find(|voter| group.with(|replica| replica.is_in_touch(*voter)))
-                {
-                    drop(
-                        group
-                            .transfer_leadership(successor, DRAIN_TIMEOUT, TransferMode::Forced)
-                            .await,
-                    );
-                }
+            let is_damaged_leader = *node == self.node() && matches!(integrity, Integrity::Damaged(_));
+            if is_damaged_leader {
+                transfer_to_undamaged_voter(group, verdicts).await;
             }
 
             self.ask(group, *node, RaftRequest::Verdict(integrity.clone())).await;
@@ -131,5 +143,23 @@ impl Groups {
             call.call(node, Service::Raft, request, CALL_DEADLINE).await.ok()?
         };
         wire::decode_answer(&answer).ok()
+    }
+}
+
+/// Tries to transfer the leadership to a reachable voter that `verdicts` does not list as damaged.
+///
+/// A damaged leader does this before it goes out of service, because a transfer gives the successor the whole log.
+/// Otherwise the election could stall: the damaged replica must not lead, but it refuses to vote for a shorter log.
+async fn transfer_to_undamaged_voter(group: &Group, verdicts: &BTreeMap<NodeId, Integrity>) {
+    let voters = group.members().voters();
+    let successor = voters.into_iter().find(|voter| {
+        let is_damaged = matches!(verdicts.get(voter), Some(Integrity::Damaged(_)));
+        !is_damaged && group.with(|replica| replica.is_in_touch(*voter))
+    });
+
+    if let Some(successor) = successor {
+        let transfer = group.transfer_leadership(successor, DRAIN_TIMEOUT, TransferMode::Forced);
+        // The replica must go out of service even if the transfer fails.
+        drop(transfer.await);
     }
 }

@@ -23,7 +23,8 @@ use xcron_types::id::GroupId;
 
 /// Number of rows that are read before yielding to other async tasks.
 const ROWS_AT_ONCE: usize = 64;
-const EDIT_RACES_MAX: usize = 4;
+/// Maximum number of attempts to commit a rule set as a diff.
+const DIFF_ATTEMPTS_MAX: usize = 4;
 
 /// The API's access to alerts.
 pub trait AlertCalls: Send + Sync + 'static {
@@ -54,10 +55,9 @@ pub trait AlertCalls: Send + Sync + 'static {
     }
 }
 
-/// Reads all auxiliary rows (replicated state outside any task) of type `R` whose keys begin with `prefix`.
+/// Reads all of a group's rows of type `R` whose keys begin with `prefix`, yielding to other async tasks between pages.
 ///
-/// There is no limit, so use this only for types with a few rows per rule or namespace. Most such types belong to
-/// alerts, hence the name.
+/// The result is unbounded, so use this only for types with few rows, such as one per alert rule or namespace.
 pub async fn alert_rows<R: AuxRow>(store: &GroupStore, prefix: &[u8]) -> Result<Vec<(AuxKey, R)>, StoreError> {
     let mut rows = Vec::new();
     let mut from = Vec::new();
@@ -197,8 +197,10 @@ fn messages(store: &GroupStore, namespace: &str, rule_name: &str) -> Result<Vec<
             rule: rule.id,
         };
         let mailbox: Option<Mailbox> = store.row(&id.row())?;
-        let sent_ms = None;
-        messages.extend(mailbox.and_then(|mailbox| KeptMessage::of(&mailbox, sent_ms)));
+        if let Some(mailbox) = mailbox {
+            let not_sent_yet = None;
+            messages.extend(KeptMessage::of(&mailbox, not_sent_yet));
+        }
     }
 
     let SentMessages(sent) = store.row(&SentMessages::row(namespace, rule.id))?.unwrap_or_default();
@@ -207,17 +209,19 @@ fn messages(store: &GroupStore, namespace: &str, rule_name: &str) -> Result<Vec<
 }
 
 impl Replicas {
-    /// Proposes an alert operation, and returns whether it took effect. A new rule set is logged as a diff against the
-    /// rules that the Raft group already stores, because most rules belong to other namespaces and are unchanged.
+    /// Proposes an alert operation, and returns whether it took effect.
+    ///
+    /// A new rule set is proposed as a diff against the group's stored rules if possible. That keeps the log entry
+    /// small, because the set has the rules of all namespaces.
     async fn propose_alert(&self, group: &Group, op: &AlertOp) -> Result<bool, Refusal> {
         let store = group.store();
-        // `replaces` is set only to force the rules back to a lower version, as after a disaster recovery. That needs
-        // the whole rule set.
+        // An operation with `replaces` forces the rules back to a lower version, which a diff cannot do.
         if let AlertOp::SetRules { rules, replaces: None } = op
             && supports_rule_diffs(store)
         {
-            // Retry on a conflict: the leader's background loop often proposes the same rules at the same moment.
-            for _ in 0..EDIT_RACES_MAX {
+            // A diff is rejected if the stored rules have changed since they were read. That is common, because a
+            // background task proposes the same rules.
+            for _ in 0..DIFF_ATTEMPTS_MAX {
                 let stored = stored_rules(store)?;
                 if stored.version >= rules.version {
                     return Ok(false);
@@ -230,7 +234,7 @@ impl Replicas {
             }
         }
 
-        // Propose the operation unchanged. A rule set also gets here if every diff met a conflict.
+        // No diff was possible, or all were rejected, so propose the whole operation.
         let reply = self.propose(group, &Op::Alert(Box::new(op.clone()))).await?;
         Ok(reply == Reply::Done)
     }

@@ -48,19 +48,24 @@ async fn set(Replicas(parts, ..): &Replicas, group: &Group, update: &CalendarUpd
 }
 
 impl Router {
-    /// Turns each "unknown calendar" rejection in `results` into a retryable error, unless the directory (the
-    /// replicated cluster settings) confirms that the calendar does not exist. The task's group may simply not have
-    /// received the calendar yet.
+    /// Turns each "unknown calendar" rejection in `results` into a retryable error if the calendar may exist after all.
+    ///
+    /// A new calendar is stored in the cluster's directory first, and reaches the groups that hold the tasks later.
     pub(super) async fn make_calendar_errors_retryable(
         &self,
         requests: &[Request],
         results: &mut [CallResult<Written>],
     ) {
-        let newest = self.newest_directory().await;
+        let directory = self.newest_directory().await;
         for (request, result) in requests.iter().zip(results) {
             if let Err(Failed::Rejected(Rejection::UnknownCalendar(name))) = result {
                 let key = format!("{}/{name}", request.id.namespace());
-                if newest.as_ref().is_none_or(|newest| newest.calendars.contains_key(&key)) {
+                let may_exist = match &directory {
+                    Some(directory) => directory.calendars.contains_key(&key),
+                    // The directory's leader did not respond.
+                    None => true,
+                };
+                if may_exist {
                     *result = Err(unavailable(&format!(
                         "the task's group does not have the calendar {name:?} yet"
                     )));

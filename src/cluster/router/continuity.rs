@@ -18,8 +18,8 @@ use xcron_core::directory::Restored;
 use xcron_core::op::Op;
 use xcron_core::op::tracking::TrackingOp;
 use xcron_core::release::Feature;
-use xcron_core::task::Delivery;
-use xcron_types::id::{GroupId, TaskKey};
+use xcron_core::task::{Delivery, Task};
+use xcron_types::id::{GroupCount, GroupId, TaskKey};
 
 /// Maximum bytes of log entries that one read takes from a single group. `READ_BYTES_MAX` limits the total over all
 /// groups.
@@ -29,6 +29,7 @@ const GROUPS_AT_ONCE: usize = 32;
 /// How long one freeze request waits for a group's in-flight callbacks to finish.
 const DRAIN_WAIT: Duration = Duration::from_millis(200);
 const OVERDUE_ROWS_MAX: usize = 256;
+const FIRST_KEY: TaskKey = TaskKey([0; 16]);
 
 /// A position in a Raft group's due index (its timers, sorted by time): the group, the due time in milliseconds, and
 /// the task's key.
@@ -58,36 +59,36 @@ requests! { |replicas, group|
     SetFrozen(id: GroupId, epoch: u64, is_frozen: bool) -> FreezeStage {
         wire: ([31, 1], [23, 1], Feature::Continuity),
         to: (Route::Write, id),
-        serve: replicas.freeze(group, *epoch, *is_frozen).await?,
+        serve: replicas.set_frozen(group, *epoch, *is_frozen).await?,
     }
     ReadOverdue(from: OverdueCursor, restored: Restored) -> OverdueRuns {
         wire: ([31, 2], [23, 2], Feature::Continuity),
         to: (Route::Linearizable, from.0),
-        serve: overdue(group, *from, restored, replicas.0.clock.wall_ms())?,
+        serve: read_overdue_page(group, *from, restored, replicas.0.clock.wall_ms())?,
     }
 }
 
 impl Replicas {
-    /// Freezes or unfreezes one group, and returns the stage that it has reached. A frozen group refuses writes and
-    /// starts no callbacks. It is `Draining` until those in flight have finished, and then `Settled`.
+    /// Freezes or unfreezes one group, and returns the stage that it has reached.
     ///
-    /// `epoch` is the revision of the cluster's settings at the time of the request, which orders competing requests.
-    async fn freeze(&self, group: &Group, epoch: u64, is_frozen: bool) -> Result<FreezeStage, Refusal> {
-        let op_to_enter = |stage| Op::Tracking(Box::new(TrackingOp::Freeze(Freeze { epoch, stage })));
+    /// A frozen group refuses writes and starts no callbacks. Its stage is `Draining` while callbacks are still in
+    /// flight, and then `Settled`. Of two competing requests, the one with the higher `epoch` wins.
+    async fn set_frozen(&self, group: &Group, epoch: u64, should_freeze: bool) -> Result<FreezeStage, Refusal> {
+        let set_stage = |stage| Op::Tracking(Box::new(TrackingOp::Freeze(Freeze { epoch, stage })));
 
-        let stage = if is_frozen {
-            FreezeStage::Draining
+        if should_freeze {
+            self.propose(group, &set_stage(FreezeStage::Draining)).await?;
+
+            // After a timeout, the group stays `Draining` until the caller asks again.
+            let have_callbacks_finished = tokio::time::timeout(DRAIN_WAIT, group.fires_settled()).await.is_ok();
+            if have_callbacks_finished {
+                self.propose(group, &set_stage(FreezeStage::Settled)).await?;
+            }
         } else {
-            FreezeStage::Ended
-        };
-        self.propose(group, &op_to_enter(stage)).await?;
-
-        // If callbacks are still in flight after a short wait, the group stays `Draining` until the caller asks again.
-        if is_frozen && tokio::time::timeout(DRAIN_WAIT, group.fires_settled()).await.is_ok() {
-            self.propose(group, &op_to_enter(FreezeStage::Settled)).await?;
+            self.propose(group, &set_stage(FreezeStage::Ended)).await?;
         }
 
-        if group.is_frozen() != is_frozen {
+        if group.is_frozen() != should_freeze {
             return Err(Refusal::Failed(
                 "a later freeze or unfreeze has overtaken this one".to_owned(),
             ));
@@ -96,44 +97,62 @@ impl Replicas {
     }
 }
 
-/// Reads one page of a group's overdue runs. After the group's last page, the cursor points to the next group.
-///
-/// Each run says whether it is withheld: it must not run twice, and the old cluster may have sent it after the
-/// `restored` backup was taken.
-fn overdue(group: &Group, cursor: OverdueCursor, restored: &Restored, now_ms: u64) -> Result<OverdueRuns, Refusal> {
-    const FIRST_KEY: TaskKey = TaskKey([0; 16]);
+/// Reads one page of the runs that are overdue in a group after a backup was `restored`. Returns the runs, and the
+/// cursor of the next page, which may be in the next group.
+fn read_overdue_page(
+    group: &Group,
+    cursor: OverdueCursor,
+    restored: &Restored,
+    now_ms: u64,
+) -> Result<OverdueRuns, Refusal> {
     let (group_id, from_ms, from_key) = cursor;
     let store = group.store();
 
-    // The index of due times has no entry before its low-water mark, so skip ahead to that.
-    let start = (from_ms, from_key).max((store.low_water_ms(), FIRST_KEY));
+    // No timer is earlier than the store's low-water mark, so the scan need not start before it.
+    let earliest_possible = (store.low_water_ms(), FIRST_KEY);
+    let start = (from_ms, from_key).max(earliest_possible);
 
-    // Read one extra row, which is where the next page begins.
-    let mut rows = store.dues_bounded(start, now_ms + 1, OVERDUE_ROWS_MAX + 1)?;
-    let next_row = match rows.found.get(OVERDUE_ROWS_MAX) {
+    // Read one extra timer, which is where the next page begins.
+    let mut timers = store.dues_bounded(start, now_ms + 1, OVERDUE_ROWS_MAX + 1)?;
+    let next_page_start = match timers.found.get(OVERDUE_ROWS_MAX) {
         Some((at_ms, key, _)) => Some((*at_ms, *key)),
-        None => rows.stopped_at,
+        // A short page is the last, unless the scan has stopped early after skipping many deleted rows.
+        None => timers.stopped_at,
     };
-    rows.found.truncate(OVERDUE_ROWS_MAX);
+    timers.found.truncate(OVERDUE_ROWS_MAX);
 
     let mut runs = Vec::new();
-    for (at_ms, key, entry) in rows.found {
-        if matches!(entry.kind, TimerKind::Fire | TimerKind::Retry)
-            && let Some(task) = store.task_without_calendar(key)?
-        {
-            // A task with a `period` should process each day, week or month only once.
-            let must_not_repeat = task.definition.delivery == Delivery::AtMostOnce || task.definition.period.is_some();
-            let is_withheld = must_not_repeat && old_cluster_may_have_sent(restored, task.created_ms, at_ms);
+    for (at_ms, key, timer) in timers.found {
+        let starts_attempt = matches!(timer.kind, TimerKind::Fire | TimerKind::Retry);
+        if starts_attempt && let Some(task) = store.task_without_calendar(key)? {
+            let is_withheld = must_withhold_run(&task, at_ms, restored);
             runs.push((task.id, at_ms, is_withheld));
         }
     }
 
-    let next = match next_row {
+    let next_cursor = match next_page_start {
         Some((at_ms, key)) => Some((group_id, at_ms, key)),
-        None if group_id.0 + 1 < store.groups().get() => Some((GroupId(group_id.0 + 1), 0, FIRST_KEY)),
-        None => None,
+        None => start_of_next_group(group_id, store.groups()),
     };
-    Ok((runs, next))
+    Ok((runs, next_cursor))
+}
+
+/// Returns a cursor at the beginning of the group after `group`, or `None` if `group` is the last.
+fn start_of_next_group(group: GroupId, group_count: GroupCount) -> Option<OverdueCursor> {
+    let next_number = group.0 + 1;
+    if next_number < group_count.get() {
+        Some((GroupId(next_number), 0, FIRST_KEY))
+    } else {
+        None
+    }
+}
+
+/// Whether the run due at `due_ms` must wait for a person's decision after a backup was `restored`. That is so if it
+/// must not run twice, and the old cluster may have sent it after the backup was taken.
+fn must_withhold_run(task: &Task, due_ms: u64, restored: &Restored) -> bool {
+    // A task with a `period` should process each day, week or month only once.
+    let must_not_repeat = task.definition.delivery == Delivery::AtMostOnce || task.definition.period.is_some();
+    must_not_repeat && old_cluster_may_have_sent(restored, task.created_ms, due_ms)
 }
 
 /// Whether the cluster whose backup was `restored` may have sent the run due at `due_ms` after that backup.
@@ -144,6 +163,25 @@ fn old_cluster_may_have_sent(restored: &Restored, task_created_ms: u64, due_ms: 
     restored.marks(task_created_ms, is_once, due_ms).is_some()
 }
 
+/// Builds a request for each group's log entries after its index in `positions`, and an empty slice as a placeholder
+/// for each reply. The groups share `READ_BYTES_MAX` equally. The last group is the directory, with the settings.
+fn prepare_log_reads(group_count: GroupCount, positions: &[u64]) -> (Vec<ReadLog>, Vec<LogSlice>) {
+    let bytes_per_group = READ_BYTES_MAX / group_count.with_directory().count();
+
+    let mut requests = Vec::new();
+    let mut empty_slices = Vec::new();
+    for (index, group) in group_count.with_directory().enumerate() {
+        // A group without a position returns no entries, because none follows `u64::MAX`.
+        let after = positions.get(index).copied().unwrap_or(u64::MAX);
+        requests.push(ReadLog(group, after, bytes_per_group));
+        empty_slices.push(LogSlice {
+            after,
+            ..LogSlice::default()
+        });
+    }
+    (requests, empty_slices)
+}
+
 impl ContinuityCalls for Router {
     /// Reads each group's new log entries for the continuous backup. `positions` has the log index after which to read,
     /// for each group in order.
@@ -151,26 +189,13 @@ impl ContinuityCalls for Router {
         Box::pin(async move {
             self.require(Feature::Continuity)?;
             let group_count = self.groups().count();
-            // The groups of tasks are followed by one more, the directory, which stores the cluster's settings.
-            let group_ids = || group_count.with_directory();
-            let bytes_per_group = READ_BYTES_MAX / group_ids().count();
+            // `slices` has an empty slice for each group, which stays empty if the group does not respond.
+            let (requests, mut slices) = prepare_log_reads(group_count, positions);
 
-            // Each group starts with an empty slice, which stays if the group does not respond.
-            let mut slices = Vec::new();
-            let mut requests = Vec::new();
-            for (index, group) in group_ids().enumerate() {
-                // A group without a position returns no entries, because none follows `u64::MAX`.
-                let after = positions.get(index).copied().unwrap_or(u64::MAX);
-                slices.push(LogSlice {
-                    after,
-                    ..LogSlice::default()
-                });
-                requests.push(ReadLog(group, after, bytes_per_group));
-            }
-
-            // Check the total too, because a single entry can exceed its group's share of the byte limit.
+            // A single large entry can exceed its group's share of the byte limit, so drop the replies that arrive
+            // once the limit is reached.
             let mut total_bytes = 0;
-            let gather = |group, slice: LogSlice| {
+            let store_reply = |group, slice: LogSlice| {
                 if total_bytes < READ_BYTES_MAX
                     && let Some(index) = group_count.position(group)
                 {
@@ -178,7 +203,7 @@ impl ContinuityCalls for Router {
                     slices[index] = slice;
                 }
             };
-            self.scatter(requests.into_iter(), GROUPS_AT_ONCE, gather).await;
+            self.scatter(requests.into_iter(), GROUPS_AT_ONCE, store_reply).await;
 
             let oldest_release_in_cluster = self.0.hints.release();
             Ok(LogRead {

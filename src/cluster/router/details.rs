@@ -78,8 +78,8 @@ impl History {
 
     /// Builds a page of a task's history from `ended`, the finished runs before the cursor `before`.
     ///
-    /// Adds the runs in progress, and matches each of the `details` (a response or job report) to its attempt. The page
-    /// is cut short if the details reach their size limit.
+    /// `details` are the stored HTTP responses and job reports, which are attached to their attempts. The page is cut
+    /// short if they reach their size limit. The first page also lists the runs in progress.
     pub(super) fn new(
         mut ended: Fires,
         state: &TaskState,
@@ -93,11 +93,12 @@ impl History {
         };
         matcher.add_heartbeats();
 
-        // Only the first page shows the runs in progress. They are matched on every page all the same, which uses up
-        // their details, so that no finished run with the same due time gets them.
+        // Match the runs in progress even if this page does not show them. Otherwise a finished run with the same due
+        // time could get their details.
         let mut in_progress = runs_in_progress(state);
         matcher.match_runs_in_progress(&mut in_progress);
-        if before != NEWEST {
+        let is_first_page = before == NEWEST;
+        if !is_first_page {
             in_progress.clear();
             matcher.attached_details.clear();
         }
@@ -106,9 +107,7 @@ impl History {
         let runs_that_fit = matcher.match_finished_runs(finished_runs);
         if runs_that_fit < finished_runs.len() {
             finished_runs.truncate(runs_that_fit);
-            // A cursor counts outcomes from the task's first, and pages go from the newest to the oldest.
-            let page_start = before.min(total_outcomes(state));
-            ended.next = Some(page_start.saturating_sub(runs_that_fit as u64));
+            ended.next = Some(next_page_cursor(state, before, runs_that_fit));
         }
 
         Self {
@@ -117,6 +116,15 @@ impl History {
             details: matcher.attached_details,
         }
     }
+}
+
+/// Returns the cursor that follows a page of `runs_listed` runs, which was read at the cursor `before`.
+///
+/// A cursor is the number of older outcomes that remain to be listed. For example, if a task has 100 outcomes and the
+/// first page lists the newest 30, the next cursor is 70.
+fn next_page_cursor(state: &TaskState, before: u64, runs_listed: usize) -> u64 {
+    let remaining_before_page = before.min(total_outcomes(state));
+    remaining_before_page.saturating_sub(runs_listed as u64)
 }
 
 /// Counts the outcomes that a task has ever had. The newest are in its state, and the others were moved to stored
@@ -136,28 +144,41 @@ fn key_of(attempt: &AttemptRecord) -> AttemptKey {
 fn runs_in_progress(state: &TaskState) -> Vec<OpenFire> {
     let mut runs = Vec::new();
     for live in state.live.iter().rev() {
-        if live.attempts == 0 && !live.is_running() {
-            continue;
+        let has_started = live.attempts > 0 || live.is_running();
+        if has_started {
+            runs.push(OpenFire {
+                live: *live,
+                // A run keeps its id when the task is edited, so the revision in the id may be older than the task's.
+                revision: state.id_revision(live.fire),
+                attempts: attempts_of_run_in_progress(state, live.fire),
+            });
         }
-
-        // A run is keyed by its due time, so a run from before an edit of the task can have the same key. If the key
-        // already has an outcome, the attempts up to that outcome belong to that earlier run.
-        let run_key = live.fire;
-        let earlier_outcome = state.outcomes.iter().rfind(|outcome| outcome.fire == run_key);
-        let attempts = state
-            .attempts
-            .iter()
-            .filter(|attempt| attempt.fire == run_key)
-            .filter(|attempt| earlier_outcome.is_none_or(|outcome| attempt.at_ms > outcome.at_ms));
-
-        runs.push(OpenFire {
-            live: *live,
-            // A run keeps its id when the task is edited, so the revision in the id may be older than the task's.
-            revision: state.id_revision(run_key),
-            attempts: attempts.copied().collect(),
-        });
     }
     runs
+}
+
+/// Returns the recorded attempts of the run in progress that has the key `run`.
+///
+/// A run's key is its due time, so a run that finished before the task was edited can have the same key. The attempts
+/// up to that earlier run's outcome are left out.
+fn attempts_of_run_in_progress(state: &TaskState, run: FireKey) -> Vec<AttemptRecord> {
+    let earlier_outcome = state.outcomes.iter().rfind(|outcome| outcome.fire == run);
+    let attempts = state
+        .attempts
+        .iter()
+        .filter(|attempt| attempt.fire == run)
+        .filter(|attempt| earlier_outcome.is_none_or(|outcome| attempt.at_ms > outcome.at_ms));
+    attempts.copied().collect()
+}
+
+/// Whether the detail that is stored under `key` belongs to another run than the one whose attempt ended at `ended_ms`.
+/// `ended_ms` is `None` if that run has no record of the attempt.
+///
+/// Runs from before and after an edit of the task can have the same due time, and so the same attempt keys. The stored
+/// detail is always that of the newest attempt with the key.
+fn is_detail_of_other_run(state: &TaskState, key: AttemptKey, ended_ms: Option<u64>) -> bool {
+    let newest_attempt = state.attempts.iter().rfind(|attempt| key_of(attempt) == key);
+    newest_attempt.is_some_and(|newest| ended_ms != Some(newest.at_ms))
 }
 
 /// Matches a task's stored responses and job reports to its attempts. Runs are processed newest first.
@@ -168,26 +189,24 @@ struct DetailMatcher<'a> {
 }
 
 impl DetailMatcher<'_> {
-    /// Adds each running job's latest heartbeat to `pending_details`, the responses and reports that have yet to be
-    /// attached to their attempts. The stored details lack heartbeats, which are kept in the task's state.
+    /// Sets each running job's latest heartbeat as the report in the detail of its current attempt. The stored details
+    /// lack heartbeats, because those are kept in the task's state.
     fn add_heartbeats(&mut self) {
-        for (live, job) in self.state.running_jobs() {
-            let key = AttemptKey {
-                fire: live.fire,
-                number: live.attempts,
+        for (run, job) in self.state.running_jobs() {
+            let current_attempt = AttemptKey {
+                fire: run.fire,
+                number: run.attempts,
             };
-            let mut detail = match self
-                .pending_details
-                .iter()
-                .position(|(stored_key, _)| *stored_key == key)
-            {
-                Some(index) => self.pending_details.remove(index).1,
-                None => AttemptDetail::default(),
-            };
-
+            let mut detail = self.take_pending_detail(current_attempt).unwrap_or_default();
             detail.report = heartbeat(job);
-            self.pending_details.push((key, detail));
+            self.pending_details.push((current_attempt, detail));
         }
+    }
+
+    fn take_pending_detail(&mut self, attempt: AttemptKey) -> Option<AttemptDetail> {
+        let index = self.pending_details.iter().position(|(key, _)| *key == attempt)?;
+        let (_, detail) = self.pending_details.remove(index);
+        Some(detail)
     }
 
     fn match_runs_in_progress(&mut self, runs: &mut [OpenFire]) {
@@ -210,27 +229,20 @@ impl DetailMatcher<'_> {
         runs.len()
     }
 
-    /// Attaches one run's details (the stored HTTP responses and job reports) to its attempts.
-    ///
-    /// An attempt that is known only from its job's reports is added to `run_attempts`. This happens when the leader
-    /// died before it could record the response.
+    /// Moves one run's details, the stored HTTP responses and job reports, from `pending_details` to
+    /// `attached_details`. Adds a placeholder to `run_attempts` for an attempt that has a report but no record.
     fn attach_details_of(&mut self, run: FireKey, run_attempts: &mut Vec<AttemptRecord>) {
-        let attempts_of_all_runs = &self.state.attempts;
         for (key, detail) in self.pending_details.extract_if(.., |(key, _)| key.fire == run) {
-            let recorded = run_attempts.iter().rfind(|attempt| attempt.number == key.number);
-            let recorded_ms = recorded.map(|attempt| attempt.at_ms);
-
-            // Runs from before and after an edit can share a due time, and so a key. Only their end times tell such
-            // attempts apart. The detail belongs to the newest, and is discarded if that is another run's.
-            let newest = attempts_of_all_runs.iter().rfind(|attempt| key_of(attempt) == key);
-            let belongs_to_other_run = newest.is_some_and(|newest| recorded_ms != Some(newest.at_ms));
-            if belongs_to_other_run {
+            let attempt = run_attempts.iter().rfind(|attempt| attempt.number == key.number);
+            let ended_ms = attempt.map(|attempt| attempt.at_ms);
+            if is_detail_of_other_run(self.state, key, ended_ms) {
                 continue;
             }
 
-            if let Some(at_ms) = recorded_ms {
+            if let Some(at_ms) = ended_ms {
                 self.attached_details.push((key, at_ms, detail));
             } else if let Some(report) = detail.report.as_ref().or(detail.late_report.as_ref()) {
+                // The leader died before it could record the attempt, but the job's report shows that it was made.
                 let at_ms = report.at_ms;
                 let index = run_attempts.partition_point(|attempt| attempt.number < key.number);
                 run_attempts.insert(index, placeholder_attempt(key, at_ms));

@@ -37,10 +37,10 @@ impl Replicas {
     /// crates do not compile it again.
     pub(super) fn serve<'a>(&'a self, message: &'a [u8]) -> BoxFuture<'a, Result<Bytes, Refusal>> {
         Box::pin(async move {
-            // This codec adds the verdict of each delete to the reply: whether the task's callback had been sent.
+            // For each deleted task, this codec also encodes whether its callback had been sent.
             let write_reply_codec = WithVerdicts;
 
-            // These four requests are not declared with `requests!`, because they do their own routing.
+            // These four requests do their own routing, so they are not in the table of handlers.
             if let Some(request) = wire::WRITE.decode(message) {
                 let written = self.write(&request).await?;
                 return Ok(write_reply_codec.encode(&written));
@@ -50,7 +50,7 @@ impl Replicas {
                 return Ok(write_reply_codec.encode(&results));
             }
             if let Some(namespaces) = Codec::<Vec<String>>::decode(&wire::USAGE, message) {
-                // The caller wants this node's own part of each namespace's quota usage.
+                // Report how much of each namespace's quota is used on this node.
                 let usage_on_this_node = self.quotas().own(self.groups(), &namespaces);
                 return Ok(wire::USAGES.encode(&usage_on_this_node));
             }
@@ -59,6 +59,7 @@ impl Replicas {
                 return Ok(wire::BACKUP_PAGE.encode(&page));
             }
 
+            // The handler of any other request is found by the tag at the start of the message.
             let (_tag, handle) = handler(message).ok_or_else(undecodable)?;
             handle(self, message).await
         })

@@ -12,7 +12,7 @@ use crate::raft::Group;
 use crate::router::alerts::alert_rows;
 use crate::router::call::Router;
 use crate::router::refusal::Refusal;
-use crate::router::replica::{Replicas, unless_frozen};
+use crate::router::replica::{Replicas, fail_if_frozen};
 use crate::router::rpc::{Route, requests};
 use crate::router::survey::{IndexPosition, SurveyedTask, Surveys, WorkIndex};
 use crate::router::{CallResult, Tasks};
@@ -88,14 +88,15 @@ impl Router {
         &self.0.replicas.2
     }
 
-    /// Checks that the parent tasks, which other tasks wait for, still exist and have a `period`. Each pair is a
-    /// parent's id and the finding to return if it does not. Reads each parent once.
+    /// Returns the findings whose parent task no longer exists, or has lost its `period`. A parent is a task that
+    /// another task waits for.
+    ///
+    /// Each item of `parents` has a parent's id, and the finding to report if that parent is gone.
     async fn find_gone_parents(&self, parents: Vec<(String, HealthFinding)>) -> CallResult<Vec<HealthFinding>> {
+        // Group the findings by parent, so that each parent is read only once.
         let mut by_parent = BTreeMap::<TaskKey, (TaskId, Vec<HealthFinding>)>::new();
         for (parent, finding) in parents {
-            let namespace = finding.namespace.as_deref().map(Namespace::parse);
-            if let (Ok(id), Some(Ok(namespace))) = (TaskId::parse(&parent), namespace) {
-                let id = id.within(&namespace);
+            if let Some(id) = parse_id_in_namespace_of(&finding, &parent) {
                 let (_, findings) = by_parent.entry(id.key()).or_insert((id, Vec::new()));
                 findings.push(finding);
             }
@@ -116,6 +117,21 @@ fn is_live_with_period(state: &TaskState) -> bool {
     state.life != Life::Deleted && state.ledger.is_some()
 }
 
+/// Merges one group's report into the cluster's. The findings go to `summary`, which adds them up across groups.
+fn merge_group_report(group_report: WorkReport, cluster_report: &mut WorkReport, summary: &mut WorkSummary) {
+    // The cluster's report counts every group as unknown until it has sent a complete report.
+    let is_complete = group_report.unknown_groups == 0;
+    if is_complete {
+        cluster_report.unknown_groups -= 1;
+    }
+
+    cluster_report.namespaces.extend(group_report.namespaces);
+    cluster_report.parents.extend(group_report.parents);
+    for finding in group_report.findings {
+        summary.add(finding);
+    }
+}
+
 impl HealthCalls for Router {
     /// Asks every group for its overdue and failed work, and merges the reports that arrive within `DEADLINE`.
     fn work<'a>(&'a self, only_namespace: Option<&'a str>) -> BoxFuture<'a, WorkReport> {
@@ -133,23 +149,16 @@ impl HealthCalls for Router {
             let requests = group_ids.map(|group| ReadWork(group, only_namespace.map(str::to_owned)));
             let requests_at_once = group_count;
             let gathering = self.scatter(requests, requests_at_once, |_, json: String| {
-                let Ok(group_report) = serde_json::from_str::<WorkReport>(&json) else {
-                    return;
-                };
-                if group_report.unknown_groups == 0 {
-                    report.unknown_groups -= 1;
-                }
-                report.namespaces.extend(group_report.namespaces);
-                report.parents.extend(group_report.parents);
-                for finding in group_report.findings {
-                    summary.add(finding);
+                if let Ok(group_report) = serde_json::from_str::<WorkReport>(&json) {
+                    merge_group_report(group_report, &mut report, &mut summary);
                 }
             });
             // A timeout is no error: the groups that have not responded remain unknown.
             drop(tokio::time::timeout(DEADLINE, gathering).await);
             report.findings = summary.findings(only_namespace);
 
-            // A task's parent may be in another group, so no group could check its parents by itself.
+            // Report the tasks that wait for a parent task that is gone. The groups cannot check this themselves,
+            // because the parent may be in another group.
             let parents = std::mem::take(&mut report.parents);
             match tokio::time::timeout(DEADLINE, self.find_gone_parents(parents)).await {
                 Ok(Ok(findings)) => report.findings.extend(findings),
@@ -206,26 +215,29 @@ impl GroupWork<'_> {
         }
     }
 
-    /// Adds the findings of a task from `index`. `is_counted_here` is false if another index entry or a background scan
-    /// may count the task too. Its findings are then set aside, to be merged later without counting twice.
-    fn add_task(&mut self, task: &SurveyedTask, index: WorkIndex, context: &OverdueContext, is_counted_here: bool) {
+    /// Adds the findings about a task that was found in `index`, such as its overdue or failed runs.
+    ///
+    /// `may_be_duplicate` means that another index entry or a background scan may report the same task. The findings
+    /// then go to `possible_duplicates` instead of `summary`, so that they are not counted twice.
+    fn add_task(&mut self, task: &SurveyedTask, index: WorkIndex, context: &OverdueContext, may_be_duplicate: bool) {
         if self.only_namespace.is_some() && task.namespace() != self.only_namespace {
             return;
         }
 
         let assessment = task.assess(context);
-        // A task with a `period` may wait for parent tasks in other groups. The node that merges the groups' reports
-        // looks those parents up, and reports these findings for the missing ones.
-        if index == WorkIndex::Facet(Facet::Label(WITH_PERIOD)) {
+        // Only a task with a `period` can wait for parent tasks. Those may be in other groups, so the node that merges
+        // the groups' reports checks whether they still exist.
+        let is_index_of_period_tasks = index == WorkIndex::Facet(Facet::Label(WITH_PERIOD));
+        if is_index_of_period_tasks {
             self.findings_if_parent_is_gone
                 .extend(assessment.findings_if_parents_are_gone());
         }
 
         for finding in assessment.findings() {
-            if is_counted_here {
-                self.summary.add(finding);
-            } else {
+            if may_be_duplicate {
                 self.possible_duplicates.push(finding);
+            } else {
+                self.summary.add(finding);
             }
         }
     }
@@ -243,8 +255,9 @@ impl GroupWork<'_> {
         }
     }
 
-    /// Reads the first `tasks_max` tasks of an index of unfinished work from the store, and adds their findings. If the
-    /// index has more, the totals come from `background_scans`, the results of the leader's periodic full scans.
+    /// Reads up to `tasks_max` tasks from one of the group's indexes of unfinished work, and adds their findings.
+    ///
+    /// If the index has more tasks, also adds the findings of the leader's `background_scans`, which read all of it.
     async fn add_index(
         &mut self,
         group: &Group,
@@ -254,8 +267,8 @@ impl GroupWork<'_> {
         tasks_max: usize,
     ) -> Result<(), StoreError> {
         let store = group.store();
-        // This limit matters only if `index` is that of due times. The present is included, because a retry that is due
-        // right now may be the only entry through which its task is found.
+        // The index of due times is read only up to the present. Include the present itself, because a retry that is
+        // due right now may be its task's only entry.
         let due_before_ms = context.now_ms + 1;
         let (candidates, next_page) = index.read(store, &IndexPosition::default(), due_before_ms, tasks_max)?;
         let is_whole_index = next_page.is_none();
@@ -265,18 +278,17 @@ impl GroupWork<'_> {
 
         for candidate in candidates {
             if let Some(task) = SurveyedTask::read(store, candidate.key, context.now_ms).await? {
-                // A task may have several index entries, but counts at only one.
-                let is_counted_here = is_whole_index && index.counts(candidate, &task);
-                self.add_task(&task, index, context, is_counted_here);
+                // A task may have several index entries, of which only the first counts.
+                let may_be_duplicate = !is_whole_index || !index.counts(candidate, &task);
+                self.add_task(&task, index, context, may_be_duplicate);
             }
         }
         Ok(())
     }
 
-    /// Moves two lists of findings (overdue or failed work) into `summary`: those of the leader's earlier background
-    /// scans, and those of tasks that the totals may already count.
+    /// Moves `background_findings` and `possible_duplicates` into `summary`.
     ///
-    /// Both lists can be out of date, so up to `tasks_max` tasks of each are first read again.
+    /// Both lists can come from earlier scans and be out of date, so up to `tasks_max` tasks of each are reread first.
     async fn merge_rechecked_findings(
         &mut self,
         store: &GroupStore,
@@ -284,13 +296,13 @@ impl GroupWork<'_> {
         tasks_max: usize,
     ) -> Result<(), StoreError> {
         let background_findings = std::mem::take(&mut self.background_findings);
-        for finding in refresh(store, context, background_findings, tasks_max).await? {
+        for finding in recheck_findings(store, context, background_findings, tasks_max).await? {
             self.summary.add(finding);
         }
 
         let possible_duplicates = std::mem::take(&mut self.possible_duplicates);
-        for finding in refresh(store, context, possible_duplicates, tasks_max).await? {
-            // A sighting reports the task, but unlike `add`, avoids counting its runs a second time.
+        for finding in recheck_findings(store, context, possible_duplicates, tasks_max).await? {
+            // Unlike `add`, `add_sighting` does not count the task's runs again if the summary already includes them.
             self.summary.add_sighting(finding);
         }
         Ok(())
@@ -307,7 +319,10 @@ impl Replicas {
         let store = group.store();
         let group_count = self.count();
         let tasks_max = DIRECT_READ_TASKS_MAX.div_ceil(group_count);
+
+        // Health reports read one group at a time, and the namespaces take turns.
         let _permit = surveys.readers.acquire(only_namespace.unwrap_or_default(), 1).await;
+        // There is no context until this node has loaded the cluster's settings.
         let context = surveys.overdue_context(parts.clock.wall_ms()).ok_or(Refusal::Unknown)?;
 
         let mut work = GroupWork {
@@ -325,8 +340,9 @@ impl Replicas {
         tokio::task::yield_now().await;
         Ok(WorkReport {
             findings: work.summary.findings(only_namespace),
-            namespaces: namespaces(store, only_namespace)?,
-            unknown_groups: work.awaits_first_scan.into(),
+            namespaces: namespaces_with_pending_tasks(store, only_namespace)?,
+            // The group counts as unknown while the background scan that it needs has not finished once.
+            unknown_groups: usize::from(work.awaits_first_scan),
             // Parent tasks may be in other groups, so the caller checks them, and reports the findings of missing ones.
             parents: work.findings_if_parent_is_gone,
         })
@@ -335,7 +351,7 @@ impl Replicas {
     /// Marks the namespace's failures of expired tasks in one Raft group as resolved, and returns their number. The
     /// group can have several `ExpiredFailures` rows for one namespace after a restore into fewer groups.
     async fn close_expired(&self, group: &Group, namespace: &str) -> Result<u64, Refusal> {
-        unless_frozen(group)?;
+        fail_if_frozen(group)?;
         let mut total = 0;
         for (row, expired) in alert_rows::<ExpiredFailures>(group.store(), namespace.as_bytes()).await? {
             // The scan is by prefix, so it also finds namespaces with longer names.
@@ -366,19 +382,19 @@ async fn add_expired_failures(
 
 /// Updates the findings of a background scan by rereading up to `limit` of their tasks, so that a fix shows immediately
 /// instead of after the next scan.
-async fn refresh(
+async fn recheck_findings(
     store: &GroupStore,
     context: &OverdueContext,
     mut findings: Vec<HealthFinding>,
     limit: usize,
 ) -> Result<Vec<HealthFinding>, StoreError> {
-    // If not all tasks can be reread, prefer the recurring ones, which the report lists first.
+    // Sort recurring tasks to the front, so that `limit` favours them. The report lists them first.
     findings.sort_by_key(|finding| !finding.recurring);
-    let reread: BTreeSet<TaskKey> = findings.iter().filter_map(task_key_of).take(limit).collect();
+    let keys_to_reread: BTreeSet<TaskKey> = findings.iter().filter_map(task_key_of).take(limit).collect();
 
     // Replace the findings of those tasks with current ones.
-    findings.retain(|finding| task_key_of(finding).is_none_or(|key| !reread.contains(&key)));
-    for key in reread {
+    findings.retain(|finding| task_key_of(finding).is_none_or(|key| !keys_to_reread.contains(&key)));
+    for key in keys_to_reread {
         if let Some(task) = SurveyedTask::read(store, key, context.now_ms).await? {
             findings.extend(task.assess(context).findings());
         }
@@ -387,9 +403,16 @@ async fn refresh(
 }
 
 fn task_key_of(finding: &HealthFinding) -> Option<TaskKey> {
+    let id = parse_id_in_namespace_of(finding, finding.task.as_deref()?)?;
+    Some(id.key())
+}
+
+/// Parses `id` as that of a task in the finding's namespace. Returns `None` if the finding has no namespace, or if the
+/// namespace or id is invalid.
+fn parse_id_in_namespace_of(finding: &HealthFinding, id: &str) -> Option<TaskId> {
     let namespace = Namespace::parse(finding.namespace.as_deref()?).ok()?;
-    let id = TaskId::parse(finding.task.as_deref()?).ok()?;
-    Some(id.within(&namespace).key())
+    let id = TaskId::parse(id).ok()?;
+    Some(id.within(&namespace))
 }
 
 /// Returns the first entry of the index of ids at or after `from`, or `None` at its end. If the scan gives up after
@@ -401,22 +424,15 @@ fn seek_id(store: &GroupStore, from: &[u8]) -> Result<Option<Vec<u8>>, StoreErro
     Ok(first_id.or(rows.stopped_at))
 }
 
-/// The namespaces with pending tasks. The index of ids is sorted by namespace, so the search reads only one row per
-/// namespace.
-fn namespaces(store: &GroupStore, only_namespace: Option<&str>) -> Result<BTreeSet<String>, StoreError> {
-    // The index has ids as `namespace/id`, but with an empty name for the default namespace, so add that one here.
-    let mut names = vec![only_namespace.unwrap_or(DEFAULT).to_owned()];
-    let mut from = Vec::new();
-    while only_namespace.is_none() && names.len() < NAMESPACES_MAX {
-        let Some(id) = seek_id(store, &from)? else {
-            break;
-        };
-
-        let name = id.split(|byte| *byte == b'/').next().unwrap_or_default();
-        names.push(String::from_utf8_lossy(name).into_owned());
-        // Skip to the next namespace: in ASCII, "0" comes right after the "/" that ends a namespace's name.
-        from = [name, b"0"].concat();
-    }
+/// Returns the namespaces that have pending tasks in the group. With `only_namespace`, considers only that one.
+fn namespaces_with_pending_tasks(
+    store: &GroupStore,
+    only_namespace: Option<&str>,
+) -> Result<BTreeSet<String>, StoreError> {
+    let names = match only_namespace {
+        Some(name) => vec![name.to_owned()],
+        None => list_namespaces(store)?,
+    };
 
     let mut with_tasks = BTreeSet::new();
     for name in names {
@@ -425,4 +441,25 @@ fn namespaces(store: &GroupStore, only_namespace: Option<&str>) -> Result<BTreeS
         }
     }
     Ok(with_tasks)
+}
+
+/// Lists the default namespace and the namespaces in the group's index of task ids, up to `NAMESPACES_MAX` names.
+///
+/// The index has sorted entries of the form `namespace/id`, so reading one entry per namespace is enough.
+fn list_namespaces(store: &GroupStore) -> Result<Vec<String>, StoreError> {
+    // The index stores the default namespace with an empty name, so the scan would not find its real name.
+    let mut names = vec![DEFAULT.to_owned()];
+    let mut from = Vec::new();
+
+    while names.len() < NAMESPACES_MAX {
+        let Some(entry) = seek_id(store, &from)? else {
+            break;
+        };
+        let name = entry.split(|byte| *byte == b'/').next().unwrap_or_default();
+        names.push(String::from_utf8_lossy(name).into_owned());
+
+        // Skip the rest of this namespace. In ASCII, "0" follows "/", so "shop0" sorts after every "shop/...".
+        from = [name, b"0"].concat();
+    }
+    Ok(names)
 }

@@ -74,8 +74,8 @@ pub struct Replicas(
 /// Lets one edit of the directory be decided at a time.
 #[derive(Default)]
 pub(super) struct Editing {
-    pub(super) turns: EditQueues,
-    pub(super) log: tokio::sync::Mutex<EditLog>,
+    pub(super) queues: EditQueues,
+    pub(super) recent_edits: tokio::sync::Mutex<EditLog>,
 }
 
 impl Replicas {
@@ -115,7 +115,7 @@ impl Replicas {
     pub(super) async fn write(&self, request: &Request) -> Result<Written, Refusal> {
         let key = request.id.key();
         let group = self.led(self.0.groups.group_of(key))?;
-        unless_frozen(&group)?;
+        fail_if_frozen(&group)?;
         let (mut is_settled, mut waits_until) = (false, None);
         // On a full disk, or in a full namespace, nothing new is proposed, but a repeated create is still a success: it is read.
         let may_skip_read = matches!(request.intent, Intent::Create(_))
@@ -323,7 +323,7 @@ fn check_ledger_room(group: &Group, op: &Op<'_>, request: &Request) -> Result<()
     Ok(())
 }
 
-pub(super) fn unless_frozen(group: &Group) -> Result<(), Refusal> {
+pub(super) fn fail_if_frozen(group: &Group) -> Result<(), Refusal> {
     if group.is_frozen() {
         Err(Refusal::Frozen)
     } else {

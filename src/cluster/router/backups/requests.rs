@@ -22,21 +22,24 @@ requests! { |replicas, group|
 }
 
 impl Router {
-    /// Fetches the page of a group's backup at `cursor`, or starts a backup if there is no cursor. Returns `None` if
-    /// the group does not exist, or if a later page cannot be fetched, in which case the group must be read again.
+    /// Fetches the page of a group's backup at `cursor`. Without a cursor, starts a backup and returns its first page.
+    ///
+    /// Returns `None` if the group does not exist. Also returns `None` if the page at `cursor` cannot be fetched; the
+    /// caller must then start the group's backup again.
     pub(in crate::router) async fn backup(
         &self,
         group: GroupId,
         cursor: Option<BackupCursor>,
     ) -> CallResult<Option<BackupPage>> {
-        // Only the node that took the snapshot has its further parts.
+        // Only the node that took the snapshot has the further pages.
         if let Some(cursor) = cursor {
             let request = wire::BACKUP_NEXT.encode(&cursor);
             let response = self.send(Some(cursor.node), request, PART_DEADLINE).await;
             return Ok(response.ok().and_then(|page| wire::BACKUP_PAGE.decode(&page)));
         }
 
-        if self.groups().count().position(group).is_none() {
+        let group_exists = self.groups().count().position(group).is_some();
+        if !group_exists {
             return Ok(None);
         }
         let first_page = self.call(StartBackup(group)).await?;

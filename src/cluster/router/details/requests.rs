@@ -19,7 +19,7 @@ requests! { |replicas, group|
     ReadHistory(id: TaskId, before: u64, limit: usize) -> Option<History> {
         wire: ([25, 0], [15, 0], Feature::Responses),
         to: (Route::Linearizable, id.key()),
-        serve: history(group, id, *before, *limit)?,
+        serve: read_history_page(group, id, *before, *limit)?,
     }
     /// Asks the task's leader when and why it failed to pre-connect to the flow's target. `None` means no failure is
     /// known.
@@ -47,9 +47,9 @@ requests! { |replicas, group|
     }
 }
 
-/// Reads an open failure (a failed run that still needs attention) as a history page with that one run.
+/// Reads an unresolved failed run of a task, and returns it as a history page with that one run.
 ///
-/// Returns `None` if the task does not exist, and an empty page if `run_id` is not among its open failures.
+/// Returns `None` if the task does not exist, and an empty page if `run_id` is not one of its unresolved failures.
 fn read_open_failure(group: &Group, id: &TaskId, run_id: FireId) -> Result<Option<History>, Refusal> {
     let Some(TaskView { state, .. }) = look_up(group, id)? else {
         return Ok(None);
@@ -61,7 +61,7 @@ fn read_open_failure(group: &Group, id: &TaskId, run_id: FireId) -> Result<Optio
         return Ok(Some(History::default()));
     };
 
-    // The cause is the response or job report of the run's last attempt that has one stored.
+    // The run's last stored response or job report explains the failure.
     let mut cause = None;
     if let Some(attempt) = state.last_detail_of(failure.fire)
         && let Some(detail) = group.store().row(&attempt.row(id.key()))?
@@ -83,16 +83,18 @@ fn deletion(state: &TaskState, retention_ms: u64) -> Option<DeletedAt> {
 
 /// Reads up to `limit` finished runs before the cursor `before`, with the responses and job reports of their attempts.
 /// The first page also has the runs in progress. Returns `None` if the task does not exist.
-fn history(group: &Group, id: &TaskId, before: u64, limit: usize) -> Result<Option<History>, Refusal> {
+fn read_history_page(group: &Group, id: &TaskId, before: u64, limit: usize) -> Result<Option<History>, Refusal> {
     let Some(TaskView { state, .. }) = look_up(group, id)? else {
         return Ok(None);
     };
 
     let mut details = Vec::new();
-    for attempt in &state.details {
+    let attempts_with_details = &state.details;
+    for attempt in attempts_with_details {
         // The detail row may have been removed since the state was read.
-        let detail = group.store().row(&attempt.row(id.key()))?;
-        details.extend(detail.map(|detail| (*attempt, detail)));
+        if let Some(detail) = group.store().row(&attempt.row(id.key()))? {
+            details.push((*attempt, detail));
+        }
     }
 
     let finished_runs = fires_of(group, id, state.clone(), before, limit)?;
@@ -106,14 +108,16 @@ impl Router {
             return self.call(ReadHistory(id, before, limit)).await?.ok_or(NOT_FOUND);
         }
 
-        // An older release has no request for the whole history, so combine two of its reads.
+        // An older release has no request for the whole history, so read the task's state and its finished runs
+        // separately.
         let mut state = self.read(id.clone(), Consistency::Linearizable).await?.state;
         let finished_runs = self.fires(id, before, limit).await?;
 
-        // A run may have ended between the two reads. Do not list it as both finished and in progress.
+        // A run that ended between the two reads is still in progress in `state`. Remove it, or it is listed twice.
         for run in &finished_runs.fires {
-            if !state.outcomes.contains(&run.outcome) {
-                state.live.retain(|live| live.fire != run.outcome.fire);
+            let state_has_outcome = state.outcomes.contains(&run.outcome);
+            if !state_has_outcome {
+                state.live.retain(|in_progress| in_progress.fire != run.outcome.fire);
             }
         }
         let no_details = Vec::new();

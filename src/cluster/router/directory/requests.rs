@@ -36,14 +36,14 @@ requests! { |replicas, group|
     EditDirectory(edit: Edit) -> Option<Directory> {
         wire: ([6], DirectoryOr(6), edit.feature()),
         to: (Route::Write, GroupId::DIRECTORY),
-        serve: replicas.edit(edit, None).await?,
+        serve: replicas.edit_unless_outdated(edit, None).await?,
     }
     /// Edits the directory, and replies with `None`. If the same entry was edited after revision `seen`, changes
     /// nothing and replies with the current directory.
     EditDirectoryAt(edit: Edit, seen: u64) -> Option<Directory> {
         wire: ([20], DirectoryOr(6), edit.feature().max(Feature::DirectoryRevisions)),
         to: (Route::Write, GroupId::DIRECTORY),
-        serve: replicas.edit(edit, Some(*seen)).await?,
+        serve: replicas.edit_unless_outdated(edit, Some(*seen)).await?,
     }
 }
 
@@ -61,39 +61,39 @@ fn generation_as_leader(group: &Group) -> Result<u64, Refusal> {
 }
 
 impl Replicas {
-    /// Commits an edit of the directory (the cluster's settings), and returns `None`. If the edited entry has changed
-    /// since revision `seen_revision`, commits nothing and returns the current directory. Without `seen_revision`, the
-    /// current revision is assumed.
-    async fn edit(&self, edit: &Edit, seen_revision: Option<u64>) -> Result<Option<Directory>, Refusal> {
-        let Self(node, edit_locks, _) = self;
+    /// Commits an edit of the directory, which holds the cluster's settings. `seen_revision` is the revision on which
+    /// the sender based the edit; without one, the edit is never outdated.
+    ///
+    /// Returns `None` if the edit was committed. If the edited entry may have changed since `seen_revision`, commits
+    /// nothing and returns the current directory, so that the sender can decide again.
+    async fn edit_unless_outdated(
+        &self,
+        edit: &Edit,
+        seen_revision: Option<u64>,
+    ) -> Result<Option<Directory>, Refusal> {
+        let Self(parts, editing, _) = self;
 
-        // Edits run one at a time. Each first waits in its namespace's queue (token revocations have their own), and
-        // then competes with the heads of the other queues.
-        let queueing = async {
-            let turn = edit_locks.turns.take(edit.namespace(), edit).await;
-            let recent_edits = edit_locks.log.lock().await;
-            (turn, recent_edits)
+        // The lock on `recent_edits` lets one edit run at a time. Queue by namespace first, so that one namespace with
+        // many edits cannot starve the others.
+        let acquire_locks = async {
+            let queue_guard = editing.queues.take(edit.namespace(), edit).await;
+            let recent_edits = editing.recent_edits.lock().await;
+            (queue_guard, recent_edits)
         };
-        let Ok((_turn, mut recent_edits)) = tokio::time::timeout(node.deadline, queueing).await else {
+        let Ok((_queue_guard, mut recent_edits)) = tokio::time::timeout(parts.deadline, acquire_locks).await else {
             return Err(Refusal::Failed("too many pending changes".to_owned()));
         };
 
         // Fail unless this node leads the directory's group.
         let group = self.led(GroupId::DIRECTORY)?;
         let leader_generation = generation_as_leader(&group)?;
-
-        // The read barrier waits for earlier edits. The revision is then current, unless the leader changed meanwhile.
-        self.barrier(&group).await?;
-        let current_revision = group.store().directory_revision()?;
-        if generation_as_leader(&group)? != leader_generation {
-            return Err(Refusal::NotLeader(None));
-        }
+        let current_revision = self.read_current_revision(&group, leader_generation).await?;
 
         if !edit.passes_freeze() && group.store().directory()?.is_frozen() {
             return Err(Refusal::Frozen);
         }
 
-        // `admit` refuses the edit if its entry may have changed meanwhile, and otherwise adds it to `recent_edits`.
+        // `admit` refuses an outdated edit, and records any other in `recent_edits`.
         let seen_revision = seen_revision.unwrap_or(current_revision);
         let is_admitted = recent_edits.admit(edit, seen_revision, leader_generation, current_revision);
         if !is_admitted {
@@ -105,5 +105,17 @@ impl Replicas {
             // The edit conflicts with the directory's content, for example because its name is taken.
             _ => Err(Refusal::Rejected(Rejection::Taken)),
         }
+    }
+
+    /// Waits until all committed edits are applied, and returns the directory's revision. Fails if the leadership
+    /// `leader_generation` has ended meanwhile, because another leader may then have made further edits.
+    async fn read_current_revision(&self, group: &Group, leader_generation: u64) -> Result<u64, Refusal> {
+        self.barrier(group).await?;
+        let revision = group.store().directory_revision()?;
+
+        if generation_as_leader(group)? != leader_generation {
+            return Err(Refusal::NotLeader(None));
+        }
+        Ok(revision)
     }
 }

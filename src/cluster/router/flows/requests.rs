@@ -44,11 +44,11 @@ impl Router {
 }
 
 impl Replicas {
-    /// Responds to a node's `demand` for rate-limit slots. Each slot lets it start one callback of `flow`, a set of
-    /// tasks that share rate limits.
+    /// Grants rate-limit slots to a node that asks for them. Each slot lets the node start one callback of `flow`, a
+    /// set of tasks that share rate limits.
     ///
-    /// If the flow's rate is slow, the slot is committed to the Raft log before it is granted, so that the next leader
-    /// knows when it was used.
+    /// A slow flow, such as one call per hour, gets one slot at a time. That slot is first committed to the Raft log,
+    /// so that a new leader does not grant the next one too early.
     async fn grant(
         &self,
         group: &Group,
@@ -63,34 +63,40 @@ impl Replicas {
         let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
         let leadership_id = (group.id(), lead.generation);
         let clock = self.0.clock.as_ref();
-        if !self.must_log_slots(demand.pace) {
-            // Grant from memory alone. No slot is recorded, so there is no time since the last one to pass.
-            return Ok(self.0.flows.grant(leadership_id, flow, request, None, clock));
-        }
+        let must_log_slot = self.must_log_slots(demand.pace);
 
-        let store = group.store();
-        // One row of the group records the last slot of each slow flow.
-        let row_key = RateLimitSlots::row(store.home());
-        let used_slots: RateLimitSlots = store.row(&row_key)?.unwrap_or_default();
-        let since_last_ms = used_slots
-            .last_ms(flow)
-            .map(|last_ms| clock.wall_ms().saturating_sub(last_ms));
-        let grant = self.0.flows.grant(leadership_id, flow, request, since_last_ms, clock);
-        if grant.count == 0 {
+        let since_logged_slot_ms = if must_log_slot {
+            self.ms_since_logged_slot(group, flow)?
+        } else {
+            None
+        };
+        let grant = self
+            .0
+            .flows
+            .grant(leadership_id, flow, request, since_logged_slot_ms, clock);
+        if !must_log_slot || grant.count == 0 {
             return Ok(grant);
         }
 
-        // A slow flow is granted one slot at a time. Record when that slot begins, and when the next one may.
-        let at_ms = clock.wall_ms() + grant.after_us.div_ceil(1_000);
-        let until_ms = at_ms + grant.interval_us / 1_000;
-        let slot = RateLimitSlot { flow, at_ms, until_ms };
-        let record_slot = Op::Turn(slot);
-        if let Err(refusal) = self.propose(group, &record_slot).await {
-            // Release the slot, so that the flow does not wait a whole interval for one that was never granted.
+        let log_slot = Op::Turn(granted_slot(flow, &grant, clock.wall_ms()));
+        if let Err(refusal) = self.propose(group, &log_slot).await {
+            // Reset the flow's state in memory, so that it does not wait a whole interval because of an unused slot.
             self.0.flows.forget(flow);
             return Err(refusal);
         }
         Ok(grant)
+    }
+
+    /// Returns the time since the flow's last rate-limit slot that was committed to the log, or `None` if none is
+    /// stored.
+    fn ms_since_logged_slot(&self, group: &Group, flow: Target) -> Result<Option<u64>, Refusal> {
+        let store = group.store();
+        // One row of the group has the last slot of each of its slow flows.
+        let row_key = RateLimitSlots::row(store.home());
+        let logged_slots: RateLimitSlots = store.row(&row_key)?.unwrap_or_default();
+
+        let last_slot_ms = logged_slots.last_ms(flow);
+        Ok(last_slot_ms.map(|last_ms| self.0.clock.wall_ms().saturating_sub(last_ms)))
     }
 
     /// Whether a flow with these `limits` is slow enough for its slots to be logged, and all nodes can read such
@@ -98,6 +104,13 @@ impl Replicas {
     fn must_log_slots(&self, limits: Pace) -> bool {
         FlowLedger::needs_record(limits) && self.0.hints.supports(Feature::FlowTurns)
     }
+}
+
+/// Converts the relative times of a grant of one slot to wall-clock times: when the slot begins, and when the next may.
+fn granted_slot(flow: Target, grant: &Grant, now_ms: u64) -> RateLimitSlot {
+    let at_ms = now_ms + grant.after_us.div_ceil(1_000);
+    let until_ms = at_ms + grant.interval_us / 1_000;
+    RateLimitSlot { flow, at_ms, until_ms }
 }
 
 #[cfg(test)]

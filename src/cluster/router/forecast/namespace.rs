@@ -10,7 +10,7 @@ use xcron_core::apply::{DueEntry, View, timers_of};
 use xcron_core::forecast::{DayCount, Forecast};
 use xcron_core::secondary_index::{self, Facet, id_text};
 use xcron_core::task::{Life, TaskState};
-use xcron_storage::store::GroupStore;
+use xcron_storage::store::{GroupStore, Indexed};
 use xcron_types::id::{DEFAULT, TaskKey};
 use xcron_types::limits::{FORECAST_KEYS_MAX, FORECAST_TASKS_MAX};
 
@@ -30,7 +30,8 @@ struct Sample {
 }
 
 impl Sample {
-    fn add(&mut self, namespace: &str, key: TaskKey, state: &TaskState) {
+    /// Adds a task and its timers to the sample, if it is pending and in `namespace`.
+    fn add_if_pending(&mut self, namespace: &str, key: TaskKey, state: &TaskState) {
         if state.life == Life::Pending && state.extract.id.as_ref().is_none_or(|id| id.namespace() == namespace) {
             self.tasks += 1;
             self.dues
@@ -38,19 +39,20 @@ impl Sample {
         }
     }
 
-    /// Reads the tasks of `keys` in order, until `tasks_max` pending tasks of the namespace are found.
-    async fn of(store: &GroupStore, namespace: &str, keys: Vec<TaskKey>, tasks_max: u64) -> Result<Self, Refusal> {
+    /// Reads the tasks with the given `keys` in order, and samples those that are pending and in `namespace`. Stops
+    /// once the sample has `tasks_max` tasks.
+    async fn read(store: &GroupStore, namespace: &str, keys: Vec<TaskKey>, tasks_max: u64) -> Result<Self, Refusal> {
         let mut sample = Self::default();
-        for (read, key) in keys.into_iter().enumerate() {
+        for (keys_read, key) in keys.into_iter().enumerate() {
             if sample.tasks == tasks_max {
                 break;
             }
-            if read % SCAN_ROWS == 0 {
+            if keys_read % SCAN_ROWS == 0 {
                 tokio::task::yield_now().await;
             }
 
             if let Some(state) = store.state(key)? {
-                sample.add(namespace, key, &state);
+                sample.add_if_pending(namespace, key, &state);
             }
         }
         Ok(sample)
@@ -70,28 +72,50 @@ pub(in crate::router) async fn count_of(
         return Ok(Forecast::default());
     }
 
-    // A sample could miss the few recurring tasks that make most of the runs, so they are counted exactly.
-    if pending_tasks > FORECAST_TASKS_MAX
-        && let Some(recurring_keys) = recurring_keys_if_few(store)?
-    {
-        let no_limit = u64::MAX;
-        let recurring = Sample::of(store, namespace, recurring_keys.iter().copied().collect(), no_limit).await?;
-        let one_shots = sample_one_shots(store, namespace, &recurring_keys).await?;
-
-        let mut forecast = count_one_shots(&one_shots, from_ms)?;
-        forecast.scale(one_shots.tasks, pending_tasks.saturating_sub(recurring.tasks));
-        forecast.add(count_listed(store, from_ms, &recurring.dues).await?);
-        return Ok(forecast);
+    // A sample could miss the few recurring tasks that make most of the runs, so count those exactly if possible.
+    let needs_sampling = pending_tasks > FORECAST_TASKS_MAX;
+    if needs_sampling && let Some(recurring_keys) = recurring_keys_if_few(store)? {
+        return count_recurring_and_sample_rest(store, namespace, from_ms, &recurring_keys, pending_tasks).await;
     }
+    count_from_one_sample(store, namespace, from_ms, pending_tasks).await
+}
 
-    // The namespace is small, or the recurring tasks are too many to list. Take one sample of all its tasks.
+/// Forecasts a large namespace's day. Counts the runs of its recurring tasks exactly, and estimates those of its
+/// one-shot tasks from a sample. `pending_tasks` is the number of tasks of both kinds.
+async fn count_recurring_and_sample_rest(
+    store: &GroupStore,
+    namespace: &str,
+    from_ms: u64,
+    recurring_keys: &BTreeSet<TaskKey>,
+    pending_tasks: u64,
+) -> Result<Forecast, Refusal> {
+    let no_limit = u64::MAX;
+    let recurring = Sample::read(store, namespace, recurring_keys.iter().copied().collect(), no_limit).await?;
+
+    let sample = sample_one_shots(store, namespace, recurring_keys).await?;
+    let total_one_shots = pending_tasks.saturating_sub(recurring.tasks);
+    let mut forecast = count_one_shots(&sample, from_ms)?;
+    forecast.scale(sample.tasks, total_one_shots);
+
+    forecast.add(count_listed(store, from_ms, &recurring.dues).await?);
+    Ok(forecast)
+}
+
+/// Forecasts a namespace's day from up to `FORECAST_TASKS_MAX` of its tasks. If it has more, scales the count up to
+/// all its `pending_tasks`.
+async fn count_from_one_sample(
+    store: &GroupStore,
+    namespace: &str,
+    from_ms: u64,
+    pending_tasks: u64,
+) -> Result<Forecast, Refusal> {
     let (mut keys, has_all_keys) = task_keys(store, namespace).await?;
     shuffle(&mut keys);
-    let sample = Sample::of(store, namespace, keys, FORECAST_TASKS_MAX).await?;
+    let sample = Sample::read(store, namespace, keys, FORECAST_TASKS_MAX).await?;
 
     let mut forecast = count_listed(store, from_ms, &sample.dues).await?;
-    let is_partial = !has_all_keys || sample.tasks == FORECAST_TASKS_MAX;
-    if is_partial && sample.tasks < pending_tasks {
+    let has_reached_limit = !has_all_keys || sample.tasks == FORECAST_TASKS_MAX;
+    if has_reached_limit && sample.tasks < pending_tasks {
         forecast.scale(sample.tasks, pending_tasks);
     }
     Ok(forecast)
@@ -113,8 +137,10 @@ fn count_one_shots(sample: &Sample, from_ms: u64) -> Result<Forecast, Refusal> {
     Ok(day.finish())
 }
 
-/// Samples the namespace's one-shot tasks. States are stored in hash order, so consecutive rows are an unbiased sample,
-/// and are cheap to read in a store of any size.
+/// Samples the namespace's pending one-shot tasks, which are those not in `recurring`.
+///
+/// First tries the group's first few task states. They are cheap to read, and are an unbiased sample because they are
+/// stored in hash order.
 async fn sample_one_shots(
     store: &GroupStore,
     namespace: &str,
@@ -125,7 +151,7 @@ async fn sample_one_shots(
     for _ in 0..STATE_ROWS_MAX / ROWS_PER_PAGE {
         let (rows, next) = store.states_bounded(&from, ROWS_PER_PAGE)?;
         for (_, key, state) in rows.iter().filter(|(_, key, _)| !recurring.contains(key)) {
-            sample.add(namespace, *key, state);
+            sample.add_if_pending(namespace, *key, state);
             if sample.tasks == ONE_SHOT_SAMPLE_SIZE {
                 return Ok(sample);
             }
@@ -141,7 +167,7 @@ async fn sample_one_shots(
     let (mut keys, _) = task_keys(store, namespace).await?;
     shuffle(&mut keys);
     keys.retain(|key| !recurring.contains(key));
-    Sample::of(store, namespace, keys, ONE_SHOT_SAMPLE_SIZE).await
+    Sample::read(store, namespace, keys, ONE_SHOT_SAMPLE_SIZE).await
 }
 
 /// Sorts task keys by their last bytes. Keys are hashes, so any prefix of the result is an unbiased sample whose first
@@ -158,32 +184,44 @@ fn namespace_index(namespace: &str) -> Facet {
 /// Returns up to `FORECAST_KEYS_MAX` keys of the namespace's tasks, and whether the list is complete. An incomplete
 /// list serves as a sample, from which the forecast extrapolates.
 async fn task_keys(store: &GroupStore, namespace: &str) -> Result<(Vec<TaskKey>, bool), Refusal> {
-    let named_namespace = (namespace != DEFAULT).then_some(namespace);
     let mut keys = Vec::new();
     let mut from = Vec::new();
 
     for _ in 0..FORECAST_KEYS_MAX / ROWS_PER_PAGE {
-        // Prefer the namespace's secondary index: its hash order gives a less biased sample than id order. The
-        // `default` namespace has no such index.
-        let indexed = match named_namespace {
-            Some(name) => store.with_facet_bounded(namespace_index(name), &from, ROWS_PER_PAGE)?,
-            None => None,
-        };
-        let rows = match indexed {
-            Some(rows) => rows,
-            // With an empty id, `id_text` gives the prefix of all ids in the namespace.
-            None => store.with_ids_bounded(&id_text(named_namespace, ""), &from, ROWS_PER_PAGE)?,
-        };
-        keys.extend(rows.found.iter().map(|(_, key)| *key));
+        let page = read_key_page(store, namespace, &from)?;
+        keys.extend(page.found.iter().map(|(_, key)| *key));
 
-        from = match (rows.found.get(ROWS_PER_PAGE - 1), rows.stopped_at) {
-            // The page is full. Appending a zero byte gives the first position after its last row.
-            (Some((last, _)), _) => [last, &[0][..]].concat(),
-            // The scan has stopped early, after skipping many deleted rows.
-            (None, Some(stopped_at)) => stopped_at,
-            (None, None) => return Ok((keys, true)),
+        let Some(next) = next_page_start(page) else {
+            return Ok((keys, true));
         };
+        from = next;
         tokio::task::yield_now().await;
     }
     Ok((keys, false))
+}
+
+/// Reads up to `ROWS_PER_PAGE` keys of the namespace's tasks, starting at the index position `from`.
+fn read_key_page(store: &GroupStore, namespace: &str, from: &[u8]) -> Result<Indexed, Refusal> {
+    let non_default_name = if namespace == DEFAULT { None } else { Some(namespace) };
+
+    // Prefer the namespace's own index, because its hash order gives a less biased sample than the order of ids. The
+    // default namespace and very large ones have no such index.
+    if let Some(name) = non_default_name
+        && let Some(page) = store.with_facet_bounded(namespace_index(name), from, ROWS_PER_PAGE)?
+    {
+        return Ok(page);
+    }
+
+    let id_prefix = id_text(non_default_name, "");
+    Ok(store.with_ids_bounded(&id_prefix, from, ROWS_PER_PAGE)?)
+}
+
+/// Returns the index position at which the page after `page` begins, or `None` if `page` is the last.
+fn next_page_start(page: Indexed) -> Option<Vec<u8>> {
+    match page.found.get(ROWS_PER_PAGE - 1) {
+        // The page is full. Appending a zero byte gives the first position after its last row.
+        Some((last_position, _)) => Some([last_position, &[0][..]].concat()),
+        // A short page is the last, unless the scan has stopped early after skipping many deleted rows.
+        None => page.stopped_at,
+    }
 }

@@ -11,11 +11,11 @@ use crate::router::dues::Missing;
 use crate::router::forecast::{SCAN_ROWS, count_dues, count_listed};
 use crate::router::refusal::Refusal;
 use crate::router::rpc::{Route, requests};
-use xcron_core::apply::{View, timers_of};
+use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::forecast::{DayCount, Forecast};
 use xcron_core::release::Feature;
 use xcron_core::secondary_index::{self, Facet};
-use xcron_storage::store::GroupStore;
+use xcron_storage::store::{Due, GroupStore};
 use xcron_types::id::{GroupId, TaskKey};
 
 /// A group with fewer due index entries than this in the forecast day counts them all, without sampling.
@@ -50,65 +50,75 @@ pub(super) fn recurring_keys_if_few(store: &GroupStore) -> Result<Option<BTreeSe
     Ok(all.map(|rows| rows.found.into_iter().map(|(_, key)| key).collect()))
 }
 
-/// Counts all of a group's runs in a day if they are few, and otherwise only those of recurring tasks. Also returns
-/// whether uncounted runs remain.
+/// Counts those of a group's runs in the day from `from_ms` that are cheap to count. That is all of them if there are
+/// few, and otherwise those of recurring tasks. Also returns whether uncounted runs remain.
 async fn count_cheaply(store: &GroupStore, from_ms: u64) -> Result<(Forecast, bool), Refusal> {
     let day = DayCount::new(from_ms);
-    // `next` is the position of the next timer to count, which for a new count is the start of the day.
-    let scan_start = day.next();
-    let first_page = store.dues_bounded(scan_start, day.end_ms(), SMALL_DAY_ROWS)?;
-    let has_many_runs = first_page.found.len() == SMALL_DAY_ROWS || first_page.stopped_at.is_some();
+    let day_start = day.next();
+    let first_page = store.dues_bounded(day_start, day.end_ms(), SMALL_DAY_ROWS)?;
+    // A scan also stops early if it has skipped many deleted rows.
+    let has_more_pages = first_page.found.len() == SMALL_DAY_ROWS || first_page.stopped_at.is_some();
 
-    let mut dues = BTreeMap::new();
-    if has_many_runs {
-        // If the recurring tasks are too many to list, they are left uncounted too.
-        for key in recurring_keys_if_few(store)?.unwrap_or_default() {
-            if let Some(state) = store.state(key)? {
-                for (at_ms, entry) in timers_of(&state) {
-                    dues.insert((at_ms, key), entry);
-                }
-            }
-            tokio::task::consume_budget().await;
-        }
+    let mut timers = BTreeMap::new();
+    if has_more_pages {
+        timers = timers_of_recurring_tasks(store).await?;
     } else {
-        for (at_ms, key, entry) in first_page.found {
-            dues.insert((at_ms, key), entry);
+        for (at_ms, key, timer) in first_page.found {
+            timers.insert((at_ms, key), timer);
         }
     }
 
-    let forecast = count_listed(store, from_ms, &dues).await?;
-    Ok((forecast, has_many_runs))
+    let forecast = count_listed(store, from_ms, &timers).await?;
+    Ok((forecast, has_more_pages))
+}
+
+/// Reads the timers of the group's recurring tasks, keyed by time and task. Returns none if there are too many such
+/// tasks to list.
+async fn timers_of_recurring_tasks(store: &GroupStore) -> Result<BTreeMap<(u64, TaskKey), DueEntry>, Refusal> {
+    let mut timers = BTreeMap::new();
+    for key in recurring_keys_if_few(store)?.unwrap_or_default() {
+        if let Some(state) = store.state(key)? {
+            for (at_ms, timer) in timers_of(&state) {
+                timers.insert((at_ms, key), timer);
+            }
+        }
+        tokio::task::consume_budget().await;
+    }
+    Ok(timers)
 }
 
 /// Counts a large group's runs in the day that begins at `from_ms`, except those of the recurring tasks that
 /// [`count_cheaply`] has counted. Also returns the number of rows read.
 async fn count_rest(store: &GroupStore, from_ms: u64) -> Result<(Forecast, usize), Refusal> {
-    // If the recurring tasks were too many to list, they are counted here. The index has only the next run of each, so
-    // the later runs must then be computed from their schedules.
+    // `count_cheaply` counts the recurring tasks only if they are few. Otherwise they are counted here, which requires
+    // computing their later runs from their schedules.
     let recurring_keys = recurring_keys_if_few(store)?;
     let must_expand_schedules = recurring_keys.is_none();
     let counted_tasks = recurring_keys.unwrap_or_default();
 
     let mut rows_read = 0;
     let forecast = count_dues(store, from_ms, must_expand_schedules, |from, end_ms| {
-        let mut timers = store.dues_bounded(from, end_ms, SCAN_ROWS)?;
+        let mut page = store.dues_bounded(from, end_ms, SCAN_ROWS)?;
         // A scan gives up early if it meets many deleted rows. Skipping them is work too, so charge a full page.
-        let gave_up_early = timers.stopped_at.is_some();
-        rows_read += if gave_up_early { SCAN_ROWS } else { timers.found.len() };
+        let gave_up_early = page.stopped_at.is_some();
+        rows_read += if gave_up_early { SCAN_ROWS } else { page.found.len() };
 
-        // Avoid counting a task twice: relabel the entries of already counted tasks as retries, which the forecast
-        // ignores. Removing them would not work, because the scan continues after the last entry that is returned.
-        for (.., entry) in timers
-            .found
-            .iter_mut()
-            .filter(|(_, key, _)| counted_tasks.contains(key))
-        {
-            entry.kind = xcron_core::apply::TimerKind::Retry;
-        }
-        Ok(timers)
+        exclude_from_forecast(&mut page.found, &counted_tasks);
+        Ok(page)
     })
     .await?;
     Ok((forecast, rows_read))
+}
+
+/// Makes the forecast ignore the timers of `excluded_tasks`, by relabelling them as retries, which it does not count.
+///
+/// The timers cannot simply be removed from the page, because the scan continues after the page's last timer.
+fn exclude_from_forecast(timers: &mut [Due], excluded_tasks: &BTreeSet<TaskKey>) {
+    for (_, key, timer) in timers {
+        if excluded_tasks.contains(key) {
+            timer.kind = TimerKind::Retry;
+        }
+    }
 }
 
 impl Router {
@@ -120,35 +130,47 @@ impl Router {
         let mut forecast = Forecast::default();
         let mut large_groups = BTreeSet::new();
         let requests = self.groups().count().iter().map(|group| CountCheaply(group, from_ms));
-        let gather = |group, (counted, has_rest)| {
+        let add_reply = |group, (counted, has_uncounted_runs)| {
             forecast.add(counted);
-            if has_rest {
+            if has_uncounted_runs {
                 large_groups.insert(group);
             }
         };
-        let mut missing = self.scatter(requests, COUNTS_AT_ONCE, gather).await;
+        let mut missing = self.scatter(requests, COUNTS_AT_ONCE, add_reply).await;
 
-        // Count the remaining runs in as many large groups as the budget of rows allows.
-        let mut rest = Forecast::default();
+        let uncounted_runs = self.estimate_uncounted_runs(&large_groups, from_ms, &mut missing).await;
+        forecast.add(uncounted_runs);
+        (forecast, missing)
+    }
+
+    /// Estimates the runs that `CountCheaply` has left out in `large_groups`. Counts them in one group after the other
+    /// until `SAMPLE_ROWS` rows have been read, and extrapolates. Adds the groups that do not respond to `missing`.
+    async fn estimate_uncounted_runs(
+        &self,
+        large_groups: &BTreeSet<GroupId>,
+        from_ms: u64,
+        missing: &mut Vec<Missing>,
+    ) -> Forecast {
+        let mut estimate = Forecast::default();
         let mut sampled_groups = 0;
         let mut rows_read = 0;
-        for &group in &large_groups {
+        for &group in large_groups {
             if rows_read >= SAMPLE_ROWS {
                 break;
             }
 
             let request = std::iter::once(CountRest(group, from_ms));
-            let gather = |_, (counted, rows): (Forecast, usize)| {
-                rest.add(counted);
+            let add_reply = |_, (counted, rows): (Forecast, usize)| {
+                estimate.add(counted);
                 sampled_groups += 1;
                 rows_read += rows;
             };
-            missing.extend(self.scatter(request, 1, gather).await);
+            let unresponsive = self.scatter(request, 1, add_reply).await;
+            missing.extend(unresponsive);
         }
 
-        // Tasks are spread over the groups by hash, so the sampled groups stand for the others.
-        rest.scale(sampled_groups, large_groups.len() as u64);
-        forecast.add(rest);
-        (forecast, missing)
+        // Tasks are spread over the groups by hash, so the sampled groups are representative of the others.
+        estimate.scale(sampled_groups, large_groups.len() as u64);
+        estimate
     }
 }

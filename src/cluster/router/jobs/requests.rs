@@ -78,8 +78,8 @@ impl JobCalls for Router {
         })
     }
 
-    /// Sends a worker's report or claim (its request to be the only one that runs the job) to the task's leader.
-    /// Returns `None` if the cluster does not support claims yet.
+    /// Sends a worker's report on a job to the task's leader. The report may claim the job, which is a request to be
+    /// the only worker that runs it. Returns `None` if the cluster does not support claims yet.
     fn report_by(
         &self,
         sender: ReportSender,
@@ -91,14 +91,15 @@ impl JobCalls for Router {
                 return Ok(None);
             }
 
-            let (cancel, late, fence) = match self.call(ReportJobBy(sender, ticket, report)).await? {
-                JobsReply::Reported { cancel, late } => (cancel, late, None),
-                // The worker has won the claim, so it gets a fencing token and is not told to cancel.
-                JobsReply::ClaimWon { late, fence } => (false, late, Some(fence)),
+            let (response, fence) = match self.call(ReportJobBy(sender, ticket, report)).await? {
+                JobsReply::Reported { cancel, late } => (ReportResponse { cancel, late }, None),
+                // The winner of a claim gets a fencing token, and is never told to cancel the job.
+                JobsReply::ClaimWon { late, fence } => (ReportResponse { cancel: false, late }, Some(fence)),
                 JobsReply::ClaimsUnsupported => return Ok(None),
+                // The other replies belong to other requests.
                 _ => return Err(Failed::Unknown),
             };
-            Ok(Some(ClaimResponse::new(ReportResponse { cancel, late }, fence)))
+            Ok(Some(ClaimResponse::new(response, fence)))
         })
     }
 

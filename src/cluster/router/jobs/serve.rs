@@ -9,7 +9,7 @@ use crate::router::jobs::{CancelRuns, JobsReply};
 use crate::router::read::{READS_MAX, look_up};
 use crate::router::refusal::Refusal;
 use crate::router::replica::{OLDER_RELEASE, Replicas};
-use crate::router::replica::{before_freeze, unless_frozen};
+use crate::router::replica::{before_freeze, fail_if_frozen};
 use xcron_core::apply::View;
 use xcron_core::features::jobs::ruling::decide_claimed;
 use xcron_core::features::jobs::{decide_cancel, response};
@@ -18,7 +18,7 @@ use xcron_core::intent::Rejection;
 use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::tracking::{ReportSender, RuledReport, TrackingOp};
 use xcron_core::op::{Op, Reply, Stamp};
-use xcron_core::task::{AttemptDetail, AttemptKey, StoredReport, TaskView};
+use xcron_core::task::{AttemptDetail, AttemptKey, StoredReport, TaskState, TaskView};
 use xcron_types::jobs::ClaimResponse;
 use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
 
@@ -67,6 +67,27 @@ fn fail_if_freeze_has_settled(group: &Group) -> Result<(), Refusal> {
     before_freeze(group, ())
 }
 
+/// Builds the response to a report on a job whose task does not exist. `state` is what remains of a deleted task.
+fn response_for_missing_task(
+    state: Option<&TaskState>,
+    ticket: &JobTicket,
+    sender: ReportSender,
+    report: &StoredReport,
+) -> ClaimResponse {
+    // The cluster was restored from a backup that is older than the task. The job's work may still be wanted, so only
+    // acknowledge the report, and do not tell the worker to cancel.
+    if state.is_none() && sender.is_from_before_restore {
+        if let Some(has_succeeded) = report.has_succeeded {
+            tracing::warn!(fire = %ticket.fire_id(), has_succeeded, "a job has ended whose task is not in the restored backup");
+        }
+        return ClaimResponse::default();
+    }
+
+    // Without a task, no worker can win a claim and get a fencing token.
+    let fence = None;
+    ClaimResponse::new(response(state, ticket, report), fence)
+}
+
 fn reply_for_worker(response: &ClaimResponse) -> JobsReply {
     let ClaimResponse { cancel, late, .. } = *response;
     match response.fence {
@@ -87,7 +108,8 @@ impl Replicas {
         !self.0.space.takes_more()
     }
 
-    /// Makes the group's generation (its leader's fencing token) at least `minimum`.
+    /// Raises the group's generation to at least `minimum`. The generation is a counter that increases with each new
+    /// leadership, and serves as a fencing token.
     pub(super) async fn raise_generation(&self, group: &Group, minimum: u64) -> Result<JobsReply, Refusal> {
         if group.generation() >= minimum {
             return Ok(JobsReply::Raised);
@@ -100,21 +122,22 @@ impl Replicas {
         let raise = Op::Tracking(Box::new(TrackingOp::RaiseGeneration(minimum)));
         self.propose(group, &raise).await?;
 
-        // The new minimum takes effect with the next leadership, so begin one.
+        // The minimum applies only from the next leadership on, so make this node begin a new one.
         if let Err(error) = group.lead_anew(DRAIN_TIMEOUT).await {
             return Err(Refusal::Failed(error.to_string()));
         }
         if group.generation() < minimum {
+            // The new leadership has not begun in time, but it still may.
             return Err(Refusal::Unknown);
         }
         Ok(JobsReply::Raised)
     }
 
-    /// Records a worker's report on a job, and returns the reply. A report is a heartbeat, a result, or a claim (a
-    /// request to be the only worker that runs the job).
+    /// Records a worker's report on a job, and returns the reply. A report is a heartbeat, a result, or a claim to be
+    /// the only worker that runs the job.
     ///
-    /// Each round decides from the task's current state, and commits the decision. A concurrent change of the task
-    /// voids the operation, and the next round decides again.
+    /// Uses optimistic concurrency: plans an operation from the task's current state and proposes it. If the task has
+    /// changed meanwhile, the operation has no effect, and the next round plans again.
     pub(super) async fn report(
         &self,
         group: &Group,
@@ -128,34 +151,37 @@ impl Replicas {
         }
 
         for round in 0..REPORT_ROUNDS_MAX {
-            // A task that was deleted, or has lost its `period`, may have left a retired ledger: its record of
-            // processed days, weeks or months. A result is still entered there.
+            // A job's result is recorded even if its task has been deleted or has lost its `period` meanwhile.
             if let Some(op) = self.op_for_retired_ledger(group, sender, ticket, report)? {
                 self.propose(group, &op).await?;
             }
 
             let ReportPlan { op, next_step } = self.plan_report(group, *ticket, sender, report)?;
-            let is_confirmed = match op {
+            let is_plan_valid = match op {
                 Some(op) if supports_claims => self.propose_report(group, op).await?,
-                // An older release knows no claims, so log only the operation's `job` part: the heartbeat or result.
+                // A node on an older release cannot apply claims, so propose only the heartbeat or result.
                 Some(RuledReport { job: Some(job_op), .. }) => self.propose_job(group, job_op).await?,
-                // With nothing to commit, the first decision may rest on stale state. Catch up, and decide again.
+                // There is nothing to propose, so nothing proves that the plan was made from current state. Wait until
+                // this replica has applied all committed writes, and plan again.
                 _ if round == 0 => {
                     self.barrier(group).await?;
                     false
                 }
+                // The previous round has brought this replica up to date.
                 _ => true,
             };
 
-            if is_confirmed && let NextStep::Respond(response) = next_step {
+            if is_plan_valid && let NextStep::Respond(response) = next_step {
                 return Ok(reply_for_worker(&response));
             }
         }
         Err(Refusal::Failed(TOO_MANY_RACES.into()))
     }
 
-    /// Returns the operation that records a job's result in a retired ledger (the period records that are kept after a
-    /// task was deleted or lost its `period`), if the report calls for one.
+    /// Returns the operation that records a job's result in its task's retired ledger, or `None` if none is needed.
+    ///
+    /// A ledger records which days, weeks or months a task has processed. It is retired, but kept, when the task is
+    /// deleted or loses its `period`.
     fn op_for_retired_ledger(
         &self,
         group: &Group,
@@ -167,9 +193,10 @@ impl Replicas {
         let Some(has_succeeded) = report.has_succeeded else {
             return Ok(None);
         };
-        // A worker flags a failure as in doubt if the work may have been done after all.
-        let is_certain = has_succeeded || !sender.is_in_doubt;
-        if !is_certain || ticket.fire.trigger.period().is_none() {
+        // A failure is not recorded if the worker says that the work may have been done after all.
+        let is_result_certain = has_succeeded || !sender.is_in_doubt;
+        let is_run_for_period = ticket.fire.trigger.period().is_some();
+        if !is_result_certain || !is_run_for_period {
             return Ok(None);
         }
 
@@ -203,49 +230,40 @@ impl Replicas {
     ) -> Result<ReportPlan, Refusal> {
         let store = group.store();
 
-        let (state, task) = match (store.state(ticket.key)?, store.task(ticket.key)?) {
-            (Some(state), Some(task)) => (state, task),
-            // The job's task was created after the restored backup was taken. Do not cancel the job, because its work
-            // may still be wanted.
-            (None, _) if sender.is_from_before_restore => {
-                if let Some(has_succeeded) = received.has_succeeded {
-                    tracing::warn!(fire = %ticket.fire_id(), has_succeeded, "a job has ended whose task is not in the restored backup");
-                }
-                return Ok(ReportPlan::respond_only(ClaimResponse::default()));
-            }
-            // The task is deleted or unknown, so there is nothing to store, and no claim to win.
+        let view = match (store.state(ticket.key)?, store.task(ticket.key)?) {
+            (Some(state), Some(task)) => TaskView { task, state },
             (state, _) => {
-                let response = response(state.as_ref(), &ticket, received);
-                return Ok(ReportPlan::respond_only(ClaimResponse::new(response, None)));
+                let response = response_for_missing_task(state.as_ref(), &ticket, sender, received);
+                return Ok(ReportPlan::respond_only(response));
             }
         };
-        let view = TaskView { task, state };
 
-        let report = self.report_to_store(&view, ticket, sender, received);
+        let report = self.prepare_report_for_storage(&view, ticket, sender, received);
 
-        // A report that arrives after its job has ended is late, and is compared with the late report already stored.
-        let late_report_of = |attempt: AttemptKey| {
+        // If the job has already ended, the decision depends on whether another late report is stored.
+        let read_late_report = |attempt: AttemptKey| {
             let detail = store.row::<AttemptDetail>(&attempt.row(ticket.key))?;
             Ok(detail.and_then(|detail| detail.late_report))
         };
         let defaults = self.0.jobs.defaults(group);
 
         // Decide whether the report counts, given which worker has claimed the job.
-        decide_claimed(&view, (ticket, sender), &report, defaults, late_report_of).map(|decision| ReportPlan {
+        decide_claimed(&view, (ticket, sender), &report, defaults, read_late_report).map(|decision| ReportPlan {
             op: decision.op,
             next_step: decision.response.map_or(NextStep::PlanAgain, NextStep::Respond),
         })
     }
 
-    /// Prepares a `received` report for storage: sets its time, and redacts the task's secrets from its texts.
-    fn report_to_store(
+    /// Prepares a `received` report for storage: sets its time, and redacts the task's secrets from its texts. If the
+    /// disk is nearly full, replaces the output with a short note.
+    fn prepare_report_for_storage(
         &self,
         view: &TaskView,
         ticket: JobTicket,
         sender: ReportSender,
         received: &StoredReport,
     ) -> StoredReport {
-        // A final report without output keeps what the job has sent while it ran.
+        // If the final report has no output, use the last output that the job sent while it was running.
         let is_final = received.has_succeeded.is_some();
         let live_output = if is_final && received.output.is_empty() {
             self.last_output_of(view, ticket, sender)
@@ -266,15 +284,16 @@ impl Replicas {
     }
 
     /// Cancels runs of a task. Returns the task's revision, or `None` if there is no such run.
+    ///
+    /// Fails if the group is frozen, which means that it refuses writes so that a final backup can be taken.
     pub(super) async fn cancel_runs(&self, group: &Group, request: &CancelRuns) -> Result<Option<u32>, Refusal> {
-        // Fail if the group is frozen, which stops all writes so that a final backup is complete.
-        unless_frozen(group)?;
+        fail_if_frozen(group)?;
         // Wait until this replica has applied every committed write.
         self.barrier(group).await?;
 
         let idempotency_key = request.key;
 
-        // A concurrent change of the task voids the operation. The task is then read again.
+        // The operation has no effect if the task has changed since it was read. In that case, try again.
         for _ in 0..CONFLICT_ROUNDS_MAX {
             let view = look_up(group, &request.id)?.ok_or(Refusal::Rejected(Rejection::NotFound))?;
             if let Some(answered) = view.state.answer_to(idempotency_key) {
@@ -291,11 +310,11 @@ impl Replicas {
             };
 
             if let JobOp::Cancel { fires, .. } = &op {
-                // A running job's output is only in memory, and would be lost with the job.
+                // A running job's output is only in memory, so store it before the job ends.
                 self.save_output(group, &view, fires).await?;
             }
             if self.propose_job(group, op).await? {
-                // The final backup of a group that was frozen meanwhile could lack the cancellation.
+                // If the group was frozen meanwhile, the final backup may lack this cancellation. Do not confirm it.
                 fail_if_freeze_has_settled(group)?;
                 return Ok(Some(view.state.revision));
             }

@@ -14,7 +14,7 @@ use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use crate::router::replica::lifecycle::SendFences;
 use crate::router::replica::search::SearchBudget;
-use crate::router::replica::{before_freeze, unless_frozen};
+use crate::router::replica::{before_freeze, fail_if_frozen};
 use xcron_core::intent::{Decision, Request, Undecided, Written, decide_unread, decide_with};
 use xcron_core::op::{EncodedOps, Op, Reply};
 use xcron_types::id::{GroupId, TaskKey};
@@ -68,7 +68,7 @@ impl Replicas {
         requests: Vec<(TaskKey, &Request)>,
         spent: &Mutex<SearchBudget>,
     ) -> Vec<Result<Written, Refusal>> {
-        let group = match self.led(id).and_then(|group| unless_frozen(&group).map(|()| group)) {
+        let group = match self.led(id).and_then(|group| fail_if_frozen(&group).map(|()| group)) {
             Ok(group) => group,
             Err(refusal) => return vec![Err(refusal); requests.len()],
         };
