@@ -42,6 +42,15 @@ struct HeldOutcomes<T> {
     urgent_count: usize,
 }
 
+impl<T> HeldOutcomes<T> {
+    /// Removes and returns up to `limit` outcomes, oldest first.
+    fn take_oldest(&mut self, limit: usize) -> Vec<T> {
+        let count = self.outcomes.len().min(limit);
+        self.urgent_count = self.urgent_count.saturating_sub(count);
+        self.outcomes.drain(..count).map(|(_, outcome)| outcome).collect()
+    }
+}
+
 impl<T> Outbox<T> {
     pub(crate) fn new(unrecorded_max: usize) -> Self {
         Self {
@@ -108,15 +117,32 @@ impl<T> Outbox<T> {
 
     /// Takes one group's held outcomes that should be written now, if any. Call [`Self::written`] after the write.
     ///
-    /// Outcomes are held during a burst, so that log writes do not slow its callbacks. They are released when a caller
-    /// waits for them, the burst eases, the buffer is nearly full, or they have been held for too long.
+    /// Outcomes of runs are held during a burst, so that log writes do not slow its callbacks.
     pub(crate) fn take_due_write(&mut self, now: Duration) -> Option<Vec<T>> {
         // Each timer tick allows one write beyond the limit, so that groups with stuck writes do not block the others.
         if self.writing >= WRITING_MAX && !self.is_first_write_of_tick {
             return None;
         }
 
-        // Groups for which a caller is waiting go first, and then the group with the oldest outcome.
+        let group = self.group_to_write(now)?;
+        let held = self.held.get_mut(&group)?;
+        let outcomes = held.take_oldest(ENTRY_OPS_MAX);
+        if held.outcomes.is_empty() {
+            self.held.remove(&group);
+        }
+
+        self.held_count -= outcomes.len();
+        self.writing += outcomes.len();
+        self.is_first_write_of_tick = false;
+        Some(outcomes)
+    }
+
+    /// Returns the group whose held outcomes should be written next, or `None` if all may be held for longer.
+    ///
+    /// Outcomes are released when a caller waits for them, the burst eases, the buffer is nearly full, or they have
+    /// been held for too long.
+    fn group_to_write(&self, now: Duration) -> Option<GroupId> {
+        // The lowest rank wins: first the groups for which a caller is waiting, and then the one held longest.
         let rank = |(group, held): (&GroupId, &HeldOutcomes<T>)| {
             let (held_since, _) = held.outcomes.front()?;
             let may_wait = held.urgent_count == 0;
@@ -124,25 +150,10 @@ impl<T> Outbox<T> {
         };
         let (may_wait, held_since, group) = self.held.iter().filter_map(rank).min()?;
 
-        // Start writing outcomes when the buffer is three quarters full, so that callbacks can still be sent, and their
-        // outcomes held, during the write.
-        let is_full = self.held_count > self.unrecorded_max / 4 * 3;
-        if may_wait && !self.has_burst_eased && !is_full && now < held_since + HELD_MAX {
-            return None;
-        }
-
-        let held = self.held.get_mut(&group)?;
-        let count = held.outcomes.len().min(ENTRY_OPS_MAX);
-        let outcomes = held.outcomes.drain(..count).map(|(_, outcome)| outcome).collect();
-        held.urgent_count = held.urgent_count.saturating_sub(count);
-        if held.outcomes.is_empty() {
-            self.held.remove(&group);
-        }
-
-        self.held_count -= count;
-        self.writing += count;
-        self.is_first_write_of_tick = false;
-        Some(outcomes)
+        // Leave a quarter of the buffer for the callbacks that finish during the write.
+        let is_nearly_full = self.held_count > self.unrecorded_max / 4 * 3;
+        let is_due = !may_wait || self.has_burst_eased || is_nearly_full || now >= held_since + HELD_MAX;
+        is_due.then_some(group)
     }
 
     pub(crate) fn written(&mut self, count: usize) {

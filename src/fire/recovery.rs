@@ -30,7 +30,7 @@ mod probes;
 mod scan;
 mod sweep;
 
-pub(crate) use sweep::Reception;
+pub(crate) use sweep::ResponseKind;
 
 /// Time between two rounds. Three probes in a row may choose badly, and the runs still resume within a minute.
 pub(crate) const ROUND_INTERVAL_MS: u64 = 15_000;
@@ -83,17 +83,17 @@ impl Recovery {
     }
 
     /// Passes the result of an attempt to [`Backlog::note_attempt`], if its route has parked runs.
-    pub(crate) fn note_attempt(&self, route: Route, position: u128, reception: Reception, was_parked: bool) -> bool {
+    pub(crate) fn note_attempt(&self, route: Route, position: u128, response: ResponseKind, was_parked: bool) -> bool {
         let Some(watched) = self.watched_route(route) else {
             return false;
         };
 
         let mut backlog = watched.backlog.lock();
-        let has_second_chance = backlog.note_attempt(position, reception, was_parked);
+        let should_retry_soon = backlog.note_attempt(position, response, was_parked);
         if backlog.is_sweeping() {
             self.sweep_started.notify_one();
         }
-        has_second_chance
+        should_retry_soon
     }
 
     /// Completes when it is time for the next waves, which is never while no route is being swept.
@@ -118,13 +118,11 @@ impl Recovery {
         Ok(None)
     }
 
-    /// Tests whether failing receivers work again, by making single parked runs (runs whose next retry is far away) due
-    /// now as probes.
+    /// Tests whether failing receivers work again, by retrying a few of their runs now as probes.
     ///
-    /// Runs are grouped by route: one flow, one host and similar paths. Runs that have failed while others of their
-    /// route succeeded may be broken themselves, and say little about the receiver. So they form a second cohort, which
-    /// is probed separately.
-    pub(crate) async fn round(&self, now_ms: u64) -> Result<(), StoreError> {
+    /// The candidates are the parked runs, whose next retry is far away. They are grouped by route, which stands for
+    /// one endpoint of a receiver. The caller repeats this at intervals, and each call is one round.
+    pub(crate) async fn probe_receivers(&self, now_ms: u64) -> Result<(), StoreError> {
         let groups = self.led_groups();
         let leaderships = groups
             .iter()
@@ -138,18 +136,12 @@ impl Recovery {
         self.update_watched_routes(&routes_with_parked_runs);
 
         for route in self.watched_routes() {
-            // A run that was woken earlier yields no result if it has since been deleted, paused or moved away.
-            self.stop_awaiting_abandoned_runs(&route).await?;
-            let mut backlog = route.backlog.lock();
-            if has_new_groups {
-                // Runs are retried oldest first, and a newly led group may have runs older than those already retried.
-                backlog.note_overlooked_runs();
-            }
-            backlog.begin_round();
+            self.begin_round_of(&route, has_new_groups).await?;
         }
 
         let mut probes = Vec::new();
         for route in &routes_with_parked_runs {
+            // Runs that have failed while others succeeded may be broken themselves, so they get a separate probe.
             for cohort in Cohort::ALL {
                 probes.extend(self.choose_probe(route, cohort, now_ms).await?);
             }
@@ -158,37 +150,52 @@ impl Recovery {
         Ok(())
     }
 
-    /// For each receiver that works again, wakes the next wave of the runs that wait for a distant retry, by making
-    /// them due now. Returns whether any receiver was ready for a wave.
+    /// Prepares a route for a new round of probes. `has_new_groups` means that this node has become the leader of
+    /// another Raft group since the last round.
+    async fn begin_round_of(&self, route: &WatchedRoute, has_new_groups: bool) -> Result<(), StoreError> {
+        self.stop_awaiting_abandoned_runs(route).await?;
+
+        let mut backlog = route.backlog.lock();
+        if has_new_groups {
+            // Runs are retried oldest first, and a newly led group may have runs older than those already retried.
+            backlog.note_overlooked_runs();
+        }
+        backlog.begin_round();
+        Ok(())
+    }
+
+    /// For each receiver that works again, makes the next batch (wave) of its failed runs due now, ahead of their
+    /// backoff. Returns whether any receiver was ready for a wave.
     ///
     /// `queued_in` returns how many runs already wait for a flow's limits, which makes its wave smaller.
-    pub(crate) async fn waves(&self, now_ms: u64, queued_in: impl Fn(Target) -> usize) -> Result<bool, StoreError> {
+    pub(crate) async fn wake_next_waves(
+        &self,
+        now_ms: u64,
+        queued_in: impl Fn(Target) -> usize,
+    ) -> Result<bool, StoreError> {
         let groups = self.led_groups();
-        let mut has_advanced = false;
+        let mut was_any_ready = false;
         let mut runs = Vec::new();
         for watched in self.watched_routes() {
             let queued = queued_in(watched.flow);
             // Runs that have failed although the receiver worked form a separate cohort, with waves of its own.
             for cohort in Cohort::ALL {
-                let next = watched.backlog.lock().next_wave(cohort, queued);
-                let Some((scan, size)) = next else { continue };
+                let next_wave = watched.backlog.lock().next_wave(cohort, queued);
+                let Some((scan, size)) = next_wave else { continue };
 
                 let wave = index::read(&groups, watched.route, &scan, size).await?;
                 watched.backlog.lock().record_wave(cohort, &wave, now_ms);
                 runs.extend(wave);
-                has_advanced = true;
+                was_any_ready = true;
             }
         }
 
         self.wake(runs, now_ms).await;
-        Ok(has_advanced)
+        Ok(was_any_ready)
     }
 
-    /// Updates which routes (receiver endpoints) are watched, so that their failed runs can be retried ahead of their
-    /// backoff once the receiver works again.
-    ///
-    /// The `current` routes, which have such runs, are all watched. Any other route is forgotten, unless its early
-    /// retries are still under way. A namespace keeps only a bounded number of those.
+    /// Updates which routes (receiver endpoints) are watched for a recovery. `current` are the routes whose failed runs
+    /// wait for a distant retry. Routes that were watched before keep their state.
     fn update_watched_routes(&self, current: &[RouteWithParkedRuns]) {
         let mut routes = self.routes.lock();
         let mut previous = std::mem::take(&mut *routes);
@@ -200,6 +207,7 @@ impl Recovery {
             routes.insert(route, watched);
         }
 
+        // Forget the other routes, except for a bounded number whose early retries are still under way.
         let mut kept_by_namespace = BTreeMap::<u64, usize>::new();
         for (route, watched) in previous {
             let is_under_way = watched.backlog.lock().has_early_retries_under_way();
@@ -239,28 +247,24 @@ impl Recovery {
         Ok(live.is_some_and(|live| live.attempts == run.attempts && !state.must_stay(live)))
     }
 
-    /// Chooses one of a receiver endpoint's parked runs (failed runs whose next retry is far away) to retry now, as a
-    /// test of whether the other runs of its `cohort` would succeed. `None` if the cohort needs no test or has no
-    /// suitable run.
-    ///
-    /// Runs that failed while others succeeded form a separate cohort, because they may need a fix of their own.
+    /// Chooses one of the endpoint's failed runs to retry now, as a test of whether the others would succeed too.
+    /// Considers only the runs in `cohort`. Returns `None` if they need no test, or none of them is suitable.
     async fn choose_probe(
         &self,
         endpoint: &RouteWithParkedRuns,
         cohort: Cohort,
         now_ms: u64,
     ) -> Result<Option<ParkedRun>, StoreError> {
-        let Some(recovery_state) = self.watched_route(endpoint.route) else {
+        let Some(watched) = self.watched_route(endpoint.route) else {
             return Ok(None);
         };
 
-        // An index lists the parked runs by due time. Some runs always fail, so vary where to look first: at the oldest
-        // run, at the newest, or in between, sometimes at a random offset.
+        // Some runs always fail, so the search starts at varying places among the runs, sometimes at a random one.
         let random_offset = (u128::from(self.entropy.next_u64()) << 64) | u128::from(self.entropy.next_u64());
-        let ranges_by_preference = recovery_state.backlog.lock().probe_scans(cohort, random_offset);
-        for range in ranges_by_preference {
-            let candidates = index::read(&endpoint.groups, endpoint.route, &range, PROBE_CANDIDATES).await?;
-            let probe = recovery_state.backlog.lock().pick_probe(cohort, &candidates, now_ms);
+        let scans_by_preference = watched.backlog.lock().probe_scans(cohort, random_offset);
+        for scan in scans_by_preference {
+            let candidates = index::read(&endpoint.groups, endpoint.route, &scan, PROBE_CANDIDATES).await?;
+            let probe = watched.backlog.lock().pick_probe(cohort, &candidates, now_ms);
             if probe.is_some() {
                 return Ok(probe);
             }
@@ -284,10 +288,8 @@ impl Recovery {
         futures_util::future::join_all(commits).await;
     }
 
-    /// Wakes failed runs that wait for a distant retry: brings their retries forward to `at_ms`, with one log entry.
-    ///
-    /// The caller has already noted that it awaits the results of those retries. For each run that could not be woken,
-    /// this removes the note, because no result will come.
+    /// Brings the retries of `runs` forward to `at_ms`, with one log entry. Stops awaiting the results of the runs for
+    /// which that fails.
     async fn wake_in_group(&self, group: GroupId, runs: &[ParkedRun], at_ms: u64) {
         let mut ops = EncodedOps::default();
         for &run in runs {
@@ -297,19 +299,24 @@ impl Recovery {
 
         for (index, run) in runs.iter().enumerate() {
             let reply = replies.get(index);
-            if reply == Some(&Reply::Done) {
-                continue;
+            if reply != Some(&Reply::Done) {
+                self.note_failed_wake(run, reply);
             }
-            let Some(recovery_state) = self.watched_route(run.route) else {
-                continue;
-            };
+        }
+    }
 
-            let mut backlog = recovery_state.backlog.lock();
-            backlog.stop_awaiting(run);
-            if reply.is_none() {
-                // The entry may not have been committed, so make sure that the run is considered again later.
-                backlog.note_overlooked_runs();
-            }
+    /// Stops awaiting the result of a run whose retry could not be brought forward. `reply` is the group's refusal, or
+    /// `None` if it is unknown whether the log entry was committed.
+    fn note_failed_wake(&self, run: &ParkedRun, reply: Option<&Reply>) {
+        let Some(watched) = self.watched_route(run.route) else {
+            return;
+        };
+
+        let mut backlog = watched.backlog.lock();
+        backlog.stop_awaiting(run);
+        if reply.is_none() {
+            // The run may still be waiting, so make sure that it is considered again later.
+            backlog.note_overlooked_runs();
         }
     }
 

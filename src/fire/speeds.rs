@@ -38,19 +38,27 @@ pub(crate) struct Responded {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Speeds(FastMap<Target, FlowMeasurements>);
+pub(crate) struct Speeds {
+    flows: FastMap<Target, FlowMeasurements>,
+}
 
 #[derive(Debug, Default)]
 struct FlowMeasurements {
     namespace: Box<str>,
     last_used: Duration,
     speed: Option<Speed>,
-    /// The start of the current backlog, and the runs sent since.
-    backlog: Option<(Duration, u64)>,
+    backlog: Option<Backlog>,
     unreachable: Option<(u64, Reason)>,
     connect_limit: Option<usize>,
     /// The learned size limit for batches, in bytes, and its expiry time.
     batch_bytes: Option<(usize, Duration)>,
+}
+
+/// A stretch of time in which a flow has always had runs waiting.
+#[derive(Debug)]
+struct Backlog {
+    began: Duration,
+    runs_sent: u64,
 }
 
 impl Speeds {
@@ -58,12 +66,13 @@ impl Speeds {
     ///
     /// Also marks the receiver as reachable, and stores `connect_limit`, the sender's adaptive limit on concurrent
     /// requests to it.
-    pub(crate) fn note_response(&mut self, target: Target, namespace: &str, response: Responded) {
+    pub(crate) fn note_response(&mut self, flow_key: Target, namespace: &str, response: Responded) {
         let ended = response.began + response.took;
-        let flow = self.flow(target, namespace, ended);
+        let flow = self.flow(flow_key, namespace, ended);
         flow.unreachable = None;
         flow.connect_limit = response.connect_limit;
 
+        // The response time is an exponential moving average, which starts at the first measurement.
         let took_us = micros(response.took);
         let speed = flow.speed.get_or_insert(Speed {
             response_us: took_us,
@@ -71,17 +80,20 @@ impl Speeds {
         });
         speed.response_us = (speed.response_us * (SMOOTHING - 1) + took_us) / SMOOTHING;
 
-        // Without a backlog, the throughput says nothing about how fast the target could be.
+        // Without a backlog, the throughput says nothing about how fast the receiver could be.
         if !response.has_backlog {
             flow.backlog = None;
             return;
         }
 
-        let (backlog_began, runs_sent) = flow.backlog.get_or_insert((response.began, 0));
-        *runs_sent += response.runs;
-        if *runs_sent >= BACKLOG_RUNS_MIN {
-            let elapsed_us = micros(ended.saturating_sub(*backlog_began));
-            speed.runs_per_s = (*runs_sent * 1_000_000).checked_div(elapsed_us);
+        let backlog = flow.backlog.get_or_insert(Backlog {
+            began: response.began,
+            runs_sent: 0,
+        });
+        backlog.runs_sent += response.runs;
+        if backlog.runs_sent >= BACKLOG_RUNS_MIN {
+            let elapsed_us = micros(ended.saturating_sub(backlog.began));
+            speed.runs_per_s = (backlog.runs_sent * 1_000_000).checked_div(elapsed_us);
         }
     }
 
@@ -115,35 +127,35 @@ impl Speeds {
     }
 
     pub(crate) fn batch_bytes(&self, target: Target, now: Duration) -> Option<usize> {
-        let (bytes, until) = self.0.get(&target)?.batch_bytes?;
+        let (bytes, until) = self.flows.get(&target)?.batch_bytes?;
         (now < until).then_some(bytes)
     }
 
     pub(crate) fn learned(&self, target: Target, now: Duration) -> Option<LearnedLimits> {
         Some(LearnedLimits::new(
-            self.0.get(&target)?.connect_limit?,
+            self.flows.get(&target)?.connect_limit?,
             self.batch_bytes(target, now),
         ))
     }
 
     pub(crate) fn speed(&self, target: Target) -> Option<Speed> {
-        self.0.get(&target)?.speed
+        self.flows.get(&target)?.speed
     }
 
     pub(crate) fn unreachable(&self, target: Target, now_ms: u64) -> Option<(u64, Reason)> {
-        (self.0.get(&target)?.unreachable).filter(|(at_ms, _)| at_ms.abs_diff(now_ms) < UNREACHABLE_MS)
+        (self.flows.get(&target)?.unreachable).filter(|(at_ms, _)| at_ms.abs_diff(now_ms) < UNREACHABLE_MS)
     }
 
     pub(crate) fn count_unreachable(&self, now_ms: u64) -> usize {
-        let unreachable = self.0.keys().filter_map(|target| self.unreachable(*target, now_ms));
+        let unreachable = self.flows.keys().filter_map(|target| self.unreachable(*target, now_ms));
         unreachable.count()
     }
 
     fn flow(&mut self, target: Target, namespace: &str, now: Duration) -> &mut FlowMeasurements {
-        if self.0.len() >= WATCHED_FLOWS_MAX && !self.0.contains_key(&target) {
+        if self.flows.len() >= WATCHED_FLOWS_MAX && !self.flows.contains_key(&target) {
             self.make_room();
         }
-        let flow = self.0.entry(target).or_insert_with(|| FlowMeasurements {
+        let flow = self.flows.entry(target).or_insert_with(|| FlowMeasurements {
             namespace: namespace.into(),
             ..FlowMeasurements::default()
         });
@@ -154,24 +166,24 @@ impl Speeds {
     /// Evicts an eighth of the flows, starting with the least recently used flows of the namespaces that have the most.
     fn make_room(&mut self) {
         let mut by_last_use: Vec<_> = self
-            .0
+            .flows
             .iter()
-            .map(|(target, flow)| (flow.last_used, *target, &*flow.namespace))
+            .map(|(flow_key, flow)| (flow.last_used, *flow_key, &*flow.namespace))
             .collect();
         by_last_use.sort_unstable();
 
         // Number each namespace's flows from the most recently used. The highest numbers are evicted first.
         let mut counts = BTreeMap::<&str, usize>::new();
         let mut eviction_order = Vec::with_capacity(by_last_use.len());
-        for (last_used, target, namespace) in by_last_use.into_iter().rev() {
-            let count = counts.entry(namespace).or_default();
-            *count += 1;
-            eviction_order.push((std::cmp::Reverse(*count), last_used, target));
+        for (last_used, flow_key, namespace) in by_last_use.into_iter().rev() {
+            let number = counts.entry(namespace).or_default();
+            *number += 1;
+            eviction_order.push((std::cmp::Reverse(*number), last_used, flow_key));
         }
         eviction_order.sort_unstable();
 
-        for (.., target) in eviction_order.into_iter().take(WATCHED_FLOWS_MAX / 8) {
-            self.0.remove(&target);
+        for (.., flow_key) in eviction_order.into_iter().take(WATCHED_FLOWS_MAX / 8) {
+            self.flows.remove(&flow_key);
         }
     }
 }
@@ -233,6 +245,6 @@ mod tests {
         for n in 1..5_000_u16 {
             speeds.note_response(Target(u128::from(n).to_be_bytes()), "b", response(n.into(), false));
         }
-        assert!(speeds.speed(FLOW).is_some() && speeds.0.len() <= WATCHED_FLOWS_MAX);
+        assert!(speeds.speed(FLOW).is_some() && speeds.flows.len() <= WATCHED_FLOWS_MAX);
     }
 }

@@ -40,6 +40,9 @@ const OVERDUE_SEARCH_MS: u64 = 60_000;
 /// Number of index rows that one read from the store returns.
 const PAGE: usize = 1_024;
 
+/// Sorts before all other task keys.
+const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
+
 type Timer = (u64, TaskKey);
 
 pub struct TestClock {
@@ -72,9 +75,35 @@ struct WorkSnapshot {
     has_unqueued_runs: bool,
 }
 
+/// The work that makes no progress, and for which an advance of the clock therefore no longer waits.
+struct StalledWork<'a> {
+    timers: &'a mut BTreeSet<Timer>,
+    /// The tasks whose running jobs have outlasted `job_timeout`.
+    jobs: BTreeSet<TaskKey>,
+    job_timeout: Duration,
+}
+
+impl StalledWork<'_> {
+    /// Marks the timers and jobs in `work` as stalled if nothing has changed for too long. Forgets finished jobs.
+    fn update(&mut self, work: &WorkSnapshot, unchanged_for: Duration) {
+        if unchanged_for > STUCK_AFTER {
+            self.timers.clone_from(&work.due);
+        }
+        if unchanged_for > self.job_timeout {
+            self.jobs.clone_from(&work.jobs);
+        }
+        self.jobs.retain(|key| work.jobs.contains(key));
+    }
+
+    /// Whether all due timers and running jobs in `work` are stalled, so that there is nothing left to wait for.
+    fn includes_all(&self, work: &WorkSnapshot) -> bool {
+        work.due.is_subset(self.timers) && work.jobs.is_subset(&self.jobs)
+    }
+}
+
 impl TestClock {
-    /// Advances the clock to `goal`, sending each attempt and finally `Done` to `events`. Stops early if the receiver
-    /// is dropped.
+    /// Advances the clock to `goal`, sending each attempt and finally `Done` to `events`. Stops early if that channel
+    /// is closed.
     ///
     /// The clock stops at each time at which something is due, until that work is done. A stop waits for running jobs
     /// until nothing has changed for `job_timeout` of real time.
@@ -94,45 +123,56 @@ impl TestClock {
         };
         self.wait_for_calendar_changes(&events).await?;
 
-        let mut stalled_jobs = BTreeSet::new();
+        let mut stalled = StalledWork {
+            timers: &mut stuck,
+            jobs: BTreeSet::new(),
+            job_timeout,
+        };
         let mut next_overdue_search_ms = 0;
         loop {
             let is_at_goal = self.clock.wall_ms() >= end_ms;
-            let next_due_ms = self
-                .wait_until_idle(&mut stuck, &mut stalled_jobs, job_timeout, is_at_goal, &events)
-                .await?;
+            let next_due_ms = self.wait_until_idle(&mut stalled, is_at_goal, &events).await?;
 
-            // Starting a period or waking a parked run makes more work due at the present time.
-            let (has_changed, alert_ms) = check_now(&self.groups, self.clock.wall_ms()).await?;
-            if has_changed {
+            // Start the periods whose parent tasks are done, and retry the failed runs whose receivers work again.
+            // Either makes more work due at the present time, which must finish before the clock moves.
+            let periods = check_now(&self.groups, self.clock.wall_ms()).await?;
+            if periods.has_changed {
                 continue;
             }
-            let recovery_ms = self.dispatcher.recover_now(began_ms).await?;
-            if recovery_ms == Some(self.clock.wall_ms()) && !events.is_closed() {
+            let next_recovery_ms = self.dispatcher.recover_now(began_ms).await?;
+            let may_have_new_retries = next_recovery_ms == Some(self.clock.wall_ms());
+            if may_have_new_retries && !events.is_closed() {
                 continue;
             }
 
             // The clock's next stop is the earliest time at which anything happens.
-            let upcoming = [next_due_ms, alert_ms, recovery_ms];
-            let mut next_ms = upcoming.into_iter().flatten().fold(end_ms, u64::min);
-            if is_at_goal || next_ms >= next_overdue_search_ms {
+            let upcoming = [next_due_ms, periods.next_alert_ms, next_recovery_ms];
+            let mut next_stop_ms = upcoming.into_iter().flatten().fold(end_ms, u64::min);
+            // Work that becomes overdue needs a stop too, but searching for it at every stop would be slow.
+            if is_at_goal || next_stop_ms >= next_overdue_search_ms {
                 let now_ms = self.clock.wall_ms();
-                let overdue_ms = report_now(&self.groups, &self.surveys, now_ms, next_ms.max(now_ms)).await?;
-                let overdue_ms = overdue_ms.unwrap_or(u64::MAX);
-                next_ms = next_ms.min(overdue_ms);
-                next_overdue_search_ms = overdue_ms.min(now_ms + OVERDUE_SEARCH_MS);
+                let next_overdue_ms = self.alert_overdue_work(now_ms, next_stop_ms).await?;
+                next_stop_ms = next_stop_ms.min(next_overdue_ms);
+                next_overdue_search_ms = next_overdue_ms.min(now_ms + OVERDUE_SEARCH_MS);
             }
 
             if is_at_goal || events.is_closed() {
                 break;
             }
             let Some(frozen) = self.clock.frozen() else { break };
-            frozen.advance_to(next_ms);
+            frozen.advance_to(next_stop_ms);
         }
 
         let at = Timestamp::from_millis(self.clock.wall_ms());
         drop(events.send(AdvanceEvent::Done { at }).await);
         Ok(())
+    }
+
+    /// Raises alerts for the work that is overdue now, before the clock jumps to `next_stop_ms`. Returns the next time
+    /// at which more work becomes overdue, or `u64::MAX` if there is none.
+    async fn alert_overdue_work(&self, now_ms: u64, next_stop_ms: u64) -> Result<u64, StoreError> {
+        let next_overdue_ms = report_now(&self.groups, &self.surveys, now_ms, next_stop_ms.max(now_ms)).await?;
+        Ok(next_overdue_ms.unwrap_or(u64::MAX))
     }
 
     /// Runs `work` while no advance is under way, so that it sees no run that is due but not attempted yet.
@@ -152,15 +192,14 @@ impl TestClock {
         Ok(())
     }
 
-    /// Waits until the node is idle at the current clock time, and returns the next due time, if any.
+    /// Waits until the node has done the work that is due at the current clock time, and sends its attempts to
+    /// `events`. Returns the next due time, if any.
     ///
-    /// Work that makes no progress is not awaited again: `stuck` collects such timers, and `stalled_jobs` the tasks
-    /// whose jobs outlast `job_timeout`. Removal of expired tasks is awaited only if the clock `is_at_goal`.
+    /// Work that makes no progress is added to `stalled`, and is not awaited again. The removal of expired tasks is
+    /// awaited only if the clock `is_at_goal`.
     async fn wait_until_idle(
         &self,
-        stuck: &mut BTreeSet<Timer>,
-        stalled_jobs: &mut BTreeSet<TaskKey>,
-        job_timeout: Duration,
+        stalled: &mut StalledWork<'_>,
         is_at_goal: bool,
         events: &mpsc::Sender<AdvanceEvent>,
     ) -> Result<Option<u64>, StoreError> {
@@ -168,15 +207,10 @@ impl TestClock {
         let mut previous = WorkSnapshot::default();
 
         loop {
-            let mut current = WorkSnapshot::default();
-            for group in self.groups.with_tasks() {
-                self.windows.of(group.id()).wake();
-                self.add_timers(&group, is_at_goal, &mut current)?;
-                current.add_jobs(&group)?;
-            }
+            let current = self.wake_groups_and_take_snapshot(is_at_goal)?;
 
-            // Check whether the dispatcher is active only after reading the due index. A run is removed from the index
-            // only while the dispatcher is active, so this order misses no run.
+            // Check the dispatcher only after taking the snapshot. A run's timer is removed only while the dispatcher
+            // is active, so every unfinished run shows up in one of the two.
             let is_idle = self.dispatcher.idle().now_or_never().is_some();
             let attempts = self.observed.take();
             let is_quiet = is_idle && attempts.is_empty();
@@ -188,23 +222,15 @@ impl TestClock {
                 drop(events.send(AdvanceEvent::Attempt(attempt)).await);
             }
 
-            // Stop waiting for timers and jobs that make no progress.
             let unchanged_for = self.clock.monotonic().saturating_sub(changed_at);
-            if unchanged_for > STUCK_AFTER {
-                stuck.clone_from(&current.due);
-            }
-            if unchanged_for > job_timeout {
-                stalled_jobs.clone_from(&current.jobs);
-            }
-            stalled_jobs.retain(|key| current.jobs.contains(key));
+            stalled.update(&current, unchanged_for);
 
             // Trust the next due time only if two consecutive snapshots agree on it, because a write may have been
             // committed while the first was being taken.
-            let is_stable =
-                current.next_ms == previous.next_ms && (!current.has_unqueued_runs || unchanged_for > STUCK_AFTER);
-            let is_settled =
-                is_quiet && is_stable && current.due.is_subset(stuck) && current.jobs.is_subset(stalled_jobs);
-            if is_settled || events.is_closed() {
+            let is_next_due_time_stable = current.next_ms == previous.next_ms;
+            let awaits_queueing = current.has_unqueued_runs && unchanged_for <= STUCK_AFTER;
+            let is_done = is_quiet && is_next_due_time_stable && !awaits_queueing && stalled.includes_all(&current);
+            if is_done || events.is_closed() {
                 return Ok(current.next_ms);
             }
 
@@ -213,22 +239,37 @@ impl TestClock {
         }
     }
 
-    /// Adds the group's due timers and its next due time to the snapshot. Timers that remove expired tasks count only
-    /// with `awaits_expiry`, and only once they are due.
-    fn add_timers(&self, group: &Group, awaits_expiry: bool, snapshot: &mut WorkSnapshot) -> Result<(), StoreError> {
-        let store = group.store();
-        let now_ms = self.clock.wall_ms();
+    /// Prompts every group to look for due runs, and returns the due timers, running jobs and next due time of all.
+    /// Timers that remove expired tasks count only with `awaits_expiry`.
+    fn wake_groups_and_take_snapshot(&self, awaits_expiry: bool) -> Result<WorkSnapshot, StoreError> {
+        let mut snapshot = WorkSnapshot::default();
+        for group in self.groups.with_tasks() {
+            self.windows.of(group.id()).wake();
+            let now_ms = self.clock.wall_ms();
 
-        // Ask the window (the group's in-memory timers) as well as the stored due index, because only the window knows
-        // the new times of postponed runs.
-        let window = self.windows.of(group.id());
-        match window.with(|window| window.next_due_ms()).flatten() {
-            Some(at_ms) if at_ms <= now_ms => snapshot.has_unqueued_runs = true,
-            Some(at_ms) => snapshot.note_due_time(at_ms),
-            None => {}
+            // The stored timers are not enough, because only the in-memory ones have the new times of postponed runs.
+            let window = self.windows.of(group.id());
+            match window.with(|window| window.next_due_ms()).flatten() {
+                Some(at_ms) if at_ms <= now_ms => snapshot.has_unqueued_runs = true,
+                Some(at_ms) => snapshot.note_due_time(at_ms),
+                None => {}
+            }
+
+            snapshot.add_stored_timers(&group, awaits_expiry, now_ms)?;
+            snapshot.add_jobs(&group)?;
         }
+        Ok(snapshot)
+    }
+}
 
-        let mut next_page = Some((store.low_water_ms(), TaskKey([0; 16])));
+impl WorkSnapshot {
+    /// Adds the group's stored timers that are due by `now_ms`, and notes the time of the first later one. Timers that
+    /// remove expired tasks count only with `awaits_expiry`, and only once they are due.
+    fn add_stored_timers(&mut self, group: &Group, awaits_expiry: bool, now_ms: u64) -> Result<(), StoreError> {
+        let store = group.store();
+        let no_timer_before_ms = store.low_water_ms();
+
+        let mut next_page = Some((no_timer_before_ms, LOWEST_KEY));
         while let Some(from) = next_page {
             // Read one extra row, at which the next page starts.
             let page = store.dues_bounded(from, u64::MAX, PAGE + 1)?;
@@ -241,18 +282,17 @@ impl TestClock {
                     continue;
                 }
                 if is_future {
-                    snapshot.note_due_time(at_ms);
+                    // Timers are sorted by time, so no later one is due.
+                    self.note_due_time(at_ms);
                     return Ok(());
                 }
-                snapshot.due.insert((at_ms, key));
+                self.due.insert((at_ms, key));
             }
         }
 
         Ok(())
     }
-}
 
-impl WorkSnapshot {
     fn note_due_time(&mut self, at_ms: u64) {
         if self.next_ms.is_none_or(|next_ms| at_ms < next_ms) {
             self.next_ms = Some(at_ms);

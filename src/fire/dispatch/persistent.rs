@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Ended, Fired};
-use crate::recovery::{ROUND_INTERVAL_MS, Reception};
+use crate::recovery::{ROUND_INTERVAL_MS, ResponseKind};
 use xcron_core::features::recovery::{park, route_of};
 use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::task::parked::{ParkedRun, is_unavailable, position_of};
@@ -72,7 +72,7 @@ impl Dispatcher {
                 biased;
                 () = &mut next_round => {
                     if let Some(now_ms) = self.now_ms_if_runs_may_start() {
-                        self.0.recovery.round(now_ms).await?;
+                        self.0.recovery.probe_receivers(now_ms).await?;
                     }
                     next_round.set(tokio::time::sleep(interval));
                 }
@@ -113,7 +113,7 @@ impl Dispatcher {
             return Ok(Some(next_round_ms));
         }
 
-        self.0.recovery.round(now_ms).await?;
+        self.0.recovery.probe_receivers(now_ms).await?;
         Ok(Some(now_ms))
     }
 
@@ -125,7 +125,7 @@ impl Dispatcher {
             let (waiting, _) = self.0.queues.lock().counts(flow);
             waiting + held.get(&flow).map_or(0, |held| held.count)
         };
-        self.0.recovery.waves(now_ms, queued).await
+        self.0.recovery.wake_next_waves(now_ms, queued).await
     }
 
     /// The wall time, or `None` while this node may not start attempts.
@@ -139,11 +139,11 @@ impl Dispatcher {
 }
 
 /// Classifies an attempt by what it says about the health of its receiver.
-fn classify_response(record: &Settle) -> Reception {
+fn classify_response(record: &Settle) -> ResponseKind {
     match record.result {
         // `DeliveredLast` is a success with which the receiver also ends the task.
-        AttemptResult::Delivered | AttemptResult::DeliveredLast => Reception::Success,
-        _ if is_unavailable(record.reason) => Reception::Unavailable,
-        _ => Reception::ErrorResponse,
+        AttemptResult::Delivered | AttemptResult::DeliveredLast => ResponseKind::Success,
+        _ if is_unavailable(record.reason) => ResponseKind::Unavailable,
+        _ => ResponseKind::ErrorResponse,
     }
 }

@@ -111,67 +111,57 @@ impl Leader {
     async fn work(&self) -> Result<Infallible, StoreError> {
         // The directory holds the cluster-wide settings, including the calendars. Each group stores copies of those.
         let mut settings_updates = self.parts.directory.clone();
-        let mut sweeps = sweep::Sweeps::default();
+        let mut rescheduler = sweep::Rescheduler::default();
         let mut warnings = expiry::ExpiryWarnings::default();
 
         loop {
             let settings = settings_updates.borrow_and_update().clone().unwrap_or_default();
             let copies = stored_calendars(&self.group).await?;
 
-            let mut has_recent_change = self.sync_calendars(&settings, &copies).await?;
+            let has_proposed_updates = self.sync_calendars(&settings, &copies).await?;
+
             let now_ms = self.parts.trusted_clock.best_ms();
             for copy in copies.values() {
-                warnings.warn(self, copy, now_ms).await?;
-                has_recent_change |= now_ms < copy.calendar.since_ms + RECENT_CHANGE_MS;
+                warnings.warn_if_expiring(self, copy, now_ms).await?;
             }
 
             // Reschedule the tasks of changed calendars one page at a time, without a pause between pages.
-            let has_more_tasks = sweeps.advance(self, &copies).await?;
+            let has_more_tasks = rescheduler.reschedule_next_pages(self, &copies).await?;
             if has_more_tasks {
                 continue;
             }
 
-            let expects_work = has_recent_change || sweeps.needs_another_scan();
+            // Poll more often after a change, because runs in progress may still store due times from the old calendar.
+            let has_recent_change = copies
+                .values()
+                .any(|copy| now_ms < copy.calendar.since_ms + RECENT_CHANGE_MS);
+            let expects_work = has_proposed_updates || has_recent_change || rescheduler.needs_another_scan();
             let interval = self.parts.poll_interval(expects_work);
             wait_for_change(&mut settings_updates, &settings, interval).await;
         }
     }
 
-    /// Copies calendar changes from the directory (the replicated cluster settings) into this Raft group, and removes
-    /// deleted calendars that no task uses. `copies` are the calendars that the group stores now. Returns whether any
-    /// update was proposed.
+    /// Brings this Raft group's `copies` of the calendars in line with the cluster-wide `directory`. Returns whether it
+    /// has proposed to add or change a copy, or to mark one as deleted.
+    ///
+    /// A deleted calendar is first only marked as deleted, and is removed once no task uses it.
     async fn sync_calendars(
         &self,
         directory: &Directory,
         copies: &BTreeMap<String, CalendarCopy>,
     ) -> Result<bool, StoreError> {
-        let mut updates = Vec::new();
-        for (key, calendar) in &directory.calendars {
-            let stored_version = copies.get(key).map_or(0, |copy| copy.calendar.version);
-            if stored_version < calendar.version {
-                updates.push(CalendarUpdate {
-                    key: key.clone(),
-                    version: calendar.version,
-                    days: Some(calendar.days.clone()),
-                });
-            }
-        }
+        let mut updates = updates_for_outdated_copies(directory, copies);
 
         for (key, copy) in copies {
             if directory.calendars.contains_key(key) {
                 continue;
             }
 
-            let id = CalendarId::of_key(key);
-            let version = copy.calendar.version;
             if copy.is_deleted {
-                let (tasks, next_page) = self.tasks_of(id, FIRST_PAGE)?;
-                if tasks.is_empty() && next_page.is_none() {
-                    self.propose(CalendarOp::Remove { id, version }).await;
-                }
-            } else if version < directory.calendar_version {
-                // Newer cluster settings lack this calendar, so mark it as deleted. Older settings would prove nothing,
-                // because they may not have it yet.
+                self.remove_calendar_if_unused(key, copy).await?;
+            } else if copy.calendar.version < directory.calendar_version {
+                // The directory is newer than the copy and lacks the calendar, so the calendar was deleted. An update
+                // without days marks it as such.
                 updates.push(CalendarUpdate {
                     key: key.clone(),
                     version: directory.calendar_version,
@@ -186,6 +176,17 @@ impl Leader {
             let _ = self.group.set_calendar(update, &self.parts.trusted_clock).await;
         }
         Ok(has_updates)
+    }
+
+    /// Removes the group's copy of a deleted calendar, unless a task may still use it.
+    async fn remove_calendar_if_unused(&self, key: &str, copy: &CalendarCopy) -> Result<(), StoreError> {
+        let id = CalendarId::of_key(key);
+        let (tasks, next_page) = self.tasks_of(id, FIRST_PAGE)?;
+        if tasks.is_empty() && next_page.is_none() {
+            let version = copy.calendar.version;
+            self.propose(CalendarOp::Remove { id, version }).await;
+        }
+        Ok(())
     }
 
     /// Returns one page of the tasks that use a calendar, and the position of the next page, if any.
@@ -208,6 +209,22 @@ impl Leader {
     async fn propose(&self, op: CalendarOp) {
         self.group.commit(Op::Calendar(Box::new(op))).await;
     }
+}
+
+/// Returns an update for each calendar in `directory` whose copy is missing or has an older version.
+fn updates_for_outdated_copies(directory: &Directory, copies: &BTreeMap<String, CalendarCopy>) -> Vec<CalendarUpdate> {
+    let mut updates = Vec::new();
+    for (key, calendar) in &directory.calendars {
+        let stored_version = copies.get(key).map_or(0, |copy| copy.calendar.version);
+        if stored_version < calendar.version {
+            updates.push(CalendarUpdate {
+                key: key.clone(),
+                version: calendar.version,
+                days: Some(calendar.days.clone()),
+            });
+        }
+    }
+    updates
 }
 
 /// Waits until the calendars or alert rules differ from those in `known`, or `interval` has passed.

@@ -23,6 +23,7 @@ use xcron_core::apply::View;
 use xcron_core::features::periods::due::review;
 use xcron_core::features::periods::ledger::{RestoredLedgers, Unmet};
 use xcron_core::features::periods::needs::{Judged, ParentAnswers, Question, judge};
+use xcron_core::op::Op;
 use xcron_core::secondary_index::{BLOCKED, Facet, UNCHECKED, WITH_OPEN_PERIOD, WITH_PERIOD};
 use xcron_core::task::TaskView;
 use xcron_runtime::failure::Failure;
@@ -45,6 +46,14 @@ const QUESTIONS_PER_NAMESPACE: usize = 4_096;
 
 /// A time in the past, which schedules a task's recheck for the next polling round.
 const AT_ONCE_MS: u64 = 0;
+
+/// The result of [`check_now`].
+pub(crate) struct PeriodCheck {
+    /// Whether the check has committed a change to any task.
+    pub(crate) has_changed: bool,
+    /// The next time at which a waiting period raises an alert.
+    pub(crate) next_alert_ms: Option<u64>,
+}
 
 pub struct PeriodParts {
     pub groups: Groups,
@@ -69,6 +78,10 @@ struct Leader {
     /// Times at which child tasks must be checked again, even if no parent has changed.
     rechecks: BTreeSet<(u64, TaskKey)>,
     silent_parents: SilentParents,
+    /// The applied log index at the last search for periods that no leader has checked.
+    searched_at_index: Option<u64>,
+    /// The applied log index at the last count of unfinished periods.
+    counted_at_index: Option<u64>,
 }
 
 #[derive(Default)]
@@ -97,63 +110,82 @@ fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
         watched: BTreeMap::new(),
         rechecks: BTreeSet::new(),
         silent_parents: SilentParents::default(),
+        searched_at_index: None,
+        counted_at_index: None,
     };
     Box::pin(leader.work())
 }
 
 impl Leader {
-    /// Checks the group's waiting periods and counts its unfinished ones, round after round, until the store fails.
+    /// Starts the group's waiting periods as they become ready, and updates the period metrics, until the store fails.
     ///
     /// A period is the day, week or month that a run processes. It waits until the task's parents, those in its
     /// `needs`, have finished the dates that it depends on.
     async fn work(mut self) -> Result<Infallible, StoreError> {
-        let store = self.group.store().clone();
+        self.schedule_initial_checks().await?;
 
-        // A new leader checks at once every task that waits for a parent (`BLOCKED`). After a restore, any task with
-        // periods may need an update.
-        let is_restored = RestoredLedgers::read(store.as_ref())?.epoch > 0;
-        let index = if is_restored { WITH_PERIOD } else { BLOCKED };
-        for key in tasks_in_index(&store, index).await? {
-            self.rechecks.insert((AT_ONCE_MS, key));
-        }
-
-        // The applied log index at the last scan and the last count. Neither is repeated until the index changes.
-        let mut scanned_at_index = None;
-        let mut counted_at_index = None;
         let mut round = 0;
         loop {
-            let applied_index = Some(self.group.applied_index());
+            let applied_index = self.group.applied_index();
 
-            // With the test clock, skip the checks here. The code that advances the clock calls `check_now` instead, so
-            // that it notices every period that starts.
+            // A frozen clock is the test clock. The code that advances it checks the periods itself, with `check_now`.
             let clock = &self.shared.parts.trusted_clock;
             if let Some(now_ms) = clock.wall_ms()
                 && !clock.is_frozen()
             {
-                let (mut parent_answers, mut tasks_to_check) = self.poll_parents(round).await;
-                tasks_to_check.extend(self.take_due_rechecks(now_ms));
-                if scanned_at_index != applied_index {
-                    scanned_at_index = applied_index;
-                    // Log entries may have added periods that no leader has checked yet.
-                    tasks_to_check.extend(tasks_in_index(&store, UNCHECKED).await?);
-                }
-
-                for chunk in Vec::from_iter(tasks_to_check).chunks(TASKS_AT_ONCE) {
-                    self.start_ready_periods(chunk, &mut parent_answers, now_ms).await?;
-                }
+                self.check_waiting_periods(round, applied_index, now_ms).await?;
             }
 
             if round % ROUNDS_PER_COUNT == 0 {
-                if counted_at_index != applied_index {
-                    counted_at_index = applied_index;
-                    self.count_open_periods().await?;
-                }
-                self.shared.publish_metrics();
+                self.update_metrics(applied_index).await?;
             }
 
             round += 1;
             tokio::time::sleep(INTERVAL).await;
         }
+    }
+
+    /// Schedules an immediate check of every task that waits for a parent, because a new leader watches none yet. After
+    /// a restore from a backup, schedules all tasks that have periods, because any of them may need an update.
+    async fn schedule_initial_checks(&mut self) -> Result<(), StoreError> {
+        let store = self.group.store();
+        let is_restored = RestoredLedgers::read(store.as_ref())?.epoch > 0;
+        let label = if is_restored { WITH_PERIOD } else { BLOCKED };
+
+        for key in tasks_in_index(store, label).await? {
+            self.rechecks.insert((AT_ONCE_MS, key));
+        }
+        Ok(())
+    }
+
+    /// Finds the tasks whose waiting periods may have become ready, and starts those that have. These are the tasks
+    /// whose parents have changed, those with a recheck due, and those with new periods.
+    async fn check_waiting_periods(&mut self, round: u64, applied_index: u64, now_ms: u64) -> Result<(), StoreError> {
+        let questions = self.select_questions_to_repeat(round);
+        let mut answers = self.ask_parents(questions).await;
+
+        let mut tasks_to_check = self.take_children_to_check(&answers, round);
+        tasks_to_check.extend(self.take_due_rechecks(now_ms));
+        // Only a new log entry can add periods that no leader has checked yet.
+        if self.searched_at_index != Some(applied_index) {
+            self.searched_at_index = Some(applied_index);
+            tasks_to_check.extend(tasks_in_index(self.group.store(), UNCHECKED).await?);
+        }
+
+        for chunk in Vec::from_iter(tasks_to_check).chunks(TASKS_AT_ONCE) {
+            self.start_ready_periods(chunk, &mut answers, now_ms).await?;
+        }
+        Ok(())
+    }
+
+    /// Publishes the metrics of unfinished periods. Counts them again only if a log entry has been applied since.
+    async fn update_metrics(&mut self, applied_index: u64) -> Result<(), StoreError> {
+        if self.counted_at_index != Some(applied_index) {
+            self.counted_at_index = Some(applied_index);
+            self.count_open_periods().await?;
+        }
+        self.shared.publish_metrics();
+        Ok(())
     }
 
     /// Removes the scheduled rechecks whose time has come, and yields their tasks.
@@ -164,10 +196,10 @@ impl Leader {
             .map(|(_, key)| key)
     }
 
-    /// Queries parent tasks about their periods. A parent that does not respond is omitted from the result, until it
-    /// has been silent long enough to count as an unmet dependency.
+    /// Asks parent tasks whether they have finished the periods that their children wait for.
     ///
-    /// In the result, `None` means that the parent has finished all the periods in question.
+    /// Each answer is `None` if the parent has finished them, and otherwise names the unmet dependency. A question
+    /// without a response is left out, until its parent has been silent for so long that it counts as unreachable.
     async fn ask_parents(&mut self, questions: Vec<Question>) -> ParentAnswers {
         let parts = &self.shared.parts;
         self.silent_parents.forget_unasked(parts.trusted_clock.best_ms());
@@ -189,16 +221,16 @@ impl Leader {
             if let Some(answer) = reply {
                 answers.insert(question, answer);
             } else if is_unreachable {
+                // An unreachable parent is an unmet dependency about which no details are known.
                 answers.insert(question, Some(Unmet::default()));
             }
         }
         answers
     }
 
-    /// Asks parent tasks again whether they have finished the periods (days, weeks or months of work) that their
-    /// children wait for, starting with the least recently asked questions. Returns the answers, and the child tasks
-    /// whose answer has changed.
-    async fn poll_parents(&mut self, round: u64) -> (ParentAnswers, BTreeSet<TaskKey>) {
+    /// Selects the questions to send to parent tasks again in this polling round, and marks them as asked. The least
+    /// recently asked go first.
+    fn select_questions_to_repeat(&mut self, round: u64) -> Vec<Question> {
         let mut questions = Vec::new();
         for namespace_questions in self.watched.values_mut() {
             let mut oldest_first = Vec::from_iter(namespace_questions);
@@ -213,8 +245,12 @@ impl Leader {
                 questions.push(question.clone());
             }
         }
-        let answers = self.ask_parents(questions).await;
+        questions
+    }
 
+    /// Returns the child tasks whose parent's answer has changed, and stops watching those questions. Checking the
+    /// children adds back the questions that are still needed.
+    fn take_children_to_check(&mut self, answers: &ParentAnswers, round: u64) -> BTreeSet<TaskKey> {
         // Occasionally recheck every waiting child task, even if its parent's answer is unchanged. This ends the
         // polling for children that were deleted, or whose periods a user has marked as resolved.
         let rechecks_all = round.is_multiple_of(ROUNDS_PER_FULL_CHECK);
@@ -222,7 +258,6 @@ impl Leader {
             rechecks_all || answers.get(question).is_some_and(|answer| *answer != watched.answer)
         };
 
-        // Stop watching these questions. Checking their children adds back those that are still needed.
         let mut children = BTreeSet::new();
         for namespace_questions in self.watched.values_mut() {
             for (_, watched) in namespace_questions.extract_if(.., needs_check) {
@@ -231,7 +266,7 @@ impl Leader {
         }
         self.watched.retain(|_, remaining| !remaining.is_empty());
 
-        (answers, children)
+        children
     }
 
     /// Starts the waiting periods of these tasks whose parents are done, and watches the parents of the others.
@@ -243,7 +278,45 @@ impl Leader {
         answers: &mut ParentAnswers,
         now_ms: u64,
     ) -> Result<(), StoreError> {
-        // Collect the open questions of all tasks first, so that each is asked only once.
+        let views = self.read_tasks_and_ask_parents(keys, answers, now_ms).await?;
+
+        let mut changed_keys = Vec::new();
+        let mut ops = Vec::new();
+        for view in views {
+            let key = view.task.id.key();
+            let decision = decide_periods(&self.group, &view, answers, now_ms)?;
+
+            for question in decision.blocked_by {
+                let answer = answers[&question].clone();
+                self.watch_question(view.task.id.namespace(), key, question, answer);
+            }
+
+            // Some parent has not responded, so try again in the next round.
+            if !decision.unanswered.is_empty() {
+                self.rechecks.insert((AT_ONCE_MS, key));
+            }
+            // A period that still waits at this time raises an alert.
+            if let Some(alert_ms) = decision.alert_ms {
+                self.rechecks.insert((alert_ms, key));
+            }
+            if let Some(op) = decision.op {
+                changed_keys.push(key);
+                ops.push(op);
+            }
+        }
+
+        self.commit_or_recheck(changed_keys, ops).await;
+        Ok(())
+    }
+
+    /// Reads those of the tasks that exist, and adds to `answers` what they still need to know from their parents.
+    async fn read_tasks_and_ask_parents(
+        &mut self,
+        keys: &[TaskKey],
+        answers: &mut ParentAnswers,
+        now_ms: u64,
+    ) -> Result<Vec<TaskView>, StoreError> {
+        // Collect the questions of all tasks first, so that each is asked only once.
         let mut views = Vec::new();
         let mut questions = BTreeSet::new();
         for key in keys {
@@ -256,45 +329,34 @@ impl Leader {
             views.push(view);
             tokio::task::yield_now().await;
         }
+
         answers.extend(self.ask_parents(Vec::from_iter(questions)).await);
+        Ok(views)
+    }
 
-        let mut changed_keys = Vec::new();
-        let mut ops = Vec::new();
-        for view in views {
-            let key = view.task.id.key();
-            let verdict = decide_periods(&self.group, &view, answers, now_ms)?;
+    /// Keeps asking a parent task the `question`, so that `child` is checked again when the `answer` changes.
+    fn watch_question(&mut self, namespace: &str, child: TaskKey, question: Question, answer: Option<Unmet>) {
+        let namespace_questions = self.watched.entry(namespace.to_owned()).or_default();
+        let watched = namespace_questions.entry(question).or_insert(WatchedQuestion {
+            answer,
+            ..WatchedQuestion::default()
+        });
+        watched.children.insert(child);
+    }
 
-            for question in verdict.blocked_by {
-                let answer = answers[&question].clone();
-                let namespace_questions = self.watched.entry(view.task.id.namespace().to_owned()).or_default();
-                let watched = namespace_questions.entry(question).or_insert(WatchedQuestion {
-                    answer,
-                    ..WatchedQuestion::default()
-                });
-                watched.children.insert(key);
-            }
-
-            // Some parent has not responded, so try again in the next round.
-            if !verdict.unanswered.is_empty() {
-                self.rechecks.insert((AT_ONCE_MS, key));
-            }
-            if let Some(alert_ms) = verdict.alert_ms {
-                self.rechecks.insert((alert_ms, key));
-            }
-            if let Some(op) = verdict.op {
-                changed_keys.push(key);
-                ops.push(op);
-            }
+    /// Commits `ops` concurrently, one for each task in `keys`. A task whose commit fails is checked again next round.
+    async fn commit_or_recheck(&mut self, keys: Vec<TaskKey>, ops: Vec<Op<'static>>) {
+        let mut commits = Vec::with_capacity(ops.len());
+        for op in ops {
+            commits.push(self.group.commit(op));
         }
-
-        let commits: Vec<_> = ops.into_iter().map(|op| self.group.commit(op)).collect();
         let results = join_all(commits).await;
-        for (key, is_committed) in changed_keys.into_iter().zip(results) {
+
+        for (key, is_committed) in keys.into_iter().zip(results) {
             if !is_committed {
                 self.rechecks.insert((AT_ONCE_MS, key));
             }
         }
-        Ok(())
     }
 
     /// Counts the group's unfinished periods and finds the oldest, for the metrics.
@@ -386,10 +448,9 @@ async fn tasks_in_index(store: &GroupStore, internal_label: u64) -> Result<Vec<T
     Ok(keys)
 }
 
-/// Checks every period that waits for a parent task, for use while advancing the test clock. Parents are read locally,
-/// because a node with the test clock holds every Raft group. Returns whether anything changed, and the next time at
-/// which a waiting period raises an alert.
-pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Option<u64>), StoreError> {
+/// Checks every period that waits for a parent task, and starts those that are ready. Used while advancing the test
+/// clock, in place of the leaders' polling.
+pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<PeriodCheck, StoreError> {
     let mut commits = Vec::new();
     let mut next_alert_ms = None;
     let mut answers = ParentAnswers::new();
@@ -402,17 +463,11 @@ pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Opt
 
         for key in keys {
             let Some(view) = read_task(&group, key)? else { continue };
+            answer_from_local_parents(groups, &view, &mut answers, now_ms)?;
 
-            for question in unanswered_questions(&view, &answers, now_ms) {
-                if let Some(parent_group) = groups.get(groups.group_of(question.parent)) {
-                    let answer = answer_as_parent(parent_group.store(), &question)?;
-                    answers.insert(question, answer);
-                }
-            }
-
-            let verdict = decide_periods(&group, &view, &answers, now_ms)?;
-            next_alert_ms = next_alert_ms.into_iter().chain(verdict.alert_ms).min();
-            if let Some(op) = verdict.op {
+            let decision = decide_periods(&group, &view, &answers, now_ms)?;
+            next_alert_ms = next_alert_ms.into_iter().chain(decision.alert_ms).min();
+            if let Some(op) = decision.op {
                 let group = group.clone();
                 commits.push(async move {
                     let commit_result = group.propose_waiting(&op).await;
@@ -423,5 +478,25 @@ pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<(bool, Opt
     }
 
     let has_changed = join_all(commits).await.contains(&true);
-    Ok((has_changed, next_alert_ms))
+    Ok(PeriodCheck {
+        has_changed,
+        next_alert_ms,
+    })
+}
+
+/// Adds to `answers` what the task still needs to know from its parents, by reading them from this node's stores. A
+/// node with the test clock holds every Raft group.
+fn answer_from_local_parents(
+    groups: &Groups,
+    view: &TaskView,
+    answers: &mut ParentAnswers,
+    now_ms: u64,
+) -> Result<(), StoreError> {
+    for question in unanswered_questions(view, answers, now_ms) {
+        if let Some(parent_group) = groups.get(groups.group_of(question.parent)) {
+            let answer = answer_as_parent(parent_group.store(), &question)?;
+            answers.insert(question, answer);
+        }
+    }
+    Ok(())
 }

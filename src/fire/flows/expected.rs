@@ -13,6 +13,8 @@ const ROUND_TRIP_US_MAX: u64 = 400_000;
 /// How long after its due time a run that has not started is still expected, in microseconds. After that, no rate-limit
 /// slot is requested for it in advance, because its task may have been deleted.
 const PATIENCE_US: u64 = 10_000;
+/// Two scans may compute the same due time this far apart, in microseconds.
+const SCAN_TOLERANCE_US: u64 = 1_000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct UpcomingRuns {
@@ -26,20 +28,13 @@ pub(super) struct UpcomingRuns {
 }
 
 impl UpcomingRuns {
-    /// Returns the total number of runs that are due within one round trip to the flow's limiter and have not started.
-    /// Their rate-limit slots must be requested by now.
+    /// Updates the list of upcoming runs, and returns how many need their rate-limit slots requested by now. These are
+    /// the runs that have not started, and are due within one round trip to the flow's limiter.
     ///
-    /// `scanned` is the result of a new scan, if there was one: upcoming monotonic due times, each with its number of
-    /// runs.
+    /// `scanned` is a new list of monotonic due times, each with its number of runs, or `None` to keep the old list.
     pub(super) fn advance(&mut self, scanned: Option<Vec<(Duration, usize)>>, now_us: u64) -> usize {
         if let Some(scanned) = scanned {
-            // Skip the due times that were already moved to `within_round_trip`. Allow one millisecond of difference,
-            // because two scans may compute the same due time that far apart.
-            self.beyond_round_trip = scanned
-                .into_iter()
-                .map(|(at, run_count)| (u64::try_from(at.as_micros()).unwrap_or(u64::MAX), run_count))
-                .filter(|(due_us, _)| *due_us > self.counted_to_us + 1_000)
-                .collect();
+            self.replace_due_times(scanned);
         }
 
         // A limiter that responds this fast can be asked at the due time.
@@ -47,7 +42,7 @@ impl UpcomingRuns {
             self.beyond_round_trip.clear();
         }
 
-        // Slots must be requested now for the runs that are due within one round trip.
+        // Move the due times that have come within one round trip. Runs that are already due request their own slots.
         let horizon_us = now_us + self.round_trip_us;
         while let Some((due_us, run_count)) = self.beyond_round_trip.pop_front_if(|(due_us, _)| *due_us <= horizon_us) {
             self.counted_to_us = due_us;
@@ -60,6 +55,16 @@ impl UpcomingRuns {
         self.within_round_trip
             .retain(|(due_us, _)| now_us < due_us + PATIENCE_US);
         self.within_round_trip.iter().map(|(_, run_count)| run_count).sum()
+    }
+
+    /// Replaces the due times that are more than one round trip away with those of a new scan. Skips the ones that have
+    /// already been counted.
+    fn replace_due_times(&mut self, scanned: Vec<(Duration, usize)>) {
+        self.beyond_round_trip = scanned
+            .into_iter()
+            .map(|(at, run_count)| (u64::try_from(at.as_micros()).unwrap_or(u64::MAX), run_count))
+            .filter(|(due_us, _)| *due_us > self.counted_to_us + SCAN_TOLERANCE_US)
+            .collect();
     }
 
     pub(super) fn note_begun(&mut self, mut begun: usize) {

@@ -64,6 +64,7 @@ pub(super) struct Flow {
     may_self_grant_from_us: u64,
     /// The time of the latest slot that was taken.
     last_slot_used_us: Option<u64>,
+    /// When this limit applies, among the several that a run may be under.
     pub(super) stage: Stage,
     /// For each queue, the runs that have passed this limit and wait for the next (`flows/followers.rs`).
     waiting_for_later_limit: BTreeMap<Target, usize>,
@@ -95,22 +96,21 @@ struct RateSlots {
 }
 
 impl RateSlots {
-    /// Returns the slots (times at which one run each may start) that a node grants itself while the cluster's rate
-    /// limiter does not respond, presumably because the limiter's node has died.
+    /// Returns a short series of start times for runs, which this node uses while the cluster's rate limiter is silent.
     ///
-    /// The node's share of `rate` follows from the Raft groups that it leads: `led_groups`, at least one, of
-    /// `all_groups`. For example, at 100 runs a second on three nodes, each of the two survivors starts a run every 20
-    /// ms.
+    /// The limiter's node has presumably died, so the other nodes divide `rate` by the Raft groups that they lead. This
+    /// one leads `led_groups`, at least one, of `all_groups`. For example, at 100 runs a second on three nodes, each of
+    /// the two survivors starts a run every 20 ms.
     fn self_granted(rate: Rate, led_groups: usize, all_groups: usize, now_us: u64) -> Self {
-        // The surviving nodes share the whole rate, and the limiter's node is assumed to have led about as many groups
-        // as this one.
+        // Assume that the dead node led about as many groups as this one.
         let surviving_groups = all_groups.saturating_sub(led_groups).max(led_groups);
         let node_interval_us = rate.interval_us().saturating_mul(surviving_groups as u64) / led_groups as u64;
 
         // If the limiter is in fact alive, it still grants the whole rate to others, and these slots come on top. So
         // take only as many as the rate allows in a short time.
         let slot_count = SELF_GRANT_SPAN_US / rate.interval_us();
-        // Make up for the time already spent waiting for the limiter.
+
+        // Backdate the series, to make up for the time already spent waiting for the limiter.
         let waiting_since_us = now_us - SELF_GRANT_AFTER_US;
         Self {
             left: u32::try_from(slot_count).unwrap_or(u32::MAX),
@@ -170,8 +170,6 @@ impl Flow {
             self_granted_slots: RateSlots::default(),
             may_self_grant_from_us: 0,
             last_slot_used_us: None,
-            // A run may be under several limits, which apply from the narrowest to the widest. The name shows which
-            // this is: `timers-HASH:HANDLER` comes first, then `timers-HASH`, then any other.
             stage: Stage::of(name),
             waiting_for_later_limit: BTreeMap::new(),
             round_robin_index: 0,
@@ -193,12 +191,11 @@ impl Flow {
         self.next_request_us = 0;
     }
 
-    /// Divides this flow's available slots (permissions to start one run each) among the `queues` that are under its
-    /// limit.
+    /// Applies this flow's limit, `limit_key`, to the `queues` that are under it. Takes the slots that are available
+    /// now, each of which lets one run pass, and divides them among the queues round robin.
     ///
-    /// A queue's runs may have to clear several limits in turn, such as their handler's and then their host's.
-    /// `limit_key` identifies this one. The cluster's `limiter` grants the slots, and `pass` is the current iteration
-    /// of the loop over all limits.
+    /// A run may have to pass several limits in turn, such as its handler's and then its host's. It starts after the
+    /// last. `pass` is the current iteration of the caller's loop over all limits.
     pub(super) fn apply(
         &mut self,
         limit_key: Target,
@@ -225,14 +222,13 @@ impl Flow {
         }
     }
 
-    /// Adds up how many slots (permissions to start one run each) the queues want and hold under the limit `limit_key`.
+    /// Adds up how many slots the queues want and hold under the limit `limit_key`. A slot lets one run pass the limit.
     ///
-    /// A queue's runs clear several limits in turn, and `queue.ready` counts those that have cleared all so far. This
-    /// lowers it to the runs that have cleared this limit too, because they got a slot earlier and have waited for a
-    /// later limit since. A pause takes such slots away.
+    /// A run passes several limits in turn, and keeps its slots while it waits for a later one. On entry, `queue.ready`
+    /// counts the runs that have passed all earlier limits. On return, it counts those that have also passed this one.
     fn collect_demand(&mut self, limit_key: Target, queues: &mut [&mut LimitedQueue]) -> Demand {
         let is_paused = self.pace.is_none();
-        let cleared_by_queue = std::mem::take(&mut self.waiting_for_later_limit);
+        let slot_holders_by_queue = std::mem::take(&mut self.waiting_for_later_limit);
         let mut demand = Demand {
             total: TargetLoad { wanting: 0, held: 0 },
             wanted_by_queue: Vec::new(),
@@ -245,16 +241,19 @@ impl Flow {
                 wanting: arriving_runs,
                 ..queue.load
             };
-            let mut already_cleared = 0;
-            if !queue.is_last_limit(limit_key) && !is_paused {
-                // Some of the cleared runs may have been deleted since.
-                already_cleared = cleared_by_queue
+
+            // After its last limit, a run starts at once. A pause takes the slots of waiting runs away.
+            let may_hold_slots = !queue.is_last_limit(limit_key) && !is_paused;
+            if may_hold_slots {
+                // Some of the runs that got a slot earlier may have been deleted since.
+                let slot_holders = slot_holders_by_queue
                     .get(&queue.flow)
                     .map_or(0, |runs| arriving_runs.min(*runs));
-                // Cleared runs hold a slot instead of wanting one, and a rate lets only a few clear in advance.
-                load = demand_on_earlier_limit(load, already_cleared, self.pace);
+                load = demand_on_earlier_limit(load, slot_holders, self.pace);
+                queue.ready = slot_holders;
+            } else {
+                queue.ready = 0;
             }
-            queue.ready = already_cleared;
 
             demand.total.wanting += load.wanting;
             demand.total.held += load.held;
@@ -280,11 +279,10 @@ impl Flow {
         }
     }
 
-    /// Takes the slots whose time has come, and asks the limiter for more. Returns how many runs may start.
+    /// Returns how many of the flow's runs may start now, and asks the cluster's `limiter` for more slots if needed. A
+    /// slot is a permission to start one run at a given time.
     ///
-    /// A slot lets one run start at a given time, and stays occupied until that run's work ends. The `limiter`, which
-    /// may be on another node, grants slots for the whole cluster. `pass` is the current iteration of the loop over all
-    /// limited flows, and collects their requests and their next wake-up time.
+    /// Adds the request, and the time at which the flow next needs attention, to the caller's loop state in `pass`.
     fn take_and_request_slots(
         &mut self,
         flow_key: Target,
@@ -307,8 +305,8 @@ impl Flow {
             self.take_due_slots(now_us)
         };
         self.upcoming_runs.note_begun(granted as usize);
-        // To bridge a short silence of the limiter, this node grants itself a few slots. Its share of the rate follows
-        // from its share of the Raft groups.
+
+        // While the limiter is silent, this node grants itself slots, in proportion to the Raft groups that it leads.
         let (led_groups, all_groups) = pass.led;
         let self_granted = self.take_self_granted_slots(pace, led_groups, all_groups, now_us);
 
@@ -320,10 +318,11 @@ impl Flow {
         } else if self.is_limiter_unreachable(now_us) && waiting_runs > 0 {
             self.schedule_slot_during_long_outage(pace, led_groups, all_groups, now_us);
         }
+
         let wake_up_us = self.next_wake_up_us(waiting_runs, occupied_slots, now_us);
         pass.next_us = pass.next_us.min(wake_up_us);
 
-        // Self-granted slots may exceed the rate, so they lapse unless the granted ones leave runs waiting.
+        // Self-granted slots may exceed the rate, so use them only if the limiter's slots are not enough.
         if waiting_runs > granted as usize {
             granted + self_granted
         } else {
@@ -459,18 +458,7 @@ impl Flow {
         let granted = starting as usize + unused;
         let wanted = waiting_runs.max(self.runs_due_soon).saturating_sub(granted);
         let held = occupied_slots + granted;
-
-        // Under a concurrency limit, a finished callback makes room for another at once, here or on another node.
-        let limits_concurrency = self.pace.is_some_and(|pace| pace.concurrency.is_some());
-        let has_freed_slots = limits_concurrency && held < self.slots_known_to_limiter;
-        // Jobs taken over from another leader raise `held` without a grant, so the limiter must hear of new jobs at
-        // once.
-        let has_new_jobs = self.running_jobs > self.jobs_known_to_limiter;
-        // A node whose last request was granted in full may ask for more before its periodic renewal. For any other
-        // node, this time is `None`.
-        let has_new_demand = wanted > 0 && self.new_demand_allowed_at_us.is_some_and(|at_us| now_us >= at_us);
-        let is_renewal_due = self.needs_periodic_requests(wanted, held) && now_us >= self.next_request_us;
-        if !(has_freed_slots || has_new_jobs || has_new_demand || is_renewal_due) {
+        if !self.has_reason_to_ask(wanted, held, now_us) {
             return None;
         }
 
@@ -479,6 +467,22 @@ impl Flow {
             held: u32::try_from(held).unwrap_or(u32::MAX),
             last_ago_us: self.last_slot_used_us.map(|used_us| now_us.saturating_sub(used_us)),
         })
+    }
+
+    /// Whether to contact the limiter now, given that this node wants `wanted` more slots and holds `held`.
+    fn has_reason_to_ask(&self, wanted: usize, held: usize, now_us: u64) -> bool {
+        // Under a concurrency limit, a finished callback makes room for another at once, here or on another node.
+        let limits_concurrency = self.pace.is_some_and(|pace| pace.concurrency.is_some());
+        let has_freed_slots = limits_concurrency && held < self.slots_known_to_limiter;
+
+        // Running jobs that were taken over from another leader occupy slots that the limiter has not granted here.
+        let has_new_jobs = self.running_jobs > self.jobs_known_to_limiter;
+
+        // Only a node whose last request was granted in full may ask for more before its next periodic request.
+        let may_ask_early = self.new_demand_allowed_at_us.is_some_and(|at_us| now_us >= at_us);
+        let is_periodic_request_due = self.needs_periodic_requests(wanted, held) && now_us >= self.next_request_us;
+
+        has_freed_slots || has_new_jobs || (wanted > 0 && may_ask_early) || is_periodic_request_due
     }
 
     /// When the next self-granted slot is due, or when this node may begin to grant itself slots.
@@ -502,28 +506,35 @@ impl Flow {
 
         let starts_series = self.self_granted_slots.left == 0;
         if starts_series {
-            // Start the cooldown even if no slots can be granted below. Otherwise the series would stay due, and wake
-            // the caller's loop without pause.
+            // Start the cooldown even if no slots are granted below, or the caller would try again without pause.
             self.may_self_grant_from_us = now_us + SELF_GRANT_EVERY_US;
         }
 
-        // A node can compute its share of a rate from the Raft groups that it leads. Only the limiter knows how many
-        // callbacks are in flight, so a concurrency limit allows no self-granted slots.
-        let can_compute_share = pace.concurrency.is_none() && led_groups > 0;
-        if can_compute_share && let Some(rate) = pace.rate {
-            if starts_series {
-                self.self_granted_slots = RateSlots::self_granted(rate, led_groups, all_groups, now_us);
-            }
-            return self.self_granted_slots.take(now_us);
+        let Some(rate) = rate_for_self_grants(pace, led_groups) else {
+            self.self_granted_slots.left = 0;
+            return 0;
+        };
+        if starts_series {
+            self.self_granted_slots = RateSlots::self_granted(rate, led_groups, all_groups, now_us);
         }
-
-        self.self_granted_slots.left = 0;
-        0
+        self.self_granted_slots.take(now_us)
     }
 
     fn is_limiter_unreachable(&self, now_us: u64) -> bool {
         self.requests_failing_since_us
             .is_some_and(|since_us| now_us >= since_us + UNREACHABLE_AFTER_US)
+    }
+}
+
+/// Returns the rate of which this node may take a share without the limiter, or `None` if it may take nothing.
+///
+/// Its share follows from the Raft groups that it leads, so it must lead one. A concurrency limit cannot be shared this
+/// way, because only the limiter knows how many callbacks are in flight.
+fn rate_for_self_grants(pace: Pace, led_groups: usize) -> Option<Rate> {
+    if pace.concurrency.is_none() && led_groups > 0 {
+        pace.rate
+    } else {
+        None
     }
 }
 

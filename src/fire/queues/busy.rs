@@ -61,13 +61,13 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// to pause before repeating a request that found the receiver busy.
     pub(crate) fn note_load(&mut self, flow: K, mut signal: LoadSignal, node_count: usize, now: Duration) -> Duration {
         let is_busy = matches!(signal, LoadSignal::Busy);
+        // A flow that has no estimate gets one only when its receiver reports that it is busy.
         if !is_busy && self.capacity(flow).is_none() {
             return Duration::ZERO;
         }
         if !is_busy && self.has_configured_concurrency(flow) {
-            // A timeout, or a long `transit` (time spent outside the receiver's handler), suggests that requests queue
-            // there, and normally lowers the estimate. The user has chosen this concurrency, however, so treat
-            // everything but a busy response as prompt.
+            // A timeout or a delayed response normally lowers the estimate. The user has chosen this concurrency,
+            // however, so count them as plain responses without a measured delay.
             signal = LoadSignal::Served { transit: None };
         }
 

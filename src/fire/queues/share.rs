@@ -14,11 +14,16 @@ const TAKEN_PER_FREE: usize = 3;
 /// multiple of those that it holds.
 pub(super) const UNKNOWN_FREE_FACTOR: usize = 8;
 
+/// The indexes in [`WaitQueues`] for flows without and with priority.
+const NO_PRIORITY: usize = 0;
+const PRIORITY: usize = 1;
+const PRIORITY_LEVELS: usize = 2;
+
 /// Hosts or flows waiting for a permit, ordered by permits held, then round-robin position, then key.
 type WaitQueue<K> = BTreeSet<(usize, u64, K)>;
 /// Two wait queues for each level of `Health` (how reliably a flow's target responds). Index 0 is for flows without
 /// priority, and index 1 for flows that may use reserved permits.
-type WaitQueues<K> = [[WaitQueue<K>; 2]; Health::ALL.len()];
+type WaitQueues<K> = [[WaitQueue<K>; PRIORITY_LEVELS]; Health::ALL.len()];
 
 /// The properties of a flow that determine its position in the wait queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,11 +71,8 @@ impl<K: Copy + Ord + Hash> Share<K> {
 
     /// Updates the permit counts and wait queues after the state of `flow` has changed from `before` to `after`.
     ///
-    /// The queues have two levels: hosts wait within the namespace, and flows within their host. Each level has one
-    /// queue per health and priority, sorted by permits held and then by round-robin position (`turn`).
-    ///
-    /// Health says how reliably a flow's receiver responds. Permits are counted by health, because less reliable flows
-    /// have a lower cap.
+    /// Flows wait for permits within their host, and hosts within the namespace. Both have one queue for each priority
+    /// and each level of health, which says how reliably a receiver responds.
     pub(super) fn update(&mut self, host_key: K, flow: K, before: Standing, after: Standing) {
         let host = self.hosts.entry(host_key).or_insert_with(|| Host {
             permits: Default::default(),
@@ -78,38 +80,19 @@ impl<K: Copy + Ord + Hash> Share<K> {
             flows: Default::default(),
         });
 
-        // The host's sort key is about to change, so take it out of the wait queues first.
+        // The host's sort key is about to change, so take it out of the wait queues, and put it back afterwards.
         for (health, priority) in host.nonempty_queue_indexes() {
             self.wait_queues[health][priority].remove(&(host.permits[health], host.turn, host_key));
         }
-
-        // Move the flow within its host.
-        let old_health = before.health as usize;
-        let new_health = after.health as usize;
-        if before.wants_permit {
-            let queue = &mut host.flows[old_health][usize::from(before.has_priority)];
-            queue.remove(&(before.permits, before.turn, flow));
-        }
-        if after.wants_permit {
-            let queue = &mut host.flows[new_health][usize::from(after.has_priority)];
-            queue.insert((after.permits, after.turn, flow));
-        }
-
-        for permits in [&mut host.permits, &mut self.permits] {
-            permits[old_health] -= before.permits;
-            permits[new_health] += after.permits;
-        }
-        if after.permits > before.permits {
-            // The host was just served, so it goes to the back of the round robin.
-            host.turn = after.turn;
-        }
-
+        host.update_flow(flow, before, after);
         for (health, priority) in host.nonempty_queue_indexes() {
             self.wait_queues[health][priority].insert((host.permits[health], host.turn, host_key));
         }
 
-        let is_idle = host.nonempty_queue_indexes().next().is_none() && host.permits == [0; Health::ALL.len()];
-        if is_idle {
+        self.permits[before.health as usize] -= before.permits;
+        self.permits[after.health as usize] += after.permits;
+
+        if host.is_idle() {
             self.hosts.remove(&host_key);
         }
     }
@@ -140,16 +123,14 @@ impl<K: Copy + Ord + Hash> Share<K> {
                 break;
             }
 
-            // Once half of the permits are taken, serve only flows with priority: those that hold no permit or have
-            // just had a response. Otherwise hosts that begin to hang one after another would leave no permit for the
-            // next host. The worse health levels need no such rule, because their caps are half or less.
+            // Reserve the second half of the permits for flows with priority, which hold no permit or have just had a
+            // response. Hanging hosts then cannot take them all. Worse health levels are capped at half or less anyway.
             let is_scarce = matches!(health, Health::Answers | Health::Unknown) && available <= namespace_max / 2;
-            // Queue 0 holds the flows without priority, and queue 1 those with it.
-            let lowest_priority = usize::from(is_scarce);
+            let lowest_priority = if is_scarce { PRIORITY } else { NO_PRIORITY };
 
             // The queues are sorted by permits held, so only the first flow of the first host can win.
             let level = health as usize;
-            for priority in lowest_priority..2 {
+            for priority in lowest_priority..PRIORITY_LEVELS {
                 let Some(&(host_permits, host_turn, host)) = self.wait_queues[level][priority].first() else {
                     continue;
                 };
@@ -157,6 +138,7 @@ impl<K: Copy + Ord + Hash> Share<K> {
 
                 // Even without competition, no single flow or host may take all that is available.
                 let may_take = leaves_enough_for_others(health, flow_permits, host_permits, available);
+                // The lowest rank wins. Round-robin positions (turns) break ties.
                 let rank = (host_permits, host_turn, flow_permits, flow_turn, flow);
                 if may_take && best.is_none_or(|best| rank < best) {
                     best = Some(rank);
@@ -181,10 +163,39 @@ impl<K: Copy + Ord + Hash> Share<K> {
     }
 }
 
+impl<K: Copy + Ord> Host<K> {
+    /// Requeues `flow` within this host after its state has changed from `before` to `after`, and updates the host's
+    /// permit counts and round-robin position.
+    fn update_flow(&mut self, flow: K, before: Standing, after: Standing) {
+        let old_health = before.health as usize;
+        let new_health = after.health as usize;
+        if before.wants_permit {
+            let queue = &mut self.flows[old_health][usize::from(before.has_priority)];
+            queue.remove(&(before.permits, before.turn, flow));
+        }
+        if after.wants_permit {
+            let queue = &mut self.flows[new_health][usize::from(after.has_priority)];
+            queue.insert((after.permits, after.turn, flow));
+        }
+
+        self.permits[old_health] -= before.permits;
+        self.permits[new_health] += after.permits;
+        if after.permits > before.permits {
+            // The host was just served, so it goes to the back of the round robin.
+            self.turn = after.turn;
+        }
+    }
+}
+
 impl<K> Host<K> {
+    /// Whether none of the host's flows holds a permit or waits for one.
+    fn is_idle(&self) -> bool {
+        self.nonempty_queue_indexes().next().is_none() && self.permits == [0; Health::ALL.len()]
+    }
+
     /// Returns the `(health, priority)` indexes of the queues in which this host has waiting flows.
     fn nonempty_queue_indexes(&self) -> impl Iterator<Item = (usize, usize)> {
-        let all = (0..Health::ALL.len()).flat_map(|health| [(health, 0), (health, 1)]);
+        let all = (0..Health::ALL.len()).flat_map(|health| [(health, NO_PRIORITY), (health, PRIORITY)]);
         all.filter(|(health, priority)| !self.flows[*health][*priority].is_empty())
     }
 }

@@ -11,8 +11,7 @@ use crate::queues::{Allowance, FlowQueue, Queues};
 const PLENTY_DIVISOR: usize = 3;
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
-    /// Returns the successor of a finished item: the next item of the same flow, which takes over its concurrency
-    /// permit.
+    /// Passes a finished item's concurrency permit straight to the next waiting item of its flow, and returns it.
     ///
     /// This is a shortcut for [`Self::finish`] followed by [`Self::pop_at`], when the flow is certain to get the permit
     /// and nothing else could start. Otherwise it returns `None` and changes nothing.
@@ -21,7 +20,6 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             return None;
         }
 
-        // Only the flow's own limit may be holding its items back, so that exactly one can start.
         let Self {
             targets: flow_queues,
             spaces: namespaces,
@@ -29,6 +27,8 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         } = self;
         let queue = flow_queues.get_mut(&flow)?;
         let namespace = namespaces.get_mut(&queue.owner.namespace)?;
+
+        // If only the flow's own concurrency limit holds its items back, the freed permit starts exactly one of them.
         let unlimited = Allowance::default();
         let has_quota = namespace.allowance != unlimited;
         if !queue.is_responsive_and_at_limit() || has_quota {

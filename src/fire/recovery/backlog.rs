@@ -18,7 +18,7 @@ use std::ops::Range;
 
 use crate::recovery::probes::Probes;
 use crate::recovery::scan::{DueOrder, Scan};
-use crate::recovery::sweep::{Reception, Sweep};
+use crate::recovery::sweep::{ResponseKind, Sweep};
 use xcron_core::task::parked::ParkedRun;
 
 /// Initial credit of a sweep of untried runs. It is generous, so that the sweep gets past runs that always fail.
@@ -139,23 +139,22 @@ impl Backlog {
         (size > 0).then(|| (sweep.scan.clone(), size))
     }
 
-    /// Records that the caller is about to retry `runs` ahead of their backoff.
-    ///
-    /// A sweep scans a `cohort` of failed runs by due time, and `runs` are the next page of that scan, or empty at its
-    /// end. There are two cohorts: the runs that are untried since the receiver recovered, and the older suspects,
-    /// which have had that try.
+    /// Records that the caller is about to retry `runs` ahead of their backoff. They are the next page of the sweep, a
+    /// scan by due time through the failed runs in `cohort`. An empty page ends the scan.
     pub(super) fn record_wave(&mut self, cohort: Cohort, runs: &[ParkedRun], now_ms: u64) {
         let state = &mut self.cohorts[cohort as usize];
         let Some(sweep) = &mut state.sweep else { return };
         let Some(last) = runs.last() else {
-            return sweep.scan.finish();
+            sweep.scan.finish();
+            return;
         };
 
         sweep.scan.advance_past(last.position());
-        // These runs are getting their try, so move the frontier between the cohorts past them. Only a sweep's first
-        // scan may do so: later scans jump ahead, and would turn the runs in between into suspects.
-        let moves_frontier = cohort == Cohort::Untried && sweep.is_first_scan;
-        if moves_frontier {
+
+        // A run that fails although the receiver works again is suspected to be broken, so extend the range of suspects
+        // over these runs. Only the first scan may do so, because later scans skip runs that have not been tried.
+        let extends_suspects = cohort == Cohort::Untried && sweep.is_first_scan;
+        if extends_suspects {
             self.suspects_end = sweep.scan.positions.start;
         }
 
@@ -165,10 +164,9 @@ impl Backlog {
                 state.woken.insert(run.position(), *run);
             }
 
-            // Each retry costs credit that only successes earn back, so a sweep stops if the receiver keeps failing. A
-            // run that cannot start yet, as after `Retry-After`, would repay too late. So it is exempt as it crosses
-            // the frontier, but not when later sweeps wake it again.
-            if moves_frontier && !starts_now {
+            // Each retry costs credit, which only successes earn back. A run that must wait, as after `Retry-After`,
+            // would earn it back too late to keep the sweep going, so its first early retry is free.
+            if extends_suspects && !starts_now {
                 sweep.note_deferred();
             } else {
                 sweep.spend_credit();
@@ -176,44 +174,55 @@ impl Backlog {
         }
     }
 
-    /// Learns from any attempt to this receiver whether its waiting runs should be retried early. `position` identifies
-    /// the run and sorts it by due time, and `was_parked` means that it has waited out a long backoff.
+    /// Records the result of any attempt to this receiver, as evidence of whether it works again. Returns `true` if the
+    /// attempt has failed and should be repeated soon, regardless of its backoff.
     ///
-    /// Returns whether a failed run should be tried again soon, regardless of its backoff.
-    pub(super) fn note_attempt(&mut self, position: DueOrder, reception: Reception, was_parked: bool) -> bool {
+    /// `position` identifies the run and sorts it by due time. `was_parked` means that the run had a long backoff.
+    pub(super) fn note_attempt(&mut self, position: DueOrder, response: ResponseKind, was_parked: bool) -> bool {
         for cohort in Cohort::ALL {
-            if let Some(run) = self.state(cohort).woken.remove(&position) {
-                return self.note_woken_result(cohort, &run, reception);
+            let early_retry = self.state(cohort).woken.remove(&position);
+            if let Some(run) = early_retry {
+                return self.note_early_retry_result(cohort, &run, response);
             }
         }
 
-        // The run was not retried early, but its success is a good sign for the failed runs that are untried since the
-        // outage. The older runs, before `suspects_end`, have already failed while others succeeded. For those
-        // suspects, only the success of another suspect is a good sign.
-        if reception == Reception::Success {
-            self.state(Cohort::Untried).ordinary_success = Some(position);
-            let is_suspect = was_parked && position < self.suspects_end;
-            if is_suspect {
-                self.state(Cohort::Suspects).ordinary_success = Some(position);
-            }
+        if response == ResponseKind::Success {
+            self.note_ordinary_success(position, was_parked);
         }
         false
     }
 
-    /// Handles the result of a run that was retried early, either as a single probe or by a sweep through its whole
-    /// `cohort` (the waiting runs with a similar history). A probe that shows a recovery starts a sweep. Returns
-    /// whether a failed run should be tried again soon.
-    fn note_woken_result(&mut self, cohort: Cohort, run: &ParkedRun, reception: Reception) -> bool {
+    /// Records the success of a run that was not retried early. The next round then retries the failed runs that are
+    /// likely to succeed too.
+    fn note_ordinary_success(&mut self, position: DueOrder, was_parked: bool) {
+        self.state(Cohort::Untried).ordinary_success = Some(position);
+
+        // Suspects have already failed while other runs succeeded, so only a suspect's success is a good sign for them.
+        let is_suspect = was_parked && position < self.suspects_end;
+        if is_suspect {
+            self.state(Cohort::Suspects).ordinary_success = Some(position);
+        }
+    }
+
+    /// Records the result of a run that was retried ahead of its backoff. Returns `true` if it has failed and should be
+    /// tried again soon.
+    ///
+    /// During a sweep, which retries all runs of the `cohort`, the result sets the sweep's pace. Otherwise the run was
+    /// a single probe, and starts a sweep if it shows that the receiver has recovered.
+    fn note_early_retry_result(&mut self, cohort: Cohort, run: &ParkedRun, response: ResponseKind) -> bool {
         let state = self.state(cohort);
         state.had_result_this_round = true;
         if let Some(sweep) = &mut state.sweep {
-            sweep.note_result(run.position(), reception);
-            return reception != Reception::Success && sweep.grant_second_chance();
+            sweep.note_result(run.position(), response);
+            if response == ResponseKind::Success {
+                return false;
+            }
+            return sweep.try_grant_extra_attempt();
         }
 
         // Even an error response shows that an unavailable receiver is back.
-        let responds_again = run.was_unavailable && reception == Reception::ErrorResponse;
-        if reception == Reception::Success || responds_again {
+        let responds_again = run.was_unavailable && response == ResponseKind::ErrorResponse;
+        if response == ResponseKind::Success || responds_again {
             self.start_sweep(cohort, run.position(), Evidence::Probe);
         }
         false
@@ -248,21 +257,24 @@ impl Backlog {
     /// `success_position` is the place, by due time, of the run that has shown that the receiver works.
     fn start_sweep(&mut self, cohort: Cohort, success_position: DueOrder, evidence: Evidence) {
         let positions = self.positions(cohort);
-        // The credit is the number of runs that may be woken without a success. Runs that are untried since the outage
-        // get plenty, halved for each relapse of the receiver. Suspects get little, because they have failed although
-        // the receiver worked.
-        let credit = match cohort {
-            Cohort::Untried => UNTRIED_CREDIT >> self.relapses,
-            Cohort::Suspects => SUSPECT_CREDIT,
-        };
+        let credit = self.initial_credit(cohort);
 
         let state = self.state(cohort);
         if state.sweep.is_none() {
             let mut sweep = Sweep::new(positions, success_position, credit);
-            // A probe is an early retry of one of the waiting runs, so it speaks for them. The other kind of evidence,
-            // the success of an ordinary run, leaves open whether they work again.
+            // A probe is one of the failed runs, so it shows that they can work again. Another run's success does not.
             sweep.has_seen_recovery = evidence == Evidence::Probe;
             state.sweep = Some(sweep);
+        }
+    }
+
+    /// Returns how many of the cohort's runs a new sweep may retry without any success.
+    fn initial_credit(&self, cohort: Cohort) -> usize {
+        match cohort {
+            // Halve the credit for each recent sweep during which the receiver has failed again.
+            Cohort::Untried => UNTRIED_CREDIT >> self.relapses,
+            // These runs have failed although the receiver worked, so they will probably fail again.
+            Cohort::Suspects => SUSPECT_CREDIT,
         }
     }
 
@@ -278,19 +290,16 @@ impl Backlog {
         }
     }
 
-    /// Ends the sweep that retried the waiting runs after their receiver had recovered.
-    ///
-    /// A sweep pays for each retry with credit, which successes earn. If none is left, the receiver has relapsed.
-    /// Otherwise the rest is spent on the suspects: older runs, which have failed before although the receiver worked.
+    /// Ends a sweep that retried the failed runs of a recovered receiver. If its successes have earned more retries
+    /// (credit) than it has used, spends the rest on the suspects: older runs that failed although the receiver worked.
     fn finish_recovery(&mut self, sweep: &Sweep) {
-        // Runs are ordered by due time, with the suspects first. The failures after the last success may be a new
-        // outage, and no fault of those runs, so end the suspects before them.
+        // The failures after the last success may be due to a new outage, so those runs do not become suspects.
         if let Some(position) = sweep.oldest_failure_since_success {
             self.suspects_end = self.suspects_end.min(position);
         }
 
         if sweep.spare_credit() == 0 {
-            // Each relapse in a row halves the credit with which the next such sweep starts.
+            // The receiver is probably failing again. Each such relapse in a row makes the next sweep more cautious.
             self.relapses = RELAPSES_MAX.min(self.relapses + 1);
             return;
         }

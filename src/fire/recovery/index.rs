@@ -20,6 +20,9 @@ pub(super) struct RouteWithParkedRuns {
     pub(super) groups: Vec<Group>,
 }
 
+/// The listed routes of one namespace, by their numbers, which are hashes.
+type NamespaceRoutes = BTreeMap<u64, RouteWithParkedRuns>;
+
 /// Lists the routes for each round.
 #[derive(Debug, Default)]
 pub(super) struct RouteLister {
@@ -51,21 +54,21 @@ impl RouteLister {
         Ok(listed)
     }
 
-    /// Adds to `namespaces` the routes for which `group` has parked runs, those that wait for a distant retry.
+    /// Adds the routes (receiver endpoints) for which `group` has runs that wait for a distant retry to `namespaces`,
+    /// which is keyed by namespace hash.
     ///
-    /// A route stands for one flow, one host and similar paths, and its `number` is their hash. Both the index and
-    /// `namespaces` are sorted by namespace hash and then by that number, so only the first run of each route is read.
-    /// A namespace keeps its lowest routes, up to the limit plus one, which marks the start of its next page.
+    /// The index of those runs is sorted by namespace and route number. So this reads only the first run of each route,
+    /// and then seeks to the next route.
     async fn add_routes_of(
         &self,
         group: &Group,
-        namespaces: &mut BTreeMap<u64, BTreeMap<u64, RouteWithParkedRuns>>,
+        namespaces: &mut BTreeMap<u64, NamespaceRoutes>,
     ) -> Result<(), StoreError> {
         let mut next = Some(Route::default());
         while let Some(from) = next
             && let Some(ParkedRun { route, flow, .. }) = first_from(group, from).await?
         {
-            // Skip the routes that earlier rounds have listed.
+            // A namespace with too many routes is listed one page per call, so skip its earlier pages.
             let resume_at = self.resume_at.get(&route.namespace).copied().unwrap_or(0);
             if route.number < resume_at {
                 next = Some(Route::new(route.namespace, resume_at));
@@ -73,24 +76,32 @@ impl RouteLister {
             }
 
             let routes = namespaces.entry(route.namespace).or_default();
-            let listed = routes.entry(route.number).or_insert_with(|| RouteWithParkedRuns {
-                route,
-                flow,
-                groups: Vec::new(),
-            });
-            listed.groups.push(group.clone());
-            if routes.len() > ROUTES_PER_NAMESPACE_MAX + 1 {
-                routes.pop_last();
-            }
+            add_to_page(routes, route, flow, group);
 
-            // Seek to the next route, or to the next namespace if this one's list is full.
-            next = if routes.contains_key(&route.number) && route.number < u64::MAX {
+            // If the route did not fit on the page, the namespace's later routes do not fit either.
+            let has_fitted = routes.contains_key(&route.number);
+            next = if has_fitted && route.number < u64::MAX {
                 Some(Route::new(route.namespace, route.number + 1))
             } else {
                 route.namespace.checked_add(1).map(|namespace| Route::new(namespace, 0))
             };
         }
         Ok(())
+    }
+}
+
+/// Records that `group` has parked runs of `route`. Keeps only the namespace's lowest-numbered routes: one page, and
+/// one more route at which the next page starts.
+fn add_to_page(routes: &mut NamespaceRoutes, route: Route, flow: Target, group: &Group) {
+    let listed = routes.entry(route.number).or_insert_with(|| RouteWithParkedRuns {
+        route,
+        flow,
+        groups: Vec::new(),
+    });
+    listed.groups.push(group.clone());
+
+    if routes.len() > ROUTES_PER_NAMESPACE_MAX + 1 {
+        routes.pop_last();
     }
 }
 
@@ -120,18 +131,18 @@ pub(super) async fn read(
     let limit_per_group = limit.min(2 * limit / groups.len() + 4);
     // The run with the lowest rank comes first in the scan, whichever its direction.
     let rank = |run: &ParkedRun| scan.order.rank(run.position());
-    let mut complete_to_rank = u128::MAX;
+    let mut last_gapless_rank = u128::MAX;
     let mut runs = Vec::new();
     for group in groups {
         let group_runs = read_group(group, first.clone(), &end, limit_per_group).await?;
+        // A group that has filled its limit may have more runs, so the merged list has gaps after its last one.
         if let Some(last) = group_runs.get(limit_per_group - 1) {
-            complete_to_rank = complete_to_rank.min(rank(last));
+            last_gapless_rank = last_gapless_rank.min(rank(last));
         }
         runs.extend(group_runs);
     }
 
-    // A group that has filled its share may have more runs, so the merged list is complete only up to its last one.
-    runs.retain(|run| rank(run) <= complete_to_rank);
+    runs.retain(|run| rank(run) <= last_gapless_rank);
     runs.sort_by_cached_key(rank);
     runs.truncate(limit);
     Ok(runs)

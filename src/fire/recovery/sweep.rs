@@ -20,7 +20,7 @@ const WOKEN_MIN: usize = 4;
 
 /// How an attempt has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reception {
+pub(crate) enum ResponseKind {
     Success,
     /// The receiver handled the request, and responded with an error.
     ErrorResponse,
@@ -41,7 +41,7 @@ pub(super) struct Sweep {
     successes: usize,
     /// Whether a parked run has shown signs of a recovery. If not, only new runs succeed, and the parked ones are at fault.
     pub(super) has_seen_recovery: bool,
-    second_chances: usize,
+    extra_attempts: usize,
     unavailable_streak: usize,
     /// The position of the oldest run that has failed since the last success.
     pub(super) oldest_failure_since_success: Option<DueOrder>,
@@ -54,9 +54,10 @@ impl Sweep {
     /// by due time, and the run at `success_position` has suggested that the receiver works. `credit` is the number of
     /// runs that the sweep may retry without a further success.
     pub(super) fn new(positions: Range<DueOrder>, success_position: DueOrder, credit: usize) -> Self {
+        // If the oldest runs keep failing, the sweep falls back on the neighbours of the successful run: first the
+        // newer ones, and then the older ones. `fallbacks` is a stack, so it lists them in reverse.
         let middle = success_position.clamp(positions.start, positions.end);
         Self {
-            // If the oldest runs keep failing, try the neighbours of the successful run. The last entry goes first.
             fallbacks: vec![
                 Scan::newest_first(positions.start..middle),
                 Scan::oldest_first(middle..positions.end),
@@ -68,7 +69,7 @@ impl Sweep {
             successes: 0,
             // The success may have been that of a new run, which proves nothing about the failed ones.
             has_seen_recovery: false,
-            second_chances: 0,
+            extra_attempts: 0,
             unavailable_streak: 0,
             oldest_failure_since_success: None,
             next_wave_bonus: 0,
@@ -104,38 +105,50 @@ impl Sweep {
 
     /// Adjusts how fast failed runs are retried ahead of their backoff, given the result of one such retry. `position`
     /// is that run's place by due time.
-    ///
-    /// Retries go out in waves, under two limits. `credit` bounds their total: successes earn more, and a receiver that
-    /// stays unavailable loses all. `next_wave_bonus` sizes the next wave within that total: a success makes room for
-    /// two runs, so that waves double, and a failure for one.
-    pub(super) fn note_result(&mut self, position: DueOrder, reception: Reception) {
-        if reception == Reception::Unavailable {
+    pub(super) fn note_result(&mut self, position: DueOrder, response: ResponseKind) {
+        if response == ResponseKind::Unavailable {
             self.unavailable_streak += 1;
         } else {
             self.unavailable_streak = 0;
         }
         if self.unavailable_streak >= UNAVAILABLE_STREAK_MAX {
+            // The receiver is down again, so allow no further retries.
             self.credit = 0;
         }
 
-        if reception == Reception::Success {
-            self.successes += 1;
-            self.has_seen_recovery = true;
-            self.credit = CREDIT_MAX.min(self.credit + CREDIT_PER_SUCCESS);
-            self.next_wave_bonus += 2;
-            self.oldest_failure_since_success = None;
+        if response == ResponseKind::Success {
+            self.note_success();
         } else {
-            self.next_wave_bonus += 1;
-            // If no success follows, these failures may be a new outage, and the next sweep starts with them.
-            let oldest = self.oldest_failure_since_success.unwrap_or(position);
-            self.oldest_failure_since_success = Some(oldest.min(position));
+            self.note_failure(position);
         }
     }
 
-    /// Whether a failed run may have one more early attempt. A receiver that has just started drops some requests.
-    pub(super) fn grant_second_chance(&mut self) -> bool {
-        let is_granted = self.second_chances < self.successes + WOKEN_MIN;
-        self.second_chances += usize::from(is_granted);
+    /// Records a successful retry, which earns credit for more retries.
+    fn note_success(&mut self) {
+        self.successes += 1;
+        self.has_seen_recovery = true;
+        self.credit = CREDIT_MAX.min(self.credit + CREDIT_PER_SUCCESS);
+        self.oldest_failure_since_success = None;
+
+        // Two runs take this one's place in the next wave of retries, so that waves double while all succeed.
+        self.next_wave_bonus += 2;
+    }
+
+    /// Records the failed retry of the run at `position`.
+    fn note_failure(&mut self, position: DueOrder) {
+        // One run takes this one's place in the next wave of retries, so that failures do not make waves grow.
+        self.next_wave_bonus += 1;
+
+        // If no success follows, these failures may be a new outage, and the next sweep starts with them.
+        let oldest = self.oldest_failure_since_success.unwrap_or(position);
+        self.oldest_failure_since_success = Some(oldest.min(position));
+    }
+
+    /// Grants a failed run one more early attempt, unless too many have had one. Returns whether it was granted. A
+    /// receiver that has just started drops some requests.
+    pub(super) fn try_grant_extra_attempt(&mut self) -> bool {
+        let is_granted = self.extra_attempts < self.successes + WOKEN_MIN;
+        self.extra_attempts += usize::from(is_granted);
         is_granted
     }
 
@@ -156,12 +169,7 @@ impl Sweep {
     /// side of a run that has succeeded, because runs of a similar age are likely to succeed too.
     pub(super) fn fall_back(&mut self) -> bool {
         if self.is_first_scan {
-            // A scan's range shrinks as it advances. Leave out the runs that the first scan has already passed.
-            let first_unvisited = self.scan.positions.start;
-            for fallback in &mut self.fallbacks {
-                fallback.positions.start = fallback.positions.start.max(first_unvisited);
-            }
-            self.fallbacks.retain(|fallback| !fallback.positions.is_empty());
+            self.exclude_visited_runs_from_fallbacks();
         }
 
         let Some(next) = self.fallbacks.pop() else {
@@ -172,5 +180,15 @@ impl Sweep {
         self.credit = self.credit.max(FALLBACK_CREDIT_MIN);
         self.unavailable_streak = 0;
         true
+    }
+
+    /// Removes from the fallback ranges the runs that the first scan has already passed.
+    fn exclude_visited_runs_from_fallbacks(&mut self) {
+        // The first scan goes from the oldest run on, and the start of its range moves along with it.
+        let first_unvisited = self.scan.positions.start;
+        for fallback in &mut self.fallbacks {
+            fallback.positions.start = fallback.positions.start.max(first_unvisited);
+        }
+        self.fallbacks.retain(|fallback| !fallback.positions.is_empty());
     }
 }

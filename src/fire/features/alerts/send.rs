@@ -16,7 +16,7 @@ use xcron_core::directory::Directory;
 use xcron_core::features::alerts::channel::{Channel, NotSent};
 use xcron_core::features::alerts::message::AlertMessage;
 use xcron_core::features::alerts::rows::{Mailbox, SendFailure};
-use xcron_core::features::alerts::rules::GroupRule;
+use xcron_core::features::alerts::rules::{GroupRule, RuleSet};
 use xcron_core::features::alerts::sending::{
     MessageEnd, Pacer, after_failure, failed, is_digest_due, is_failure_outdated, next_to_send,
 };
@@ -40,6 +40,18 @@ struct ChannelState {
     sending: Option<AbortHandle>,
     /// While set, the channel is counted in the gauge of failing channels.
     failing: Option<Held>,
+}
+
+impl ChannelState {
+    /// Counts the channel in the gauge of failing channels for as long as any of its mailboxes has a send failure.
+    fn update_failing_gauge(&mut self, leader: &Leader, mailboxes: &[Mailbox]) {
+        if mailboxes.iter().all(|mailbox| mailbox.failure.is_none()) {
+            self.failing = None;
+        } else if self.failing.is_none() {
+            // The gauge counts the channel until this guard is dropped.
+            self.failing = Some(leader.shared.parts.metrics.alert_channels_failing.hold());
+        }
+    }
 }
 
 struct Sender<'l> {
@@ -72,11 +84,8 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         if idle_at_index != Some(applied_index) {
             let has_new_events = sender.move_new_events_to_mailboxes().await?;
             let has_unsent = sender.start_sends().await?;
-            idle_at_index = if has_new_events || has_unsent {
-                None
-            } else {
-                Some(applied_index)
-            };
+            let is_idle = !has_new_events && !has_unsent;
+            idle_at_index = is_idle.then_some(applied_index);
         }
 
         tokio::select! {
@@ -88,13 +97,13 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 }
 
 impl Sender<'_> {
-    /// Moves alert events from each namespace's inbox, where they arrive, to its mailboxes, of which there is one per
-    /// rule and channel. To limit writes, the namespace's next move is delayed in proportion to the number of
-    /// mailboxes. Returns whether any inbox had events.
+    /// Distributes new alert events from each namespace's inbox to its mailboxes, one per rule and channel. Returns
+    /// whether any inbox had events.
     async fn move_new_events_to_mailboxes(&mut self) -> Result<bool, StoreError> {
         let leader = self.leader;
         let rules = leader.rules()?;
         let now = leader.shared.parts.clock.monotonic();
+        // Only the namespaces that are still pausing after their last distribution keep an entry.
         self.next_distribution.retain(|_, at| *at > now);
 
         let mut inboxes = alert_rows::<EventInbox>(leader.group.store(), ALL_ROWS).await?;
@@ -107,14 +116,7 @@ impl Sender<'_> {
             let Entry::Vacant(next_distribution) = self.next_distribution.entry(namespace.clone()) else {
                 continue;
             };
-
-            let mailbox_count = rules
-                .of_namespace(&namespace)
-                .filter(|rule| inbox.events.of(rule.id).next().is_some())
-                .map(|rule| rule.channels.len() as u64)
-                .sum();
-            let delay = Duration::from_secs(mailbox_count) / ALERT_MAILBOXES_PER_SECOND;
-            next_distribution.insert(now + delay);
+            next_distribution.insert(now + pause_after_distribution(&rules, &namespace, inbox));
 
             proposals.push(leader.propose(AlertOp::Shared(SharedOp::Distribute(namespace))));
         }
@@ -127,12 +129,7 @@ impl Sender<'_> {
     /// for one channel) still has unsent events or a recorded failure.
     async fn start_sends(&mut self) -> Result<bool, StoreError> {
         // Collect finished sends before reading the mailboxes, so that the mailboxes show their results.
-        for channel_state in self.channel_states.values_mut() {
-            if channel_state.sending.take_if(|send| send.is_finished()).is_some() {
-                // Charge the send to the channel's rate limit.
-                channel_state.pacer.count(self.leader.shared.parts.clock.monotonic_ms());
-            }
-        }
+        self.collect_finished_sends();
 
         let mut by_channel = BTreeMap::<String, Vec<Mailbox>>::new();
         for mailbox in self.compose_due_messages().await? {
@@ -143,55 +140,48 @@ impl Sender<'_> {
 
         let cluster_settings = self.leader.shared.directory();
         for (key, mailboxes) in &by_channel {
-            self.serve_channel(key, mailboxes, cluster_settings.as_deref());
+            self.update_channel(key, mailboxes, cluster_settings.as_deref());
         }
 
         let mut mailboxes = by_channel.values().flatten();
         Ok(mailboxes.any(|mailbox| mailbox.waiting() > 0 || mailbox.failure.is_some()))
     }
 
-    /// Updates whether the channel counts as failing, and starts sending its next message if nothing prevents that.
-    fn serve_channel(&mut self, key: &str, mailboxes: &[Mailbox], cluster_settings: Option<&Directory>) {
+    /// Frees each channel whose send has finished, and counts that send towards the channel's rate limit.
+    fn collect_finished_sends(&mut self) {
+        for channel_state in self.channel_states.values_mut() {
+            let finished_send = channel_state.sending.take_if(|send| send.is_finished());
+            if finished_send.is_some() {
+                channel_state.pacer.count(self.leader.shared.parts.clock.monotonic_ms());
+            }
+        }
+    }
+
+    /// Updates the alert channel's failure metric, and starts sending its next message if it may send one now.
+    /// `mailboxes` are the channel's outgoing queues, one per alert rule.
+    fn update_channel(&mut self, key: &str, mailboxes: &[Mailbox], cluster_settings: Option<&Directory>) {
         let leader = self.leader;
         let parts = &leader.shared.parts;
 
         let channel_state = self.channel_states.entry(key.to_owned()).or_default();
-        if mailboxes.iter().all(|mailbox| mailbox.failure.is_none()) {
-            channel_state.failing = None;
-        } else if channel_state.failing.is_none() {
-            // The gauge counts the channel until this guard is dropped.
-            channel_state.failing = Some(parts.metrics.alert_channels_failing.hold());
-        }
+        channel_state.update_failing_gauge(leader, mailboxes);
         if channel_state.sending.is_some() {
             return;
         }
 
-        // A channel used by a rule always exists, but this node's copy of the cluster settings may be too old to have
-        // it. In that case a later round sends the message.
+        // This node's copy of the cluster settings may not have the channel yet. A later call then sends the message.
         let Some(cluster_settings) = cluster_settings else {
             return;
         };
         let Some(channel) = cluster_settings.channels.get(key) else {
             return;
         };
-
         let Some(mailbox) = next_to_send(channel, mailboxes, parts.trusted_clock.best_ms()) else {
             return;
         };
-        let is_within_rate = channel_state.pacer.allows(channel.pace(), parts.clock.monotonic_ms());
-        if !is_within_rate {
-            return;
-        }
-        // While an operator has suspended callbacks, alerts wait too. One mailbox that must get through, as with
-        // overdue work, opens the whole channel.
-        let may_send = |mailbox: &Mailbox| cluster_state_allows_sending(cluster_settings, mailbox);
-        if !mailboxes.iter().any(may_send) {
-            return;
-        }
 
-        // Send only while the result can be written to the Raft log. Otherwise the message would stay marked as unsent,
-        // and would be sent again without end.
-        if parts.router.supports_alerts() && leader.group.may_alert() {
+        let is_within_rate = channel_state.pacer.allows(channel.pace(), parts.clock.monotonic_ms());
+        if is_within_rate && !is_channel_suspended(cluster_settings, mailboxes) && can_record_send_result(leader) {
             let sending = send(leader.clone(), key.to_owned(), channel.clone(), mailbox.clone());
             channel_state.sending = Some(self.sends.spawn(sending));
         }
@@ -239,8 +229,17 @@ impl Sender<'_> {
             && !self.waits_for_more_overdue_events(row, mailbox)
     }
 
-    /// Composes the alert messages that are due, and clears outdated send failures. Returns the mailboxes (each holds
-    /// one rule's unsent events for one channel) whose rules still exist.
+    /// Forgets since when a mailbox's message has been delayed, once the mailbox has no pending events.
+    fn forget_delays_of_empty_mailboxes(&mut self, mailboxes: &[(AuxKey, Mailbox)]) {
+        self.message_delayed_since.retain(|delayed_key, _| {
+            mailboxes
+                .iter()
+                .any(|(key, mailbox)| key == delayed_key && !mailbox.pending.is_empty())
+        });
+    }
+
+    /// Composes the alert messages that are due, and clears outdated send failures. Returns the updated mailboxes,
+    /// each of which holds one rule's unsent events for one channel. Mailboxes of deleted rules are left out.
     async fn compose_due_messages(&mut self) -> Result<Vec<Mailbox>, StoreError> {
         let leader = self.leader;
         let store = leader.group.store();
@@ -252,13 +251,7 @@ impl Sender<'_> {
         let rules = leader.rules()?;
         let at_ms = leader.shared.parts.trusted_clock.best_ms();
         let cluster_settings = leader.shared.directory();
-
-        // A message about overdue work is delayed while more such events arrive. Forget that delay for the mailboxes
-        // that no longer have pending events.
-        self.message_delayed_since.retain(|key, _| {
-            rows.iter()
-                .any(|(mailbox_key, mailbox)| mailbox_key == key && !mailbox.pending.is_empty())
-        });
+        self.forget_delays_of_empty_mailboxes(&rows);
 
         let mut proposals = Vec::new();
         // Nothing is composed until this node has loaded the cluster settings.
@@ -293,13 +286,36 @@ impl Sender<'_> {
     }
 }
 
-/// Returns whether the mailbox (one rule's unsent alerts for one channel) may send, given that the cluster's callbacks
-/// may be suspended.
+/// Returns how long a namespace waits before it distributes alert events again. Distributing the `inbox` writes one
+/// mailbox for each channel of each rule that has events, so the pause keeps those writes within their rate limit.
+fn pause_after_distribution(rules: &RuleSet, namespace: &str, inbox: &EventInbox) -> Duration {
+    let mailbox_count = rules
+        .of_namespace(namespace)
+        .filter(|rule| inbox.events.of(rule.id).next().is_some())
+        .map(|rule| rule.channels.len() as u64)
+        .sum();
+    Duration::from_secs(mailbox_count) / ALERT_MAILBOXES_PER_SECOND
+}
+
+/// Whether the result of a send could be written to the Raft log now. If not, the message would stay marked as unsent,
+/// and would be sent again without end.
+fn can_record_send_result(leader: &Leader) -> bool {
+    leader.shared.parts.router.supports_alerts() && leader.group.may_alert()
+}
+
+/// Whether the cluster's state holds back all of a channel's `mailboxes`. If any of them may send, so may the others.
+fn is_channel_suspended(cluster_settings: &Directory, mailboxes: &[Mailbox]) -> bool {
+    !mailboxes
+        .iter()
+        .any(|mailbox| cluster_state_allows_sending(cluster_settings, mailbox))
+}
+
+/// Returns whether the cluster's state allows the alerts in `mailbox` to be sent.
 ///
-/// While runs are on hold or the cluster is frozen, messages wait until work becomes overdue, which suggests that an
-/// operator forgot to lift the hold. A cluster that was restored as a rehearsal never sends, because its channels are
-/// those of the production cluster.
+/// While an operator has put callbacks on hold, alerts wait too. Alerts about newly overdue work are an exception,
+/// because the operator may have forgotten to lift the hold.
 fn cluster_state_allows_sending(cluster_settings: &Directory, mailbox: &Mailbox) -> bool {
+    // A cluster that was restored to rehearse a recovery has the alert channels of the production cluster.
     if cluster_settings.is_rehearsal() {
         return false;
     }
@@ -307,19 +323,20 @@ fn cluster_state_allows_sending(cluster_settings: &Directory, mailbox: &Mailbox)
         return true;
     }
 
-    // A notice about an incident is composed elsewhere, by code that has already allowed for the hold.
+    // The code that composes incident notices has already taken the hold into account.
     let message = mailbox.message.as_ref();
-    if message.is_some_and(|message| message.notice().is_some()) {
-        return true;
-    }
+    let is_incident_notice = message.is_some_and(|message| message.notice().is_some());
+    is_incident_notice || reports_overdue_work_since(mailbox, cluster_settings.firing_held_ms)
+}
 
-    let composed_events = message.map(|message| &message.events);
-    let mut digests = composed_events.into_iter().chain([&mailbox.pending]);
-    digests.any(|events| {
-        let is_since_hold = cluster_settings
-            .firing_held_ms
-            .is_none_or(|held_ms| events.last_ms > held_ms);
-        events.total_overdue() > 0 && is_since_hold
+/// Whether the mailbox's composed message, or its pending events, report overdue work and have an event after
+/// `since_ms`. If `since_ms` is `None`, events of any age count.
+fn reports_overdue_work_since(mailbox: &Mailbox, since_ms: Option<u64>) -> bool {
+    let composed_events = mailbox.message.as_ref().map(|message| &message.events);
+    let mut event_sets = composed_events.into_iter().chain([&mailbox.pending]);
+    event_sets.any(|events| {
+        let is_recent = since_ms.is_none_or(|since_ms| events.last_ms > since_ms);
+        events.total_overdue() > 0 && is_recent
     })
 }
 
@@ -356,8 +373,8 @@ fn all_nodes_support_close(leader: &Leader) -> bool {
     leader.shared.parts.router.supports(Feature::Charging)
 }
 
-/// Returns the operation that records the `result` of sending `message`, the next in the outgoing queue `mailbox`. Also
-/// logs failures and recoveries for the operator.
+/// Returns the Raft log operation that records the `result` of sending an alert `message` from `mailbox`. Also logs
+/// failures and recoveries for the operator.
 fn op_for_send_result(
     leader: &Leader,
     channel_key: &str,
@@ -369,9 +386,10 @@ fn op_for_send_result(
 ) -> AlertOp {
     let rule = message.rule.as_str();
 
-    // `Close` ends a message that was not fully delivered. Without it, a message either counts as sent or is retried.
-    let may_close = all_nodes_support_close(leader);
-    let close = |ending| AlertOp::Close {
+    // Giving up on a message needs `AlertOp::Close`, which old nodes cannot read. While there are such nodes, a partial
+    // delivery counts as sent, and every failure is retried.
+    let can_give_up = all_nodes_support_close(leader);
+    let give_up = |ending| AlertOp::Close {
         mailbox: mailbox.id.clone(),
         message: Some(message.id),
         at_ms,
@@ -379,7 +397,7 @@ fn op_for_send_result(
     };
 
     match result {
-        Ok(receipt) if may_close && receipt.is_partial => {
+        Ok(receipt) if can_give_up && receipt.is_partial => {
             let reply = receipt.reply;
             tracing::warn!(
                 channel = channel_key,
@@ -389,7 +407,7 @@ fn op_for_send_result(
             );
             let previous_failure = None;
             let failure = failed(previous_failure, channel, NotSent::transient(reply), at_ms);
-            close(MessageEnd::Partly(failure))
+            give_up(MessageEnd::Partly(failure))
         }
         Ok(_) => {
             if mailbox.failure.is_some() {
@@ -402,9 +420,8 @@ fn op_for_send_result(
             }
         }
         Err(error) => {
-            // There is an `ending` if the message should be given up instead of retried.
-            let (failure, ending) = after_failure(mailbox, channel, error, at_ms);
-            if may_close && let Some(ending) = ending {
+            let (failure, reason_to_give_up) = after_failure(mailbox, channel, error, at_ms);
+            if can_give_up && let Some(ending) = reason_to_give_up {
                 let cause = failure.cause.as_str();
                 tracing::warn!(
                     channel = channel_key,
@@ -412,7 +429,7 @@ fn op_for_send_result(
                     cause,
                     "cannot send an alert; later ones no longer wait for it"
                 );
-                close(ending)
+                give_up(ending)
             } else {
                 log_retry(channel_key, rule, &failure);
                 AlertOp::NotSent {

@@ -23,7 +23,7 @@ use xcron_core::op::alert::AlertOp;
 use xcron_core::release::Feature;
 use xcron_core::secondary_index::{Facet, id_text, periodic};
 use xcron_core::task::{Task, TaskState};
-use xcron_storage::store::{GroupStore, StoreError};
+use xcron_storage::store::{GroupStore, Indexed, StoreError};
 use xcron_types::id::{DEFAULT, TaskKey};
 use xcron_types::limits::{ALERT_SWEEP_PAUSE_MS_MAX, ALERT_SWEEP_TASKS_PER_SECOND};
 
@@ -40,14 +40,14 @@ const TASKS_AT_ONCE: usize = 32;
 type CandidatePage<P> = (Vec<TaskKey>, Option<P>);
 
 /// Progress of the repeated scan of one index. `P` is a position in that index.
-struct Pass<P> {
+struct IndexScan<P> {
     /// Where the scan resumes. `None` between passes.
     next: Option<P>,
     /// When the scan last read a page of the index. `None` before the first page.
     last_step_ms: Option<u64>,
 }
 
-impl<P> Pass<P> {
+impl<P> IndexScan<P> {
     const fn new() -> Self {
         Self {
             next: None,
@@ -66,10 +66,11 @@ impl<P> Pass<P> {
         self.next.is_some() || self.last_step_ms.is_none_or(|ms| now_ms.abs_diff(ms) >= pause_ms)
     }
 
-    /// Reads the next page of candidate tasks, or returns an empty list while the scan pauses.
+    /// Reads the next page of tasks to check for an alert condition. Returns an empty list during the pause between two
+    /// passes over the index, or if no rule uses the condition.
     ///
-    /// `threshold_ms` is the shortest duration that any alert rule sets for the scanned condition, as in "late by 20
-    /// s", and determines the pause between passes. `None` means that no rule uses the condition.
+    /// `threshold_ms` is the condition's shortest threshold in any rule, such as 20 s for "late by 20 s". A shorter
+    /// threshold gives a shorter pause. `read` takes the position of the page, or `None` for the first page.
     fn next_page_if_due(
         &mut self,
         threshold_ms: Option<u64>,
@@ -91,7 +92,7 @@ impl<P> Pass<P> {
     }
 }
 
-impl Pass<()> {
+impl IndexScan<()> {
     /// Records a step of a scan that keeps its position elsewhere.
     fn note_step(&mut self, is_unfinished: bool, now_ms: u64) {
         self.next = is_unfinished.then_some(());
@@ -99,19 +100,108 @@ impl Pass<()> {
     }
 }
 
-/// Checks one page of candidate tasks for each time-based alert condition every second, until the store fails.
-///
-/// Each condition has an index that is scanned in repeated passes. The shorter the condition's threshold in any rule,
-/// the shorter the pause between passes, so that "late by 20 s" is noticed sooner than "late by an hour".
+/// The scans that find the tasks to check for time-based alert conditions.
+struct CandidateScans {
+    /// Only times the scan for late runs. `late_runs` keeps its position.
+    late: IndexScan<()>,
+    late_runs: late::LateRuns,
+    running: IndexScan<Vec<u8>>,
+    recurring: IndexScan<Vec<u8>>,
+    by_namespace: NamespaceScans,
+}
+
+impl CandidateScans {
+    fn new() -> Self {
+        Self {
+            late: IndexScan::new(),
+            late_runs: late::LateRuns::default(),
+            running: IndexScan::new(),
+            recurring: IndexScan::new(),
+            by_namespace: NamespaceScans::default(),
+        }
+    }
+
+    /// Returns the next tasks to check for time-based alerts: about `limit` from each scan that is not pausing.
+    async fn next_candidates(
+        &mut self,
+        store: &GroupStore,
+        rules: &RuleSet,
+        limit: usize,
+        now_ms: u64,
+    ) -> Result<BTreeSet<TaskKey>, StoreError> {
+        let mut candidates = BTreeSet::new();
+        candidates.extend(self.next_late_tasks(store, rules, limit, now_ms).await?);
+        candidates.extend(self.next_running_tasks(store, rules, limit, now_ms)?);
+        candidates.extend(self.next_recurring_tasks(store, rules, limit, now_ms)?);
+
+        // All namespaces share the scans above, so one namespace's backlog could delay the alerts of the others. While
+        // a scan takes several steps, also scan each namespace's tasks separately.
+        if self.late.is_unfinished() || self.running.is_unfinished() || self.recurring.is_unfinished() {
+            let namespaces = namespaces_with(rules, |when| {
+                when.late_ms.or(when.running_longer_than_ms).or(when.no_success_for_ms)
+            });
+            candidates.extend(self.by_namespace.next_pages(store, &namespaces, limit)?);
+        }
+        Ok(candidates)
+    }
+
+    /// Returns the next tasks whose runs are late enough for some `late` rule, or none while this scan pauses.
+    async fn next_late_tasks(
+        &mut self,
+        store: &GroupStore,
+        rules: &RuleSet,
+        limit: usize,
+        now_ms: u64,
+    ) -> Result<Vec<TaskKey>, StoreError> {
+        let threshold_ms = rules.shortest_ms(|when| when.late_ms);
+        if !self.late.should_read_page(threshold_ms, now_ms) {
+            return Ok(Vec::new());
+        }
+
+        let namespaces = namespaces_with(rules, |when| when.late_ms);
+        let due_before_ms = now_ms.saturating_sub(threshold_ms.unwrap_or(0));
+        let keys = self
+            .late_runs
+            .next_candidates(store, &namespaces, due_before_ms, limit)
+            .await?;
+        self.late.note_step(self.late_runs.has_more(), now_ms);
+        Ok(keys)
+    }
+
+    /// Returns the next tasks that have a running job, or none while this scan pauses.
+    fn next_running_tasks(
+        &mut self,
+        store: &GroupStore,
+        rules: &RuleSet,
+        limit: usize,
+        now_ms: u64,
+    ) -> Result<Vec<TaskKey>, StoreError> {
+        // `late` rules need this scan too, because a job that started late is no longer among the past-due timers.
+        let threshold_ms = rules.shortest_ms(|when| when.running_longer_than_ms.into_iter().chain(when.late_ms).min());
+        let read = |from| read_index_page(store, Facet::Running, from, limit);
+        self.running.next_page_if_due(threshold_ms, now_ms, read)
+    }
+
+    /// Returns the next recurring tasks to check for a recent success, or none while this scan pauses.
+    fn next_recurring_tasks(
+        &mut self,
+        store: &GroupStore,
+        rules: &RuleSet,
+        limit: usize,
+        now_ms: u64,
+    ) -> Result<Vec<TaskKey>, StoreError> {
+        let threshold_ms = rules.shortest_ms(|when| when.no_success_for_ms);
+        let read = |from| read_index_page(store, recurring_tasks(), from, limit);
+        self.recurring.next_page_if_due(threshold_ms, now_ms, read)
+    }
+}
+
+/// Raises alerts for tasks that are late, run too long, or have no recent success. Checks a bounded number of tasks
+/// every second, until the store fails.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let shared = &leader.shared;
     let store = leader.group.store();
-    // This pass needs no position of its own, because `late_runs` keeps it.
-    let mut late_pass = Pass::<()>::new();
-    let mut running_pass = Pass::new();
-    let mut recurring_pass = Pass::new();
-    let mut late_runs = late::LateRuns::default();
-    let mut namespace_scans = NamespaceScans::default();
+    let mut scans = CandidateScans::new();
 
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
@@ -122,45 +212,14 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
             continue;
         };
         if !are_callbacks_allowed {
-            // Every due task would be reported as late.
+            // No run can start, so every due task would be reported as late.
             continue;
         }
 
         let rules = leader.rules()?;
         // The groups that this node leads divide one budget among them.
-        let tasks_per_step = leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND);
-        let mut candidates = BTreeSet::new();
-
-        let late_ms = rules.shortest_ms(|when| when.late_ms);
-        if late_pass.should_read_page(late_ms, now_ms) {
-            let namespaces = namespaces_with(&rules, |when| when.late_ms);
-            let due_before_ms = now_ms.saturating_sub(late_ms.unwrap_or(0));
-            candidates.extend(
-                late_runs
-                    .next_candidates(store, &namespaces, due_before_ms, tasks_per_step)
-                    .await?,
-            );
-            late_pass.note_step(late_runs.has_more(), now_ms);
-        }
-
-        // The `late` condition needs a scan of running jobs too, because a job that started late no longer has a past
-        // entry in the due index.
-        let running_ms = rules.shortest_ms(|when| when.running_longer_than_ms.into_iter().chain(when.late_ms).min());
-        let read_running = |from| read_index_page(store, Facet::Running, from, tasks_per_step);
-        candidates.extend(running_pass.next_page_if_due(running_ms, now_ms, read_running)?);
-
-        let no_success_ms = rules.shortest_ms(|when| when.no_success_for_ms);
-        let read_recurring = |from| read_index_page(store, recurring_tasks(), from, tasks_per_step);
-        candidates.extend(recurring_pass.next_page_if_due(no_success_ms, now_ms, read_recurring)?);
-
-        // One namespace's backlog can make those scans long, so meanwhile each namespace also scans its own tasks.
-        if late_pass.is_unfinished() || running_pass.is_unfinished() || recurring_pass.is_unfinished() {
-            let namespaces = namespaces_with(&rules, |when| {
-                when.late_ms.or(when.running_longer_than_ms).or(when.no_success_for_ms)
-            });
-            candidates.extend(namespace_scans.next_pages(store, &namespaces, tasks_per_step)?);
-        }
-
+        let limit = leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND);
+        let candidates = scans.next_candidates(store, &rules, limit, now_ms).await?;
         raise_alerts(leader, &rules, candidates, now_ms).await?;
     }
 }
@@ -212,17 +271,16 @@ impl NamespaceScans {
 
         let mut keys = Vec::new();
         for &namespace in namespaces {
-            // With an empty id, this is the prefix of all task ids in the namespace.
-            let id_prefix = id_text((namespace != DEFAULT).then_some(namespace), "");
+            // Ids in the default namespace are indexed without a namespace. An empty id gives the prefix of all ids.
+            let indexed_namespace = if namespace == DEFAULT { None } else { Some(namespace) };
+            let id_prefix = id_text(indexed_namespace, "");
             let from = positions.get(namespace).map(Vec::as_slice).unwrap_or_default();
 
             // Read one extra row, at which the next page starts.
             let page = store.with_ids_bounded(&id_prefix, from, share + 1)?;
             keys.extend(page.found.iter().take(share).map(|(_, key)| *key));
 
-            let extra_row = page.found.get(share).map(|(position, _)| position.clone());
-            // The store may also have stopped early, after skipping too many deleted rows.
-            if let Some(next) = extra_row.or(page.stopped_at) {
+            if let Some(next) = next_page_start(page, share) {
                 self.resume_positions.insert(namespace.to_owned(), next);
             }
         }
@@ -240,14 +298,21 @@ pub(super) fn read_index_page(
     from: Option<Vec<u8>>,
     limit: usize,
 ) -> Result<CandidatePage<Vec<u8>>, StoreError> {
-    // `None` means that the key has too many tasks to be indexed, which never applies to the keys used for alerts.
+    // Read one extra row, at which the next page starts.
     let Some(rows) = store.with_facet_bounded(facet, &from.unwrap_or_default(), limit + 1)? else {
+        // The store does not index a facet that too many tasks share. This never applies to those used for alerts.
         return Ok((Vec::new(), None));
     };
-    // The next page starts at the extra row, or where the store stopped after skipping too many deleted rows.
-    let next = rows.found.get(limit).map(|(position, _)| position.clone());
-    let keys = rows.found.iter().take(limit).map(|(_, key)| *key);
-    Ok((keys.collect(), next.or(rows.stopped_at)))
+
+    let keys = rows.found.iter().take(limit).map(|(_, key)| *key).collect();
+    Ok((keys, next_page_start(rows, limit)))
+}
+
+/// Returns where the next page starts, given the result of reading `page_size + 1` rows. `None` after the last page.
+fn next_page_start(rows: Indexed, page_size: usize) -> Option<Vec<u8>> {
+    let extra_row = rows.found.get(page_size).map(|(position, _)| position.clone());
+    // The store may also have stopped early, after skipping too many deleted rows.
+    extra_row.or(rows.stopped_at)
 }
 
 /// The key under which the secondary index lists all recurring tasks.
@@ -260,7 +325,7 @@ pub(super) fn recurring_tasks() -> Facet {
 fn alert_op_for(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Result<Option<AlertOp>, StoreError> {
     // Check for a request in flight before reading the state, so that a request that ends in between is not missed.
     let is_sending = has_request_in_flight(leader, key);
-    let circumstances = Look { at_ms, is_sending };
+    let observation = Look { at_ms, is_sending };
 
     let store = leader.group.store();
     let Some(state) = store.state(key)? else {
@@ -268,15 +333,14 @@ fn alert_op_for(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> R
     };
 
     let has_new_alert = |rule: &GroupRule, created_ms| {
-        let unreported_conditions = rule.overdue(key, &state, circumstances, created_ms);
+        let unreported_conditions = rule.overdue(key, &state, observation, created_ms);
         !unreported_conditions.is_empty()
     };
     if read_task_if_any_rule(store, key, rules, has_new_alert)?.is_some() {
-        // Each replica repeats the check under the same circumstances when it applies this, and raises the alerts.
-        return Ok(Some(AlertOp::Inspect(key, circumstances)));
+        // Each replica raises the alerts when it applies this, by repeating the check with the same observation.
+        return Ok(Some(AlertOp::Inspect(key, observation)));
     }
 
-    // That check misses a task that runs less often than its work requires, such as a daily export run weekly.
     alert_op_if_scheduled_too_rarely(leader, rules, key, &state, at_ms)
 }
 
@@ -285,9 +349,10 @@ fn has_request_in_flight(leader: &Leader, key: TaskKey) -> bool {
     window.with(|window| window.has_begun(key)) == Some(true)
 }
 
-/// Checks `no_success_for` on a task whose schedule an edit has made coarser than the periods that it processes, such
-/// as a daily export that now runs weekly. The usual check waits for the next due time, but here that wait is the
-/// fault.
+/// Returns the log operation that raises a `no_success_for` alert if the task is scheduled too rarely for its work.
+///
+/// For example, a task exports one day per run, but an edit has made it run weekly. The usual check would not alert
+/// before the next due time, although days go unprocessed meanwhile.
 fn alert_op_if_scheduled_too_rarely(
     leader: &Leader,
     rules: &RuleSet,
@@ -295,9 +360,9 @@ fn alert_op_if_scheduled_too_rarely(
     state: &TaskState,
     at_ms: u64,
 ) -> Result<Option<AlertOp>, StoreError> {
-    // Releases without the feature `Incidents` cannot read the operation.
-    let processes_periods = state.ledger.is_some();
-    if !processes_periods || !leader.shared.parts.router.supports(Feature::Incidents) {
+    // Only tasks that process periods, such as days, have a ledger. Nodes without the feature `Incidents` cannot read
+    // `InspectCoarse`.
+    if state.ledger.is_none() || !leader.shared.parts.router.supports(Feature::Incidents) {
         return Ok(None);
     }
 
@@ -305,12 +370,15 @@ fn alert_op_if_scheduled_too_rarely(
         let unreported_conditions = rule.without_success(key, state, at_ms, created_ms);
         !unreported_conditions.is_empty()
     };
-    if let Some(task) = read_task_if_any_rule(leader.group.store(), key, rules, lacks_success)?
-        && coarsened(&task, state).is_some()
-    {
-        return Ok(Some(AlertOp::Shared(SharedOp::InspectCoarse { key, at_ms })));
+    let Some(task) = read_task_if_any_rule(leader.group.store(), key, rules, lacks_success)? else {
+        return Ok(None);
+    };
+
+    let is_scheduled_too_rarely = coarsened(&task, state).is_some();
+    if !is_scheduled_too_rarely {
+        return Ok(None);
     }
-    Ok(None)
+    Ok(Some(AlertOp::Shared(SharedOp::InspectCoarse { key, at_ms })))
 }
 
 /// Returns the task if `raises_alert` holds for some rule, given the task's creation time in milliseconds.

@@ -26,24 +26,24 @@ pub(super) struct ExpiryWarnings {
 }
 
 impl ExpiryWarnings {
-    /// Raises the calendar's expiry alert if it is due, and some task of the leader's group uses the calendar.
+    /// Raises a weekly alert while the calendar is about to expire or has expired, if a task of this group uses it.
     ///
     /// A calendar expires at its `valid_until`. Without that date, it expires before a year for which nobody has
     /// entered holidays yet.
-    pub(super) async fn warn(&mut self, leader: &Leader, copy: &CalendarCopy, now_ms: u64) -> Result<(), StoreError> {
+    pub(super) async fn warn_if_expiring(
+        &mut self,
+        leader: &Leader,
+        copy: &CalendarCopy,
+        now_ms: u64,
+    ) -> Result<(), StoreError> {
         let is_due = now_ms >= copy.warned_ms + REMINDER_MS && runs_out_after(&copy.calendar.days, now_ms).is_some();
         if !is_due {
             return Ok(());
         }
 
-        // A calendar without `valid_until` is reported with `WarnOfMissingYear`, which needs release 0.4.0 on every
-        // replica. `has_started_ledgers` proves that: the group has already applied an operation that older releases
-        // cannot read.
         let store = leader.group.store();
         let calendar_version = version_of(copy);
-        let has_end = copy.calendar.days.valid_until.is_some();
-        let is_supported = has_end || store.has_started_ledgers();
-        if !is_supported || count_tasks_using(store, calendar_version.id)? == 0 {
+        if !can_replicas_read_warning(store, copy) || count_tasks_using(store, calendar_version.id)? == 0 {
             return Ok(());
         }
 
@@ -56,25 +56,9 @@ impl ExpiryWarnings {
 
         let (namespace, _) = parts_of(&copy.key);
         let tasks = matching_tasks(leader, namespace, calendar_version.id, alert_rules.rules).await?;
-        if tasks.is_empty() {
-            return Ok(());
+        if !tasks.is_empty() {
+            leader.propose(warning_op(copy, calendar_version, tasks, now_ms)).await;
         }
-
-        let at_ms = now_ms;
-        let op = if has_end {
-            CalendarOp::Warn {
-                seen: calendar_version,
-                tasks,
-                at_ms,
-            }
-        } else {
-            CalendarOp::WarnOfMissingYear {
-                seen: calendar_version,
-                tasks,
-                at_ms,
-            }
-        };
-        leader.propose(op).await;
         Ok(())
     }
 
@@ -92,6 +76,22 @@ impl ExpiryWarnings {
     }
 }
 
+/// Whether every replica of the group can read the log operation that warns of this calendar's expiry.
+fn can_replicas_read_warning(store: &GroupStore, copy: &CalendarCopy) -> bool {
+    // A calendar without `valid_until` needs `WarnOfMissingYear`, which is new in release 0.4.0. Older releases cannot
+    // read the operation that starts ledgers either, so a group that has applied that one has no older replica.
+    copy.calendar.days.valid_until.is_some() || store.has_started_ledgers()
+}
+
+/// Returns the log operation that warns of the calendar's expiry, to the alert rules that match `tasks`.
+fn warning_op(copy: &CalendarCopy, seen: SeenCalendar, tasks: Vec<TaskKey>, at_ms: u64) -> CalendarOp {
+    if copy.calendar.days.valid_until.is_some() {
+        CalendarOp::Warn { seen, tasks, at_ms }
+    } else {
+        CalendarOp::WarnOfMissingYear { seen, tasks, at_ms }
+    }
+}
+
 /// For each of the namespace's alert `rules`, finds the first pending task that uses the calendar and matches the rule.
 /// Rules select tasks and not calendars, so a warning about the calendar reaches a rule through such a task.
 async fn matching_tasks(
@@ -104,14 +104,15 @@ async fn matching_tasks(
     rules.retain(|rule| rule.namespace == namespace);
 
     let mut tasks = Vec::new();
-    let mut position = Some(Vec::new());
+    let first_page = Vec::new();
+    let mut next_page = Some(first_page);
     while !rules.is_empty()
-        && let Some(from) = position.take()
+        && let Some(from) = next_page.take()
     {
         // Namespaces take turns at background work, so that a large one cannot hold up the others.
         let _turn = leader.group.turn(namespace).await;
         let (keys, next) = leader.tasks_of(calendar, &from)?;
-        position = next;
+        next_page = next;
 
         for key in keys {
             let Some(state) = store.state(key)?.filter(|state| state.life == Life::Pending) else {

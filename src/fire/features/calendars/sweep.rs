@@ -10,7 +10,7 @@ use xcron_core::features::periods::ledger::RestoredLedgers;
 use xcron_core::flow::parts_of;
 use xcron_core::op::Op;
 use xcron_core::op::calendar::{CalendarOp, Move, SeenCalendar};
-use xcron_core::task::{Task, TaskState};
+use xcron_core::task::{Task, TaskState, TaskView};
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::TaskKey;
 
@@ -20,14 +20,14 @@ const TASKS_AT_ONCE: usize = 8;
 
 /// Scan progress for each calendar that still has tasks scheduled under an older version.
 #[derive(Default)]
-pub(super) struct Sweeps {
+pub(super) struct Rescheduler {
     resume_positions: BTreeMap<CalendarId, Vec<u8>>,
     needs_another_scan: bool,
 }
 
-impl Sweeps {
+impl Rescheduler {
     /// Reschedules one page of tasks for each changed calendar. Returns whether any scan is unfinished.
-    pub(super) async fn advance(
+    pub(super) async fn reschedule_next_pages(
         &mut self,
         leader: &Leader,
         calendars: &BTreeMap<String, CalendarCopy>,
@@ -47,24 +47,13 @@ impl Sweeps {
             let turn = leader.group.turn(namespace).await;
             let from = positions.remove(&version.id).unwrap_or_default();
             let (keys, next) = leader.tasks_of(version.id, &from)?;
-
-            let mut moves = Vec::new();
-            for chunk in keys.chunks(TASKS_AT_ONCE) {
-                for key in chunk {
-                    moves.extend(plan_reschedule(leader, version, *key).await?);
-                }
-                tokio::task::yield_now().await;
-            }
-            if !moves.is_empty() {
-                leader.propose(CalendarOp::Move { seen: version, moves }).await;
-            }
+            reschedule_tasks(leader, version, &keys).await?;
             drop(turn);
 
             if let Some(next) = next {
                 self.resume_positions.insert(version.id, next);
             } else {
-                // Tasks that changed during the scan may still be outdated. The caller polls sooner if this is set, but
-                // does not continue at once as it does for an unfinished scan.
+                // The scan is finished, but it has skipped any tasks that changed meanwhile.
                 self.needs_another_scan |= has_outdated_tasks(store, version)?;
             }
         }
@@ -83,11 +72,37 @@ pub(super) fn has_outdated_tasks(store: &GroupStore, version: SeenCalendar) -> R
     Ok(store.facet_count(version.id.users())? != store.facet_count(version.id.users_as_of(version.since_ms))?)
 }
 
-/// Computes a task's next due time under this `version` of its calendar, for the caller to commit. Returns `None` if
-/// the task is up to date, or has changed meanwhile. Any change to the task's periods is committed here.
-async fn plan_reschedule(leader: &Leader, version: SeenCalendar, key: TaskKey) -> Result<Option<Move>, StoreError> {
-    let store = leader.group.store();
+/// Moves the tasks' next due times to those under this `version` of their calendar, in one log entry.
+async fn reschedule_tasks(leader: &Leader, version: SeenCalendar, keys: &[TaskKey]) -> Result<(), StoreError> {
+    let mut moves = Vec::new();
+    for chunk in keys.chunks(TASKS_AT_ONCE) {
+        for &key in chunk {
+            let Some(TaskView { task, state }) = read_task_if_outdated(leader.group.store(), version, key)? else {
+                continue;
+            };
 
+            // The calendar may also decide which periods (days, weeks or months) the task must process.
+            if let Some(op) = op_to_update_periods(leader, &task, &state)? {
+                leader.group.commit(op).await;
+            }
+            moves.extend(recompute_due_time(&leader.parts, key, &task, &state).await);
+        }
+        tokio::task::yield_now().await;
+    }
+
+    if !moves.is_empty() {
+        leader.propose(CalendarOp::Move { seen: version, moves }).await;
+    }
+    Ok(())
+}
+
+/// Reads the task if it is still scheduled under another version of its calendar than `version`. Returns `None` if the
+/// task is up to date, or has been edited or deleted meanwhile.
+fn read_task_if_outdated(
+    store: &GroupStore,
+    version: SeenCalendar,
+    key: TaskKey,
+) -> Result<Option<TaskView>, StoreError> {
     let Some(state) = store.state(key)? else {
         return Ok(None);
     };
@@ -96,19 +111,14 @@ async fn plan_reschedule(leader: &Leader, version: SeenCalendar, key: TaskKey) -
     if is_up_to_date {
         return Ok(None);
     }
+
     let Some(task) = store.task(key)? else { return Ok(None) };
     let was_edited_between_reads = task.revision != state.revision;
     let still_uses_calendar = state.extract.calendar == Some(version.id);
     if was_edited_between_reads || !still_uses_calendar {
         return Ok(None);
     }
-
-    // The calendar may also decide which periods (days, weeks or months) the task must process.
-    if let Some(op) = op_to_update_periods(leader, &task, &state)? {
-        leader.group.commit(op).await;
-    }
-
-    Ok(recompute_due_time(&leader.parts, key, &task, &state).await)
+    Ok(Some(TaskView { task, state }))
 }
 
 /// Returns the operation that updates the task's ledger (its record of periods), if it has one that is outdated.

@@ -106,7 +106,16 @@ impl JobCounts {
             return;
         }
 
-        // All counts of a group are stale when this node has just become its leader.
+        self.track_led_groups(&mut stale, now_us);
+        self.forget_lost_groups(now_us);
+        for (group_id, flow_key) in stale {
+            self.recount(group_id, flow_key);
+        }
+    }
+
+    /// Records which groups this node leads now. Adds all flows of each newly led group to `stale`, because their jobs
+    /// may have changed under another leader.
+    fn track_led_groups(&mut self, stale: &mut BTreeSet<(GroupId, Facet)>, now_us: u64) {
         for group in self.groups.with_tasks() {
             let Some(lead) = group.leads() else { continue };
             let leadership = Leadership {
@@ -114,14 +123,11 @@ impl JobCounts {
                 last_seen_us: now_us,
             };
             let previous = self.led_groups.insert(group.id(), leadership);
-            if previous.is_none_or(|previous| previous.generation != lead.generation) {
+
+            let is_newly_led = previous.is_none_or(|previous| previous.generation != lead.generation);
+            if is_newly_led {
                 stale.extend(self.flows.keys().map(|flow_key| (group.id(), *flow_key)));
             }
-        }
-
-        self.forget_lost_groups(now_us);
-        for (group_id, flow_key) in stale {
-            self.recount(group_id, flow_key);
         }
     }
 

@@ -40,22 +40,22 @@ impl Model {
         }
     }
 
-    fn send(&mut self, runs: Vec<ParkedRun>, receiver: &mut impl FnMut(u64) -> Reception) {
+    fn send(&mut self, runs: Vec<ParkedRun>, receiver: &mut impl FnMut(u64) -> ResponseKind) {
         for mut run in runs {
             self.parked.remove(&run.position());
             self.requests.push(run.fire.due_ms);
-            let reception = receiver(run.fire.due_ms);
-            run.was_unavailable = reception == Reception::Unavailable;
+            let response = receiver(run.fire.due_ms);
+            run.was_unavailable = response == ResponseKind::Unavailable;
 
-            if self.backlog.note_attempt(run.position(), reception, false) {
+            if self.backlog.note_attempt(run.position(), response, false) {
                 self.second_chances.push(run);
-            } else if reception != Reception::Success {
+            } else if response != ResponseKind::Success {
                 self.parked.insert(run.position(), run);
             }
         }
     }
 
-    fn play(&mut self, rounds: usize, mut receiver: impl FnMut(u64) -> Reception) {
+    fn play(&mut self, rounds: usize, mut receiver: impl FnMut(u64) -> ResponseKind) {
         for _ in 0..rounds {
             self.backlog.begin_round();
             for cohort in Cohort::ALL {
@@ -79,42 +79,42 @@ impl Model {
     }
 
     fn deliver_a_new_run(&mut self) {
-        self.backlog.note_attempt(u128::MAX - 1, Reception::Success, false);
+        self.backlog.note_attempt(u128::MAX - 1, ResponseKind::Success, false);
     }
 }
 
-fn failing_if(is_broken: impl Fn(u64) -> bool) -> impl FnMut(u64) -> Reception {
+fn failing_if(is_broken: impl Fn(u64) -> bool) -> impl FnMut(u64) -> ResponseKind {
     move |number| {
         if is_broken(number) {
-            Reception::ErrorResponse
+            ResponseKind::ErrorResponse
         } else {
-            Reception::Success
+            ResponseKind::Success
         }
     }
 }
 
 /// A receiver that takes `successes` requests, and then fails all others.
-fn crashing_after(mut successes: usize, failure: Reception) -> impl FnMut(u64) -> Reception {
+fn crashing_after(mut successes: usize, failure: ResponseKind) -> impl FnMut(u64) -> ResponseKind {
     move |_| {
         if successes == 0 {
             return failure;
         }
         successes -= 1;
-        Reception::Success
+        ResponseKind::Success
     }
 }
 
 #[test]
 fn an_outage_costs_one_request_in_each_round() {
     let mut model = Model::with(0..5_000);
-    model.play(100, |_| Reception::Unavailable);
+    model.play(100, |_| ResponseKind::Unavailable);
     assert_eq!(model.requests.len(), 100);
 }
 
 #[test]
 fn after_the_probe_the_runs_go_oldest_first() {
     let mut model = Model::with(0..5_000);
-    model.play(1, |_| Reception::Success);
+    model.play(1, |_| ResponseKind::Success);
     assert_eq!(model.requests[1..], (0..4_999).collect::<Vec<_>>());
 }
 
@@ -141,7 +141,7 @@ fn successes_of_new_runs_do_not_wake_the_runs_that_always_fail() {
 
     for _ in 0..50 {
         model.deliver_a_new_run();
-        model.play(1, |_| Reception::ErrorResponse);
+        model.play(1, |_| ResponseKind::ErrorResponse);
     }
     assert_eq!(model.requests.len(), 50);
 }
@@ -150,7 +150,7 @@ fn successes_of_new_runs_do_not_wake_the_runs_that_always_fail() {
 fn runs_that_always_failed_resume_once_their_cause_is_fixed() {
     let mut model = Model::with(0..2_000);
     model.play(10, failing_if(|number| number % 20 == 0));
-    model.play(1, |_| Reception::Success);
+    model.play(1, |_| ResponseKind::Success);
     assert_eq!(model.parked.len(), 0);
 }
 
@@ -160,9 +160,9 @@ fn a_request_that_is_dropped_during_the_recovery_is_repeated() {
     let mut is_dropped = true;
     model.play(1, |number| {
         if number % 20 == 0 || (number == 777 && std::mem::take(&mut is_dropped)) {
-            Reception::ErrorResponse
+            ResponseKind::ErrorResponse
         } else {
-            Reception::Success
+            ResponseKind::Success
         }
     });
     assert_eq!(model.parked.len(), 100);
@@ -197,7 +197,7 @@ proptest! {
 
     #[test]
     fn a_flap_costs_requests_in_proportion_to_its_successes(successes in 1..300_usize, is_error: bool) {
-        let failure = if is_error { Reception::ErrorResponse } else { Reception::Unavailable };
+        let failure = if is_error { ResponseKind::ErrorResponse } else { ResponseKind::Unavailable };
         let mut model = Model::with(0..5_000);
         for _ in 0..10 {
             model.play(ROUNDS_PER_MINUTE, crashing_after(successes, failure));
@@ -212,11 +212,11 @@ proptest! {
     ) {
         let mut model = Model::with(0..2_000);
         for (successes, is_error) in flaps {
-            let failure = if is_error { Reception::ErrorResponse } else { Reception::Unavailable };
+            let failure = if is_error { ResponseKind::ErrorResponse } else { ResponseKind::Unavailable };
             let mut flapping = crashing_after(successes, failure);
             model.play(2, |number| match flapping(number) {
-                Reception::Success if number % broken_every == 0 => Reception::ErrorResponse,
-                reception => reception,
+                ResponseKind::Success if number % broken_every == 0 => ResponseKind::ErrorResponse,
+                response => response,
             });
         }
 
