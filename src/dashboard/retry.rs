@@ -50,9 +50,9 @@ struct Tally {
 }
 
 impl Tally {
-    /// Reads the run counts of a bulk retry so far. A bulk retry takes several submissions of a form, and each passes
-    /// its totals to the next in hidden fields.
-    fn carried_over(visit: &Visit) -> Self {
+    /// Restores a bulk retry's totals from the hidden fields of the submitted form. A large retry takes several
+    /// submissions, and each continues where the previous one stopped.
+    fn from_hidden_fields(visit: &Visit) -> Self {
         let count = |name| u64::from(visit.fields.number(name).unwrap_or(0));
         Self {
             previously_waiting: count("waiting"),
@@ -81,7 +81,8 @@ impl Tally {
     async fn advance(&mut self, visit: &Visit, mut request: RetryRunsRequest) -> Result<(), PageError> {
         for _ in 0..PAGES_MAX {
             request.page_token.clone_from(&self.next_page_token);
-            self.add(visit.with_idempotency_key(visit.api.retry_runs(&request)).await?);
+            let response = visit.with_idempotency_key(visit.api.retry_runs(&request)).await?;
+            self.add_page(response);
 
             // Each group that does not respond takes seconds, so report the first one at once.
             if self.next_page_token.is_none() || self.unreadable_groups > 0 {
@@ -91,9 +92,9 @@ impl Tally {
         Ok(())
     }
 
-    /// Adds one page of a bulk retry's response to the totals: the runs that were retried, those that were left out,
-    /// and the errors.
-    fn add(&mut self, page: RetryRunsResponse) {
+    /// Adds one page of a bulk retry's response to the totals, and remembers where the next page begins.
+    fn add_page(&mut self, page: RetryRunsResponse) {
+        // `fires` are the runs that were retried.
         for run in page.fires {
             // Before this retry, each run was either waiting for its next attempt or had failed for good.
             if run.waiting {
@@ -106,6 +107,7 @@ impl Tally {
             }
         }
 
+        // `omitted` are the runs that were not retried.
         for run in page.omitted {
             match run.cause {
                 OmissionCause::InDoubt => self.in_doubt += 1,
@@ -116,12 +118,13 @@ impl Tally {
         }
 
         self.refused_or_unconfirmed += page.refused.len() as u64;
+        // `incomplete` lists the Raft groups whose runs could not be read.
         self.unreadable_groups += page.incomplete.len() as u64;
         self.next_page_token = page.next_page_token;
     }
 }
 
-fn selection(visit: &Visit) -> Result<RetryRunsRequest, PageError> {
+fn request_from_filters(visit: &Visit) -> Result<RetryRunsRequest, PageError> {
     let label = visit.fields.given("label").map(str::parse).transpose();
 
     let mut request = RetryRunsRequest::default();
@@ -132,27 +135,28 @@ fn selection(visit: &Visit) -> Result<RetryRunsRequest, PageError> {
     Ok(request)
 }
 
-/// Shows which runs a retry with the visitor's filters would send.
+/// Previews a bulk retry: shows which runs match the visitor's filters, without retrying them.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
 
     let mut page = Preview {
         v: &visit,
         tally: Tally::default(),
-        // The end is exclusive, so add a millisecond to include the present moment.
+        // The preview covers runs up to now. `until` is exclusive, so add a millisecond.
         until: Timestamp::from_millis(visit.server.now_ms() + 1),
     };
 
     // After an error the page still shows the filters, so that they can be corrected.
-    if let Err(error) = page.dry_run().await {
+    if let Err(error) = page.load_from_dry_run().await {
         visit.set_page_error(error);
     }
     Ok(visit.show_in_section("/runs", visit.t("Retry unfinished runs"), &page))
 }
 
 impl Preview<'_> {
-    async fn dry_run(&mut self) -> Result<(), PageError> {
-        let mut request = selection(self.v)?;
+    /// Counts the matching runs by a dry run of the retry. Lowers `until` if the visitor has chosen an earlier end.
+    async fn load_from_dry_run(&mut self) -> Result<(), PageError> {
+        let mut request = request_from_filters(self.v)?;
         if let Some(until) = request.until {
             self.until = self.until.min(until);
         }
@@ -164,8 +168,8 @@ impl Preview<'_> {
 }
 
 pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
-    let request = selection(&visit)?;
-    let mut tally = Tally::carried_over(&visit);
+    let request = request_from_filters(&visit)?;
+    let mut tally = Tally::from_hidden_fields(&visit);
 
     // After an error the page keeps the totals and the position, so that the visitor can continue.
     if let Err(error) = tally.advance(&visit, request).await {

@@ -1,5 +1,6 @@
 //! `/tasks/{id}/runs/{run}`: one run, with its attempts on a time axis. `{run}` is its `webhook-id`, or else its due time.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use askama::Template;
@@ -16,7 +17,7 @@ use crate::times::Times;
 use crate::visit::{PageResult, Visit};
 use xcron_types::explain::RenderedRequest;
 use xcron_types::failures::{FailureResolution, ResolvedBy, TrackedOutcome};
-use xcron_types::fires::{Attempt, FireInProgress, FirePage, ReportedStatus};
+use xcron_types::fires::{Attempt, Fire, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::job_output::CUT_MARK;
 use xcron_types::json::Timestamp;
 use xcron_types::language::Phrase;
@@ -60,6 +61,7 @@ struct ListedRun<'a> {
 /// run's id.
 #[derive(Default)]
 struct RunHistory {
+    /// Set while the run, or a manual retry of it, is in progress.
     open: Option<FireInProgress>,
     /// The outcome of the run's latest history entry.
     outcome: Option<TrackedOutcome>,
@@ -69,6 +71,7 @@ struct RunHistory {
     started_at: Option<Timestamp>,
 }
 
+/// Whether this is the run in the page's URL. A run without an attempt has no id, so its due time identifies it.
 fn is_requested_run(visit: &Visit, fire_id: Option<&str>, due_at: Timestamp) -> bool {
     match fire_id {
         Some(id) => id == visit.run,
@@ -76,23 +79,14 @@ fn is_requested_run(visit: &Visit, fire_id: Option<&str>, due_at: Timestamp) -> 
     }
 }
 
-/// Collects what the task knows about the run in the page's URL.
-async fn find(visit: &Visit) -> Result<RunHistory, PageError> {
-    let mut history = search_history(visit).await?;
+/// Loads the outcome and the latest attempts of the run in the page's URL.
+async fn load_run_history(visit: &Visit) -> Result<RunHistory, PageError> {
+    let mut history = search_task_history(visit).await?;
 
-    // Also search the open failures, which can be older than the retained history.
-    let mut failures = failed::of_task(visit, &visit.id).await?.into_iter();
-    if let Some(failure) = failures.find(|failure| failure.fire_id.as_ref() == Some(&visit.run)) {
-        if failed::is_summary_of_old_failures(&failure) {
-            // A task with too many failures merges the oldest into one summary. Only that summary, and not the
-            // history, shows that the run can no longer be retried.
-            history.outcome = Some(failure);
-        } else if history.outcome.is_none() {
-            if history.attempts.is_empty() {
-                history.attempts = attempts_of_open_failure(visit).await;
-            }
-            history.outcome = Some(failure);
-        }
+    // An unresolved failure is also stored separately, so it is found even after the task's history has dropped it.
+    let mut open_failures = failed::of_task(visit, &visit.id).await?.into_iter();
+    if let Some(failure) = open_failures.find(|failure| failure.fire_id.as_ref() == Some(&visit.run)) {
+        history.add_open_failure(visit, failure).await;
     }
 
     let surplus = history.attempts.len().saturating_sub(ATTEMPTS_SHOWN);
@@ -100,59 +94,117 @@ async fn find(visit: &Visit) -> Result<RunHistory, PageError> {
     Ok(history)
 }
 
-/// Collects the attempts and the outcome of the run in the page's URL. Each manual retry (`Trigger::Redrive`) has its
-/// own entry under the same run id, so this reads the task's history, newest first, back to the original entry.
-async fn search_history(visit: &Visit) -> Result<RunHistory, PageError> {
-    let mut history = RunHistory::default();
-    let mut unsent_retries = Vec::new();
-    let task_id = &visit.id;
+/// Pages through the task's history, newest first, and collects the entries of the run in the page's URL.
+async fn search_task_history(visit: &Visit) -> Result<RunHistory, PageError> {
+    let mut search = HistorySearch {
+        visit,
+        found: RunHistory::default(),
+        unsent_retries: Vec::new(),
+    };
     let mut request = visit
-        .in_namespace(visit.api.list_fires(task_id))
+        .in_namespace(visit.api.list_fires(&visit.id))
         .decode_as::<FirePage<TrackedOutcome>>()
         .page_size(PAGE_SIZE);
 
     for _ in 0..PAGES_MAX {
         let response = request.send().await?;
-        let page = response.value;
-
-        if let Some(in_progress) = page.in_progress.into_iter().find(|run| run.fire_id == visit.run) {
-            let is_original = in_progress.trigger != Trigger::Redrive;
-            history.attempts.clone_from(&in_progress.log);
-            history.started_at = in_progress.log.first().map(|attempt| attempt.started_at);
-            history.open = Some(in_progress);
-            if is_original {
-                return Ok(history);
-            }
-        }
-
-        for entry in page.fires {
-            let is_original = entry.outcome.trigger != Trigger::Redrive;
-            if !is_original && entry.outcome.fire_id.is_none() {
-                // A retry that ended before its first attempt has no id, so it is matched by due time below.
-                unsent_retries.push(entry.outcome.clone());
-            }
-            if !is_requested_run(visit, entry.outcome.fire_id.as_deref(), entry.outcome.due_at) {
-                continue;
-            }
-
-            // An unsent retry is newer than this entry, so its outcome replaces the entry's. `history` keeps only the
-            // first outcome that it gets, which is the newest.
-            let unsent_retry = unsent_retries.iter().find(|retry| retry.due_at == entry.outcome.due_at);
-            let outcome = unsent_retry.cloned().unwrap_or(entry.outcome);
-            history.add_older_entry(outcome, entry.log);
-            if is_original {
-                return Ok(history);
-            }
+        if search.scan_page(response.value).is_break() {
+            break;
         }
 
         let Some(next) = response.next else { break };
         request = next;
     }
-    Ok(history)
+    Ok(search.found)
+}
+
+/// A search of a task's history, newest first, for the run in the page's URL.
+///
+/// A run has one original entry, and a newer entry for each manual retry. So the search ends at the original.
+struct HistorySearch<'a> {
+    visit: &'a Visit,
+    found: RunHistory,
+    /// The manual retries seen so far that ended before their first attempt. They have no run id, so only the due time
+    /// links them to their run.
+    unsent_retries: Vec<TrackedOutcome>,
+}
+
+impl HistorySearch<'_> {
+    /// Collects the requested run's entries from one page of history. Breaks at the run's original entry, because only
+    /// its manual retries have further entries, and those are newer.
+    fn scan_page(&mut self, page: FirePage<TrackedOutcome>) -> ControlFlow<()> {
+        let mut runs_in_progress = page.in_progress.into_iter();
+        if let Some(run) = runs_in_progress.find(|run| run.fire_id == self.visit.run) {
+            let is_original = !is_manual_retry(run.trigger);
+            self.found.set_in_progress(run);
+            if is_original {
+                return ControlFlow::Break(());
+            }
+        }
+
+        for entry in page.fires {
+            self.scan_finished_entry(entry)?;
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Collects a finished entry if it belongs to the requested run. Breaks if it is that run's original entry.
+    fn scan_finished_entry(&mut self, entry: Fire<TrackedOutcome>) -> ControlFlow<()> {
+        let is_retry = is_manual_retry(entry.outcome.trigger);
+
+        // A retry that ended before its first attempt has no run id. Keep it until an older entry has its due time.
+        if is_retry && entry.outcome.fire_id.is_none() {
+            self.unsent_retries.push(entry.outcome.clone());
+        }
+        if !is_requested_run(self.visit, entry.outcome.fire_id.as_deref(), entry.outcome.due_at) {
+            return ControlFlow::Continue(());
+        }
+
+        // Such a retry is newer than this entry, so prefer its outcome.
+        let due_at = entry.outcome.due_at;
+        let unsent_retry = self.unsent_retries.iter().find(|retry| retry.due_at == due_at);
+        let outcome = unsent_retry.cloned().unwrap_or(entry.outcome);
+        self.found.add_older_entry(outcome, entry.log);
+
+        if is_retry {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    }
+}
+
+fn is_manual_retry(trigger: Trigger) -> bool {
+    trigger == Trigger::Redrive
 }
 
 impl RunHistory {
-    /// Adds an entry that is older than all entries so far.
+    /// Records that the run is in progress, with its attempts so far.
+    fn set_in_progress(&mut self, run: FireInProgress) {
+        self.attempts.clone_from(&run.log);
+        self.started_at = run.log.first().map(|attempt| attempt.started_at);
+        self.open = Some(run);
+    }
+
+    /// Fills in what the task's history lacks from the stored record of the run's unresolved `failure`.
+    async fn add_open_failure(&mut self, visit: &Visit, failure: TrackedOutcome) {
+        // A task with too many failures merges the oldest into one summary. The summary replaces the history's outcome,
+        // because only the summary shows that the run can no longer be retried.
+        if failed::is_summary_of_old_failures(&failure) {
+            self.outcome = Some(failure);
+            return;
+        }
+
+        if self.outcome.is_none() {
+            if self.attempts.is_empty() {
+                self.attempts = attempts_of_open_failure(visit).await;
+            }
+            self.outcome = Some(failure);
+        }
+    }
+
+    /// Adds an entry that is older than all entries so far. Its outcome and start time count only if no newer entry
+    /// has supplied them.
     fn add_older_entry(&mut self, outcome: TrackedOutcome, attempts: Vec<Attempt>) {
         if self.started_at.is_none() {
             self.started_at = attempts.first().map(|attempt| attempt.started_at);
@@ -182,37 +234,21 @@ async fn attempts_of_open_failure(visit: &Visit) -> Vec<Attempt> {
     }
 }
 
-/// Shows one run. If its task or its history is gone, falls back on the run's entry in the list of all runs.
+/// Shows one run with its attempts. If its task or its history is gone, shows a reduced page instead.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
-    let (task, history) = join(
-        visit.in_namespace(visit.api.tasks().get(&visit.id)).into_future(),
-        find(&visit),
-    )
-    .await;
-    let (task, history) = match (task.map_err(PageError::from), history) {
-        (Ok(task), Ok(history)) => (task, history),
-        (Err(error), _) | (_, Err(error)) if error.status == StatusCode::NOT_FOUND => {
-            return page_without_history(&visit).await;
-        }
-        (Err(error), _) | (_, Err(error)) => return Err(error),
+    let Some((task, history)) = load_task_and_history(&visit).await? else {
+        return page_without_history(&visit).await;
     };
     let (due_at, trigger) = match (&history.open, &history.outcome) {
         (Some(in_progress), _) => (in_progress.due_at, in_progress.trigger),
-        (None, Some(outcome)) => (outcome.due_at, outcome.trigger),
+        (None, Some(finished)) => (finished.due_at, finished.trigger),
+        // The task exists, but has no record of this run.
         (None, None) => return page_without_history(&visit).await,
     };
 
-    // A callback with placeholders differs from run to run, so fetch this run's request.
-    let request = if task.definition.callback.template == Some(true) {
-        visit
-            .in_namespace(visit.api.get_request(&visit.id, Some(&visit.run)))
-            .await
-            .ok()
-    } else {
-        None
-    };
+    let request = load_rendered_request(&visit, &task).await;
     let output = match history.attempts.last() {
-        Some(last) => JobOutput::read(&visit, last, history.is_running()).await,
+        Some(last_attempt) => JobOutput::read(&visit, last_attempt, history.is_running()).await,
         None => JobOutput::default(),
     };
 
@@ -230,28 +266,46 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     Ok(visit.show_in_section("/runs", title, &page))
 }
 
-/// Shows the little that the list of all runs knows about a run. This is the fallback if the run's task was deleted, or
-/// the run has left the task's history.
+/// Loads the task and the run's history concurrently. Returns `None` if the API responds to either with 404.
+async fn load_task_and_history(visit: &Visit) -> Result<Option<(TaskInfo, RunHistory)>, PageError> {
+    let task_request = visit.in_namespace(visit.api.tasks().get(&visit.id));
+    let (task, history) = join(task_request.into_future(), load_run_history(visit)).await;
+
+    match (task.map_err(PageError::from), history) {
+        (Ok(task), Ok(history)) => Ok(Some((task, history))),
+        (Err(error), _) | (_, Err(error)) if error.status == StatusCode::NOT_FOUND => Ok(None),
+        (Err(error), _) | (_, Err(error)) => Err(error),
+    }
+}
+
+/// Fetches the run's callback request with its placeholders filled in. Returns `None` if that fails, or if the callback
+/// is not a template and so is the same for every run.
+async fn load_rendered_request(visit: &Visit, task: &TaskInfo) -> Option<RenderedRequest> {
+    if task.definition.callback.template != Some(true) {
+        return None;
+    }
+    let request = visit.in_namespace(visit.api.get_request(&visit.id, Some(&visit.run)));
+    request.await.ok()
+}
+
+/// Shows a reduced page for a run whose task was deleted, or which the task's history has dropped. The data comes from
+/// the list of all runs, which is stored apart from the tasks.
 async fn page_without_history(visit: &Visit) -> PageResult {
     let filter = RunFilter {
         task: Some(visit.id.clone()),
         ..RunFilter::default()
     };
     let request = visit.in_namespace(visit.api.list_runs(&filter)).page_size(PAGE_SIZE);
-    let mut runs = list::read_from_start(request, LISTED_RUNS_SEARCHED)
-        .await?
-        .entries
-        .into_iter();
+    let listed = list::read_from_start(request, LISTED_RUNS_SEARCHED).await?;
 
+    let mut runs = listed.entries.into_iter();
     let Some(run) = runs.find(|run| is_requested_run(visit, run.fire_id.as_deref(), run.due_at)) else {
         let detail = visit.t("This run is not in the history of task {}.").with(&visit.id);
         return Err(PageError::new(StatusCode::NOT_FOUND, detail));
     };
-    Ok(visit.show_in_section(
-        "/runs",
-        visit.t("Run of {}").with(&visit.id),
-        &ListedRun { v: visit, run },
-    ))
+
+    let title = visit.t("Run of {}").with(&visit.id);
+    Ok(visit.show_in_section("/runs", title, &ListedRun { v: visit, run }))
 }
 
 pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {

@@ -40,29 +40,33 @@ struct Runs<'a> {
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
 
-    let mut page = Runs {
-        v: &visit,
-        page: None,
-        since: String::new(),
-        stats: None,
-        failures: None,
-    };
-    if let Err(error) = Box::pin(page.read()).await {
+    let mut runs_page = Runs::empty(&visit);
+    if let Err(error) = Box::pin(runs_page.load_sections()).await {
         visit.set_page_error(error);
     }
-    Ok(visit.show(visit.t("Runs"), &page))
+    Ok(visit.show(visit.t("Runs"), &runs_page))
 }
 
-impl Runs<'_> {
-    /// Loads all sections of the page concurrently.
-    async fn read(&mut self) -> Result<(), PageError> {
+impl<'a> Runs<'a> {
+    fn empty(visit: &'a Visit) -> Self {
+        Self {
+            v: visit,
+            page: None,
+            since: String::new(),
+            stats: None,
+            failures: None,
+        }
+    }
+
+    /// Loads the list of runs, the chart's statistics and the open failures concurrently, and stores them in `self`.
+    async fn load_sections(&mut self) -> Result<(), PageError> {
         let visit = self.v;
         let range = TimeRange::of(visit)?;
         let parameters = visit.fields.query(&["status", "verdict", "task", "label", "target"]);
         let filter: RunFilter = query::parse(&parameters).map_err(PageError::bad_request)?;
 
-        let (page, running, retrying, stats, failures) = join5(
-            read_page(visit, &filter, &range),
+        let (listed, running, retrying, stats, failures) = join5(
+            read_listed_runs(visit, &filter, &range),
             read_in_progress(visit, &filter, &range, RunStatus::Running),
             read_in_progress(visit, &filter, &range, RunStatus::Retrying),
             read_stats(visit, &filter, &range),
@@ -71,13 +75,15 @@ impl Runs<'_> {
         .await;
 
         // Runs in progress go above the finished ones.
-        let mut page = page?;
+        let mut listed = listed?;
         let in_progress = running?.into_iter().chain(retrying?);
-        page.entries.splice(..0, in_progress);
+        listed.entries.splice(..0, in_progress);
 
-        self.page = Some(page);
+        self.page = Some(listed);
         self.stats = stats;
         self.since = range.since.to_string();
+
+        // This error is checked last, so that the page shows the runs even if the failures could not be read.
         self.failures = failures?;
         Ok(())
     }
@@ -89,7 +95,7 @@ impl Runs<'_> {
     }
 }
 
-async fn read_page(visit: &Visit, filter: &RunFilter, range: &TimeRange) -> Result<List<Run>, PageError> {
+async fn read_listed_runs(visit: &Visit, filter: &RunFilter, range: &TimeRange) -> Result<List<Run>, PageError> {
     let mut filter = filter.clone();
     filter.until = range.until;
     // A run in progress is listed however long ago it began.
@@ -101,8 +107,8 @@ async fn read_page(visit: &Visit, filter: &RunFilter, range: &TimeRange) -> Resu
     list::read(request, visit.fields.given("page_token"), ROWS).await
 }
 
-/// Fetches the first few runs with `wanted_status` (running or retrying), to show above the finished ones. Returns none
-/// if the visitor is looking at older runs, or their own `filter` selects a status or verdict.
+/// Fetches the first few runs with `wanted_status` (running or retrying), to show above the finished ones. The result
+/// is empty if the visitor is looking at older runs, or has asked for a particular status or verdict.
 async fn read_in_progress(
     visit: &Visit,
     filter: &RunFilter,
@@ -110,7 +116,8 @@ async fn read_in_progress(
     wanted_status: RunStatus,
 ) -> Result<Vec<Run>, PageError> {
     let shows_latest = visit.fields.given("page_token").is_none() && range.until.is_none();
-    if !shows_latest || filter.status.is_some() || filter.verdict.is_some() {
+    let is_filtered_by_state = filter.status.is_some() || filter.verdict.is_some();
+    if !shows_latest || is_filtered_by_state {
         return Ok(Vec::new());
     }
 
@@ -120,6 +127,7 @@ async fn read_in_progress(
         .in_namespace(visit.api.list_runs(&filter))
         .page_size(IN_PROGRESS_ROWS_MAX);
 
+    // `read_from_start` reads whole pages, so it can return more runs than were asked for.
     let mut runs = list::read_from_start(request, IN_PROGRESS_ROWS_MAX).await?.entries;
     runs.truncate(IN_PROGRESS_ROWS_MAX);
     Ok(runs)

@@ -42,52 +42,37 @@ struct Search<'a> {
     all_timers: String,
 }
 
-/// Redirects to the task or the label that the text names exactly, or else lists the tasks that resemble it.
+/// Handles the search box. A label (`name=value`) redirects to the tasks with that label, and a task's exact id to that
+/// task. Any other text lists the tasks that match it.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
     let Some(text) = visit.fields.given("q") else {
         return Ok(visit.redirect_to("/tasks"));
     };
 
-    // Look first for one-shot tasks (timers) with this application key, which is stored as a label. A key can be any
-    // text, even one that looks like a label or is another task's id.
-    let label = key_label(text).to_string();
-    let mut timers = rows(&visit, &[("label", &label)], None, ROWS).await?;
+    // Applications name their timers by keys of any text. A matching key prevents both redirects, even if it looks like
+    // a label or is another task's id.
+    let mut timers = timers_by_key(&visit, text).await?;
     let is_timer_key = !timers.entries.is_empty();
     if !is_timer_key && let Some((name, value)) = text.split_once('=') {
-        return Ok(redirect(
-            &visit.task_list_url("label", format!("{}={}", name.trim(), value.trim())),
-        ));
+        let label = format!("{}={}", name.trim(), value.trim());
+        return Ok(redirect(&visit.task_list_url("label", label)));
     }
 
-    // Search concurrently for a task with this id, for recurring tasks, and for timers by id prefix and by name.
-    // Names have no index, so the search by name is made within subsets of the timers, such as the failed ones.
-    let schedule_filters = [("kind", "periodic"), ("search", text)];
-    let name_searches = TIMER_SUBSETS.map(async |subset_filter| {
-        let filters = [subset_filter, ("kind", "one_shot"), ("search", text)];
-        rows(&visit, &filters, None, ROWS).await
-    });
-    let (names_task, schedules, by_prefix, by_name) = join4(
+    let (is_exact_id, schedules, by_prefix, by_name) = join4(
         is_task_id(&visit, text),
-        rows(&visit, &schedule_filters, None, ROWS),
+        schedules_matching(&visit, text),
         timers_by_id_prefix(&visit, text),
-        join_all(name_searches),
+        timers_by_name(&visit, text),
     )
     .await;
-    if names_task && !is_timer_key {
+    if is_exact_id && !is_timer_key {
         return Ok(redirect(&visit.task_url(text)));
     }
 
     let schedules = schedules?;
     let by_prefix = by_prefix?;
-
-    // The link to all matching timers can have only one filter. Prefer the id prefix if it has found any.
-    let filter = if by_prefix.entries.is_empty() {
-        "search"
-    } else {
-        "id_prefix"
-    };
-    let all_timers = visit.link_to(format!("/timers?{filter}={}", encoded(text)));
+    let all_timers = link_to_all_matching_timers(&visit, text, &by_prefix);
 
     add_distinct(&mut timers.entries, by_prefix.entries);
     for matches in by_name {
@@ -102,6 +87,43 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         all_timers,
     };
     Ok(visit.show(visit.t("Search"), &page))
+}
+
+/// Finds the timers that an application has created with this key. The SDKs store the key in a label.
+async fn timers_by_key(visit: &Visit, key: &str) -> Result<List<TaskInfo>, PageError> {
+    let label = key_label(key).to_string();
+    rows(visit, &[("label", &label)], None, ROWS).await
+}
+
+async fn schedules_matching(visit: &Visit, text: &str) -> Result<List<TaskInfo>, PageError> {
+    rows(visit, &[("kind", "periodic"), ("search", text)], None, ROWS).await
+}
+
+/// Searches the timers by name, and returns one result for each of the `TIMER_SUBSETS`. Names have no index, so a
+/// search of all timers could run out of time before it reaches, for example, the few that have failed.
+async fn timers_by_name(visit: &Visit, text: &str) -> Vec<Result<List<TaskInfo>, PageError>> {
+    let searches = TIMER_SUBSETS.map(|subset_filter| search_timer_subset(visit, subset_filter, text));
+    join_all(searches).await
+}
+
+async fn search_timer_subset(
+    visit: &Visit,
+    subset_filter: (&str, &str),
+    text: &str,
+) -> Result<List<TaskInfo>, PageError> {
+    let filters = [subset_filter, ("kind", "one_shot"), ("search", text)];
+    rows(visit, &filters, None, ROWS).await
+}
+
+/// Builds the link to the full list of timers that match `text`. That list cannot combine two searches, so it uses the
+/// id prefix if that has found any timers, and the text search otherwise.
+fn link_to_all_matching_timers(visit: &Visit, text: &str, found_by_prefix: &List<TaskInfo>) -> String {
+    let filter = if found_by_prefix.entries.is_empty() {
+        "search"
+    } else {
+        "id_prefix"
+    };
+    visit.link_to(format!("/timers?{filter}={}", encoded(text)))
 }
 
 async fn is_task_id(visit: &Visit, text: &str) -> bool {

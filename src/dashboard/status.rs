@@ -39,16 +39,17 @@ pub(crate) fn runs_of(task: &TaskInfo) -> Vec<&Outcome> {
 }
 
 impl Visit {
-    /// The badge for a task. Overdue work and open failures take precedence over a harmless state.
+    /// Chooses the status badge for a task. The first matching arm wins, so that problems take precedence.
     pub(crate) fn health(&self, task: &TaskInfo) -> Badge {
         let has_succeeded = runs_of(task).iter().any(|run| run.verdict == Verdict::Delivered);
+        let is_overdue = task.unfinished.overdue > 0;
+        let has_open_failures = task.unfinished.open_failures > 0;
 
         match task.health {
             Health::Failing => Badge::new("bad", self.t("Failing")),
-            _ if task.unfinished.overdue > 0 => Badge::new("bad", self.t("Overdue")),
-            Health::Scheduled | Health::Succeeded if task.unfinished.open_failures > 0 => {
-                Badge::new("bad", self.t("Open failure"))
-            }
+            _ if is_overdue => Badge::new("bad", self.t("Overdue")),
+            // These two states would look fine, although an earlier failure still needs attention.
+            Health::Scheduled | Health::Succeeded if has_open_failures => Badge::new("bad", self.t("Open failure")),
             Health::Scheduled if has_succeeded && task.definition.schedule.is_recurring() => {
                 Badge::new("good", self.t("Healthy"))
             }
@@ -58,6 +59,7 @@ impl Visit {
             Health::Succeeded => Badge::new("good", self.t("Succeeded")),
             Health::Failed => Badge::new("bad", self.t("Failed")),
             Health::Skipped => Badge::new("off", self.t("Skipped")),
+            // Any other scheduled task, or a state from a later release.
             _ => Badge::new("idle", self.t("Scheduled")),
         }
     }

@@ -13,12 +13,14 @@ use crate::error::PageError;
 use crate::failed;
 use crate::format::{elapsed, excerpt, grouped, lines, percent, title_of};
 use crate::frame::redirect;
+use crate::language::Locale;
 use crate::list::List;
 use crate::month::{Month, WEEK, weeks};
 use crate::periods::{Periods, UNCLOSED_ROWS};
 use crate::status::{is_run, runs_of, tone};
 use crate::times::{Times, zone_of};
 use crate::visit::{PageResult, Visit};
+use xcron_client::Request;
 use xcron_types::explain::{ExplainQuery, Explanation};
 use xcron_types::failures::{ResolveRequest, TrackedOutcome};
 use xcron_types::fires::{Attempt, FireInProgress, FirePage, ReportedStatus};
@@ -68,7 +70,8 @@ impl<'a> TaskDetails<'a> {
         }
     }
 
-    /// Loads the periods or the month view, and the open failures. An error in the first two is shown on the page.
+    /// Loads the page's overview of past runs, and the task's open failures. The overview lists the periods if the task
+    /// has any, and is otherwise a month view. If only the overview fails, the page is shown with the error.
     async fn load_sections(&mut self) -> Result<(), PageError> {
         let visit = self.v;
         let schedule = &self.task.definition.schedule;
@@ -80,9 +83,9 @@ impl<'a> TaskDetails<'a> {
             }
         }
 
-        // A live refresh does not update the month view.
-        let has_month = self.periods.is_none() && schedule.is_recurring() && !schedule.manual;
-        if has_month && !visit.is_refresh {
+        // The browser's background refresh does not replace the month view, so it need not be loaded then.
+        let runs_repeatedly_by_itself = schedule.is_recurring() && !schedule.manual;
+        if self.periods.is_none() && runs_repeatedly_by_itself && !visit.is_refresh {
             match Month::read(visit, &self.task).await {
                 Ok(month) => self.month = Some(month),
                 Err(error) => visit.set_page_error(error),
@@ -149,13 +152,14 @@ pub(crate) fn section_of(task: &TaskInfo) -> &'static str {
     }
 }
 
-/// Shows a task. After a server error, as when the task's Raft group has no leader, shows a possibly stale copy without
-/// the runs.
+/// Shows a task with its recent runs, and the API's explanation of its state.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    let Locale(language) = visit.locale;
     let query = ExplainQuery {
-        language: Some(visit.locale.0.into()),
+        language: Some(language.into()),
         due: visit.instant("due")?,
     };
+    // `describe` asks for the schedule in words, in the visitor's language.
     let task_request = visit
         .in_namespace(visit.api.tasks().get(&visit.id))
         .param("describe", visit.locale.tag());
@@ -176,12 +180,14 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
             page
         }
         Err(error) if error.status.is_server_error() => {
+            // The task's Raft group may have no leader. Show a possibly stale copy of the task, without its runs.
             let stale_task = task_request.param("consistency", "stale").await.map_err(|_| error)?;
             TaskDetails::new(&visit, stale_task)
         }
         Err(error) if error.status == StatusCode::NOT_FOUND => {
-            let deletion_notice = deleted(&visit).await.ok_or(error)?;
-            visit.set_page_error(deletion_notice);
+            // If the task is known to have been deleted, say so instead of a plain 404.
+            let notice = load_deletion_notice(&visit).await.ok_or(error)?;
+            visit.set_page_error(notice);
             return Ok(visit.titled_error_page(&visit.t("This task was deleted")));
         }
         Err(error) => return Err(error),
@@ -203,7 +209,7 @@ async fn read_history(visit: &Visit) -> Result<FirePage<TrackedOutcome>, PageErr
 
 /// Builds the 404 message for a deleted task, which says when it was deleted and whether its callback was sent. `None`
 /// if no deletion is known.
-async fn deleted(visit: &Visit) -> Option<PageError> {
+async fn load_deletion_notice(visit: &Visit) -> Option<PageError> {
     let deletion = visit.in_namespace(visit.api.get_deletion(&visit.id)).await.ok()?;
     let text = match deletion.fired {
         Some(Fired::No) => visit.t("Task {} was deleted at {}. The delete came first: its callback was not sent."),
@@ -215,93 +221,110 @@ async fn deleted(visit: &Visit) -> Option<PageError> {
     Some(PageError::new(StatusCode::NOT_FOUND, detail))
 }
 
-/// Handles the action buttons on a task's page and in the rows of task lists.
-///
-/// Each request carries the form's idempotency key, so that a double click acts only once. `raw` sends a request
-/// without decoding the response's body.
+/// Performs the action of the button that the visitor has clicked, on a task's page or in a task list. Then redirects
+/// to a page with a success message.
 pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
     let action = visit.fields.get("do");
     match action {
-        "run" => {
-            let request = visit.api.tasks().run(&visit.id);
-            visit.with_idempotency_key(request).raw().await?
-        }
-        "pause" => {
-            let mut pause = PauseRequest::default();
-            pause.until = visit.instant("until")?;
-            pause.note = visit.fields.given("note").map(str::to_owned);
+        "run" => send_action(&visit, visit.api.tasks().run(&visit.id)).await?,
+        "pause" => pause(&visit).await?,
+        "resume" => send_action(&visit, visit.api.tasks().resume(&visit.id)).await?,
+        "skip-next" => send_action(&visit, visit.api.tasks().skip_next(&visit.id)).await?,
+        "cancel-run" => cancel_run(&visit).await?,
+        "resolve" => resolve_failed_run(&visit).await?,
+        "retry" => rerun_period(&visit).await?,
 
-            let request = visit.api.tasks().pause(&visit.id, &pause);
-            visit.with_idempotency_key(request).raw().await?
-        }
-        "cancel-run" => {
-            let request = visit.api.cancel_run(&visit.id, &visit.fields.parse()?);
-            visit.with_idempotency_key(request).raw().await?
-        }
-        "resolve" => {
-            let runs = failed::request_for_runs(&[(&visit.id, visit.fields.get("fire_id"))]);
-            let request = ResolveRequest::new(runs, visit.fields.get("note"));
-            let response = visit.with_idempotency_key(visit.api.resolve_fires(&request)).await?;
-            failed::fail_if_refused(&response.refused)?;
-            return Ok(visit.redirect_with_success(action, &visit.task_url(&visit.id)));
-        }
-        "retry" => {
-            // This button belongs to one period (a day, week or month that the task processes), and runs it again.
-            let mut run = RunPeriod::default();
-            run.period = Some(visit.fields.get("period").to_owned());
-            let request = visit.api.run_period(&visit.id, &run);
-            visit.with_idempotency_key(request).raw().await?
-        }
+        // These actions choose their own message or destination.
         "retry-waiting" => return retry_waiting(&visit).await,
-        "resolve-period" => {
-            // The confirmation form carries the period's label in the field for a run's id.
-            let period = visit.fields.get("fire_id");
-            let request = visit.api.resolve_period(&visit.id, period, visit.fields.get("note"));
-            visit.with_idempotency_key(request).await?;
-            return Ok(visit.redirect_with_success("resolve", &visit.task_url(&visit.id)));
-        }
-        "resume" => {
-            let request = visit.api.tasks().resume(&visit.id);
-            visit.with_idempotency_key(request).raw().await?
-        }
-        "skip-next" => {
-            let request = visit.api.tasks().skip_next(&visit.id);
-            visit.with_idempotency_key(request).raw().await?
-        }
-        "delete" => {
-            visit.with_idempotency_key(visit.api.tasks().delete(&visit.id)).await?;
-            return Ok(visit.redirect_with_success(action, &visit.link_to("/tasks")));
-        }
+        "resolve-period" => return resolve_period(&visit).await,
+        "delete" => return delete_task(&visit).await,
         _ => return Err(visit.unknown_action()),
-    };
+    }
 
     Ok(visit.redirect_with_success(action, &visit.task_url(&visit.id)))
 }
 
-/// Makes the next attempt of the task's waiting runs now. If one is in doubt (its work may already be done), shows that
-/// run's page with the warning instead.
+/// Sends an API request with the form's idempotency key, so that a double click acts only once. Does not decode the
+/// response's body.
+async fn send_action<T>(visit: &Visit, request: Request<T>) -> Result<(), PageError> {
+    visit.with_idempotency_key(request).raw().await?;
+    Ok(())
+}
+
+async fn pause(visit: &Visit) -> Result<(), PageError> {
+    let mut options = PauseRequest::default();
+    options.until = visit.instant("until")?;
+    options.note = visit.fields.given("note").map(str::to_owned);
+
+    let request = visit.api.tasks().pause(&visit.id, &options);
+    send_action(visit, request).await
+}
+
+/// Cancels the run that the form names.
+async fn cancel_run(visit: &Visit) -> Result<(), PageError> {
+    let request = visit.api.cancel_run(&visit.id, &visit.fields.parse()?);
+    send_action(visit, request).await
+}
+
+/// Closes the open failure that the form names, without running it again.
+async fn resolve_failed_run(visit: &Visit) -> Result<(), PageError> {
+    let runs = failed::request_for_runs(&[(&visit.id, visit.fields.get("fire_id"))]);
+    let request = ResolveRequest::new(runs, visit.fields.get("note"));
+    let response = visit.with_idempotency_key(visit.api.resolve_fires(&request)).await?;
+    failed::fail_if_refused(&response.refused)
+}
+
+/// Runs the task again for the period (a day, week or month) that the form names.
+async fn rerun_period(visit: &Visit) -> Result<(), PageError> {
+    let mut run = RunPeriod::default();
+    run.period = Some(visit.fields.get("period").to_owned());
+
+    let request = visit.api.run_period(&visit.id, &run);
+    send_action(visit, request).await
+}
+
+/// Closes the period (a day, week or month) that the form names, without running the task for it.
+async fn resolve_period(visit: &Visit) -> PageResult {
+    // Runs and periods share one confirmation form, so the period's label arrives in the field for a run's id.
+    let period = visit.fields.get("fire_id");
+    let request = visit.api.resolve_period(&visit.id, period, visit.fields.get("note"));
+    visit.with_idempotency_key(request).await?;
+    Ok(visit.redirect_with_success("resolve", &visit.task_url(&visit.id)))
+}
+
+async fn delete_task(visit: &Visit) -> PageResult {
+    visit.with_idempotency_key(visit.api.tasks().delete(&visit.id)).await?;
+    Ok(visit.redirect_with_success("delete", &visit.link_to("/tasks")))
+}
+
+/// Retries at once all of the task's runs that are waiting for their next attempt.
 async fn retry_waiting(visit: &Visit) -> PageResult {
-    let waiting = failed::waiting_runs(visit, &visit.id).await?;
-    if waiting.is_empty() {
+    let waiting_runs = failed::waiting_runs(visit, &visit.id).await?;
+    if waiting_runs.is_empty() {
         return Err(PageError::new(
             StatusCode::CONFLICT,
             visit.t("Nothing is waiting for a retry."),
         ));
     }
 
+    // A run that is in doubt may already have done its work. Retry nothing then, and show that run's page, which warns
+    // of the risk.
     let task = visit.in_namespace(visit.api.tasks().get(&visit.id)).await?;
-    if let Some(run) = waiting.iter().find(|run| failed::waits_in_doubt(run, &task.retrying)) {
+    if let Some(run) = waiting_runs
+        .iter()
+        .find(|run| failed::waits_in_doubt(run, &task.retrying))
+    {
         return Ok(redirect(&visit.run_page(&visit.id, Some(&run.fire_id), run.due_at)));
     }
 
-    let oldest_first: Vec<_> = waiting
+    // The API has listed the runs newest first.
+    let oldest_first: Vec<_> = waiting_runs
         .iter()
         .rev()
         .map(|run| (visit.id.as_str(), run.fire_id.as_str()))
         .collect();
-    let response = visit
-        .with_idempotency_key(visit.api.redrive(&failed::request_for_runs(&oldest_first)))
-        .await?;
+    let retry_request = failed::request_for_runs(&oldest_first);
+    let response = visit.with_idempotency_key(visit.api.redrive(&retry_request)).await?;
     failed::fail_if_refused(&response.refused)?;
     Ok(visit.redirect_with_success("retry", &visit.task_url(&visit.id)))
 }

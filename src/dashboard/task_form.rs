@@ -4,14 +4,15 @@ use crate::form::{CUSTOM_OPTION, Field, Form, Kind, Section};
 use crate::visit::Visit;
 use xcron_types::v1::Schedule;
 
+// Values of the schedule type selector, separated by spaces, for `Field::only_if_selected`.
 const RECURRING: &str = "cron every any";
 const RECURRING_OR_FIXED_DELAY: &str = "cron every any fixed_delay";
 const TYPES_WITH_CRON: &str = "cron any";
 
-/// Builds the empty task form. `calendars` are the calendar names to offer.
+/// Builds the empty form for creating (`is_new`) or editing a task. `calendars` are the calendar names to offer.
 pub(crate) fn form(visit: &Visit, calendars: &[&str], is_new: bool) -> Form {
     let mut task_fields = vec![Field::new("name", Kind::Text, visit.t("Name"))];
-    let mut other_fields = organization(visit);
+    let mut other_fields = management_fields(visit);
     if is_new {
         task_fields.push(Field::new("id", Kind::Text, visit.t("ID")).help(visit.t("Generated if you leave it empty.")));
         other_fields.push(Field::new("paused", Kind::Flag, visit.t("Create the task paused")));
@@ -19,14 +20,14 @@ pub(crate) fn form(visit: &Visit, calendars: &[&str], is_new: bool) -> Form {
 
     Form(vec![
         Section::new(visit.t("Task"), task_fields),
-        Section::new(visit.t("Schedule"), schedule(visit, calendars)),
-        Section::new(visit.t("Callback"), callback(visit)),
-        Section::optional(visit.t("Schedule options"), schedule_options(visit)),
-        Section::optional(visit.t("Periods and dependencies"), periods(visit)),
-        Section::optional(visit.t("Request options"), request_options(visit)),
-        Section::optional(visit.t("Responses"), responses(visit)),
-        Section::optional(visit.t("Retries"), retries(visit)),
-        Section::optional(visit.t("Long job"), long_job(visit)),
+        Section::new(visit.t("Schedule"), schedule_fields(visit, calendars)),
+        Section::new(visit.t("Callback"), callback_fields(visit)),
+        Section::optional(visit.t("Schedule options"), schedule_option_fields(visit)),
+        Section::optional(visit.t("Periods and dependencies"), period_and_dependency_fields(visit)),
+        Section::optional(visit.t("Request options"), request_option_fields(visit)),
+        Section::optional(visit.t("Responses"), response_fields(visit)),
+        Section::optional(visit.t("Retries"), retry_fields(visit)),
+        Section::optional(visit.t("Long job"), long_job_fields(visit)),
         Section::optional(visit.t("Labels and more"), other_fields),
     ])
 }
@@ -47,7 +48,7 @@ pub(crate) fn unfilled_placeholder(form: &Form) -> Option<&str> {
     })
 }
 
-/// The value of the form's schedule type selector, `kind`, for this schedule.
+/// Returns the option of the form's schedule type selector that matches this schedule.
 pub(crate) fn kind_of(schedule: &Schedule) -> &'static str {
     if schedule.cron.is_some() {
         "cron"
@@ -56,6 +57,7 @@ pub(crate) fn kind_of(schedule: &Schedule) -> &'static str {
     } else if schedule.after.is_some() {
         "after"
     } else if schedule.fixed_delay == Some(true) {
+        // A fixed delay also sets `every`, so it has to be tested first.
         "fixed_delay"
     } else if schedule.every.is_some() {
         "every"
@@ -67,7 +69,7 @@ pub(crate) fn kind_of(schedule: &Schedule) -> &'static str {
 }
 
 /// The fields that say when a task runs. The selected type decides which of the others are shown.
-fn schedule(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
+fn schedule_fields(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
     vec![
         Field::new("kind", Kind::ControllingChoice, visit.t("Type"))
             .omit_from_json()
@@ -87,6 +89,7 @@ fn schedule(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
             .json_path("schedule.every")
             .example("1h")
             .only_if_selected("every"),
+        // The API expresses a fixed delay as `every` plus the flag `fixed_delay`. A hidden field sends the flag.
         Field::new("fixed_delay", Kind::Text, visit.t("Fixed delay"))
             .json_path("schedule.every")
             .example("5s")
@@ -107,6 +110,7 @@ fn schedule(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
             .json_path("schedule.any")
             .example(r#"[{"cron": "0 1 * * MON-FRI"}, {"cron": "0 1 1 * *"}]"#)
             .only_if_selected("any"),
+        // A manual schedule has no input. This hidden field sends `"manual": true`.
         Field::new("manual", Kind::HiddenTrue, visit.t("Type"))
             .json_path("schedule.manual")
             .only_if_selected("manual"),
@@ -124,11 +128,11 @@ fn schedule(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
             .option("next", visit.t("Move to the next business day"))
             .option("previous", visit.t("Move to the previous business day"))
             .only_if_selected(TYPES_WITH_CRON),
-        period(visit),
+        period_field(visit),
     ]
 }
 
-fn period(visit: &Visit) -> Field {
+fn period_field(visit: &Visit) -> Field {
     Field::new("period", Kind::Choice, visit.t("Run once for each"))
         .json_path("period.unit")
         .unset_option(visit.t("Due time"))
@@ -140,8 +144,9 @@ fn period(visit: &Visit) -> Field {
         .only_if_selected(RECURRING)
 }
 
-/// The fields that refine `period`, and that name the tasks to wait for.
-fn periods(visit: &Visit) -> Vec<Field> {
+/// The fields for the tasks to wait for, and for the options of a task that processes one period (a day, week or month)
+/// in each run.
+fn period_and_dependency_fields(visit: &Visit) -> Vec<Field> {
     vec![
         Field::new("needs", Kind::List, visit.t("Wait for these tasks"))
             .json_path("needs.tasks")
@@ -169,7 +174,7 @@ fn periods(visit: &Visit) -> Vec<Field> {
 }
 
 /// The less common schedule fields, and the policies for overlapping and missed runs.
-fn schedule_options(visit: &Visit) -> Vec<Field> {
+fn schedule_option_fields(visit: &Visit) -> Vec<Field> {
     vec![
         Field::new("jitter", Kind::Text, visit.t("Jitter"))
             .json_path("schedule.jitter")
@@ -217,7 +222,8 @@ fn schedule_options(visit: &Visit) -> Vec<Field> {
     ]
 }
 
-fn callback(visit: &Visit) -> Vec<Field> {
+/// The main fields of the HTTP request that the task sends.
+fn callback_fields(visit: &Visit) -> Vec<Field> {
     vec![
         Field::new("url", Kind::Text, visit.t("URL"))
             .json_path("callback.url")
@@ -234,7 +240,7 @@ fn callback(visit: &Visit) -> Vec<Field> {
 }
 
 /// The less common fields of the callback's request.
-fn request_options(visit: &Visit) -> Vec<Field> {
+fn request_option_fields(visit: &Visit) -> Vec<Field> {
     vec![
         Field::new("method", Kind::Choice, visit.t("Method"))
             .json_path("callback.method")
@@ -271,8 +277,9 @@ fn request_options(visit: &Visit) -> Vec<Field> {
     ]
 }
 
-/// The fields that decide which responses mean success, which are kept, and who hears of the result.
-fn responses(visit: &Visit) -> Vec<Field> {
+/// The fields that decide which responses mean success, which responses are stored, and where to send
+/// notifications of a run's result.
+fn response_fields(visit: &Visit) -> Vec<Field> {
     vec![
         Field::new("success", Kind::List, visit.t("Statuses that mean success"))
             .json_path("callback.success")
@@ -300,8 +307,8 @@ fn responses(visit: &Visit) -> Vec<Field> {
     ]
 }
 
-/// The retry policy and the delivery guarantee.
-fn retries(visit: &Visit) -> Vec<Field> {
+/// The fields for the retry policy and the delivery guarantee.
+fn retry_fields(visit: &Visit) -> Vec<Field> {
     let policy = Field::new("retry", Kind::ControllingChoice, visit.t("Policy"))
         .unset_option(visit.t("Default"))
         .option(
@@ -351,7 +358,7 @@ fn retries(visit: &Visit) -> Vec<Field> {
 }
 
 /// The fields for a job that responds with 202, and reports its outcome later.
-fn long_job(visit: &Visit) -> Vec<Field> {
+fn long_job_fields(visit: &Visit) -> Vec<Field> {
     vec![
         Field::new("job_timeout", Kind::Text, visit.t("Job timeout"))
             .json_path("callback.completion.timeout")
@@ -364,8 +371,8 @@ fn long_job(visit: &Visit) -> Vec<Field> {
     ]
 }
 
-/// The fields for grouping, monitoring and keeping tasks.
-fn organization(visit: &Visit) -> Vec<Field> {
+/// The fields for grouping and monitoring tasks, and for how long a task and its history are kept.
+fn management_fields(visit: &Visit) -> Vec<Field> {
     vec![
         Field::new("labels", Kind::Pairs('='), visit.t("Labels"))
             .example("team=billing")

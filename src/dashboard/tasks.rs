@@ -12,6 +12,7 @@ use crate::format::{grouped, title_of};
 use crate::list::{self, List};
 use crate::status::{runs_of, tone};
 use crate::visit::{PageResult, Visit};
+use xcron_client::Request;
 use xcron_types::language::Phrase;
 use xcron_types::limits::LISTED_OUTCOMES_MAX;
 use xcron_types::query;
@@ -118,15 +119,16 @@ pub(crate) async fn schedules(visit: Arc<Visit>) -> PageResult {
 
     let filters = visitor_filters_with_kind(&visit, "periodic");
     let token = visit.fields.given("page_token");
-    let by_name = [&filters[..], &[("order", "name")]].concat();
-    // Fetch the rows, and the counts for the tabs, which need neither a tab filter nor a limit.
-    let (sorted, counts) = join(rows(&visit, &by_name, token, ROWS), count(&visit, &filters, None, None)).await;
+    let filters_sorted_by_name = [&filters[..], &[("order", "name")]].concat();
+    let listing = rows(&visit, &filters_sorted_by_name, token, ROWS);
+    let (sorted, counts) = join(listing, count_for_all_tabs(&visit, &filters)).await;
 
-    // The API refuses to sort very many tasks, but still lists them.
+    // The API refuses to sort a very large number of tasks. So after an error, ask again without sorting.
     let is_unsorted = sorted.is_err();
-    let page = match sorted {
-        Ok(page) => Ok(page),
-        Err(_) => rows(&visit, &filters, token, ROWS).await,
+    let page = if is_unsorted {
+        rows(&visit, &filters, token, ROWS).await
+    } else {
+        sorted
     };
 
     let tab = |text, health| health_tab(text, health, counts.as_ref());
@@ -161,13 +163,13 @@ pub(crate) async fn timers(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
 
     let mut filters = visitor_filters_with_kind(&visit, "one_shot");
-    // Order by due time only if the kind is the sole filter. That order scans all timers, whereas a filter can use its
-    // own index.
-    if filters.len() == 1 {
+    // Ordering by due time scans all timers. So leave it out if the visitor has set a filter, which can use an index.
+    let has_only_kind_filter = filters.len() == 1;
+    if has_only_kind_filter {
         filters.push(("order", "due"));
     }
 
-    // Each tab sets one query parameter. An empty value removes it.
+    // Each tab has a label, and the name and value of the filter that it sets. An empty value means no filter.
     let tabs = [
         Tab::new(visit.t("Upcoming"), "status", ""),
         Tab::new(visit.t("Failed"), "failed", "true"),
@@ -179,19 +181,23 @@ pub(crate) async fn timers(visit: Arc<Visit>) -> PageResult {
     let counting = join_all(tabs.map(|tab| with_timer_count(&visit, &filters, tab)));
     let (mut page, tabs) = join(listing, counting).await;
 
-    // With a filter, the API has not ordered the timers, so sort at least this page. Those without a next run go last.
+    // With a filter, the API has not ordered the timers, so sort at least this page.
     if let Ok(page) = &mut page {
-        page.entries
-            .sort_by_key(|task| (task.next_start().is_none(), task.next_start()));
+        sort_by_next_start(&mut page.entries);
     }
     Ok(Tasks::new(&visit, View::Timers, tabs, filters, page).show(visit.t("Timers")))
+}
+
+/// Sorts tasks by the start of their next run. Those without a next run go last.
+fn sort_by_next_start(tasks: &mut [TaskInfo]) {
+    tasks.sort_by_key(|task| (task.next_start().is_none(), task.next_start()));
 }
 
 /// Adds the number of timers to a tab, if an index makes counting them cheap.
 async fn with_timer_count(visit: &Visit, filters: &[(&str, &str)], mut tab: Tab) -> Tab {
     let is_indexed = !matches!(tab.value, "" | "finished");
     if is_indexed {
-        let counts = count(visit, filters, Some((tab.filter, tab.value)), Some(TIMERS_COUNTED)).await;
+        let counts = count_timers_in_tab(visit, filters, &tab).await;
         tab.count = counts.map(|counts| at_least(counts.total, &counts));
     }
     tab
@@ -204,23 +210,32 @@ fn visitor_filters_with_kind<'v>(visit: &'v Visit, kind: &'static str) -> Vec<(&
     filters
 }
 
-/// Counts the tasks that match `filters`, with the current tab's filter replaced by `tab`. `None` if the request fails.
-async fn count(
-    visit: &Visit,
-    filters: &[(&str, &str)],
-    tab: Option<(&str, &str)>,
-    limit: Option<usize>,
-) -> Option<TaskCounts> {
-    let mut pairs = filters.to_vec();
-    pairs.retain(|(name, _)| !TABS.contains(name) && *name != "order");
-    pairs.extend(tab);
-    let query = filter(&pairs).ok()?;
-
-    let mut request = visit.in_namespace(visit.api.tasks().count().query(&query));
-    if let Some(limit) = limit {
-        request = request.param("limit", limit);
-    }
+/// Counts the tasks that match `filters`, whichever tab is selected. Returns `None` if the request fails.
+async fn count_for_all_tabs(visit: &Visit, filters: &[(&str, &str)]) -> Option<TaskCounts> {
+    let request = count_request(visit, &filters_shared_by_tabs(filters))?;
     request.await.ok()
+}
+
+/// Counts the timers that `tab` would list, up to `TIMERS_COUNTED`. Returns `None` if the request fails.
+async fn count_timers_in_tab(visit: &Visit, filters: &[(&str, &str)], tab: &Tab) -> Option<TaskCounts> {
+    let mut tab_filters = filters_shared_by_tabs(filters);
+    tab_filters.push((tab.filter, tab.value));
+
+    let request = count_request(visit, &tab_filters)?.param("limit", TIMERS_COUNTED);
+    request.await.ok()
+}
+
+/// Returns `filters` without the selected tab's own filter, and without the sort order, which a count does not need.
+fn filters_shared_by_tabs<'a>(filters: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+    let mut shared = filters.to_vec();
+    shared.retain(|(name, _)| !TABS.contains(name) && *name != "order");
+    shared
+}
+
+/// Builds the request that counts the tasks that match `filters`. Returns `None` if a filter is invalid.
+fn count_request(visit: &Visit, filters: &[(&str, &str)]) -> Option<Request<TaskCounts>> {
+    let query = filter(filters).ok()?;
+    Some(visit.in_namespace(visit.api.tasks().count().query(&query)))
 }
 
 fn at_least(count: u64, counts: &TaskCounts) -> String {
@@ -230,7 +245,8 @@ fn at_least(count: u64, counts: &TaskCounts) -> String {
 }
 
 impl<'a> Tasks<'a> {
-    /// Builds a task list. If `page` is an error, records it for display, so that the tabs and filters are still shown.
+    /// Builds a task list. If `page` is an error, sets it as the visit's page error, and builds the list without rows,
+    /// so that the visitor can still use the tabs and correct the filters.
     fn new(
         visit: &'a Visit,
         view: View,
@@ -238,7 +254,14 @@ impl<'a> Tasks<'a> {
         filters: Vec<(&'a str, &'a str)>,
         page: Result<List<TaskInfo>, PageError>,
     ) -> Self {
-        let page = page.map_err(|error| visit.set_page_error(error)).ok();
+        let page = match page {
+            Ok(page) => Some(page),
+            Err(error) => {
+                visit.set_page_error(error);
+                None
+            }
+        };
+
         Self {
             v: visit,
             view,

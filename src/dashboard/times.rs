@@ -21,6 +21,10 @@ const ZONE_COOKIE: &str = "xcron_zone";
 /// The length of a timestamp in the API's texts, such as `2027-01-01T00:00:00.000Z`.
 const TIMESTAMP_BYTES: usize = 24;
 
+const MINUTE_SECS: u64 = 60;
+const HOUR_SECS: u64 = 3_600;
+const DAY_SECS: u64 = 86_400;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TimesIn {
     Browser,
@@ -75,8 +79,14 @@ pub(crate) fn timestamp(zoned: &Zoned) -> Timestamp {
     Timestamp::from_millis(zoned.timestamp().as_millisecond().try_into().unwrap_or(0))
 }
 
+/// Divides, and rounds to the nearest integer. Halves round up.
+fn divide_rounding(dividend: u64, divisor: u64) -> u64 {
+    (dividend + divisor / 2) / divisor
+}
+
 impl Times {
-    /// Chooses the viewer's time zone from the request's cookies.
+    /// Creates the formatter for one request. One cookie has the browser's time zone, and another the viewer's
+    /// preference: the name of a zone, `task` for each task's own zone, or otherwise the browser's zone.
     pub(crate) fn new(headers: &HeaderMap, locale: Locale, now_ms: u64) -> Self {
         let browser = cookie(headers, ZONE_COOKIE)
             .and_then(zone_named)
@@ -85,6 +95,7 @@ impl Times {
         let preference = cookie(headers, TIMES_COOKIE);
         let (choice, zone) = match preference.and_then(zone_named) {
             Some(zone) => (TimesIn::Chosen, zone),
+            // Times that belong to no task are still shown in the browser's zone.
             None if preference == Some("task") => (TimesIn::Task, browser.clone()),
             None => (TimesIn::Browser, browser.clone()),
         };
@@ -222,21 +233,21 @@ impl Times {
     /// it up to date.
     fn relative(&self, at: Timestamp) -> Phrase<'static> {
         let locale = self.locale;
-        let secs = (at.as_millis().abs_diff(self.now_ms) + 500) / 1_000;
+        let distance_ms = at.as_millis().abs_diff(self.now_ms);
+        let secs = divide_rounding(distance_ms, 1_000);
 
-        // Switch to a larger unit at two of it: 2 minutes, 2 hours and 2 days.
+        // Use the largest unit that fits at least twice: "119 seconds" is followed by "2 minutes".
         let (unit_secs, future, past) = match secs {
             0 => return locale.t("now"),
             1 => (1, locale.t("in {} second"), locale.t("{} second ago")),
-            2..120 => (1, locale.t("in {} seconds"), locale.t("{} seconds ago")),
-            120..7_200 => (60, locale.t("in {} minutes"), locale.t("{} minutes ago")),
-            7_200..172_800 => (3_600, locale.t("in {} hours"), locale.t("{} hours ago")),
-            _ => (86_400, locale.t("in {} days"), locale.t("{} days ago")),
+            _ if secs < 2 * MINUTE_SECS => (1, locale.t("in {} seconds"), locale.t("{} seconds ago")),
+            _ if secs < 2 * HOUR_SECS => (MINUTE_SECS, locale.t("in {} minutes"), locale.t("{} minutes ago")),
+            _ if secs < 2 * DAY_SECS => (HOUR_SECS, locale.t("in {} hours"), locale.t("{} hours ago")),
+            _ => (DAY_SECS, locale.t("in {} days"), locale.t("{} days ago")),
         };
 
         let phrase = if at.as_millis() > self.now_ms { future } else { past };
-        let rounded_units = (secs + unit_secs / 2) / unit_secs;
-        phrase.with(rounded_units)
+        phrase.with(divide_rounding(secs, unit_secs))
     }
 
     /// HTML for the relative time, with the absolute time as its tooltip.
@@ -264,10 +275,11 @@ impl Times {
         let mut rewritten = String::new();
         let mut copied_until = 0;
 
-        // A timestamp has a fixed length, and ends with `Z`.
+        // Timestamps look like `2027-01-01T00:00:00.000Z`. So at each `Z`, try to parse the text that ends there.
         for (index, _) in text.match_indices('Z') {
             let end = index + 1;
-            if end < copied_until + TIMESTAMP_BYTES {
+            let has_room_for_timestamp = end >= copied_until + TIMESTAMP_BYTES;
+            if !has_room_for_timestamp {
                 continue;
             }
 

@@ -8,7 +8,7 @@ use askama::Template;
 use axum::RequestExt;
 use axum::extract::{Path, Request};
 use axum::http::header::HOST;
-use axum::http::{Method, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
 
 use crate::arg::Arg;
@@ -74,19 +74,29 @@ struct Frame<'a> {
     main: &'a dyn Display,
 }
 
+/// Returns the named segments of the request's route, such as `{id}`. The map is empty if they cannot be extracted.
+async fn extract_path_parameters(request: &mut Request) -> BTreeMap<String, String> {
+    let extracted = request.extract_parts::<Path<BTreeMap<String, String>>>().await;
+    extracted.map(|Path(parameters)| parameters).unwrap_or_default()
+}
+
+/// The dashboard's scheme, host and port, as the browser sees them.
+fn origin_of(server: &dyn Host, headers: &HeaderMap) -> String {
+    let authority = headers.get(HOST).and_then(|header| header.to_str().ok());
+    let scheme = if server.is_secure() { "https" } else { "http" };
+    format!("{scheme}://{}", authority.unwrap_or_default())
+}
+
 impl Visit {
-    /// Identifies the visitor, and reads the request's path, query string and form. An error is kept for the page.
+    /// Collects what every page needs to know about a request: who sent it, their preferences, and their input.
+    ///
+    /// This never fails. An unidentified visitor is recorded in `who`, and an unreadable form as the page's error.
     pub(crate) async fn new(server: Box<dyn Host>, mut request: Request) -> Arc<Self> {
         let api = server.client();
-        let path_parameters = request.extract_parts::<Path<BTreeMap<String, String>>>().await;
-        let mut path_parameters = path_parameters
-            .map(|Path(path_parameters)| path_parameters)
-            .unwrap_or_default();
+        let mut path_parameters = extract_path_parameters(&mut request).await;
         let locale = locale_of(request.headers());
         let who = api.whoami().await.map_err(PageError::from);
-
-        let authority = request.headers().get(HOST).and_then(|header| header.to_str().ok());
-        let scheme = if server.is_secure() { "https" } else { "http" };
+        let origin = origin_of(&*server, request.headers());
 
         let mut visit = Self {
             times: Times::new(request.headers(), locale, server.now_ms()),
@@ -103,7 +113,7 @@ impl Visit {
                 .path_and_query()
                 .map(ToString::to_string)
                 .unwrap_or_default(),
-            origin: format!("{scheme}://{}", authority.unwrap_or_default()),
+            origin,
             // The proxy of the command `xcron dev` adds this header.
             is_behind_dev_proxy: request.headers().contains_key("xcron-dev"),
             // The page's script adds this header when it refreshes the live parts of the page.
@@ -112,18 +122,23 @@ impl Visit {
             error: OnceLock::new(),
         };
 
-        visit.fields.add(request.uri().query().unwrap_or_default().as_bytes());
-        if visit.is_post {
-            match visit.server.read_body(request).await {
-                Ok(form) => visit.fields.add(&form),
-                Err(detail) => visit.set_page_error(PageError::bad_request(detail)),
-            }
-        }
-
+        visit.read_fields(request).await;
         if visit.has_cluster_wide_access() {
             visit.cluster_activity = visit.api.activity().await.ok();
         }
         Arc::new(visit)
+    }
+
+    /// Adds the query parameters, and the form in a POST request's body, to `fields`. If the body cannot be read, sets
+    /// the page's error.
+    async fn read_fields(&mut self, request: Request) {
+        self.fields.add(request.uri().query().unwrap_or_default().as_bytes());
+        if self.is_post {
+            match self.server.read_body(request).await {
+                Ok(form) => self.fields.add(&form),
+                Err(detail) => self.set_page_error(PageError::bad_request(detail)),
+            }
+        }
     }
 
     /// Fails if the API could not identify the visitor, for example because they have not logged in.
@@ -212,7 +227,8 @@ impl Visit {
         self.task_url_with(task, &format!("/runs/{run}"))
     }
 
-    /// The current page's URL without the parameters `names`, and without those that show a form's result message.
+    /// The current page's URL without the query parameters `names`. Also removes the parameters with which a redirect
+    /// reports a form's result, such as `done=pause`, so that a link does not show that message again.
     pub(crate) fn here_without(&self, names: &[&str]) -> String {
         let (path, query) = self.here.split_once('?').unwrap_or((&self.here, ""));
 

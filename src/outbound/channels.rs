@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use crate::deliver::HttpDeliver;
-use xcron_core::features::alerts::channel::{Channel, NotSent, PARTLY_SENT, Sent, render};
+use xcron_core::features::alerts::channel::{Channel, Mail, NotSent, PARTLY_SENT, Sent, render};
 use xcron_core::features::alerts::message::AlertMessage;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::secret::ClusterSecret;
@@ -87,46 +87,63 @@ impl Messenger for NetworkMessenger {
         let decrypted_channel = self.header_keys.open_channel(storage_key, channel.clone());
 
         Box::pin(async move {
-            let has_encrypted_secrets_left = decrypted_channel.has_sealed();
-            if has_encrypted_secrets_left {
+            // A secret stays encrypted ("sealed") if this node lacks its key.
+            if decrypted_channel.has_sealed() {
                 return Err(NotSent::transient(
                     "the channel's secrets are encrypted with a key that this node's header_key_file lacks",
                 ));
             }
-            Box::pin(messenger.attempt(&decrypted_channel, &message)).await
+            Box::pin(messenger.send_decrypted(&decrypted_channel, &message)).await
         })
     }
 }
 
 impl NetworkMessenger {
     /// Sends the message by mail or by HTTP, according to the channel, whose secrets must already be decrypted.
-    async fn attempt(&self, channel: &Channel, message: &AlertMessage) -> Result<Receipt, NotSent> {
-        let dashboard = self.dashboard.as_deref();
-
-        // A server's reply or a library's error may quote the channel's secret URL or login.
-        let redact = |text: &str| channel.shown(text);
-        let redact_failure = |failure: NotSent| NotSent {
-            cause: redact(&failure.cause),
-            ..failure
-        };
-
-        if let Some(settings) = &channel.mail {
-            let rendered = render(message, channel.kind, dashboard);
-            let result = mail::send(&self.deliver, channel, settings, message.id, rendered).await;
-            let mut receipt = result.map_err(redact_failure)?;
-            receipt.reply = redact(&receipt.reply);
-            return Ok(receipt);
+    async fn send_decrypted(&self, channel: &Channel, message: &AlertMessage) -> Result<Receipt, NotSent> {
+        match &channel.mail {
+            Some(settings) => self.send_by_mail(channel, settings, message).await,
+            None => self.send_by_http(channel, message).await,
         }
+    }
 
+    /// Sends the message by SMTP. The channel's secrets are redacted from the server's reply or the error.
+    async fn send_by_mail(
+        &self,
+        channel: &Channel,
+        settings: &Mail,
+        message: &AlertMessage,
+    ) -> Result<Receipt, NotSent> {
+        let rendered = render(message, channel.kind, self.dashboard.as_deref());
+        let result = mail::send(&self.deliver, channel, settings, message.id, rendered).await;
+
+        let mut receipt = result.map_err(|failure| redact_failure(channel, &failure))?;
+        let redacted_reply = channel.shown(&receipt.reply);
+        receipt.reply = redacted_reply;
+        Ok(receipt)
+    }
+
+    /// Posts the message to a chat service or a webhook. The channel's secrets are redacted from the service's reply or
+    /// the connection's error.
+    async fn send_by_http(&self, channel: &Channel, message: &AlertMessage) -> Result<Receipt, NotSent> {
         let now_ms = self.clock.real_ms();
-        let post = post::compose(channel, message, dashboard, &self.secret, now_ms)?;
-        let response = self.deliver.post(post.url, post.headers, post.json).await;
+        let post = post::compose(channel, message, self.dashboard.as_deref(), &self.secret, now_ms)?;
+        let result = self.deliver.post(post.url, post.headers, post.json).await;
+        let response = result.map_err(|failure| redact_failure(channel, &failure))?;
 
         // Each service signals a refusal in its own way, which `judge` turns into an error.
-        let redacted_reply = channel.judge(&response.map_err(redact_failure)?)?;
+        let redacted_reply = channel.judge(&response)?;
         Ok(Receipt {
             reply: redacted_reply,
             is_partial: false,
         })
+    }
+}
+
+/// Removes the channel's secrets from a failure's text. A server or a library may quote the secret URL or the login.
+fn redact_failure(channel: &Channel, failure: &NotSent) -> NotSent {
+    NotSent {
+        cause: channel.shown(&failure.cause),
+        ..*failure
     }
 }

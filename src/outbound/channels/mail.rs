@@ -14,6 +14,7 @@ use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
 use lettre::transport::smtp::commands::{self, Data, Rcpt, Starttls};
 use lettre::transport::smtp::extension::ClientId;
+use lettre::transport::smtp::response::Response;
 use lettre::{Address, Message};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -35,7 +36,8 @@ const QUIT_TIMEOUT: Duration = Duration::from_millis(200);
 const COMMAND_TIMEOUT: Duration = Duration::from_mins(5);
 const MAIL_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Sends the mail to each recipient that the server accepts. The reply names those that it refuses or defers, and why.
+/// Sends a mail in one SMTP session. Succeeds if the server accepts it for at least one recipient. The receipt then
+/// names any recipients that the server has refused, and why.
 pub(super) async fn send(
     deliver: &HttpDeliver,
     channel: &Channel,
@@ -48,36 +50,56 @@ pub(super) async fn send(
     let message = compose(&from, &to, id, rendered)?;
 
     let opening = Box::pin(open_session(deliver, &channel.target, mail.security));
-    let mut session = timeout(COMMAND_TIMEOUT, opening)
-        .await
-        .map_err(|_| no_reply_at("the greeting"))??;
+    let Ok(opened) = timeout(COMMAND_TIMEOUT, opening).await else {
+        return Err(no_reply_at("the greeting"));
+    };
+    let mut session = opened?;
     if let Some(username) = &mail.username
         && let Some(password) = &channel.secret
     {
-        let login = Credentials::new(username.clone(), password.0.clone());
-        await_reply("the login", session.auth(&[Mechanism::Plain, Mechanism::Login], &login)).await?;
+        log_in(&mut session, username, &password.0).await?;
     }
 
-    let sender = commands::Mail::new(Some(from), Vec::new());
-    await_reply("the sender", session.command(sender)).await?;
-    let refusals = name_recipients(&mut session, &to).await?;
+    let mail_from = commands::Mail::new(Some(from), Vec::new());
+    await_reply("the sender", session.command(mail_from)).await?;
+    let refusals = send_recipients(&mut session, &to).await?;
+    let response = send_message(&mut session, &message).await?;
 
-    // Once the message is written, only a status code proves whether the server has taken it.
-    await_reply("the message", session.command(Data)).await?;
-    let response = match timeout(MAIL_TIMEOUT, session.message(&message)).await {
-        Ok(Ok(response)) => response,
-        Ok(Err(error)) if error.status().is_some() => return Err(failed_at("the message")(error)),
-        Ok(Err(error)) => return Err(NotSent::unconfirmed(error)),
-        Err(_) => return Err(NotSent::unconfirmed("no reply to the mail")),
-    };
+    // The server has accepted the mail, so a failure to end the session does not matter.
     drop(timeout(QUIT_TIMEOUT, session.quit()).await);
+    Ok(build_receipt(&response, &refusals))
+}
 
+async fn log_in(session: &mut AsyncSmtpConnection, username: &str, password: &str) -> Result<(), NotSent> {
+    let login = Credentials::new(username.to_owned(), password.to_owned());
+    await_reply("the login", session.auth(&[Mechanism::Plain, Mechanism::Login], &login)).await?;
+    Ok(())
+}
+
+/// Sends `DATA` and the encoded mail, and returns the response by which the server accepts it.
+async fn send_message(session: &mut AsyncSmtpConnection, message: &[u8]) -> Result<Response, NotSent> {
+    await_reply("the message", session.command(Data)).await?;
+
+    // From here on, only an SMTP status proves a refusal. After any other error the mail may still be delivered, so
+    // it is reported as unconfirmed.
+    let Ok(reply) = timeout(MAIL_TIMEOUT, session.message(message)).await else {
+        return Err(NotSent::unconfirmed("no reply to the mail"));
+    };
+    match reply {
+        Ok(response) => Ok(response),
+        Err(refusal) if refusal.status().is_some() => Err(failed_at("the message")(refusal)),
+        Err(error) => Err(NotSent::unconfirmed(error)),
+    }
+}
+
+/// Builds the receipt for a mail from the server's final `response`, and from its `refusals` of single recipients.
+fn build_receipt(response: &Response, refusals: &[String]) -> Receipt {
     let mut reply = format!("{} {}", response.code(), response.first_line().unwrap_or_default());
     let is_partial = !refusals.is_empty();
     if is_partial {
         reply = format!("{PARTLY_SENT} {}; for the others: {reply}", refusals.join("; "));
     }
-    Ok(Receipt { reply, is_partial })
+    Receipt { reply, is_partial }
 }
 
 fn parse_address(text: &str) -> Result<Address, NotSent> {
@@ -87,28 +109,32 @@ fn parse_address(text: &str) -> Result<Address, NotSent> {
 
 /// Sends `RCPT TO` for each recipient, and returns the server's replies for those that it refuses. A refusal is an
 /// error only if all recipients are refused, so that one full mailbox does not keep the alert from the others.
-async fn name_recipients(session: &mut AsyncSmtpConnection, to: &[Address]) -> Result<Vec<String>, NotSent> {
+async fn send_recipients(session: &mut AsyncSmtpConnection, to: &[Address]) -> Result<Vec<String>, NotSent> {
     let mut refusals = Vec::new();
-    let mut is_permanent = true;
+    let mut are_all_refusals_permanent = true;
 
     for recipient in to {
         let command = Rcpt::new(recipient.clone(), Vec::new());
-        match timeout(COMMAND_TIMEOUT, session.command(command)).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) if error.status().is_some() => {
-                is_permanent &= error.is_permanent();
-                refusals.push(format!("{recipient}: {error}"));
+        let Ok(reply) = timeout(COMMAND_TIMEOUT, session.command(command)).await else {
+            return Err(no_reply_at("the recipients"));
+        };
+        match reply {
+            Ok(_) => {}
+            // An error with an SMTP status refuses only this recipient. Any other error ends the session.
+            Err(refusal) if refusal.status().is_some() => {
+                are_all_refusals_permanent &= refusal.is_permanent();
+                refusals.push(format!("{recipient}: {refusal}"));
             }
-            Ok(Err(error)) => return Err(failed_at("the recipients")(error)),
-            Err(_) => return Err(no_reply_at("the recipients")),
+            Err(error) => return Err(failed_at("the recipients")(error)),
         }
     }
 
-    if refusals.len() < to.len() {
+    let is_any_accepted = refusals.len() < to.len();
+    if is_any_accepted {
         return Ok(refusals);
     }
     Err(NotSent {
-        is_permanent,
+        is_permanent: are_all_refusals_permanent,
         ..NotSent::transient(format!("SMTP failed at the recipient {}", refusals.join("; ")))
     })
 }
@@ -124,7 +150,8 @@ fn no_reply_at(step: &str) -> NotSent {
     NotSent::transient(format!("SMTP failed at {step}: no reply"))
 }
 
-/// Encodes the mail in ASCII. Every attempt uses the same message id, so that mailboxes can drop duplicates.
+/// Builds the mail's headers and body, encoded for SMTP. The `Message-ID` comes from the alert's `id`, so it is the
+/// same in every attempt, and mailboxes can drop duplicates.
 fn compose(from: &Address, to: &[Address], id: FireId, rendered: Rendered) -> Result<Vec<u8>, NotSent> {
     // This header asks mailboxes not to send automatic replies (RFC 3834).
     let auto_submitted = HeaderValue::new(
@@ -150,13 +177,13 @@ fn compose(from: &Address, to: &[Address], id: FireId, rendered: Rendered) -> Re
 
 /// Opens an SMTP session in plain text, with implicit TLS or with STARTTLS, as `security` requires.
 async fn open_session(deliver: &HttpDeliver, target: &str, security: Security) -> Result<AsyncSmtpConnection, NotSent> {
-    // The connector takes its host and port from an `http` URL.
+    // `connect` takes the host and port as an `http` URL, so replace the scheme of `target`.
     let server = target
         .split_once("://")
         .and_then(|(_, authority)| Url::parse(&format!("http://{authority}")).ok())
         .ok_or_else(|| NotSent::permanent("invalid URL"))?;
 
-    // Reading a proxy's response may also have consumed the start of the mail server's greeting.
+    // Behind a proxy, the start of the server's greeting may already have been read, as `early_server_bytes`.
     let (stream, early_server_bytes) = deliver.connect(&server).await?;
     let local = stream.local_addr().map_err(connection_failed)?;
     let peer = stream.peer_addr().map_err(connection_failed)?;
@@ -165,27 +192,9 @@ async fn open_session(deliver: &HttpDeliver, target: &str, security: Security) -
         Security::Plain => return greet(SmtpStream::new(&early_server_bytes, stream, peer), local).await,
         Security::Implicit => (stream, Bytes::new()),
         Security::StartTls => {
-            // lettre never gives its stream back, and its own TLS would not use our certificates. So give lettre a
-            // clone of the socket for the plain-text phase, and start TLS on the original. Any plain text that lettre
-            // has buffered is dropped with the clone.
-            let socket = stream.into_std().map_err(connection_failed)?;
-            let clone = socket
-                .try_clone()
-                .and_then(TcpStream::from_std)
-                .map_err(connection_failed)?;
-
-            let mut plain = greet(SmtpStream::new(&early_server_bytes, clone, peer), local).await?;
-            if !plain.can_starttls() {
-                return Err(NotSent::permanent(
-                    "the server does not offer STARTTLS: use smtps://, or set `starttls` to false to send unencrypted",
-                ));
-            }
-            plain.command(Starttls).await.map_err(failed_at("STARTTLS"))?;
-            drop(plain);
-
-            // lettre expects every new stream to start with a greeting, but servers send none after STARTTLS.
-            let original = TcpStream::from_std(socket).map_err(connection_failed)?;
-            (original, Bytes::from_static(SYNTHETIC_GREETING))
+            let stream = request_starttls(stream, &early_server_bytes, local, peer).await?;
+            // The SMTP library expects every new stream to start with a greeting, but servers send none after STARTTLS.
+            (stream, Bytes::from_static(SYNTHETIC_GREETING))
         }
     };
 
@@ -193,6 +202,37 @@ async fn open_session(deliver: &HttpDeliver, target: &str, security: Security) -
     greet(SmtpStream::new(&injected_greeting, encrypted, peer), local).await
 }
 
+/// Greets the server in plain text and sends STARTTLS. Returns the connection, ready for the TLS handshake.
+///
+/// `early_server_bytes` are the bytes that have already been read from `stream`.
+async fn request_starttls(
+    stream: TcpStream,
+    early_server_bytes: &[u8],
+    local: SocketAddr,
+    peer: SocketAddr,
+) -> Result<TcpStream, NotSent> {
+    // The SMTP library never gives its stream back, and its own TLS would not use our certificates. So it gets a clone
+    // of the socket, and we keep the original for TLS.
+    let original = stream.into_std().map_err(connection_failed)?;
+    let clone = original
+        .try_clone()
+        .and_then(TcpStream::from_std)
+        .map_err(connection_failed)?;
+
+    let mut plain_session = greet(SmtpStream::new(early_server_bytes, clone, peer), local).await?;
+    if !plain_session.can_starttls() {
+        return Err(NotSent::permanent(
+            "the server does not offer STARTTLS: use smtps://, or set `starttls` to false to send unencrypted",
+        ));
+    }
+    plain_session.command(Starttls).await.map_err(failed_at("STARTTLS"))?;
+
+    // This discards any buffered plain text, which must not be taken for part of the encrypted session.
+    drop(plain_session);
+    TcpStream::from_std(original).map_err(connection_failed)
+}
+
+/// Starts an SMTP session on `wire`: reads the server's greeting, and sends `EHLO` with this node's `own` address.
 async fn greet(wire: impl AsyncTokioStream + 'static, own: SocketAddr) -> Result<AsyncSmtpConnection, NotSent> {
     let name = match own {
         SocketAddr::V4(own) => ClientId::Ipv4(*own.ip()),
@@ -228,7 +268,7 @@ struct SmtpStream<S> {
 impl<S> SmtpStream<S> {
     fn new(buffered: &[u8], stream: S, peer: SocketAddr) -> Self {
         Self {
-            buffered: as_text(buffered),
+            buffered: replace_invalid_utf8(buffered),
             stream,
             peer,
             read_bytes: 0,
@@ -236,7 +276,7 @@ impl<S> SmtpStream<S> {
     }
 }
 
-fn as_text(bytes: &[u8]) -> Bytes {
+fn replace_invalid_utf8(bytes: &[u8]) -> Bytes {
     String::from_utf8_lossy(bytes).into_owned().into()
 }
 
@@ -247,8 +287,8 @@ impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> AsyncTokioStream f
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for SmtpStream<S> {
-    /// Yields the buffered bytes first, and then the server's replies with invalid UTF-8 replaced. Fails once the
-    /// replies exceed their size limit.
+    /// Copies bytes from `self.buffered`, and first refills it from the server if it is empty. Invalid UTF-8 from the
+    /// server is replaced. Fails once the server has sent more than `ANSWER_BYTES_MAX` in total.
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -264,7 +304,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for SmtpStream<S> {
             if self.read_bytes > ANSWER_BYTES_MAX {
                 return Poll::Ready(Err(io::Error::other("the replies are too long")));
             }
-            self.buffered = as_text(received.filled());
+            self.buffered = replace_invalid_utf8(received.filled());
         }
 
         let length = self.buffered.len().min(buffer.remaining());

@@ -1,7 +1,7 @@
 //! The HTTP request that carries a message to each service, with its signature.
 
 use http::{HeaderMap, HeaderValue};
-use serde_json::json;
+use serde_json::{Value, json};
 use url::Url;
 
 use xcron_core::features::alerts::channel::{Channel, ChannelKind, NotSent, notification, render};
@@ -16,8 +16,8 @@ pub(super) struct Post {
     pub(super) json: Vec<u8>,
 }
 
-/// Builds and signs the request for a channel, whose secrets must already be decrypted. `now_ms` is the wall-clock time
-/// to sign.
+/// Builds the HTTP request that carries `message`, in the format of the channel's service, and signs it if the channel
+/// asks for that. The channel's secrets must already be decrypted. `now_ms` is the signature's Unix time.
 pub(super) fn compose(
     channel: &Channel,
     message: &AlertMessage,
@@ -35,22 +35,18 @@ pub(super) fn compose(
         ChannelKind::Dingtalk | ChannelKind::Wecom => {
             // Of these two services, only DingTalk signs requests, so a WeCom channel never has a secret.
             if let Some(secret) = secret {
-                let signature = hmac_sha256_base64(secret.as_bytes(), format!("{now_ms}\n{secret}").as_bytes());
-                let parameters = [("timestamp", now_ms.to_string()), ("sign", signature)];
-                url.query_pairs_mut().extend_pairs(parameters);
+                sign_dingtalk_url(&mut url, secret, now_ms);
             }
             json!({"msgtype": "text", "text": {"content": text()}})
         }
         ChannelKind::Feishu => {
             let mut body = json!({"msg_type": "text", "content": {"text": text()}});
             if let Some(secret) = secret {
-                // Unlike DingTalk, Feishu uses this text as the HMAC key, and signs an empty message.
-                body["sign"] = hmac_sha256_base64(format!("{now_secs}\n{secret}").as_bytes(), b"").into();
-                body["timestamp"] = now_secs.to_string().into();
+                sign_feishu_body(&mut body, secret, now_secs);
             }
             body
         }
-        // `Email` only completes the match: the caller sends mail by SMTP instead.
+        // An email channel never gets here, because mail is sent by SMTP.
         ChannelKind::Webhook | ChannelKind::Email => json!(notification(message, dashboard)),
     };
     let json = body.to_string().into_bytes();
@@ -63,7 +59,24 @@ pub(super) fn compose(
     Ok(Post { url, headers, json })
 }
 
-/// Builds the headers that identify a webhook's message, and that sign it if the channel has `sign_with`.
+/// Adds the timestamp and the signature that a `DingTalk` bot expects to the URL's query.
+fn sign_dingtalk_url(url: &mut Url, secret: &str, now_ms: u64) {
+    let signed_text = format!("{now_ms}\n{secret}");
+    let signature = hmac_sha256_base64(secret.as_bytes(), signed_text.as_bytes());
+    let parameters = [("timestamp", now_ms.to_string()), ("sign", signature)];
+    url.query_pairs_mut().extend_pairs(parameters);
+}
+
+/// Adds the timestamp and the signature that a Feishu bot expects to the JSON body.
+fn sign_feishu_body(body: &mut Value, secret: &str, now_secs: u64) {
+    // Feishu puts the timestamp into the HMAC key, and signs an empty message.
+    let key = format!("{now_secs}\n{secret}");
+    body["sign"] = hmac_sha256_base64(key.as_bytes(), b"").into();
+    body["timestamp"] = now_secs.to_string().into();
+}
+
+/// Builds a webhook's headers: the message's id, time and namespace, and a signature if the channel names a signing
+/// secret.
 fn webhook_headers(
     channel: &Channel,
     message: &AlertMessage,
@@ -80,9 +93,9 @@ fn webhook_headers(
     headers.insert(webhook::TIMESTAMP, header_value(&timestamp));
     headers.insert(webhook::NAMESPACE, header_value(&message.namespace));
 
-    if let Some(name) = &channel.sign_with {
-        // During a key rotation there are several secrets, and the receiver may know any of them.
-        let secrets = cluster_secret.signing_secrets(&message.namespace, name);
+    if let Some(secret_name) = &channel.sign_with {
+        // During a key rotation there are several secrets. Sign with all, because the receiver may know only one.
+        let secrets = cluster_secret.signing_secrets(&message.namespace, secret_name);
         let signatures: Vec<_> = secrets
             .iter()
             .map(|secret| secret.sign(&id, &timestamp, body))

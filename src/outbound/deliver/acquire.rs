@@ -1,17 +1,20 @@
 //! Obtains a connection for an attempt when none is ready: waits in the target's queue, connects, and retries if the
 //! target was overloaded. No request is sent here, so these retries do not count as attempts.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use http::Uri;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, Sleep, sleep, timeout, timeout_at};
 use xcron_core::reason::NoAnswer;
 use xcron_core::target::Target;
 use xcron_types::limits::TARGET_QUEUE_MS_MAX;
 
 use crate::deliver::clients::Clients;
 use crate::deliver::connection::Connection;
+use crate::deliver::connector::Connector;
 use crate::deliver::endpoint::{Endpoint, Permit, Probe, RequestSlot};
 use crate::deliver::failure::{Failure, Fault};
 use crate::deliver::limiter::{Outcome, RequestClass};
@@ -37,44 +40,35 @@ pub(super) struct Acquiring<'a> {
     pub(super) deadline: &'a mut Instant,
 }
 
+/// The result of one try to open a connection, unless it has failed for good.
+enum Handshake {
+    Completed(Link),
+    /// The handshake took too long, probably because the target is overloaded. Another try may succeed.
+    Stalled,
+}
+
 impl Acquiring<'_> {
-    /// Waits for a connection, and for a permit under the target's concurrency limit. Returns `None` if the wait times
+    /// Obtains an open connection, and a permit under the target's concurrency limit. Returns `None` if the wait times
     /// out because the target is still busy with this node's other requests.
     ///
-    /// The target's queue hands out slots, each of which tells the attempt its next step: send, connect or probe. A
-    /// probe is an empty connection that tests whether the target could serve one more request. An `initial_slot` that
-    /// the caller already holds is used before queueing.
+    /// Each pass of the loop takes a slot from the target's queue, and does what the slot allows. If that yields no
+    /// connection, the attempt queues again. The first pass uses `initial_slot`, if the caller already has one.
     pub(super) async fn run(self, mut initial_slot: Option<RequestSlot>) -> Result<Option<(Link, Permit)>, Failure> {
-        let mut stalls = 0;
+        let mut stall_count = 0;
         let mut deadline_extended_at = self.clients.now();
         let mut queue_timeout = pin!(sleep(Duration::from_millis(TARGET_QUEUE_MS_MAX)));
 
         loop {
-            let slot = if let Some(slot) = initial_slot.take() {
-                slot
-            } else {
-                tokio::select! {
-                    biased;
-                    () = &mut queue_timeout => return Ok(None),
-                    slot = self.endpoint.wait_for_slot(self.flow, self.request_class, self.needs_new_connection) => {
-                        slot
-                    }
-                }
+            let Some(slot) = self.next_slot(initial_slot.take(), queue_timeout.as_mut()).await else {
+                return Ok(None);
             };
 
-            // Before the first reuse, give a server that closes after each response the time to do so.
-            if matches!(&slot, RequestSlot::Send(link, _) if link.is_reuse_unproven) {
-                sleep(FIRST_REUSE_DELAY).await;
-            }
-
-            // The time spent so far does not count against the receiver, whether it went into queueing, a probe or a
-            // stalled handshake.
+            // Waiting for a slot does not count against the receiver, so extend the attempt's deadline by that time.
             let now = self.clients.now();
             *self.deadline += now.saturating_sub(deadline_extended_at);
             deadline_extended_at = now;
 
             match slot {
-                RequestSlot::ProbeForFreeWorker(probe) => self.probe_for_free_worker(probe).await,
                 RequestSlot::Send(mut link, permit) => {
                     if link.connection.is_usable() {
                         return Ok(Some((link, permit)));
@@ -82,39 +76,54 @@ impl Acquiring<'_> {
                     self.endpoint.note_broken(&link);
                 }
                 RequestSlot::Connect(mut permit) => {
-                    let Ok(connected) = timeout_at(*self.deadline, self.connect(&permit, stalls)).await else {
-                        return Err(Failure::new(NoAnswer::ConnectTimeout, "timed out connecting"));
-                    };
-                    if let Some(link) = connected? {
-                        permit.connected();
-                        return Ok(Some((link, permit)));
+                    let handshake = self.connect_before_deadline(&permit, stall_count).await?;
+                    match handshake {
+                        Handshake::Completed(link) => {
+                            permit.connected();
+                            return Ok(Some((link, permit)));
+                        }
+                        Handshake::Stalled => {
+                            permit.finish(Outcome::Dropped);
+                            stall_count += 1;
+                        }
                     }
-
-                    // The handshake has stalled, so queue again for another try.
-                    permit.finish(Outcome::Dropped);
-                    stalls += 1;
                 }
+                RequestSlot::ProbeForFreeWorker(probe) => self.probe_for_free_worker(probe).await,
             }
         }
     }
 
-    /// Tests whether the target has a free worker, by connecting without sending a request. Runs in the background if
-    /// the pool has room for the extra socket, and otherwise delays this attempt.
+    /// Returns `held_slot` if there is one, and otherwise waits for a slot in the target's queue. Returns `None` if
+    /// `queue_timeout` expires first.
+    async fn next_slot(&self, held_slot: Option<RequestSlot>, queue_timeout: Pin<&mut Sleep>) -> Option<RequestSlot> {
+        let slot = if let Some(slot) = held_slot {
+            slot
+        } else {
+            tokio::select! {
+                biased;
+                () = queue_timeout => return None,
+                slot = self.endpoint.wait_for_slot(self.flow, self.request_class, self.needs_new_connection) => slot,
+            }
+        };
+
+        // Some servers close the connection after each response without saying so. Until this target has proven
+        // otherwise, wait briefly before reusing a connection, so that such a close arrives before the request is sent.
+        if matches!(&slot, RequestSlot::Send(link, _) if link.is_reuse_unproven) {
+            sleep(FIRST_REUSE_DELAY).await;
+        }
+        Some(slot)
+    }
+
+    /// Tests whether the target could serve one more request, and reports the result to `probe`. The test runs in the
+    /// background if the pool has room for its socket. Otherwise this attempt waits for it.
     async fn probe_for_free_worker(&self, probe: Probe) {
         let connector = self.clients.connector().clone();
         let uri = self.site.uri.clone();
         let reservation = self.clients.pool().reserve_connection();
 
-        // Once a worker accepts the connection, it reads the end of the stream and closes its side too.
-        let closed_by_target = async move {
-            let on_tcp_connected = || ();
-            let Ok(connection) = Connection::open(connector, uri, on_tcp_connected).await else {
-                return false;
-            };
-            connection.half_close_and_wait().await.is_ok()
-        };
         let probing = Box::pin(async move {
-            let was_accepted = timeout(Duration::from_millis(TARGET_QUEUE_MS_MAX), closed_by_target).await;
+            let time_limit = Duration::from_millis(TARGET_QUEUE_MS_MAX);
+            let was_accepted = timeout(time_limit, target_accepts_connection(connector, uri)).await;
             probe.finish(was_accepted.unwrap_or(false));
         });
 
@@ -128,51 +137,75 @@ impl Acquiring<'_> {
         }
     }
 
-    /// Opens a new connection. `None` means that the handshake stalled or timed out behind this node's other requests,
-    /// and should be retried.
-    ///
-    /// `stalls` counts the earlier tries, each of which doubles the time allowed for the TCP handshake.
-    async fn connect(&self, permit: &Permit, stalls: u32) -> Result<Option<Link>, Failure> {
-        let (tcp_done_sender, mut tcp_done) = tokio::sync::oneshot::channel();
-
-        // Completes only if the TCP handshake takes far longer than usual.
-        let stalled = async {
-            // Read the usual handshake time only after a delay, so that a concurrent first connection can supply it.
-            sleep(STALL_MARGIN).await;
-            if stalls < STALLS_MAX
-                && let Some(usual) = permit.usual_tcp_time()
-            {
-                let allowed: Duration = (2 * usual + STALL_MARGIN) * (1 << stalls);
-                if timeout(allowed.saturating_sub(STALL_MARGIN), &mut tcp_done)
-                    .await
-                    .is_err()
-                {
-                    return;
-                }
-            }
-            std::future::pending::<()>().await;
+    /// Like [`Self::connect`], but fails when the attempt's deadline passes.
+    async fn connect_before_deadline(&self, permit: &Permit, stall_count: u32) -> Result<Handshake, Failure> {
+        let Ok(result) = timeout_at(*self.deadline, self.connect(permit, stall_count)).await else {
+            return Err(Failure::new(NoAnswer::ConnectTimeout, "timed out connecting"));
         };
+        result
+    }
+
+    /// Opens a new connection, but gives up early if the TCP handshake stalls. `stall_count` is how often that has
+    /// already happened to this attempt.
+    async fn connect(&self, permit: &Permit, stall_count: u32) -> Result<Handshake, Failure> {
+        let (tcp_done_sender, tcp_done) = oneshot::channel();
+        let on_tcp_connected = || _ = tcp_done_sender.send(());
 
         let opened = tokio::select! {
             biased;
-            opened = self.clients.open(self.site, self.endpoint, || _ = tcp_done_sender.send(())) => opened,
-            () = stalled => return Ok(None),
+            opened = self.clients.open(self.site, self.endpoint, on_tcp_connected) => opened,
+            () = detect_tcp_stall(permit, stall_count, tcp_done) => return Ok(Handshake::Stalled),
         };
 
         match opened {
-            Ok(connection) => {
-                // Without a reservation in the pool, the connection is closed after this request.
-                let reservation = if self.needs_new_connection {
-                    None
-                } else {
-                    self.clients.pool().reserve_connection()
-                };
-                Ok(Some(Link::new(connection, reservation)))
-            }
+            Ok(connection) => Ok(Handshake::Completed(self.link_for(connection))),
+            // A timeout is not the target's fault if this node's other requests were keeping it busy.
             Err(failure) if failure.fault == Fault::Failed(NoAnswer::ConnectTimeout) && permit.was_crowded_out() => {
-                Ok(None)
+                Ok(Handshake::Stalled)
             }
             Err(failure) => Err(failure),
         }
     }
+
+    /// Wraps a new connection, and reserves a place in the pool for it. It gets none, and so serves only one request,
+    /// if the pool is full or the attempt needs a connection of its own.
+    fn link_for(&self, connection: Connection) -> Link {
+        let reservation = if self.needs_new_connection {
+            None
+        } else {
+            self.clients.pool().reserve_connection()
+        };
+        Link::new(connection, reservation)
+    }
+}
+
+/// Whether one of the target's workers accepts a new connection. No request is sent.
+///
+/// The kernel completes a TCP handshake even if all workers are busy. So this closes the sending side, and waits for a
+/// worker to read the end of the stream and react.
+async fn target_accepts_connection(connector: Connector, uri: Uri) -> bool {
+    let on_tcp_connected = || ();
+    let Ok(connection) = Connection::open(connector, uri, on_tcp_connected).await else {
+        return false;
+    };
+    connection.half_close_and_wait().await.is_ok()
+}
+
+/// Completes if `tcp_done` takes far longer than a TCP handshake with this target usually does. Otherwise it never
+/// completes. Each earlier stall doubles the time allowed, and after `STALLS_MAX` stalls there is no limit.
+async fn detect_tcp_stall(permit: &Permit, stall_count: u32, tcp_done: oneshot::Receiver<()>) {
+    // Sleep before reading the usual time, because a concurrent first connection may be about to measure it.
+    sleep(STALL_MARGIN).await;
+
+    if stall_count < STALLS_MAX
+        && let Some(usual) = permit.usual_tcp_time()
+    {
+        let allowed: Duration = (2 * usual + STALL_MARGIN) * (1 << stall_count);
+        let remaining = allowed.saturating_sub(STALL_MARGIN);
+        let has_stalled = timeout(remaining, tcp_done).await.is_err();
+        if has_stalled {
+            return;
+        }
+    }
+    std::future::pending::<()>().await;
 }

@@ -69,39 +69,45 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
         close_unused_after: SAFETY_MARGIN,
     };
 
-    let longest_lead = expected.ahead_max;
-    preconnector.sleep_until_due_in(longest_lead).await;
+    preconnector.sleep_until_due_in(expected.ahead_max).await;
 
-    // `is_ready` fills the DNS cache, so that the lookup does not inflate the measured connect time.
+    // `is_ready` is called to fill the DNS cache, so that the lookup does not inflate the measured connect time.
     clients.is_ready(&expected.url, namespace).await;
+    let TargetCheck {
+        connect_time,
+        is_untested,
+    } = preconnector.check_target().await?;
 
-    let (mut connect_time, is_known_reachable) = endpoint.connect_time();
-    let test = preconnector.claim_test(is_known_reachable);
-    match test {
-        TargetTest::Reachability | TargetTest::Parallelism => connect_time = preconnector.test_connection(test).await?,
-        // The receiver may accept only one connection in its life, as `nc -l` does. Keep that one open for longer,
-        // because closing it before a slightly late attempt would fail the run.
-        TargetTest::TooRisky if expected.connections == 1 => preconnector.close_unused_after = UNUSED_TIMEOUT,
-        TargetTest::TooRisky | TargetTest::NotNeeded => {}
+    // An untested receiver may accept only one connection in its life, as `nc -l` does. Keep that one open for longer,
+    // because closing it before a slightly late attempt would fail the run.
+    if is_untested && expected.connections == 1 {
+        preconnector.close_unused_after = UNUSED_TIMEOUT;
     }
 
-    // Open the connections that may safely sit idle, with time to spare.
+    // Open the connections that may safely sit idle.
     let request_limits = endpoint.limits(RequestClass::ORDINARY);
     let early_count = endpoint.tolerated_idle_connections().min(expected.connections);
     if early_count > 0 {
-        let at_once = request_limits.current;
-        let lead = early_lead_time(early_count, at_once, connect_time);
-        preconnector.sleep_until_due_in(lead).await;
-        preconnector.open_up_to(early_count, at_once, connect_time).await?;
+        preconnector
+            .open_early(early_count, request_limits.current, connect_time)
+            .await?;
     }
 
     // Open the rest at the last moment, unless connecting is known to take hardly any time.
     let total_count = preconnector.connections_max(request_limits).min(expected.connections);
-    let may_save_time = connect_time > DISPATCH_DELAY_MAX || test == TargetTest::TooRisky;
+    let may_save_time = is_untested || connect_time > DISPATCH_DELAY_MAX;
     if may_save_time && preconnector.should_open_more(early_count, total_count) {
         preconnector.open_just_in_time(total_count, connect_time).await?;
     }
     Ok(())
+}
+
+/// What is known about a target before connections are opened for its attempts.
+struct TargetCheck {
+    /// How long the latest connection to the target took to open. Zero if there has been none.
+    connect_time: Duration,
+    /// Whether the target's reachability is unknown, because a test could have used up its only connection.
+    is_untested: bool,
 }
 
 /// How a target is tested before connections are opened for its attempts.
@@ -165,13 +171,32 @@ impl Preconnector<'_> {
         sleep(self.attempts_due_at.saturating_sub(self.clients.now() + lead))
     }
 
-    /// Chooses how to test the target. If a test of parallelism is due, only one caller gets it.
+    /// Opens a test connection if that is useful and safe, and returns what is then known about the target. Fails if
+    /// the test connection does.
+    async fn check_target(&self) -> Result<TargetCheck, Failure> {
+        let (previous_connect_time, is_known_reachable) = self.endpoint.connect_time();
+        let test = self.claim_test(is_known_reachable);
+
+        let connect_time = match test {
+            TargetTest::Reachability | TargetTest::Parallelism => self.run_test(test).await?,
+            TargetTest::TooRisky | TargetTest::NotNeeded => previous_connect_time,
+        };
+        Ok(TargetCheck {
+            connect_time,
+            is_untested: test == TargetTest::TooRisky,
+        })
+    }
+
+    /// Chooses how to test the target. If the target is due for a test of whether it accepts two connections at once,
+    /// claims that test, so that no concurrent caller repeats it.
     fn claim_test(&self, is_known_reachable: bool) -> TargetTest {
         let may_test = self.may_open_test_connection();
 
-        // Only a TLS handshake proves that the server has accepted a connection. The kernel completes a TCP handshake
-        // by itself.
-        if self.site.has_tls() && self.endpoint.claim_parallelism_test() {
+        // That test needs TLS. The kernel completes a TCP handshake by itself, so only a TLS handshake proves that the
+        // server has accepted the second connection.
+        let has_claimed_parallelism_test = self.site.has_tls() && self.endpoint.claim_parallelism_test();
+
+        if has_claimed_parallelism_test {
             TargetTest::Parallelism
         } else if is_known_reachable {
             TargetTest::NotNeeded
@@ -206,6 +231,14 @@ impl Preconnector<'_> {
         }
     }
 
+    /// Brings the target to `count` connections, `at_once` at a time, early enough that all are ready with time to
+    /// spare.
+    async fn open_early(&self, count: usize, at_once: usize, connect_time: Duration) -> Result<(), Failure> {
+        let lead = early_lead_time(count, at_once, connect_time);
+        self.sleep_until_due_in(lead).await;
+        self.open_up_to(count, at_once, connect_time).await
+    }
+
     /// Brings the target to `count` connections, with handshakes timed to finish when the attempts are due. Soon after
     /// that, closes the unused ones that may be occupying a worker of the target.
     async fn open_just_in_time(&self, count: usize, connect_time: Duration) -> Result<(), Failure> {
@@ -231,7 +264,7 @@ impl Preconnector<'_> {
             return Ok(());
         };
 
-        let planned = self.reserve_missing_connections(count);
+        let planned = self.plan_missing_connections(count);
         let handshakes = stream::iter(planned).map(|connection| self.open_planned(connection, count));
         let opening = handshakes.buffer_unordered(at_once.max(1)).collect::<Vec<_>>();
 
@@ -240,8 +273,8 @@ impl Preconnector<'_> {
         results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
 
-    /// Opens one of `count` connections for the upcoming attempts, and hands it to them. If it is ready much too early,
-    /// it may be closed instead, because an idle connection can block a small server.
+    /// Opens a planned connection, one of `count`, and puts it in the pool for the upcoming attempts. If it is ready
+    /// much too early, it may be closed instead, because an idle connection can block a small server.
     async fn open_planned(&self, planned: PlannedConnection, count: usize) -> Result<(), Failure> {
         let PlannedConnection {
             placeholder,
@@ -252,8 +285,8 @@ impl Preconnector<'_> {
         let connection = self.open_one().await?;
         drop(handshake_reservation);
 
-        // Connect times vary, and the first of several simultaneous handshakes ends well before the last. Tolerate
-        // being early by one connect time plus that spread.
+        // Connect times vary, and simultaneous handshakes finish one after another. So a well-timed connection can
+        // still be early by one connect time, plus the delay between the first handshake and the last.
         let took = self.clients.now().saturating_sub(began);
         let allowed_earliness = took + self.tls_contention_delay(count);
         self.pool_or_close(Some(placeholder), connection, allowed_earliness);
@@ -265,18 +298,20 @@ impl Preconnector<'_> {
         self.clients.open(self.site, self.endpoint, on_tcp_connected)
     }
 
-    /// Announces the connections that the target lacks to have `count`, as far as the pool has room for them. The
-    /// reservations bound the sockets that no attempt owns yet.
-    fn reserve_missing_connections(&self, count: usize) -> Vec<PlannedConnection> {
+    /// Plans the further connections that the target needs to have `count` when the attempts start. Plans fewer if the
+    /// pool has no room for them.
+    fn plan_missing_connections(&self, count: usize) -> Vec<PlannedConnection> {
         let needed_at = self.attempts_due_at + DISPATCH_DELAY_MAX;
         let mut planned = Vec::new();
 
-        for pending in self.endpoint.announce_missing_connections(count, needed_at) {
+        // A placeholder makes one attempt wait for the planned connection, instead of opening its own. Dropping the
+        // placeholder releases that attempt.
+        for placeholder in self.endpoint.announce_missing_connections(count, needed_at) {
             let Some(reservation) = self.clients.pool().reserve_connection() else {
                 break;
             };
             planned.push(PlannedConnection {
-                placeholder: pending,
+                placeholder,
                 handshake_reservation: reservation,
             });
         }
@@ -289,26 +324,33 @@ impl Preconnector<'_> {
         connect_time + self.close_unused_after + BUSY_SLOWDOWN_MAX * self.tls_contention_delay(count)
     }
 
-    /// Opens one connection to see whether the target is reachable, and returns how long that took. A test of
-    /// parallelism then tries a second connection while the first is idle.
-    async fn test_connection(&self, test: TargetTest) -> Result<Duration, Failure> {
+    /// Opens one connection to see whether the target is reachable, and returns how long that took. For
+    /// `TargetTest::Parallelism`, also tries a second connection while the first is idle.
+    async fn run_test(&self, test: TargetTest) -> Result<Duration, Failure> {
         let began = self.clients.now();
         let first = self.open_one().await?;
-        let took = self.clients.now().saturating_sub(began);
+        let connect_time = self.clients.now().saturating_sub(began);
 
-        if test == TargetTest::Parallelism
-            && let Ok(Ok(second)) = timeout(2 * took + SAFETY_MARGIN, self.open_one()).await
-        {
+        if test == TargetTest::Parallelism {
+            self.try_second_connection(connect_time).await;
+        }
+
+        self.pool_or_close_test_connection(first);
+        Ok(connect_time)
+    }
+
+    /// Tries to connect while the caller holds an idle connection, and records a success. A server with one worker is
+    /// blocked by the idle connection, so this gives up after about twice the usual `connect_time`.
+    async fn try_second_connection(&self, connect_time: Duration) {
+        let time_limit = 2 * connect_time + SAFETY_MARGIN;
+        if let Ok(Ok(second)) = timeout(time_limit, self.open_one()).await {
             self.endpoint.note_idle_connection_tolerated();
             second.close();
         }
-
-        self.keep_if_useful(first);
-        Ok(took)
     }
 
     /// Pools a test connection if the target has no other and tolerates an idle one. Otherwise closes it.
-    fn keep_if_useful(&self, connection: Connection) {
+    fn pool_or_close_test_connection(&self, connection: Connection) {
         let needed_at = self.attempts_due_at + DISPATCH_DELAY_MAX;
         let mut pending = self.endpoint.announce_missing_connections(1, needed_at).pop();
         if self.endpoint.tolerated_idle_connections() == 0 {

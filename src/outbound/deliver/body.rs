@@ -4,8 +4,8 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 use encoding_rs::Encoding;
-use http::Response;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::{HeaderMap, Response};
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use tokio::time::Sleep;
@@ -16,6 +16,7 @@ pub(super) struct ReadBody {
     pub(super) bytes: Vec<u8>,
     /// `Ok` if `bytes` is the whole body, and otherwise the reason why it is incomplete.
     pub(super) read_result: Result<(), BodyFault>,
+    /// Whether the `Content-Type` header says that the body is JSON.
     pub(super) claims_json: bool,
 }
 
@@ -36,24 +37,40 @@ impl ReadBody {
 
         // Discard a compressed body: secrets in it cannot be redacted, and the request asked for no compression.
         let headers = response.headers();
-        let mut encodings = headers.get_all(CONTENT_ENCODING).into_iter();
-        if !bytes.is_empty() && encodings.any(|name| is_compression(name.as_bytes())) {
+        if !bytes.is_empty() && declares_compression(headers) {
             bytes = Vec::new();
             read_result = Err(BodyFault::Compressed);
         }
 
         let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let content_type = content_type.unwrap_or_default().to_ascii_lowercase();
-        let mut parts = content_type.split(';').map(str::trim);
-        let media_type = parts.next().unwrap_or_default();
-        let charset = parts.find_map(|part| part.strip_prefix("charset=")).unwrap_or_default();
+        let is_whole = read_result.is_ok();
 
         Self {
-            bytes: in_utf8(bytes, charset.trim_matches('"'), read_result.is_ok()),
+            bytes: in_utf8(bytes, charset_of(&content_type), is_whole),
             read_result,
-            claims_json: media_type.ends_with("/json") || media_type.ends_with("+json"),
+            claims_json: is_json_type(&content_type),
         }
     }
+}
+
+/// Whether a `Content-Encoding` header names a known compression.
+fn declares_compression(headers: &HeaderMap) -> bool {
+    let mut encodings = headers.get_all(CONTENT_ENCODING).into_iter();
+    encodings.any(|name| is_compression(name.as_bytes()))
+}
+
+/// Returns the charset in a lowercase content type such as `text/plain; charset="gbk"`, or an empty string.
+fn charset_of(content_type: &str) -> &str {
+    let mut parameters = content_type.split(';').skip(1).map(str::trim);
+    let charset = parameters.find_map(|parameter| parameter.strip_prefix("charset="));
+    charset.unwrap_or_default().trim_matches('"')
+}
+
+/// Whether a lowercase content type is JSON, such as `application/json` or `application/problem+json`.
+fn is_json_type(content_type: &str) -> bool {
+    let media_type = content_type.split(';').next().unwrap_or_default().trim();
+    media_type.ends_with("/json") || media_type.ends_with("+json")
 }
 
 /// Converts a body to UTF-8 according to its byte order mark or `charset`. If neither identifies an encoding, returns

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
-use http::Response;
 use http::header::{CONTENT_TYPE, LOCATION};
+use http::{HeaderValue, Response};
 use tokio::time::Sleep;
 
 use crate::deliver::answer::asks_for_capture;
@@ -54,6 +54,15 @@ impl Batched {
     pub fn receive(&self, body: Result<&[u8], BodyFault>) {
         self.failed
             .get_or_init(|| batch::failed(body?, self.runs.iter().map(|(id, ..)| *id)));
+    }
+
+    /// Records which runs the response's body lists as failed. An incomplete body or broken JSON could conceal such a
+    /// list, so it fails all runs.
+    fn record_failed_runs(&self, body: &ReadBody) {
+        let validated_body = body
+            .read_result
+            .and_then(|()| batch::readable(&body.bytes, body.claims_json));
+        self.receive(validated_body);
     }
 
     /// Returns why this run failed despite the batch's success status, or `None` if it was delivered.
@@ -123,11 +132,11 @@ impl Reading {
         self.keeps_response(response, false) || self.condition(status).is_some() || self.batch.is_some()
     }
 
-    /// Reads the body until `deadline`, and checks it against the task's `success_if` condition. For a batch request,
-    /// also records in `self.batch` which runs the body lists as failed.
+    /// Reads the response's body until `deadline`, and returns the attempt's final result, with a redacted copy of the
+    /// response if the task's history keeps one.
     ///
-    /// Returns `result_by_status`, changed to a rejection if the condition fails, and a redacted copy of the response
-    /// if the task's history keeps one.
+    /// The result is `result_by_status`, unless the body fails the task's `success_if` condition. For a batch request,
+    /// the results of the single runs are recorded in `self.batch`.
     pub(super) async fn read(
         &self,
         mut response: Response<impl ResponseBody>,
@@ -136,28 +145,19 @@ impl Reading {
         mut deadline: Pin<&mut Sleep>,
     ) -> (TargetAnswer, Option<Box<Captured>>) {
         let condition = self.condition(response.status().as_u16());
-        let is_checked = condition.is_some() || self.batch.is_some();
+        let needs_whole_body = condition.is_some() || self.batch.is_some();
 
-        // A check needs the whole body. A capture needs only its start, and the rest of a secret that begins there.
-        let bytes_max = if is_checked {
+        let bytes_max = if needs_whole_body {
             ANSWER_BYTES_MAX
         } else {
-            ANSWER_BYTES_MAX.min(CAPTURED_BYTES_MAX + secrets.lookahead_bytes())
+            bytes_needed_for_capture(secrets)
         };
         let body = ReadBody::of(&mut response, bytes_max, deadline.as_mut()).await;
 
         if let Some(batch) = &self.batch {
-            // `readable` rejects broken JSON, which could conceal a list of failed runs.
-            let validated_body = body
-                .read_result
-                .and_then(|()| batch::readable(&body.bytes, body.claims_json));
-            batch.receive(validated_body);
+            batch.record_failed_runs(&body);
         }
-        let rejection = match (condition, body.read_result) {
-            (None, _) => None,
-            (Some(_), Err(fault)) => Some(fault),
-            (Some(condition), Ok(())) => condition.check(&body.bytes).err(),
-        };
+        let rejection = condition.and_then(|condition| reason_to_reject(condition, &body));
 
         let captured = if self.keeps_response(&response, rejection.is_some()) {
             Some(Box::new(self.redacted_copy(&response, &body, rejection, secrets)))
@@ -165,9 +165,9 @@ impl Reading {
             None
         };
 
-        // If only the start was read for the capture, drain the rest, so that the connection can be reused. A checked
-        // body has already exceeded the most that is ever read for a check.
-        if body.read_result == Err(BodyFault::TooLarge) && !is_checked {
+        // If we chose to read only the body's start, drain the rest, so that the connection can be reused.
+        let has_stopped_early = !needs_whole_body && body.read_result == Err(BodyFault::TooLarge);
+        if has_stopped_early {
             tokio::select! {
                 biased;
                 () = read_and_drop(response.into_body()) => {}
@@ -183,8 +183,8 @@ impl Reading {
         (result, captured)
     }
 
-    /// Builds the copy of a response for the task's history. For a redirect that counts as a failure, the copy begins
-    /// with the redirect's location.
+    /// Builds the copy of a response for the task's history, shortened and without secrets. If a redirect has failed
+    /// the attempt, the copy begins with its `Location`, to show where the receiver has moved.
     fn redacted_copy<B>(
         &self,
         response: &Response<B>,
@@ -194,19 +194,12 @@ impl Reading {
     ) -> Captured {
         let status = response.status().as_u16();
         let has_failed = rejection.is_some() || !self.is_success(status);
+        let is_failed_redirect = has_failed && response.status().is_redirection();
+        let is_whole = body.read_result.is_ok();
 
         let (redacted, is_truncated) = match response.headers().get(LOCATION) {
-            Some(location) if has_failed && response.status().is_redirection() => {
-                // Keep only valid text. A binary body would be shown in Base64, making the redirect's location
-                // unreadable too.
-                let text = body.bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-                let is_whole = body.read_result.is_ok() && text.len() == body.bytes.len();
-
-                let location = secret::masked(&String::from_utf8_lossy(location.as_bytes()));
-                let with_location = format!("Location: {location}\n{text}");
-                secrets.redact(with_location.as_bytes(), CAPTURED_BYTES_MAX, is_whole)
-            }
-            _ => secrets.redact(&body.bytes, CAPTURED_BYTES_MAX, body.read_result.is_ok()),
+            Some(location) if is_failed_redirect => redact_with_location(location, body, secrets),
+            _ => secrets.redact(&body.bytes, CAPTURED_BYTES_MAX, is_whole),
         };
 
         let content_type = response.headers().get(CONTENT_TYPE);
@@ -218,4 +211,29 @@ impl Reading {
             rejection,
         }
     }
+}
+
+/// How much of a body to read for the task's history. This is more than is kept, so that a secret that crosses the end
+/// of the kept part is still recognised and redacted.
+fn bytes_needed_for_capture(secrets: &Secrets) -> usize {
+    ANSWER_BYTES_MAX.min(CAPTURED_BYTES_MAX + secrets.lookahead_bytes())
+}
+
+/// Returns why `body` fails the task's `success_if` condition, or `None` if it passes. An incomplete body always fails.
+fn reason_to_reject(condition: &SuccessIf, body: &ReadBody) -> Option<BodyFault> {
+    match body.read_result {
+        Ok(()) => condition.check(&body.bytes).err(),
+        Err(fault) => Some(fault),
+    }
+}
+
+/// Puts a redirect's `Location` line before its body, and redacts both. Returns the text, and whether it is truncated.
+fn redact_with_location(location: &HeaderValue, body: &ReadBody, secrets: &Secrets) -> (Vec<u8>, bool) {
+    // Cut the body at its first invalid UTF-8. A binary copy would be shown in Base64, including the location.
+    let text = body.bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let is_whole = body.read_result.is_ok() && text.len() == body.bytes.len();
+
+    let location = secret::masked(&String::from_utf8_lossy(location.as_bytes()));
+    let with_location = format!("Location: {location}\n{text}");
+    secrets.redact(with_location.as_bytes(), CAPTURED_BYTES_MAX, is_whole)
 }

@@ -43,6 +43,15 @@ pub(super) struct Connection {
     timer: Pin<Box<Sleep>>,
 }
 
+/// The progress of writing one request and reading the head of its response.
+struct Exchange<'a> {
+    /// The parts of the request that have not been written yet.
+    unsent: [&'a [u8]; 2],
+    /// False once the request is written, or writing has failed.
+    is_writing: bool,
+    response_head: Option<Response<()>>,
+}
+
 impl Connection {
     /// Connects to `uri`, including name lookup, proxy tunnel and TLS. Calls `on_tcp_connected` before the TLS
     /// handshake.
@@ -75,12 +84,13 @@ impl Connection {
         self.read_bytes > 0
     }
 
-    /// Begins to write the request at the first poll, and waits for the head of the response. `None` if there is none by `deadline`.
+    /// Sends a request, and waits for the response's status and headers. Returns `None` if they do not arrive by
+    /// `deadline`. The response's body is this connection, from which the caller reads the rest.
     ///
     /// `request` is written as two buffers in order, so that a large body need not be copied.
     pub(super) async fn send(
         &mut self,
-        mut request: [&[u8]; 2],
+        request: [&[u8]; 2],
         is_head_request: bool,
         deadline: Instant,
     ) -> Result<Option<Response<&mut Self>>, Failure> {
@@ -89,40 +99,51 @@ impl Connection {
         self.is_written = false;
         self.read_bytes = 0;
 
-        // Write and read at the same time, because a target may respond before it has the whole request.
-        let mut is_writing = true;
-        let mut head = None;
-        let exchange = poll_fn(|context| {
-            if is_writing && let Poll::Ready(result) = self.poll_write(context, &mut request) {
-                // Keep reading after a write error, because the socket may still have a response or a more informative
-                // error.
-                self.is_written = result.is_ok();
-                is_writing = false;
-            }
+        let mut exchange = Exchange {
+            unsent: request,
+            is_writing: true,
+            response_head: None,
+        };
 
-            if head.is_none()
-                && let Poll::Ready(result) = self.poll_head(context)
-            {
-                head = Some(result?);
-            }
+        // The caller has just checked that this node may still send, so writing must begin in this very poll. Without
+        // `unconstrained`, Tokio's cooperative scheduling could postpone it.
+        unconstrained(poll_fn(|context| self.poll_exchange(context, &mut exchange))).await?;
 
-            // If a success status arrives before the whole request is written, finish writing first. Any other status
-            // ends the exchange at once.
-            if let Some(head) = &head
-                && (!is_writing || !head.status().is_success())
-            {
+        let Some(head) = exchange.response_head else {
+            return Ok(None);
+        };
+        Ok(Some(head.map(|()| self)))
+    }
+
+    /// Writes the request and reads the response's head at the same time, because a target may respond before it has
+    /// the whole request. Also returns `Ok` when the deadline passes, in which case the head may be missing.
+    fn poll_exchange(&mut self, context: &mut Context<'_>, exchange: &mut Exchange<'_>) -> Poll<Result<(), Failure>> {
+        if exchange.is_writing
+            && let Poll::Ready(result) = self.poll_write(context, &mut exchange.unsent)
+        {
+            // Keep reading after a write error, because the socket may still have a response or a more informative
+            // error.
+            self.is_written = result.is_ok();
+            exchange.is_writing = false;
+        }
+
+        if exchange.response_head.is_none()
+            && let Poll::Ready(result) = self.poll_head(context)
+        {
+            exchange.response_head = Some(result?);
+        }
+
+        if let Some(head) = &exchange.response_head {
+            // A target that reports success early should still get the whole request. After any other status, the rest
+            // is not worth sending.
+            let must_finish_writing = exchange.is_writing && head.status().is_success();
+            if !must_finish_writing {
                 return Poll::Ready(Ok(()));
             }
+        }
 
-            self.timer.as_mut().poll(context).map(Ok::<_, Failure>)
-        });
-
-        // Tokio's cooperative budget could postpone the first write, and the caller's permission to send might expire
-        // meanwhile.
-        unconstrained(exchange).await?;
-
-        // The connection itself serves as the response's body.
-        Ok(head.map(|head| head.map(|()| self)))
+        ready!(self.timer.as_mut().poll(context));
+        Poll::Ready(Ok(()))
     }
 
     fn poll_write(&mut self, context: &mut Context<'_>, unsent: &mut [&[u8]; 2]) -> Poll<io::Result<()>> {
@@ -153,10 +174,12 @@ impl Connection {
 
         self.input.reserve(READ_BYTES);
         let result = ready!(pin!(self.io.read_buf(&mut self.input)).poll(context));
-        let is_sent = true;
-        let length = result.map_err(|error| Failure::of(&error, is_sent))?;
+        // The request may already have reached the target, which affects how an error is classified.
+        let is_request_sent = true;
+        let length = result.map_err(|error| Failure::of(&error, is_request_sent))?;
         self.read_bytes += length;
 
+        // The target has closed the connection. That is also the normal end of a body without a declared length.
         if length == 0 {
             let is_complete = self.decoder.end_stream();
             if !is_complete {

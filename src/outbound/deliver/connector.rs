@@ -18,7 +18,7 @@ use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
 use crate::deliver::failure::Failure;
-use crate::deliver::names::{NotAllowed, TargetNames};
+use crate::deliver::names::{Names, NotAllowed, TargetNames};
 use crate::deliver::race::race;
 use crate::deliver::tunnel::{Opened, Proxy, Stream};
 use xcron_core::reason::{Cause, NoAnswer};
@@ -34,6 +34,7 @@ pub(super) struct Connector {
     pub(super) names: TargetNames,
     pub(super) proxy: Option<Arc<Proxy>>,
     pub(super) tls: Arc<ClientConfig>,
+    /// The connect timeout.
     pub(super) time: Duration,
 }
 
@@ -45,34 +46,29 @@ impl Connector {
         uri: Uri,
         on_tcp_connected: impl FnOnce(),
     ) -> Result<MaybeHttpsStream<Stream>, Failure> {
-        let mut deadline = pin!(sleep(self.time));
+        let connect_timeout = self.time;
+        let mut deadline = pin!(sleep(connect_timeout));
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
         let host = uri.host().unwrap_or_default();
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
 
-        let (stream, already_read) = self.open(host, port, deadline.as_mut()).await?;
+        let (stream, bytes_after_proxy_response) = self.open(host, port, deadline.as_mut()).await?;
         on_tcp_connected();
-        if !already_read.is_empty() {
-            // In HTTP and TLS the client speaks first, so these bytes cannot come from a receiver.
+        if !bytes_after_proxy_response.is_empty() {
+            // In HTTP and TLS the client speaks first, so the target cannot have sent these bytes.
             let text = "the proxy: it sent data before the request";
             return Err(Failure::caused(Cause::ProxyFailed, text));
         }
 
-        if !is_https {
-            return Ok(MaybeHttpsStream::Http(stream));
+        if is_https {
+            start_tls(self.tls, host, stream, deadline).await
+        } else {
+            Ok(MaybeHttpsStream::Http(stream))
         }
+    }
 
-        let name = ServerName::try_from(without_brackets(host).to_owned());
-        let name = name.map_err(|_| Failure::caused(Cause::CertificateName, "invalid TLS server name"))?;
-        let handshake = TlsConnector::from(self.tls).connect(name, TokioIo::new(stream));
-        tokio::select! {
-            biased;
-            tls = handshake => match tls {
-                Ok(tls) => Ok(MaybeHttpsStream::Https(TokioIo::new(tls))),
-                Err(error) => Err(Failure::unsent(&error)),
-            },
-            () = deadline => Err(Failure::new(NoAnswer::ConnectTimeout, "TLS handshake timed out")),
-        }
+    fn dns_cache(&self) -> &Names {
+        &self.names.names
     }
 
     /// Resolves `host` and connects to one of its addresses, skipping those that the node's rules for callback targets
@@ -92,7 +88,7 @@ impl Connector {
         if let Ok(address) = without_brackets(host).parse::<IpAddr>() {
             return Ok(vec![(address, port).into()]);
         }
-        let resolved = self.names.names.addresses(host).await;
+        let resolved = self.dns_cache().addresses(host).await;
         let resolved = resolved.map_err(|error| Failure::unsent(&error))?;
         Ok(resolved.iter().map(|address| (*address, port).into()).collect())
     }
@@ -100,22 +96,23 @@ impl Connector {
     /// Connects to one of `addresses`, directly or through a proxy tunnel. If some of the addresses are exempt from the
     /// proxy, only those are tried.
     ///
-    /// Returns the stream, and any bytes that arrived behind the proxy's response to the tunnel request.
+    /// Returns the stream, and any bytes that have already been read from it. There can be some only with a proxy,
+    /// whose response may arrive together with the target's first bytes.
     async fn connect_to_any(
         &self,
         host: &str,
         addresses: &[SocketAddr],
         deadline: Pin<&mut Sleep>,
     ) -> Result<Opened, Failure> {
-        let mut direct = addresses.to_vec();
+        let mut direct_addresses = addresses.to_vec();
         if let Some(proxy) = &self.proxy {
-            direct.retain(|address| proxy.is_exception(host, *address));
-            if direct.is_empty() {
+            direct_addresses.retain(|address| proxy.is_exception(host, *address));
+            if direct_addresses.is_empty() {
                 return self.connect_through_proxy(proxy, addresses, deadline).await;
             }
         }
 
-        let (_, stream) = race(&direct, deadline, connect_tcp).await?;
+        let (_address, stream) = race(&direct_addresses, deadline, connect_tcp).await?;
         let bytes_read_ahead = Bytes::new();
         Ok((stream, bytes_read_ahead))
     }
@@ -128,38 +125,61 @@ impl Connector {
         mut deadline: Pin<&mut Sleep>,
     ) -> Result<Opened, Failure> {
         let proxy_host = proxy.server.host.to_string();
-        let proxy_unreachable = |failure: Failure| {
+        let on_proxy_unreachable = |failure: Failure| {
             // The proxy's cached addresses may be out of date.
-            self.names.names.look_up_again_soon(&proxy_host);
+            self.dns_cache().look_up_again_soon(&proxy_host);
             failure.at("the proxy", Cause::ProxyUnreachable)
         };
 
         let proxy_addresses = self
             .addresses(&proxy_host, proxy.server.port)
             .await
-            .map_err(proxy_unreachable)?;
+            .map_err(on_proxy_unreachable)?;
         let (proxy_address, stream) = race(&proxy_addresses, deadline.as_mut(), connect_tcp)
             .await
-            .map_err(proxy_unreachable)?;
+            .map_err(on_proxy_unreachable)?;
 
-        // The first tunnel uses that connection. Each further one needs its own.
-        let mut first_stream = Some(stream);
+        // `race` may try several of the target's addresses, and each try needs its own connection to the proxy. The
+        // first try takes the connection that is already open.
+        let mut unused_stream = Some(stream);
         let open_tunnel = |address| {
-            let existing = first_stream.take();
+            let existing = unused_stream.take();
             async move {
                 let stream = match existing {
                     Some(stream) => stream,
-                    None => connect_tcp(proxy_address).await.map_err(proxy_unreachable)?,
+                    None => connect_tcp(proxy_address).await.map_err(on_proxy_unreachable)?,
                 };
                 proxy.tunnel(stream, address).await
             }
         };
 
-        let (_, tunnel) = race(addresses, deadline, open_tunnel).await?;
+        let (_address, tunnel) = race(addresses, deadline, open_tunnel).await?;
         Ok(tunnel)
     }
 }
 
+/// Makes the TLS handshake with `host` on `stream`, before `deadline` expires.
+async fn start_tls(
+    config: Arc<ClientConfig>,
+    host: &str,
+    stream: Stream,
+    deadline: Pin<&mut Sleep>,
+) -> Result<MaybeHttpsStream<Stream>, Failure> {
+    let name = ServerName::try_from(without_brackets(host).to_owned());
+    let name = name.map_err(|_| Failure::caused(Cause::CertificateName, "invalid TLS server name"))?;
+
+    let handshake = TlsConnector::from(config).connect(name, TokioIo::new(stream));
+    tokio::select! {
+        biased;
+        tls = handshake => match tls {
+            Ok(tls) => Ok(MaybeHttpsStream::Https(TokioIo::new(tls))),
+            Err(error) => Err(Failure::unsent(&error)),
+        },
+        () = deadline => Err(Failure::new(NoAnswer::ConnectTimeout, "TLS handshake timed out")),
+    }
+}
+
+/// Removes the brackets that a URL puts around an IPv6 address.
 fn without_brackets(host: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
