@@ -266,8 +266,10 @@ pub struct AlertConditions {
 }
 
 impl AlertConditions {
-    /// Extends the basic conditions in `when`. With `lost`, the rule also alerts when an edit cancels a run, or when a
-    /// run is skipped unasked. The remaining conditions get their defaults.
+    /// Extends the basic conditions in `when`. The conditions other than `lost` get their defaults.
+    ///
+    /// With `lost`, the rule also alerts when an edit cancels a run, or when a run is skipped although neither a client
+    /// nor the task's policy asked for that.
     pub fn new(when: AlertWhen, lost: bool) -> Self {
         let AlertWhen {
             failed,

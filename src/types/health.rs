@@ -28,9 +28,12 @@ pub struct HealthReport {
 impl HealthReport {
     /// Sorts the findings, and derives the status and the totals from them.
     pub fn new(namespace: Option<String>, mut findings: Vec<HealthFinding>) -> Self {
-        // The most severe findings come first. Within a severity, those about recurring tasks lead, and those that name
-        // a task precede those that do not.
-        findings.sort_by_key(|finding| (finding.severity, !finding.recurring, finding.task.is_none()));
+        findings.sort_by_key(|finding| {
+            // The most severe findings sort first, and `false` sorts before `true`.
+            let is_not_recurring = !finding.recurring;
+            let names_no_task = finding.task.is_none();
+            (finding.severity, is_not_recurring, names_no_task)
+        });
 
         let status = match findings.first().map(|worst| worst.severity) {
             Some(FindingSeverity::Critical) => HealthStatus::Critical,

@@ -48,23 +48,27 @@ pub fn from_members<'a, T: Deserialize<'a>>(members: JsonMembers<'a>) -> Result<
     Ok(T::deserialize(strict::Object::new(members))?)
 }
 
-/// Rejects unknown and duplicate fields of a `T`, without looking at their values. `parent` is the field that holds the object.
+/// Checks that each member's name is a field of `T`, and appears only once. The values are not checked.
+///
+/// `parent` is the name of the field that holds this object, if any. It becomes part of the path in the error.
 pub fn check_fields<T: DeserializeOwned>(members: &JsonMembers<'_>, parent: Option<&str>) -> Result<(), Invalid> {
     let known_names = query::names::<T>();
+    let JsonMembers(members) = members;
+    let with_parent = |error: Error| match parent {
+        Some(parent) => error.in_member(parent),
+        None => error,
+    };
 
-    for (index, (name, _)) in members.0.iter().enumerate() {
-        let mut error = if !known_names.contains(&&**name) {
-            Error::unknown_field(name, known_names)
-        } else if members.0[..index].iter().any(|(earlier, _)| earlier == name) {
-            Error::duplicate(name)
-        } else {
-            continue;
-        };
-
-        if let Some(parent) = parent {
-            error = error.in_member(parent);
+    for (index, (name, _)) in members.iter().enumerate() {
+        let name: &str = name;
+        if !known_names.contains(&name) {
+            return Err(with_parent(Error::unknown_field(name, known_names)).into());
         }
-        return Err(error.into());
+
+        let is_duplicate = members[..index].iter().any(|(earlier, _)| earlier == name);
+        if is_duplicate {
+            return Err(with_parent(Error::duplicate(name)).into());
+        }
     }
 
     Ok(())

@@ -22,23 +22,37 @@ pub struct QueryError {
     names_parameter: bool,
 }
 
-/// The query string of a struct, or of a tuple of structs, without the `?`. `None` and an empty `Vec` are left out.
+/// Encodes a struct, or a tuple of structs, as a query string without the `?`. `None` and an empty `Vec` are left out.
 pub fn encode(parameters: &impl Serialize) -> String {
-    fn append(query: &mut form_urlencoded::Serializer<'_, String>, name: &str, value: &Value) {
-        match value {
-            Value::Null => {}
-            Value::Object(fields) => fields.iter().for_each(|(name, value)| append(query, name, value)),
-            Value::Array(values) => values.iter().for_each(|value| append(query, name, value)),
-            Value::String(text) => _ = query.append_pair(name, text),
-            Value::Bool(_) | Value::Number(_) => _ = query.append_pair(name, &value.to_string()),
-        }
-    }
-
     let mut query = form_urlencoded::Serializer::new(String::new());
     let value = serde_json::to_value(parameters).expect("a flat struct encodes");
-    // The outermost value needs no name, because its fields bring their own.
-    append(&mut query, "", &value);
+
+    // The outermost value needs no name, because each of its fields has its own.
+    append_parameter(&mut query, "", &value);
     query.finish()
+}
+
+/// Appends `name=value` to the query. An array repeats the parameter, and an object adds one for each of its fields.
+fn append_parameter(query: &mut form_urlencoded::Serializer<'_, String>, name: &str, value: &Value) {
+    match value {
+        Value::Null => {}
+        Value::Object(fields) => {
+            for (field_name, field_value) in fields {
+                append_parameter(query, field_name, field_value);
+            }
+        }
+        Value::Array(items) => {
+            for item in items {
+                append_parameter(query, name, item);
+            }
+        }
+        Value::String(text) => {
+            query.append_pair(name, text);
+        }
+        Value::Bool(_) | Value::Number(_) => {
+            query.append_pair(name, &value.to_string());
+        }
+    }
 }
 
 /// Reads the fields of `T`, and ignores other parameters. Only a `Vec` may be given more than once.
@@ -123,20 +137,21 @@ impl<'de> Deserializer<'de> for Parameters<'_> {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, QueryError> {
-        // Pass the field names out to the caller, which has no other way to learn them from serde.
+        // Record the field names for `query::names`. Serde reveals them only through this call.
         *self.names = names;
 
         // Group the values by name, because a parameter may be repeated. Unknown names are ignored here.
         let mut parameters: Vec<Parameter<'_>> = Vec::new();
         for (name, value) in form_urlencoded::parse(self.query.as_bytes()) {
             if let Some(parameter) = parameters.iter_mut().find(|parameter| parameter.name == name) {
-                parameter.further.push(value);
+                parameter.later_values.push(value);
             } else if let Some(name) = names.iter().find(|known| **known == name) {
                 parameters.push(Parameter::new(name, value, self.uses_first_if_repeated));
             }
         }
 
-        visitor.visit_map(Remaining(parameters.into_iter().peekable()))
+        let unread_fields = Remaining(parameters.into_iter().peekable());
+        visitor.visit_map(unread_fields)
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, QueryError> {
@@ -153,7 +168,7 @@ impl<'de> Deserializer<'de> for Parameters<'_> {
 struct Parameter<'q> {
     name: &'static str,
     first: Cow<'q, str>,
-    further: Vec<Cow<'q, str>>,
+    later_values: Vec<Cow<'q, str>>,
     uses_first_if_repeated: bool,
 }
 
@@ -162,14 +177,14 @@ impl<'q> Parameter<'q> {
         Self {
             name,
             first,
-            further: Vec::new(),
+            later_values: Vec::new(),
             uses_first_if_repeated,
         }
     }
 
     /// Returns the parameter's value. A repeated parameter is an error, unless `uses_first_if_repeated` is set.
     fn text(&self) -> Result<&str, QueryError> {
-        if !self.further.is_empty() && !self.uses_first_if_repeated {
+        if !self.later_values.is_empty() && !self.uses_first_if_repeated {
             return Err(QueryError::named(format!("`{}` must be given only once", self.name)));
         }
         Ok(&self.first)
@@ -247,7 +262,7 @@ impl<'de> Deserializer<'de> for &Parameter<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, QueryError> {
-        let values = std::iter::once(&self.first).chain(&self.further);
+        let values = std::iter::once(&self.first).chain(&self.later_values);
         let items = values.map(|value| Parameter::new(self.name, Cow::Borrowed(value), false));
         visitor.visit_seq(Remaining(items.peekable()))
     }

@@ -45,30 +45,40 @@ pub fn escaped_json(json: &str) -> String {
 
 /// Quotes text as one POSIX shell word that contains no raw [control character](is_control). A zero byte cannot be
 /// represented.
+///
+/// Ordinary text is put in single quotes. Text with control characters becomes `"$(printf %b '...')"` with escapes,
+/// because some shells still lack the simpler `$'...'`.
 pub fn shell_word(text: &str) -> String {
     if !text.contains(is_control) {
         return format!("'{}'", text.replace('\'', r"'\''"));
     }
 
-    // Use `printf`, because some shells still lack `$'...'`. That syntax is used only for trailing line feeds, which a
-    // command substitution would drop.
     let body = text.trim_end_matches('\n');
     let mut word = String::from("\"$(printf %b '");
     for c in body.chars() {
-        if c == '\\' {
-            word.push_str(r"\\");
-        } else if is_control(c) || matches!(c, '\'' | '!') {
-            // `!` is escaped too, because an interactive bash may apply history expansion to it between double quotes.
-            for byte in c.encode_utf8(&mut [0; 4]).bytes() {
-                write!(word, "\\0{byte:03o}").expect("a string takes every text");
-            }
-        } else {
-            word.push(c);
-        }
+        push_printf_escaped(&mut word, c);
     }
+    word.push_str("')\"");
 
+    // `$(...)` drops trailing line feeds, so only `$'\n'` can express them.
     let trailing_line_feeds = text.len() - body.len();
-    word + "')\"" + &r"$'\n'".repeat(trailing_line_feeds)
+    word + &r"$'\n'".repeat(trailing_line_feeds)
+}
+
+/// Appends `c` to a single-quoted argument of `printf %b`, with an escape if it needs one.
+fn push_printf_escaped(argument: &mut String, c: char) {
+    // `'` would end the argument, and an interactive bash may treat `!` as a history expansion.
+    let needs_octal_escape = is_control(c) || matches!(c, '\'' | '!');
+
+    if c == '\\' {
+        argument.push_str(r"\\");
+    } else if needs_octal_escape {
+        for byte in c.encode_utf8(&mut [0; 4]).bytes() {
+            write!(argument, "\\0{byte:03o}").expect("a string takes every text");
+        }
+    } else {
+        argument.push(c);
+    }
 }
 
 /// Returns the last line that is not blank, which is usually where a command prints why it failed.

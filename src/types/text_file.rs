@@ -51,14 +51,13 @@ pub fn bytes_of(input: impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// Decodes UTF-8 or UTF-16 text, and converts every line ending to a line feed.
+///
+/// `comments` is the file's comment syntax. Invalid bytes are an error, except inside a comment.
 pub fn decode(bytes: &[u8], comments: Comments) -> Result<String, NotText> {
     let mut text = String::with_capacity(bytes.len());
 
     for (line_number, line) in (1..).zip(lines(&as_utf8(bytes))) {
-        // Bytes in another encoding are tolerated inside a comment.
-        let valid_start = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-        let is_readable = valid_start.len() == line.len() || comments.begin_in(valid_start);
-        if line.contains(&0) || !is_readable {
+        if !is_text(line, comments) {
             return Err(NotText { line: line_number });
         }
 
@@ -69,6 +68,14 @@ pub fn decode(bytes: &[u8], comments: Comments) -> Result<String, NotText> {
     }
 
     Ok(text)
+}
+
+/// Whether a line has no zero byte, and is valid UTF-8 up to its end or up to the start of a comment.
+fn is_text(line: &[u8], comments: Comments) -> bool {
+    let valid_prefix = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let is_all_valid = valid_prefix.len() == line.len();
+    let is_readable = is_all_valid || comments.begin_in(valid_prefix);
+    is_readable && !line.contains(&0)
 }
 
 /// Like [`decode`], but returns the bytes unchanged if they are not text. For parsers with their own errors for binary
@@ -113,7 +120,7 @@ fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// Detects UTF-16 from a file's first bytes, and returns the function that decodes a code unit in its byte order.
 /// Without a BOM, detection requires an ASCII first character.
-fn utf16_unit(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
+fn detect_utf16(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
     match start {
         [0xff, 0xfe, ..] | [1..0x80, 0, ..] => Some(u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, 1..0x80, ..] => Some(u16::from_be_bytes),
@@ -122,33 +129,38 @@ fn utf16_unit(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
 }
 
 pub fn is_utf16(start: &[u8]) -> bool {
-    utf16_unit(start).is_some()
+    detect_utf16(start).is_some()
 }
 
 /// Converts a file to UTF-8 without a BOM. Invalid UTF-16 becomes the byte 0xff, so that UTF-8 validation rejects it
 /// later.
 fn as_utf8(bytes: &[u8]) -> Vec<u8> {
-    let mut utf8 = utf16_unit(bytes).map_or_else(|| bytes.to_vec(), |unit| transcoded(bytes, unit));
+    let mut utf8 = detect_utf16(bytes).map_or_else(|| bytes.to_vec(), |unit| utf16_to_utf8(bytes, unit));
     if utf8.starts_with(BYTE_ORDER_MARK) {
         utf8.drain(..BYTE_ORDER_MARK.len());
     }
     utf8
 }
 
-/// Converts UTF-16 to UTF-8. Invalid input becomes the byte 0xff, so that the output is invalid at the same place.
-fn transcoded(bytes: &[u8], decode_unit: fn([u8; 2]) -> u16) -> Vec<u8> {
+/// A byte that never occurs in valid UTF-8.
+const INVALID_UTF8: u8 = 0xff;
+
+/// Converts UTF-16 to UTF-8. `decode_unit` reads two bytes in the input's byte order.
+///
+/// Invalid input becomes an invalid byte at the same place, so that a later check can report its line.
+fn utf16_to_utf8(bytes: &[u8], decode_unit: fn([u8; 2]) -> u16) -> Vec<u8> {
     let (units, odd_byte) = bytes.as_chunks();
     let mut utf8 = Vec::with_capacity(bytes.len());
 
     for decoded in char::decode_utf16(units.iter().copied().map(decode_unit)) {
         match decoded {
             Ok(c) => utf8.extend(c.encode_utf8(&mut [0; 4]).bytes()),
-            Err(_) => utf8.push(0xff),
+            Err(_) => utf8.push(INVALID_UTF8),
         }
     }
 
     if !odd_byte.is_empty() {
-        utf8.push(0xff);
+        utf8.push(INVALID_UTF8);
     }
     utf8
 }
@@ -171,6 +183,36 @@ struct StreamForm {
     lines_end_with_cr: Option<bool>,
 }
 
+impl StreamForm {
+    /// Replaces each CR in `chunk` with a line feed, if the file's lines end with a lone CR. The first chunk with a
+    /// line break decides that for the whole file.
+    fn convert_line_endings(&mut self, chunk: &mut [u8]) {
+        if self.lines_end_with_cr.is_none() && has_line_break_before_end(chunk) {
+            self.lines_end_with_cr = Some(!chunk.contains(&b'\n'));
+        }
+
+        if self.lines_end_with_cr == Some(true) {
+            for byte in chunk {
+                if *byte == b'\r' {
+                    *byte = b'\n';
+                }
+            }
+        }
+    }
+}
+
+/// Whether `chunk` has a CR or LF before its last byte. The last byte is ignored, because it may be half of a CRLF.
+fn has_line_break_before_end(chunk: &[u8]) -> bool {
+    chunk.iter().rev().skip(1).any(|byte| b"\r\n".contains(byte))
+}
+
+/// Whether UTF-16 text ends with the first of the two code units of a surrogate pair.
+fn ends_inside_surrogate_pair(utf16: &[u8], decode_unit: fn([u8; 2]) -> u16) -> bool {
+    let high_surrogates = 0xd800..0xdc00;
+    let last_unit = utf16.last_chunk().copied().map(decode_unit);
+    last_unit.is_some_and(|unit| high_surrogates.contains(&unit))
+}
+
 /// The size of each read. Must be even, so that no UTF-16 code unit is split.
 const CHUNK_BYTES: u64 = 64 << 10;
 
@@ -190,30 +232,18 @@ impl<R: BufRead> Utf8Stream<R> {
 
         // The first chunk determines the encoding.
         let form = self.form.get_or_insert(StreamForm {
-            decode_unit: utf16_unit(&chunk),
+            decode_unit: detect_utf16(&chunk),
             lines_end_with_cr: None,
         });
         if let Some(decode_unit) = form.decode_unit {
-            // If the chunk ends inside a surrogate pair, read the pair's second half too.
-            let last_unit = chunk.last_chunk().copied().map(decode_unit);
-            if matches!(last_unit, Some(0xd800..0xdc00)) {
+            if ends_inside_surrogate_pair(&chunk, decode_unit) {
+                // Read the two bytes that complete the character.
                 self.input.by_ref().take(2).read_to_end(&mut chunk)?;
             }
-            chunk = transcoded(&chunk, decode_unit);
+            chunk = utf16_to_utf8(&chunk, decode_unit);
         }
 
-        // The first chunk with a line break determines the line ending. Skip its last byte, which may be half a CRLF.
-        if form.lines_end_with_cr.is_none() && chunk.iter().rev().skip(1).any(|byte| b"\r\n".contains(byte)) {
-            form.lines_end_with_cr = Some(!chunk.contains(&b'\n'));
-        }
-        if form.lines_end_with_cr == Some(true) {
-            for byte in &mut chunk {
-                if *byte == b'\r' {
-                    *byte = b'\n';
-                }
-            }
-        }
-
+        form.convert_line_endings(&mut chunk);
         Ok(chunk)
     }
 }

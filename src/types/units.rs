@@ -18,23 +18,32 @@ pub fn read_bytes(text: &str) -> Result<u64, &'static str> {
 fn in_bytes(number: &str, unit: &str) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
 
-    let bytes_per_unit = if matches!(unit, "" | "b") && fraction.is_empty() {
-        1
-    } else {
-        // The prefix gives the power: 1 for `k`, up to 4 for `t`. `kb` is decimal; `k`, `ki` and `kib` are binary.
-        let (prefix, suffix) = unit.split_at_checked(1)?;
-        let power = u32::try_from("kmgt".find(prefix)? + 1).ok()?;
-        match suffix {
-            "b" => 1_000_u128.pow(power),
-            "" | "i" | "ib" => 1_024_u128.pow(power),
-            _ => return None,
-        }
-    };
+    // A plain number of bytes cannot have a fraction.
+    let is_whole_bytes = matches!(unit, "" | "b") && fraction.is_empty();
+    let bytes_per_unit = if is_whole_bytes { 1 } else { prefixed_unit_bytes(unit)? };
 
     // Calculate with integers, so that the result is exact: 1.5 is 15 / 10.
     let numerator: u64 = format!("{whole}{fraction}").parse().ok()?;
     let denominator = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
     u64::try_from(u128::from(numerator) * bytes_per_unit / denominator).ok()
+}
+
+/// Returns the size of a lower-case unit with a prefix. For example, `kb` is 1,000, and `k`, `ki` and `kib` are 1,024.
+fn prefixed_unit_bytes(unit: &str) -> Option<u128> {
+    let (prefix, suffix) = unit.split_at_checked(1)?;
+    let power = match prefix {
+        "k" => 1,
+        "m" => 2,
+        "g" => 3,
+        "t" => 4,
+        _ => return None,
+    };
+
+    match suffix {
+        "b" => Some(1_000_u128.pow(power)),
+        "" | "i" | "ib" => Some(1_024_u128.pow(power)),
+        _ => None,
+    }
 }
 
 /// Reads a number of milliseconds, or a duration such as `10s`.

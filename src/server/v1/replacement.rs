@@ -130,7 +130,7 @@ fn is_plan_or_planned_write(request: &Incoming) -> bool {
 
 impl Replacement {
     /// The request's precondition, without the mark of a plan.
-    pub(super) fn plain_precondition(&self, condition: Condition) -> Condition {
+    pub(super) fn strip_plan_mark(&self, condition: Condition) -> Condition {
         match (&self.client, condition) {
             (ClientKind::PlannedApply { .. }, Condition::Revision(revision)) => {
                 Condition::Revision(revision & !PLAN_MARK)

@@ -7,16 +7,16 @@ use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Json, Operation, Query, READS, Routes};
 use crate::v1::paging::incomplete;
-use xcron_cluster::router::runs::{Period, RunCounts};
+use xcron_cluster::router::runs::{Buckets, Period, RunCounts};
 use xcron_core::features::runs::{ByVerdict, HOUR_MS, MINUTE_MS};
 use xcron_types::id::Namespace;
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::limits::RUNS_KEPT_MS;
 use xcron_types::runs::{Stats, StatsBucket, StatsQuery, VerdictCounts};
 
-const DEFAULT_PERIOD_MS: u64 = 24 * HOUR_MS;
+const DEFAULT_RANGE_MS: u64 = 24 * HOUR_MS;
 /// The longest time range for which `step` defaults to a minute: three hours, plus the minute that rounding can add.
-const BY_MINUTE_MS: u64 = 3 * HOUR_MS + MINUTE_MS;
+const MINUTE_STEP_RANGE_MS_MAX: u64 = 3 * HOUR_MS + MINUTE_MS;
 
 #[inline]
 pub(super) fn routes() -> Routes {
@@ -38,66 +38,80 @@ async fn stats(
     namespace: Namespace,
     Query(query): Query<StatsQuery>,
 ) -> Result<Json<Stats>, ApiError> {
-    let period = period(&namespace, &query, api.clock.wall_ms())?;
-    let counted = within(timeout, api.runs.count_runs(&period)).await;
+    let range = resolve_range(&namespace, &query, api.clock.wall_ms())?;
+    let counted = within(timeout, api.runs.count_runs(&range)).await;
     let counted = counted.ok_or_else(|| timed_out(timeout, "could not count the runs", "retry"))?;
     let RunCounts { buckets, missing } = counted.map_err(|failed| read_error(failed, "namespace"))?;
 
+    Ok(Json(Stats {
+        since: Timestamp::from_millis(range.since_ms),
+        until: Timestamp::from_millis(range.until_ms),
+        step: Duration::from_millis(range.step_ms),
+        total: verdict_counts(sum_by_verdict(&buckets)),
+        buckets: bucket_for_each_step(&range, &buckets),
+        incomplete: incomplete(&missing),
+    }))
+}
+
+#[inline]
+fn sum_by_verdict(buckets: &Buckets) -> ByVerdict {
     let mut total = ByVerdict::default();
     for counts in buckets.values() {
         for (sum, count) in total.iter_mut().zip(counts) {
             *sum = sum.saturating_add(*count);
         }
     }
-
-    // The response has a bucket for every step, including those without runs.
-    let mut all_buckets = Vec::new();
-    if period.since_ms < period.until_ms {
-        let first_step = period.since_ms / period.step_ms;
-        let end_step = period.until_ms.div_ceil(period.step_ms);
-        for step in first_step..end_step {
-            let start_ms = step * period.step_ms;
-            let counts = buckets.get(&start_ms).copied().unwrap_or_default();
-            all_buckets.push(StatsBucket {
-                at: Timestamp::from_millis(period.since_ms.max(start_ms)),
-                counts: show(counts),
-            });
-        }
-    }
-
-    Ok(Json(Stats {
-        since: Timestamp::from_millis(period.since_ms),
-        until: Timestamp::from_millis(period.until_ms),
-        step: Duration::from_millis(period.step_ms),
-        total: show(total),
-        buckets: all_buckets,
-        incomplete: incomplete(&missing),
-    }))
+    total
 }
 
-/// Rounds the requested range outwards to whole minutes, limits it to the runs that are kept, and chooses the step.
-fn period(namespace: &Namespace, query: &StatsQuery, now_ms: u64) -> Result<Period, ApiError> {
+/// Returns one bucket for each step of `range`. A step that is missing from `counted` gets counts of zero.
+#[inline]
+fn bucket_for_each_step(range: &Period, counted: &Buckets) -> Vec<StatsBucket> {
+    let mut buckets = Vec::new();
+    if range.since_ms >= range.until_ms {
+        return buckets;
+    }
+
+    let first_step = range.since_ms / range.step_ms;
+    let end_step = range.until_ms.div_ceil(range.step_ms);
+    for step in first_step..end_step {
+        let start_ms = step * range.step_ms;
+        let counts = counted.get(&start_ms).copied().unwrap_or_default();
+        buckets.push(StatsBucket {
+            // Steps start at multiples of their length, so the first one may start before the range does.
+            at: Timestamp::from_millis(range.since_ms.max(start_ms)),
+            counts: verdict_counts(counts),
+        });
+    }
+    buckets
+}
+
+/// Determines the time range in which to count runs, and the length of its steps.
+///
+/// The requested range is widened to whole minutes, and then limited to the time for which runs are kept.
+fn resolve_range(namespace: &Namespace, query: &StatsQuery, now_ms: u64) -> Result<Period, ApiError> {
     if query.since.zip(query.until).is_some_and(|(since, until)| since > until) {
         return Err(ApiError::malformed("`since` must not be after `until`"));
     }
 
-    let end_ms = (now_ms / MINUTE_MS + 1) * MINUTE_MS;
-    let clamp_to_retention = |at_ms: u64| at_ms.clamp(end_ms.saturating_sub(RUNS_KEPT_MS), end_ms);
+    let next_minute_ms = (now_ms / MINUTE_MS + 1) * MINUTE_MS;
+    let oldest_kept_ms = next_minute_ms.saturating_sub(RUNS_KEPT_MS);
 
-    let until_ms = query.until.map(|until| until.as_millis().next_multiple_of(MINUTE_MS));
-    let until_ms = clamp_to_retention(until_ms.unwrap_or(end_ms));
+    let until_ms = match query.until {
+        Some(until) => until.as_millis().next_multiple_of(MINUTE_MS),
+        None => next_minute_ms,
+    };
+    let until_ms = until_ms.clamp(oldest_kept_ms, next_minute_ms);
 
-    let since_ms = query.since.map(|since| since.as_millis() / MINUTE_MS * MINUTE_MS);
-    let since_ms = clamp_to_retention(since_ms.unwrap_or(until_ms.saturating_sub(DEFAULT_PERIOD_MS)));
+    let since_ms = match query.since {
+        Some(since) => since.as_millis() / MINUTE_MS * MINUTE_MS,
+        None => until_ms.saturating_sub(DEFAULT_RANGE_MS),
+    };
+    let since_ms = since_ms.clamp(oldest_kept_ms, next_minute_ms);
 
-    let step_ms = match query.step.map(Duration::as_millis) {
-        Some(step_ms) if step_ms.is_multiple_of(MINUTE_MS) && (1..=RUNS_KEPT_MS).contains(&step_ms) => step_ms,
-        Some(_) => {
-            return Err(ApiError::malformed(
-                "invalid `step`: must be whole minutes, from 1m to 7d",
-            ));
-        }
-        None if until_ms - since_ms <= BY_MINUTE_MS => MINUTE_MS,
+    let step_ms = match query.step {
+        Some(step) => validate_step(step.as_millis())?,
+        None if until_ms - since_ms <= MINUTE_STEP_RANGE_MS_MAX => MINUTE_MS,
         None => HOUR_MS,
     };
 
@@ -109,7 +123,16 @@ fn period(namespace: &Namespace, query: &StatsQuery, now_ms: u64) -> Result<Peri
     })
 }
 
-fn show([delivered, failed, skipped, cancelled]: ByVerdict) -> VerdictCounts {
+fn validate_step(step_ms: u64) -> Result<u64, ApiError> {
+    if step_ms.is_multiple_of(MINUTE_MS) && (1..=RUNS_KEPT_MS).contains(&step_ms) {
+        return Ok(step_ms);
+    }
+    Err(ApiError::malformed(
+        "invalid `step`: must be whole minutes, from 1m to 7d",
+    ))
+}
+
+fn verdict_counts([delivered, failed, skipped, cancelled]: ByVerdict) -> VerdictCounts {
     VerdictCounts {
         delivered,
         failed,
@@ -127,7 +150,7 @@ mod tests {
     fn text(query: &str) -> Result<String, String> {
         let now: Timestamp = "2026-03-10T12:30:20Z".parse().expect("a timestamp");
         let query = query::parse(query).expect("a query");
-        let period = period(&Namespace::default(), &query, now.as_millis()).map_err(|error| error.message)?;
+        let period = resolve_range(&Namespace::default(), &query, now.as_millis()).map_err(|error| error.message)?;
         let at = |at_ms| Timestamp::from_millis(at_ms).to_string()[8..16].to_owned();
         let step = Duration::from_millis(period.step_ms);
         Ok(format!("{} {} {step}", at(period.since_ms), at(period.until_ms)))

@@ -57,6 +57,9 @@ pub(super) fn routes() -> Routes {
 /// The error codes of a write with a precondition.
 const CONDITIONS: &[Code] = &[Code::TaskNotFound, Code::Outdated, Code::Exists];
 
+/// The revision for a response without an `ETag` header. No task has this revision.
+const NO_ETAG: u32 = 0;
+
 static CREATE: Operation = Operation {
     id: "postTask",
     summary: "Create a task",
@@ -88,14 +91,14 @@ async fn create(
     drop(body);
     api.jobs.require_public_url_for_job(&definition)?;
 
-    // An id that is derived from the idempotency key lets a retry find the same task.
-    let is_named_by_key = id.is_none() && idempotency_key.is_some();
+    // If the client chose no id, derive one from its idempotency key, so that a retry finds the same task.
+    let is_id_from_key = id.is_none() && idempotency_key.is_some();
     let id = id.or_else(|| idempotency_key.map(|key| id_from_key(key, &namespace)));
     sizes.check(&api, timeout, id.as_ref(), &definition.callback).await?;
 
     let intent = Intent::Create(definition);
     if is_dry_run {
-        return Box::pin(dry_run::explain(
+        return Box::pin(dry_run::simulate_write(
             &api,
             timeout,
             namespace.as_str(),
@@ -108,24 +111,16 @@ async fn create(
 
     let id = id.unwrap_or_else(|| random_id(&api, &namespace));
     let error_words = error_wording_with_advice("created", format!("It is safe to retry with the id {}", id.id()));
-    // Prepare the notes first, because the write consumes the intent.
-    let has_period = intent.period().is_some();
-    let mut notes = write_notes(&api, &id, &intent);
-    let burst_note = BurstNote::prepare(&api, &id, &intent);
+    let notes = ResponseNotes::prepare(&api, &id, &intent);
 
-    let written = write(&api, timeout, idempotency_key, id.clone(), intent, &error_words).await;
-    let written = written.map_err(|error| {
-        if is_named_by_key {
-            reword_if_id_taken(error)
-        } else {
-            error
-        }
-    })?;
+    let written = match write(&api, timeout, idempotency_key, id.clone(), intent, &error_words).await {
+        Ok(written) => written,
+        // The client did not choose this id, so report a conflict as a reuse of its idempotency key.
+        Err(error) if is_id_from_key => return Err(reword_if_id_taken(error)),
+        Err(error) => return Err(error),
+    };
 
-    if written.is_new && has_period {
-        notes.extend(Box::pin(notes_on_periods_of_new_task(&api, timeout, &id)).await);
-    }
-    notes.extend(burst_note.finish(&api, &id).await);
+    let notes = notes.finish(&api, timeout, &id, written.is_new).await;
     Ok(response(&id, written, notes))
 }
 
@@ -180,10 +175,10 @@ async fn replace(
         condition,
         &body.json.bytes,
     );
-    // An older `xcron apply` removes a field by omitting it, which looks like not knowing the field. So its dry run
-    // gets a revision with an extra bit that approves the removal, and its write sends that back in `If-Match`. `body`
-    // has already noted that bit, which is no part of the real precondition.
-    let condition = body.plain_precondition(condition);
+
+    // An older `xcron apply` confirms the removal of a field in two steps: the response to its dry run (its plan) has
+    // a marked revision, which its write sends back in `If-Match`. The mark is not part of the task's real revision.
+    let condition = body.strip_plan_mark(condition);
     let removal_by_older_apply = body.removal_by_older_apply();
 
     let (definition, kept_fields_note) = body.parse_keeping_unknown_fields(&api, &id).await?;
@@ -192,14 +187,13 @@ async fn replace(
         .check(&api, options.timeout, Some(&id), &definition.callback)
         .await?;
 
-    // If a create-only request has an idempotency key and the task exists, only a retry of the request that created it
-    // may succeed.
     let condition = tighten_create_only_condition(&api, &options, condition);
     let intent = put_mode.intent(definition, condition);
     let mut response = apply_edit(&api, options, open_runs_policy, id, intent).await?;
 
     let WithEtag(_, Upserted { body: written, .. }) = &mut response;
     written.notes.extend(kept_fields_note);
+    // Only a dry run has a diff. If it shows the removal, mark its revision as described above.
     if let (Some(removal), Some(diff)) = (removal_by_older_apply, &mut written.diff) {
         removal.approve_in_dry_run(diff);
     }
@@ -237,6 +231,7 @@ async fn update(
     body: JsonBytes<TaskPatch>,
     TaskInPath(id): TaskInPath,
 ) -> Result<WithEtag<Json<WriteResponse>>, ApiError> {
+    // Hash the request into the key, so that a different request with the same key does not count as a retry.
     options.idempotency_key = bind_key_to_request(options.idempotency_key, "PATCH", condition, &body.bytes);
 
     let patch = read::check_patch(&body.bytes, id.namespace())?;
@@ -258,32 +253,32 @@ static DELETE: Operation = Operation {
     ..Operation::delete("/v1/tasks/{id}")
 };
 
-/// Deletes a task, and reports in `fired` whether its callback was sent before the delete. A dry run lists the periods
-/// that would stay unfinished.
+/// Deletes a task, and reports in `fired` whether its callback was sent before the delete. With `if_unsent`, the delete
+/// is refused if it was. A dry run only previews the delete.
 async fn delete(
     State(api): Shared,
-    context: Context,
+    Context { limit: timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
     IfMatch(condition): IfMatch,
     Query(query): Query<DeleteQuery>,
     Query(mode): Query<WriteQuery>,
     IdempotencyKey(idempotency_key): IdempotencyKey,
 ) -> Result<WithEtag<Json<TaskDeleted>>, ApiError> {
-    let timeout = context.limit;
     if mode.dry_run == Some(true) {
-        let preview = Box::pin(dry_run::delete(&api, timeout, id, condition)).await?;
+        let preview = Box::pin(dry_run::simulate_delete(&api, timeout, id, condition)).await?;
         let response = TaskDeleted {
             preview,
             ..TaskDeleted::default()
         };
-        // Revision 0 omits the `ETag` header.
-        return Ok(WithEtag(0, Json(response)));
+        return Ok(WithEtag(NO_ETAG, Json(response)));
     }
 
     let (request_name, intent) = match query.if_unsent {
         Some(true) => ("DELETE if unsent", Intent::DeleteIfUnsent(condition)),
         _ => ("DELETE", Intent::Delete(condition)),
     };
+
+    // Hash the request into the key, so that a different request with the same key does not count as a retry.
     let empty_body = b"";
     let idempotency_key = bind_key_to_request(idempotency_key, request_name, condition, empty_body);
     let Written { revision, fired, .. } =
@@ -354,7 +349,7 @@ async fn apply_edit(
         None => intent,
     };
     if is_dry_run {
-        return Box::pin(dry_run::explain(
+        return Box::pin(dry_run::simulate_write(
             api,
             timeout,
             id.namespace(),
@@ -365,15 +360,10 @@ async fn apply_edit(
         .await;
     }
 
-    // The response warns of likely mistakes, and of a burst: more runs due together than can be sent on time.
-    let intent_without_policy = intent.bare();
-    let mut notes = write_notes(api, &id, intent_without_policy);
-    let burst_note = BurstNote::prepare(api, &id, intent_without_policy);
-    let has_period = intent.period().is_some();
-    // Notes on how an edit affects the task's runs cost an extra read. Skip them for a `PUT` with `restart=true`, which
-    // resets a debounce timer: such requests are very frequent, and are meant for tasks that run only once.
-    let may_have_notes = !restarts_timer(&intent);
+    let mut notes = ResponseNotes::prepare(api, &id, &intent);
+    let is_timer_restart = restarts_timer(&intent);
 
+    // Every edit needs a key, because `edit_notes` uses it to recognise this edit in the task's state.
     let idempotency_key = idempotency_key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
     let written = write(
         api,
@@ -385,20 +375,58 @@ async fn apply_edit(
     )
     .await?;
 
-    if written.is_new && has_period {
-        notes.extend(Box::pin(notes_on_periods_of_new_task(api, timeout, &id)).await);
-    }
     // A write that changes nothing keeps the revision, so an existing task at revision 1 has never been edited.
     let has_been_edited = !written.is_new && written.revision > 1;
-    if may_have_notes && has_been_edited {
-        let mut run_notes = Box::pin(edit_notes(api, timeout, &id, idempotency_key)).await;
-        run_notes.retain(|note| !notes.contains(note));
-        notes.append(&mut run_notes);
+    // `edit_notes` costs an extra read. Restarts of a debounce timer skip it, because they are very frequent.
+    if has_been_edited && !is_timer_restart {
+        let run_notes = Box::pin(edit_notes(api, timeout, &id, idempotency_key)).await;
+        notes.add_missing(run_notes);
     }
-    notes.extend(burst_note.finish(api, &id).await);
+
+    let notes = notes.finish(api, timeout, &id, written.is_new).await;
     Ok(response(&id, written, notes))
 }
 
+/// Collects the warnings for the response to a write. Some come from the request, and others from the write's result.
+struct ResponseNotes {
+    texts: Vec<String>,
+    /// Warns if the task is due together with more runs than can be sent on time.
+    burst_note: BurstNote,
+    /// Whether the written definition has a `period`.
+    has_period: bool,
+}
+
+impl ResponseNotes {
+    /// Starts with the notes about likely mistakes in `intent`. Call this before the write, which consumes the intent.
+    #[inline]
+    fn prepare(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
+        let intent_without_policy = intent.bare();
+        Self {
+            texts: write_notes(api, id, intent_without_policy),
+            burst_note: BurstNote::prepare(api, id, intent_without_policy),
+            has_period: intent.period().is_some(),
+        }
+    }
+
+    /// Appends those of `notes` that have not been collected yet.
+    #[inline]
+    fn add_missing(&mut self, mut notes: Vec<String>) {
+        notes.retain(|note| !self.texts.contains(note));
+        self.texts.append(&mut notes);
+    }
+
+    /// Adds the notes that can only be computed after the write, and returns all notes.
+    async fn finish(self, api: &ApiState, timeout: Option<Duration>, id: &TaskId, is_new_task: bool) -> Vec<String> {
+        let mut texts = self.texts;
+        if is_new_task && self.has_period {
+            texts.extend(Box::pin(notes_on_periods_of_new_task(api, timeout, id)).await);
+        }
+        texts.extend(self.burst_note.finish(api, id).await);
+        texts
+    }
+}
+
+/// Whether the write is a `PUT` with `restart=true`.
 fn restarts_timer(intent: &Intent) -> bool {
     matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts)
 }
@@ -417,8 +445,9 @@ async fn notes_on_periods_of_new_task(api: &ApiState, timeout: Option<Duration>,
 
 /// Returns notes on how a completed write affects the task's periods (the days, weeks or months that its runs process).
 async fn notes_on_periods(api: &ApiState, timeout: Option<Duration>, mut view: TaskView) -> Vec<String> {
-    // The ledger records which periods are done. A task has one if it has, or once had, a `period`.
-    if view.state.any_ledger().is_none() {
+    // A task has a ledger of its finished periods if it has, or once had, a `period`.
+    let has_ledger = view.state.any_ledger().is_some();
+    if !has_ledger {
         return Vec::new();
     }
 
@@ -429,6 +458,7 @@ async fn notes_on_periods(api: &ApiState, timeout: Option<Duration>, mut view: T
     };
     match preview.await {
         Ok(preview) => preview.notes,
+        // The write has succeeded, so this error must not fail the request.
         Err(_) => vec![EFFECT_ON_PERIODS_UNKNOWN_NOTE.to_owned()],
     }
 }
@@ -449,7 +479,8 @@ async fn edit_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId, idem
     }
 
     let mut notes = notes_on_ineffective_options(api, id, &task.definition, Language::English);
-    notes.extend_from_slice(&state.tracking.notes);
+    let notes_stored_by_edit = &state.tracking.notes;
+    notes.extend_from_slice(notes_stored_by_edit);
     notes.extend(distant_retry_note(task, state, api.clock.wall_ms()));
     notes.extend(notes_on_periods(api, timeout, view).await);
     notes

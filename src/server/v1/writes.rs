@@ -75,15 +75,24 @@ pub(super) fn notes_on_ineffective_options(
     task: &Definition,
     language: Language,
 ) -> Vec<String> {
-    let has_limits = |flow: &str| {
-        if timers_flow_of(flow).is_some() {
-            return true;
-        }
-        // Without the directory the limits are unknown, which is no reason for a note.
-        let directory = api.directory.known();
-        directory.is_none_or(|directory| directory.flows.contains_key(&flow_key_of(id, Some(flow), "")))
+    explain::without_effect(task, |flow| may_have_limits(api, id, flow), language)
+}
+
+/// Whether limits may apply to the flow named `flow` in the task's namespace. If not, naming that flow has no effect.
+fn may_have_limits(api: &ApiState, id: &TaskId, flow: &str) -> bool {
+    // An SDK chooses the flow of its transactional timers, and the limits of their target still apply to them.
+    let is_sdk_timer_flow = timers_flow_of(flow).is_some();
+    if is_sdk_timer_flow {
+        return true;
+    }
+
+    // The limits are unknown until this node has loaded the cluster's directory.
+    let Some(directory) = api.directory.known() else {
+        return true;
     };
-    explain::without_effect(task, has_limits, language)
+    // The URL only matters for the key of a task without a named flow.
+    let unused_url = "";
+    directory.flows.contains_key(&flow_key_of(id, Some(flow), unused_url))
 }
 
 /// Returns notes about likely mistakes in a write: a schedule that is often misunderstood, or options without effect.
@@ -109,29 +118,29 @@ fn patched_schedule_notes(patch: &str) -> Option<Vec<String>> {
     Some(explain::notes(&schedule, &bounds, Language::English))
 }
 
-/// Returns a warning for an edited task with persistent retries, if the next attempt of one of its runs is more than a
-/// minute away.
+/// Warns the editor of a task with persistent retries that one of its runs will not be retried within the next minute.
 ///
-/// Under that policy, a failing run is normally parked: it is retried as soon as its receiver works again. A run that
-/// last failed under another policy is not parked. The edit cannot send it either, because the receiver may have asked
-/// for the delay.
+/// With persistent retries, a failing run is parked, which means that it is retried as soon as its receiver works
+/// again. A run that last failed before the task got that policy is not parked, and waits for its scheduled attempt.
 pub(super) fn distant_retry_note(task: &Task, state: &TaskState, now_ms: u64) -> Option<String> {
     const MINUTE_MS: u64 = 60_000;
-    if !task.definition.retry.is_some_and(|policy| policy.is_persistent()) {
+    let has_persistent_retries = task.definition.retry.is_some_and(|policy| policy.is_persistent());
+    if !has_persistent_retries {
         return None;
     }
 
     let is_parked = |live: &LiveFire| state.tracking.parked.iter().any(|run| run.fire == live.fire);
     let unparked = state.retrying().filter(|live| !is_parked(live));
-    let retry_ms = unparked.map(LiveFire::at_ms).max()?;
-    if retry_ms <= now_ms + MINUTE_MS {
+    let latest_retry_ms = unparked.map(LiveFire::at_ms).max()?;
+    if latest_retry_ms <= now_ms + MINUTE_MS {
         return None;
     }
 
+    // The edit does not send the run itself, because the receiver may have asked for the delay.
     let no_flags = "";
     Some(format!(
         "A waiting run keeps its next attempt at {}, even if the receiver works before then. To send it now, use `{}`.",
-        rfc3339_ms(retry_ms),
+        rfc3339_ms(latest_retry_ms),
         command(task.id.namespace(), "task retry", task.id.id(), no_flags)
     ))
 }

@@ -93,13 +93,7 @@ impl NamedStatus {
         let has_name = |node: &&NodeStatus| self.names.get(&node.id).is_some_and(|own| own == name);
         let namesakes = self.status.nodes.iter().filter(has_name);
 
-        // Rank first by the preferred liveness, and then by whether the node is still in use; `true` ranks higher.
-        // Every live node counts as in use, so two of them tie even if only one holds replicas.
-        let rank = |node: &NodeStatus| {
-            let is_preferred = node.alive == prefers_alive;
-            let is_in_use = node.alive || node.replicas != Some(0);
-            (is_preferred, is_in_use)
-        };
+        let rank = |node: &NodeStatus| NamesakeRank::of(node, prefers_alive);
         let best_rank = namesakes.clone().map(rank).max();
         let ids: Vec<&str> = namesakes
             .filter(|node| Some(rank(node)) == best_rank)
@@ -113,6 +107,24 @@ impl NamedStatus {
             });
         }
         Ok(ids.first().copied())
+    }
+}
+
+/// Decides between nodes that share a name. The fields are compared in order, and `true` ranks higher.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct NamesakeRank {
+    has_preferred_liveness: bool,
+    /// Whether the node is alive or may still hold replicas. So two live nodes tie, even if only one has replicas.
+    is_in_use: bool,
+}
+
+impl NamesakeRank {
+    fn of(node: &NodeStatus, prefers_alive: bool) -> Self {
+        let may_hold_replicas = node.replicas != Some(0);
+        Self {
+            has_preferred_liveness: node.alive == prefers_alive,
+            is_in_use: node.alive || may_hold_replicas,
+        }
     }
 }
 

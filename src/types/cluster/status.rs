@@ -164,23 +164,23 @@ impl ClusterStatus {
         has_silent_leader || self.nodes.iter().any(|node| self.is_impaired(node))
     }
 
-    /// Whether a node is running but not working properly. `alive` is the verdict of gossip, which a node can fail
-    /// although it is running. A node that is really down does not count as impaired.
+    /// Whether a node is running but not working properly. A node that is down does not count as impaired.
     fn is_impaired(&self, node: &NodeStatus) -> bool {
-        if !node.alive {
-            // A node that responds over TCP is running, so its gossip must be blocked.
+        let is_gossip_arriving = node.alive;
+        if !is_gossip_arriving {
+            // If the node still responds over TCP, it is running and its gossip is blocked. Otherwise it is down.
             return node.responds;
         }
 
-        let is_unfit = matches!(
+        let has_bad_health = matches!(
             node.health.as_str(),
             "stalled" | "store_behind" | "losing_leases" | "egress_blocked"
         );
-        let has_cut_link = self
+        let cannot_reach_live_peer = self
             .nodes
             .iter()
             .any(|peer| peer.alive && node.unreachable.contains(&peer.id));
-        is_unfit || has_cut_link
+        has_bad_health || cannot_reach_live_peer
     }
 
     /// The ids of all nodes, including group members that gossip does not know.

@@ -23,27 +23,33 @@ impl Hasher {
     }
 }
 
-thread_local! {
-    static LAST_TASK_ID: RefCell<Option<(Vec<u8>, Hash)>> = const { RefCell::new(None) };
+#[derive(Default)]
+struct CacheEntry {
+    id: Vec<u8>,
+    hash: Hash,
 }
 
-/// Hashes a task's id. The audit log, the router and the decision each need the key of a request's task, one right
-/// after the other, so each thread remembers its last result.
+thread_local! {
+    static LAST_TASK_ID: RefCell<Option<CacheEntry>> = const { RefCell::new(None) };
+}
+
+/// Hashes a task's id. Each thread caches its last result, because one request hashes the same id several times.
 pub(super) fn of_task_id(id: &[u8]) -> Hash {
-    LAST_TASK_ID.with_borrow_mut(|last| {
-        if let Some((last_id, hash)) = last
-            && last_id == id
+    LAST_TASK_ID.with_borrow_mut(|cache| {
+        if let Some(entry) = cache
+            && entry.id == id
         {
-            return *hash;
+            return entry.hash;
         }
 
         let mut hasher = Hasher::new();
         hasher.update(id);
 
-        let (last_id, hash) = last.get_or_insert_default();
-        id.clone_into(last_id);
-        *hash = hasher.finish();
-        *hash
+        // Overwrite the entry in place, to reuse the buffer of its id. A thread's first call creates the entry.
+        let entry = cache.get_or_insert_default();
+        id.clone_into(&mut entry.id);
+        entry.hash = hasher.finish();
+        entry.hash
     })
 }
 

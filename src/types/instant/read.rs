@@ -50,7 +50,7 @@ impl Written {
 /// The result is in milliseconds since 1970, and says whether the time was written as an absolute one, or as a local
 /// one that still needs a time zone.
 pub fn read_instant(text: &str) -> Result<Written, &'static str> {
-    // Accept the full-width digits and Unicode spaces that input methods insert.
+    // Convert full-width digits and Unicode spaces, which input methods insert, to ASCII.
     let text = plain(text);
     let mut cursor = Cursor { rest: text.trim() };
     if let Some(ms) = cursor.unix_ms()? {
@@ -63,9 +63,12 @@ pub fn read_instant(text: &str) -> Result<Written, &'static str> {
 
     let local_ms = midnight.duration_since(EPOCH).as_millis() + i128::from(time_ms);
     let offset_ms = i128::from(offset_minutes.unwrap_or(0)) * 60_000;
-    let Ok(ms @ ..=INSTANT_MS_MAX) = u64::try_from(local_ms - offset_ms) else {
+
+    // Only the years 1970 to 9999 are supported.
+    let ms = u64::try_from(local_ms - offset_ms).map_err(|_| NOT_AN_INSTANT)?;
+    if ms > INSTANT_MS_MAX {
         return Err(NOT_AN_INSTANT);
-    };
+    }
 
     match offset_minutes {
         Some(_) => Ok(Written::Absolute(ms)),
@@ -94,7 +97,7 @@ pub fn read_duration(text: &str) -> Result<u64, &'static str> {
     ms.filter(|ms| *ms <= INSTANT_MS_MAX).ok_or(NOT_A_DURATION)
 }
 
-/// Reads the spellings of a duration that jiff's own parser rejects, such as `1d12h`, `1w` or `2 Hours`.
+/// Reads the spellings of a duration that `SignedDuration` cannot parse, such as `1d12h`, `1w` or `2 Hours`.
 fn loose_duration(text: &str) -> Result<SignedDuration, &'static str> {
     let is_number = |text: &str| text.trim_end().parse::<f64>().is_ok_and(f64::is_finite);
     if is_number(text) {
@@ -106,17 +109,13 @@ fn loose_duration(text: &str) -> Result<SignedDuration, &'static str> {
         return Err(MONTHS);
     }
 
-    // jiff does not accept days followed by a clock-style time, so parse the two parts separately.
+    // `Span` does not accept days that are directly followed by a clock time, so parse the two parts separately.
     let text = text.to_ascii_lowercase();
     if let Some((days, time)) = text.split_once('d')
         && let Ok(days) = days.parse::<u32>()
         && let Ok(time) = time.parse::<SignedDuration>()
     {
-        if time.is_negative() {
-            return Err(NOT_A_DURATION);
-        }
-        let days = SignedDuration::from_secs(i64::from(days) * (DAY_MS / 1_000).cast_signed());
-        return days.checked_add(time).ok_or(NOT_A_DURATION);
+        return add_days_and_time(days, time);
     }
 
     let span: Span = text.parse().map_err(|_| NOT_A_DURATION)?;
@@ -125,6 +124,45 @@ fn loose_duration(text: &str) -> Result<SignedDuration, &'static str> {
     }
     span.to_duration(SpanRelativeTo::days_are_24_hours())
         .map_err(|_| NOT_A_DURATION)
+}
+
+/// Adds `time`, which must not be negative, to a number of 24-hour days.
+fn add_days_and_time(days: u32, time: SignedDuration) -> Result<SignedDuration, &'static str> {
+    if time.is_negative() {
+        return Err(NOT_A_DURATION);
+    }
+
+    let secs_per_day = (DAY_MS / 1_000).cast_signed();
+    let days = SignedDuration::from_secs(i64::from(days) * secs_per_day);
+    days.checked_add(time).ok_or(NOT_A_DURATION)
+}
+
+/// Orders the parts of a date as year, month and day. Accepts `2027 Jan 5`, `5 Jan 2027` and `Jan 5 2027`.
+fn in_year_month_day_order([first, second, third]: [&str; 3]) -> Option<[&str; 3]> {
+    let may_be_year = |part: &str| part.len() == 4;
+    let may_be_day = |part: &str| part.len() <= 2;
+
+    if may_be_year(first) && may_be_day(third) {
+        Some([first, second, third])
+    } else if may_be_day(first) && may_be_year(third) {
+        Some([third, second, first])
+    } else if may_be_day(second) && may_be_year(third) {
+        Some([third, first, second])
+    } else {
+        None
+    }
+}
+
+/// Removes the zone's name that Java appends to an offset, as in `+01:00[Europe/Berlin]`. A name without an offset is
+/// kept, so that it causes an error instead of being ignored.
+fn strip_zone_name(text: &str) -> &str {
+    if text.ends_with(']')
+        && let Some((offset, _)) = text.split_once('[')
+        && !offset.is_empty()
+    {
+        return offset;
+    }
+    text
 }
 
 /// A parser's cursor, which holds the text that has not been consumed yet.
@@ -188,13 +226,7 @@ impl<'t> Cursor<'t> {
 
         let number = self.digits();
         if !number.is_empty() {
-            // Skip the suffix of an ordinal such as `5th`.
-            if let Some(rest) = ["st", "nd", "rd", "th"]
-                .iter()
-                .find_map(|end| self.rest.strip_prefix(end))
-            {
-                self.rest = rest;
-            }
+            self.skip_ordinal_suffix();
             return number;
         }
 
@@ -204,23 +236,27 @@ impl<'t> Cursor<'t> {
         word
     }
 
+    /// Consumes the letters of an ordinal such as `5th`, if they come next.
+    fn skip_ordinal_suffix(&mut self) {
+        for suffix in ["st", "nd", "rd", "th"] {
+            if let Some(rest) = self.rest.strip_prefix(suffix) {
+                self.rest = rest;
+                return;
+            }
+        }
+    }
+
     /// Reads a date with an English month name, such as `Tue, 5 Jan 2027`. `None` if the text has another form.
     /// `Some(Err(_))` if it has this form, but the date does not exist or falls on another weekday.
     fn named_date(&mut self) -> Option<Result<Date, &'static str>> {
+        // The date may begin with the name of its weekday.
         let mut first = self.token();
         let weekday = Self::number_of_name(WEEKDAY_NAMES, first);
         if weekday.is_some() {
             first = self.token();
         }
 
-        // Accept `2027 Jan 5`, `5 Jan 2027` and `Jan 5 2027`. The guard is tried for each of these orders in turn.
-        let [year, month, day] = match [first, self.token(), self.token()] {
-            [year, month, day] | [day, month, year] | [month, day, year] if year.len() == 4 && day.len() <= 2 => {
-                [year, month, day]
-            }
-            _ => return None,
-        };
-
+        let [year, month, day] = in_year_month_day_order([first, self.token(), self.token()])?;
         let year = year.parse().ok()?;
         let month = Self::number_of_name(MONTH_NAMES, month)?;
         let day = day.parse().ok()?;
@@ -228,6 +264,7 @@ impl<'t> Cursor<'t> {
             return Some(Err(NO_SUCH_DATE));
         };
 
+        // Both weekdays are numbered from 1 for Monday.
         if weekday.is_some_and(|weekday| weekday != date.weekday().to_monday_one_offset()) {
             return Some(Err(WRONG_WEEKDAY));
         }
@@ -286,18 +323,8 @@ impl<'t> Cursor<'t> {
         }
         self.rest = self.rest.trim_start();
 
-        // Accept `083000`, `8:30` and `08:30:00`.
-        let first = self.digits();
-        let [hour, minute, second] = match first.len() {
-            6 => [&first[..2], &first[2..4], &first[4..]],
-            1..=2 => {
-                let minute = self.digits_after(&[':']).ok_or(NOT_AN_INSTANT)?;
-                let second = self.digits_after(&[':']).unwrap_or_default();
-                [first, minute, second]
-            }
-            _ => return Err(NOT_AN_INSTANT),
-        };
-
+        let [hour, minute, second] = self.clock_digits().ok_or(NOT_AN_INSTANT)?;
+        // Only seconds can have a fraction.
         let fraction_ms = if second.is_empty() {
             0
         } else {
@@ -307,6 +334,7 @@ impl<'t> Cursor<'t> {
             return Err(NOT_AN_INSTANT);
         }
 
+        // Omitted seconds are an empty string, which becomes 0.
         let [hour, minute, second] = [hour, minute, second].map(|digits| digits.parse::<u64>().unwrap_or(0));
         if hour >= 24 || minute >= 60 || second >= 60 {
             return Err(NO_SUCH_TIME);
@@ -314,17 +342,24 @@ impl<'t> Cursor<'t> {
         Ok(((hour * 60 + minute) * 60 + second) * 1_000 + fraction_ms)
     }
 
-    /// Parses the remaining text as an offset from UTC, in minutes. `None` if no text remains.
-    fn offset_minutes(mut self) -> Result<Option<i64>, &'static str> {
-        // Java appends the zone's name in brackets. Ignore the name, because the offset already fixes the instant.
-        if self.rest.ends_with(']')
-            && let Some((offset, _)) = self.rest.split_once('[')
-            && !offset.is_empty()
-        {
-            self.rest = offset;
+    /// Reads the digits of the hour, the minute and the second from `083000`, `08:30:00` or `8:30`. Omitted seconds are
+    /// returned as an empty string. `None` if the text has another form.
+    fn clock_digits(&mut self) -> Option<[&'t str; 3]> {
+        let first = self.digits();
+        match first.len() {
+            6 => Some([&first[..2], &first[2..4], &first[4..]]),
+            1..=2 => {
+                let minute = self.digits_after(&[':'])?;
+                let second = self.digits_after(&[':']).unwrap_or_default();
+                Some([first, minute, second])
+            }
+            _ => None,
         }
+    }
 
-        let text = self.rest.trim();
+    /// Parses the remaining text as an offset from UTC, in minutes. `None` if no text remains.
+    fn offset_minutes(self) -> Result<Option<i64>, &'static str> {
+        let text = strip_zone_name(self.rest).trim();
         if text.is_empty() {
             return Ok(None);
         }
@@ -332,8 +367,13 @@ impl<'t> Cursor<'t> {
             return Ok(Some(0));
         }
 
-        // Accept `+0800`, `+8` and `+08:00`, each optionally after `UTC` or `GMT`.
-        self.rest = text.strip_prefix("UTC").or(text.strip_prefix("GMT")).unwrap_or(text);
+        // A numeric offset may follow `UTC` or `GMT`, as in `UTC+8`.
+        let rest = text.strip_prefix("UTC").or(text.strip_prefix("GMT")).unwrap_or(text);
+        Self { rest }.numeric_offset_minutes().map(Some)
+    }
+
+    /// Parses the remaining text as an offset such as `+0800`, `+8` or `-08:00`, in minutes.
+    fn numeric_offset_minutes(mut self) -> Result<i64, &'static str> {
         let sign = if self.rest.starts_with('-') { -1 } else { 1 };
         let digits = self.digits_after(&['+', '-']).ok_or(BAD_OFFSET)?;
         let (hours, minutes) = match digits.len() {
@@ -346,7 +386,7 @@ impl<'t> Cursor<'t> {
         }
 
         match (hours.parse::<i64>(), minutes.parse::<i64>()) {
-            (Ok(hours @ ..24), Ok(minutes @ ..60)) => Ok(Some(sign * (hours * 60 + minutes))),
+            (Ok(hours), Ok(minutes)) if hours < 24 && minutes < 60 => Ok(sign * (hours * 60 + minutes)),
             _ => Err(BAD_OFFSET),
         }
     }

@@ -22,10 +22,10 @@ pub fn plain_text(output: &str) -> String {
     plain
 }
 
-/// The end of `output`, in at most `bytes_max` bytes including the [`CUT_MARK`].
+/// Returns the end of `output`, in at most `bytes_max` bytes. If the start is cut off, the [`CUT_MARK`] replaces it.
 ///
-/// The cut is at the start of a line, because half of a secret could no longer be recognised and redacted. Only a last
-/// line that exceeds the limit by itself is cut inside.
+/// The cut is at the start of a line, because half of a secret could no longer be recognised and redacted. The only
+/// exception is a last line that is too long by itself.
 pub fn tail(output: &str, bytes_max: usize) -> Cow<'_, str> {
     if output.len() <= bytes_max {
         return Cow::Borrowed(output);
@@ -34,14 +34,23 @@ pub fn tail(output: &str, bytes_max: usize) -> Cow<'_, str> {
         return Cow::Borrowed("");
     };
 
-    let (dropped, mut kept) = output.split_at(output.ceil_char_boundary(output.len() - room));
-    if !dropped.ends_with('\n')
-        && let Some((_, whole_lines)) = kept.split_once('\n')
-        && !whole_lines.trim().is_empty()
-    {
-        kept = whole_lines;
-    }
+    let cut_at = output.ceil_char_boundary(output.len() - room);
+    let (dropped, end) = output.split_at(cut_at);
+    let is_cut_at_line_start = dropped.ends_with('\n');
+    let kept = if is_cut_at_line_start {
+        end
+    } else {
+        skip_partial_line(end)
+    };
     Cow::Owned(format!("{CUT_MARK}{kept}"))
+}
+
+/// Removes the first line of `text`, unless nothing but whitespace would remain.
+fn skip_partial_line(text: &str) -> &str {
+    match text.split_once('\n') {
+        Some((_, whole_lines)) if !whole_lines.trim().is_empty() => whole_lines,
+        _ => text,
+    }
 }
 
 #[cfg(test)]

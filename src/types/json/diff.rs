@@ -32,21 +32,13 @@ pub fn changes(old: &impl Serialize, new: &impl Serialize) -> serde_json::Result
 
 /// Appends the differences between the `old` and `new` values of the field at `path`. `None` is an absent field.
 fn compare(path: &str, old: Option<&RawValue>, new: Option<&RawValue>, changes: &mut Vec<FieldChange>) {
-    // Compare objects member by member. An empty object has no member to report, so it counts as a plain value.
+    // Compare objects member by member. If neither has a member, compare them as plain values below, so that adding or
+    // removing an empty object is still reported.
     if let Some(old) = as_object_or_empty_if_absent(old)
         && let Some(new) = as_object_or_empty_if_absent(new)
-        && !(old.0.is_empty() && new.0.is_empty())
+        && (has_members(&old) || has_members(&new))
     {
-        let names: BTreeSet<&str> = old.0.iter().chain(&new.0).map(|(name, _)| &**name).collect();
-        for name in names {
-            let member_path = if path.is_empty() {
-                name.to_owned()
-            } else {
-                format!("{path}.{name}")
-            };
-            // JSON allows a name to repeat, in which case its last value counts.
-            compare(&member_path, last_member(&old, name), last_member(&new, name), changes);
-        }
+        compare_members(path, &old, &new, changes);
         return;
     }
 
@@ -59,6 +51,27 @@ fn compare(path: &str, old: Option<&RawValue>, new: Option<&RawValue>, changes: 
             to: new.map(RawJson::from),
         });
     }
+}
+
+/// Appends the differences between the members of the `old` and `new` objects at `path`, sorted by name.
+fn compare_members(path: &str, old: &JsonMembers<'_>, new: &JsonMembers<'_>, changes: &mut Vec<FieldChange>) {
+    let (JsonMembers(old_members), JsonMembers(new_members)) = (old, new);
+    let all_members = old_members.iter().chain(new_members);
+    let names: BTreeSet<&str> = all_members.map(|(name, _)| &**name).collect();
+
+    for name in names {
+        let member_path = if path.is_empty() {
+            name.to_owned()
+        } else {
+            format!("{path}.{name}")
+        };
+        // JSON allows a name to repeat, in which case its last value counts.
+        compare(&member_path, last_member(old, name), last_member(new, name), changes);
+    }
+}
+
+fn has_members(JsonMembers(members): &JsonMembers<'_>) -> bool {
+    !members.is_empty()
 }
 
 /// The members of `value`, if it is an object. An absent value counts as an empty object.

@@ -8,7 +8,7 @@ use crate::json::invalid::{Fault, Invalid, misspelt};
 use crate::json::named::one_of;
 
 /// The minimum Jaro-Winkler similarity at which a known field name is suggested for an unknown one.
-const SIMILAR: f64 = 0.75;
+const SIMILARITY_MIN: f64 = 0.75;
 
 /// A deserialization error with the path of the invalid field. The path is built as the error propagates, so it costs
 /// nothing for a valid request.
@@ -27,7 +27,7 @@ impl Error {
     /// Prepends an object member's name to the error's path. A name with special characters is quoted in the message
     /// instead.
     pub fn in_member(mut self, name: &str) -> Self {
-        if is_plain(name) {
+        if fits_in_path(name) {
             self.path.insert_str(0, &format!(".{name}"));
         } else {
             self.complaint = format!("entry {name:?}{} {}", std::mem::take(&mut self.path), self.complaint);
@@ -48,10 +48,31 @@ impl Error {
     pub fn duplicate(name: &str) -> Self {
         <Self as de::Error>::custom("is given twice").in_member(name)
     }
+
+    /// Builds the error for an unknown field that resembles the known field `suggestion`.
+    ///
+    /// The error has no text yet. Its message names the full paths of both fields, so it is built by the conversion to
+    /// [`Invalid`].
+    fn misspelt_field(name: &str, suggestion: &'static str) -> Self {
+        Self {
+            misspelt: Some(Box::new((name.to_owned(), suggestion))),
+            ..<Self as de::Error>::custom("")
+        }
+    }
+}
+
+/// Returns the known name that is most similar to `name`, if any is similar enough to suggest.
+fn most_similar_name(name: &str, known: &[&'static str]) -> Option<&'static str> {
+    let (_, best) = known
+        .iter()
+        .map(|known| (strsim::jaro_winkler(name, known), *known))
+        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
+        .max_by(|(a, _), (b, _)| a.total_cmp(b))?;
+    Some(best)
 }
 
 /// Whether a name can appear unquoted in a path: it has only letters, digits, `_` and `-`.
-fn is_plain(name: &str) -> bool {
+fn fits_in_path(name: &str) -> bool {
     !name.is_empty()
         && name
             .bytes()
@@ -100,24 +121,15 @@ impl de::Error for Error {
     /// Builds the error for an unknown field. It suggests a similar known name if there is one, or else lists them all.
     fn unknown_field(name: &str, known: &'static [&'static str]) -> Self {
         // A name with special characters is quoted, instead of becoming part of a path such as `callback.url`.
-        if !is_plain(name) {
+        if !fits_in_path(name) {
             return Self::custom(format_args!("has an unknown field {name:?}"));
         }
         if known.is_empty() {
             return Self::custom("is an unknown field; this request has no fields").in_member(name);
         }
 
-        let most_similar = known
-            .iter()
-            .map(|known| (strsim::jaro_winkler(name, known), *known))
-            .filter(|(similarity, _)| *similarity >= SIMILAR)
-            .max_by(|a, b| a.0.total_cmp(&b.0));
-        if let Some((_, suggestion)) = most_similar {
-            // The text stays empty: the message is built from `misspelt` later, when the full path is known.
-            return Self {
-                misspelt: Some(Box::new((name.to_owned(), suggestion))),
-                ..Self::custom("")
-            };
+        if let Some(suggestion) = most_similar_name(name, known) {
+            return Self::misspelt_field(name, suggestion);
         }
 
         let expected = known.join(", ");

@@ -229,14 +229,17 @@ impl<'de> Deserializer<'de> for Value<'de> {
     /// newtype name. Any other name is an ordinary newtype.
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
         match name {
+            // The type wants the unparsed JSON text.
             RAW_JSON => visitor.visit_str(self.json),
-            // `visit_some` tells the visitor that the value is an object, and keeps this strict deserializer in use.
+            // The type accepts a name or an object. By agreement with its visitor, `visit_some` means "an object".
+            // Passing `self` on keeps the strict checks for the object's fields.
             NAME_OR_OBJECT if self.json.starts_with('{') => visitor.visit_some(self),
-            // A string that is not a valid time is a bad schedule. Any other JSON type keeps the ordinary error.
+            // Report an invalid time string with the code `bad_schedule`. A non-string gets the ordinary error below.
             SCHEDULE_TIME if self.string().is_ok() => {
                 let time = visitor.visit_newtype_struct(self);
                 time.map_err(|error| error.with_fault(Fault::BadSchedule))
             }
+            // The type is a map that tolerates duplicate keys.
             LAST_KEY_WINS => visitor.visit_newtype_struct(Self {
                 may_repeat_keys: true,
                 ..self

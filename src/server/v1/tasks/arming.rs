@@ -48,11 +48,17 @@ impl Input for PutMode {
             max_wait_ms: query.max_wait.map(Duration::as_millis),
         };
 
-        match options.max_wait_ms {
-            Some(_) if !options.restarts => Err(ApiError::malformed("`max_wait` requires `restart=true`")),
-            Some(0) => Err(ApiError::malformed("`max_wait` must be longer than 0")),
-            _ if options.revives || options.restarts => Ok(Self(Some(options))),
-            _ => Ok(Self(None)),
+        if options.max_wait_ms.is_some() && !options.restarts {
+            return Err(ApiError::malformed("`max_wait` requires `restart=true`"));
         }
+        if options.max_wait_ms == Some(0) {
+            return Err(ApiError::malformed("`max_wait` must be longer than 0"));
+        }
+
+        let is_plain_put = !options.revives && !options.restarts;
+        if is_plain_put {
+            return Ok(Self(None));
+        }
+        Ok(Self(Some(options)))
     }
 }

@@ -11,7 +11,8 @@ use crate::http::{ApiError, Upserted, WithEtag};
 use crate::v1::directory;
 use crate::v1::explain::explanation;
 use crate::v1::reads::{failed_read_error, read_task};
-use crate::v1::tasks::inspect::rendered;
+use crate::v1::tasks::NO_ETAG;
+use crate::v1::tasks::inspect::render_request;
 use crate::v1::tasks::responses::WriteResponse;
 use crate::v1::writes::{distant_retry_note, error_wording};
 use xcron_cluster::router::Failed;
@@ -41,15 +42,40 @@ pub(super) struct WriteSimulation {
 impl WriteSimulation {
     /// Returns the task as the write would leave it, or `None` if there would be none. This evaluates the task's
     /// schedule, which can be slow.
-    pub(super) fn run(&self) -> Result<Option<TaskView>, Rejection> {
+    fn run(&self) -> Result<Option<TaskView>, Rejection> {
         let before = (self.stored_task.clone(), self.deleted_task.clone());
         rehearse_over(&self.request, before, &self.directory, self.request.received_ms)
     }
+
+    /// Like [`Self::run`], but fails if the schedule takes too many steps to evaluate, and turns a rejection into an
+    /// API error. `verb` is the verb for that error, such as "created".
+    #[inline]
+    pub(super) fn run_with_step_limit(&self, verb: &'static str) -> Result<Option<TaskView>, ApiError> {
+        let outcome = with_step_limit(COMPLEX_SCHEDULE_ADVICE, || self.run())?;
+        outcome.map_err(|rejection| rejection_error(verb, rejection))
+    }
+}
+
+/// Builds the request for a simulated write. Its idempotency key is random, so it never counts as a retry.
+#[inline]
+pub(super) fn simulated_request(api: &ApiState, id: TaskId, intent: Intent, now_ms: u64) -> intent::Request {
+    intent::Request {
+        id,
+        key: random_key(api.entropy.as_ref()),
+        received_ms: now_ms,
+        intent,
+    }
+}
+
+/// Returns the error with which a real write would report `rejection`. `verb` completes "the task was not ...".
+#[inline]
+fn rejection_error(verb: &'static str, rejection: Rejection) -> ApiError {
+    error_wording(verb).error(Failed::Rejected(rejection))
 }
 
 /// Simulates a write, and describes the task that it would produce. `id` is `None` if the node would generate one.
 /// `verb` is the verb for error messages, such as "created".
-pub(super) async fn explain(
+pub(super) async fn simulate_write(
     api: &ApiState,
     timeout: Option<Duration>,
     namespace: &str,
@@ -63,32 +89,25 @@ pub(super) async fn explain(
     };
 
     let now_ms = api.clock.wall_ms();
-    let request = intent::Request {
-        id: id.clone().unwrap_or_else(|| placeholder_id(namespace, now_ms)),
-        key: random_key(api.entropy.as_ref()),
-        received_ms: now_ms,
-        intent,
-    };
+    let simulated_id = id.clone().unwrap_or_else(|| placeholder_id(namespace, now_ms));
+    let request = simulated_request(api, simulated_id, intent, now_ms);
 
-    let rejected = |rejection| error_wording(verb).error(Failed::Rejected(rejection));
-    // Each check has two errors: the outer one if it could not be made, and the inner one if it rejects the write.
     if stored.is_none() {
-        check_not_deleted(api, timeout, &request).await?.map_err(rejected)?;
+        check_id_not_reserved(api, timeout, &request, verb).await?;
     }
-    check_parent_tasks(api, timeout, &request).await?.map_err(rejected)?;
+    check_parent_tasks(api, timeout, &request, verb).await?;
 
+    // The simulation reads only calendars from the cluster's directory, so an empty one often suffices.
     let directory = if may_need_calendar(&request.intent, stored.as_ref()) {
         directory::fresh(api, timeout).await?
     } else {
         Arc::default()
     };
 
-    // A task with `period` continues the ledger (the record of processed periods) of a deleted task with the same id.
-    let deleted = match &id {
-        Some(id) if stored.is_none() && request.intent.period().is_some() => {
-            let result = within(timeout, api.tasks.deleted_with_ledger(id.clone())).await;
-            result.unwrap_or(Err(Failed::Unknown)).map_err(failed_read_error)?
-        }
+    // A new task with a `period` inherits the finished periods of a deleted task with the same id.
+    let is_new_with_period = stored.is_none() && request.intent.period().is_some();
+    let deleted_task = match &id {
+        Some(id) if is_new_with_period => read_deleted_with_ledger(api, timeout, id).await?,
         _ => None,
     };
 
@@ -96,24 +115,33 @@ pub(super) async fn explain(
     let simulation = WriteSimulation {
         request,
         stored_task: stored,
-        deleted_task: deleted,
+        deleted_task,
         directory: directory.clone(),
     };
-    let simulate_write = move || with_step_limit(COMPLEX_SCHEDULE_ADVICE, || simulation.run());
-    let view = offload_if_slow(api, namespace, simulate_write)
-        .await?
-        .map_err(rejected)?;
-    let mut view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
+    let simulated = offload_if_slow(api, namespace, move || simulation.run_with_step_limit(verb)).await?;
+    let mut view = simulated.ok_or_else(|| rejection_error(verb, Rejection::NotFound))?;
 
     let is_new_definition = old_task
         .as_ref()
         .is_none_or(|old| old.definition != view.task.definition);
     if is_new_definition {
-        check_size(api, &view)
-            .map_err(|exceeded| error_wording(verb).error(Failed::NotDone(NotDone::Quota(exceeded))))?;
+        check_size_quota(api, &view, verb)?;
     }
+
     directory.attach_calendar(namespace, &mut view.task.definition.bounds);
-    describe(api, view, id.as_ref(), old_task).await
+    build_response(api, view, id.as_ref(), old_task).await
+}
+
+/// Reads the state of the deleted task with this id, if it has left a ledger of its periods.
+async fn read_deleted_with_ledger(
+    api: &ApiState,
+    timeout: Option<Duration>,
+    id: &TaskId,
+) -> Result<Option<TaskState>, ApiError> {
+    match within(timeout, api.tasks.deleted_with_ledger(id.clone())).await {
+        Some(result) => result.map_err(failed_read_error),
+        None => Err(failed_read_error(Failed::Unknown)),
+    }
 }
 
 /// Stands in for the id that the node would generate.
@@ -130,15 +158,16 @@ fn restart_without_revive(intent: &Intent) -> Option<&Definition> {
     }
 }
 
-/// Rejects a `PUT` that restarts a timer if its id is still reserved by a deleted task, unless it may revive that task.
-/// The outer error means that the check itself failed.
-async fn check_not_deleted(
+/// Fails if a `PUT` with `restart=true` but without `revive=true` uses the id of a recently deleted task. Any other
+/// write passes. `verb` is the verb for the error message.
+async fn check_id_not_reserved(
     api: &ApiState,
     timeout: Option<Duration>,
     request: &intent::Request,
-) -> Result<Result<(), Rejection>, ApiError> {
+    verb: &'static str,
+) -> Result<(), ApiError> {
     let Some(definition) = restart_without_revive(&request.intent) else {
-        return Ok(Ok(()));
+        return Ok(());
     };
 
     // A read cannot distinguish a deleted id from an unused one, but the rejection of a write can. This write changes
@@ -149,21 +178,24 @@ async fn check_not_deleted(
     };
 
     match within(timeout, api.tasks.write(probe)).await {
-        Some(Err(Failed::Rejected(reserved @ Rejection::Reserved { .. }))) => Ok(Err(reserved)),
-        Some(Ok(_) | Err(Failed::Rejected(_))) => Ok(Ok(())),
+        Some(Err(Failed::Rejected(reserved @ Rejection::Reserved { .. }))) => Err(rejection_error(verb, reserved)),
+        // The probe is expected to be rejected. Any other reason means that the id is not reserved.
+        Some(Ok(_) | Err(Failed::Rejected(_))) => Ok(()),
         Some(Err(failed)) => Err(failed_read_error(failed)),
         None => Err(failed_read_error(Failed::Unknown)),
     }
 }
 
 /// Builds the response to a dry run. `view` is the task as the write would leave it, and `old` is the stored task.
-async fn describe(
+async fn build_response(
     api: &ApiState,
     view: TaskView,
     id: Option<&TaskId>,
     old: Option<Task>,
 ) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
     let now_ms = api.clock.wall_ms();
+
+    // Describe the task in words, and list its next runs.
     let opening_sentences = Vec::new();
     let explained = explanation(api, &view, id, opening_sentences, Language::English).await?;
     let mut body = WriteResponse {
@@ -174,6 +206,7 @@ async fn describe(
         ..WriteResponse::default()
     };
 
+    // Add the effects on the task's periods and unfinished runs. A write that changes nothing keeps the revision.
     let is_edited = old.as_ref().is_some_and(|old| old.revision != view.state.revision);
     let write_changed_task = old.is_none() || is_edited;
     let preview = effect_on_periods(api, &view, write_changed_task).await?;
@@ -185,13 +218,14 @@ async fn describe(
     }
 
     body.diff = old.and_then(|old| diff(&old, &view.task));
+
+    // If the callback has placeholders, show the values that they would have in the next run.
     if view.task.definition.callback.is_template() {
         let next_run = FireKey::scheduled(view.state.next_due_ms.unwrap_or(now_ms));
-        body.request = Some(rendered(&view, next_run));
+        body.request = Some(render_request(&view, next_run));
     }
 
-    // Nothing was stored, and revision 0 omits the `ETag` header.
-    Ok(WithEtag(0, Upserted { body, location: None }))
+    Ok(WithEtag(NO_ETAG, Upserted { body, location: None }))
 }
 
 fn diff(old: &Task, new: &Task) -> Option<TaskDiff> {
@@ -205,7 +239,7 @@ fn diff(old: &Task, new: &Task) -> Option<TaskDiff> {
 
 /// Simulates a delete, and reports the periods (the days, weeks or months that runs process) that it would leave
 /// unfinished.
-pub(super) async fn delete(
+pub(super) async fn simulate_delete(
     api: &ApiState,
     timeout: Option<Duration>,
     id: TaskId,
@@ -215,28 +249,22 @@ pub(super) async fn delete(
     let directory = directory::fresh(api, timeout).await?;
 
     let now_ms = api.clock.wall_ms();
-    let request = intent::Request {
-        id: id.clone(),
-        key: random_key(api.entropy.as_ref()),
-        received_ms: now_ms,
-        intent: Intent::Delete(condition),
-    };
-
     let simulation = WriteSimulation {
-        request,
+        request: simulated_request(api, id.clone(), Intent::Delete(condition), now_ms),
         stored_task: Some(stored),
         deleted_task: None,
         directory,
     };
-    let simulate_delete = move || match simulation.run() {
-        Ok(Some(deleted)) => {
-            let write_changed_task = true;
-            Ok(effect::of_write(&deleted, write_changed_task, now_ms))
-        }
-        Ok(None) => Ok(LedgerPreview::default()),
-        Err(rejection) => Err(error_wording("deleted").error(Failed::Rejected(rejection))),
+
+    let preview_periods = move || {
+        let outcome = simulation.run();
+        let Some(deleted) = outcome.map_err(|rejection| rejection_error("deleted", rejection))? else {
+            return Ok(LedgerPreview::default());
+        };
+        let write_changed_task = true;
+        Ok(effect::of_write(&deleted, write_changed_task, now_ms))
     };
-    offload_if_slow(api, id.namespace(), simulate_delete).await
+    offload_if_slow(api, id.namespace(), preview_periods).await
 }
 
 /// Computes a write's effect on the task's periods with [`effect::of_write`], under the usual limits for schedule
@@ -256,21 +284,23 @@ pub(super) async fn effect_on_periods(
     offload_if_slow(api, view.task.id.namespace(), search).await
 }
 
-/// Validates the parent tasks that the write lists in `needs`. The outer error means that the check failed.
+/// Validates the parent tasks that the write lists in `needs`. `verb` is the verb for the error message.
 async fn check_parent_tasks(
     api: &ApiState,
     timeout: Option<Duration>,
     request: &intent::Request,
-) -> Result<Result<(), Rejection>, ApiError> {
+    verb: &'static str,
+) -> Result<(), ApiError> {
     match within(timeout, api.tasks.check_needs(request)).await {
-        Some(Ok(())) => Ok(Ok(())),
-        Some(Err(Failed::Rejected(rejection))) => Ok(Err(rejection)),
+        Some(Ok(())) => Ok(()),
+        Some(Err(Failed::Rejected(rejection))) => Err(rejection_error(verb, rejection)),
         Some(Err(failed)) => Err(failed_read_error(failed)),
         None => Err(failed_read_error(Failed::Unknown)),
     }
 }
 
-fn check_size(api: &ApiState, TaskView { task, .. }: &TaskView) -> Result<(), Exceeded> {
+/// Fails if the stored task would be larger than its namespace's quota allows.
+fn check_size_quota(api: &ApiState, TaskView { task, .. }: &TaskView, verb: &'static str) -> Result<(), ApiError> {
     let quota = api
         .directory
         .known()
@@ -278,7 +308,10 @@ fn check_size(api: &ApiState, TaskView { task, .. }: &TaskView) -> Result<(), Ex
     let bytes = xcron_core::stored::encode_task(task).len() as u64;
 
     match quota {
-        Some(most) if bytes > u64::from(most) => Err(Exceeded::TaskBytes { bytes, most }),
+        Some(most) if bytes > u64::from(most) => {
+            let exceeded = NotDone::Quota(Exceeded::TaskBytes { bytes, most });
+            Err(error_wording(verb).error(Failed::NotDone(exceeded)))
+        }
         _ => Ok(()),
     }
 }

@@ -30,15 +30,15 @@ pub(super) static REQUEST: Operation = Operation {
     ..Operation::get("/v1/tasks/{id}/request")
 };
 
-/// Shows the HTTP request that the task's current callback gives for one run, without sending it.
+/// Shows the HTTP request that one run would send with the task's current callback. Nothing is sent.
 pub(super) async fn request(
     State(api): Shared,
     Context { limit: timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
     Query(query): Query<RequestQuery>,
 ) -> Result<Json<RenderedRequest>, ApiError> {
-    let parse = |text: String| FireId::parse(&text).ok_or_else(|| must_be("fire_id", "32 hexadecimal digits"));
-    let wanted = query.fire_id.map(parse).transpose()?;
+    let parse_id = |text: String| FireId::parse(&text).ok_or_else(|| must_be("fire_id", "32 hexadecimal digits"));
+    let requested_run = query.fire_id.map(parse_id).transpose()?;
 
     let mut view = read_task(&api, timeout, id.clone()).await?;
     // Placeholders can count business days, so they need the dates of the task's calendar.
@@ -46,8 +46,8 @@ pub(super) async fn request(
         .await?
         .attach_calendar(id.namespace(), &mut view.task.definition.bounds);
 
-    let fire = match wanted {
-        Some(fire_id) => find_run(&api, timeout, &view, fire_id).await?,
+    let fire = match requested_run {
+        Some(fire_id) => find_fire_key(&api, timeout, &view, fire_id).await?,
         // Without an id, show the request that "run now" would send.
         None => FireKey {
             due_ms: api.clock.wall_ms(),
@@ -56,41 +56,54 @@ pub(super) async fn request(
         },
     };
 
-    let request = offload_if_slow(&api, id.namespace(), move || Ok(rendered(&view, fire))).await?;
+    let request = offload_if_slow(&api, id.namespace(), move || Ok(render_request(&view, fire))).await?;
     Ok(Json(request))
 }
 
-/// Resolves a run's id, which is a hash, to its `FireKey`: the due time and trigger from which the callback's
-/// placeholders get their values. Searches the task's unfinished runs and failures, and then its history.
-async fn find_run(
+/// Finds the due time and trigger of the run with this id, which are needed to fill in the callback's placeholders.
+///
+/// The id is a hash and cannot be decoded. So this compares it with the ids of the task's unfinished runs, its
+/// failures, and its recent history.
+async fn find_fire_key(
     api: &ApiState,
     timeout: Option<Duration>,
     TaskView { task, state }: &TaskView,
     fire_id: FireId,
 ) -> Result<FireKey, ApiError> {
-    let key = task.id.key();
+    let task_key = task.id.key();
 
-    if let Some(live) = state.live.iter().find(|live| state.run(live.fire).id(key) == fire_id) {
+    if let Some(live) = state
+        .live
+        .iter()
+        .find(|live| state.run(live.fire).id(task_key) == fire_id)
+    {
         return Ok(live.fire);
     }
-    if let Some(failure) = state.all_failures().find(|failure| failure.run().id(key) == fire_id) {
+    if let Some(failure) = state
+        .all_failures()
+        .find(|failure| failure.run().id(task_key) == fire_id)
+    {
         return Ok(failure.fire);
     }
 
-    // The history does not record the value that the placeholder `last_success` had for a run.
+    // The history does not record the value of the placeholder `last_success`, so a callback that uses it cannot be
+    // filled in for a run from the history.
     if template::uses_last_success(&task.definition.callback) {
         return Err(unknown_run_error());
     }
 
-    // Reading back from `u64::MAX` gives the newest runs.
-    let history = within(timeout, api.tasks.fires(task.id.clone(), u64::MAX, LIST_TASKS_MAX))
-        .await
-        .ok_or_else(|| timed_out(timeout, "could not read the history", "retry"))?
-        .map_err(failed_read_error)?;
+    let start_at_newest = u64::MAX;
+    let history = within(
+        timeout,
+        api.tasks.fires(task.id.clone(), start_at_newest, LIST_TASKS_MAX),
+    )
+    .await
+    .ok_or_else(|| timed_out(timeout, "could not read the history", "retry"))?
+    .map_err(failed_read_error)?;
 
     let mut outcomes = history.fires.into_iter().map(|run| run.outcome);
     let outcome = outcomes
-        .find(|outcome| outcome.run().id(key) == fire_id)
+        .find(|outcome| outcome.run().id(task_key) == fire_id)
         .ok_or_else(unknown_run_error)?;
     // Only a retry can send a finished run again, so show the request that its retry would make.
     Ok(key_of_retry(&outcome))
@@ -108,7 +121,7 @@ fn unknown_run_error() -> ApiError {
 }
 
 /// Returns the HTTP request of a run, with its placeholders filled in and its secrets masked.
-pub(super) fn rendered(TaskView { task, state }: &TaskView, fire: FireKey) -> RenderedRequest {
+pub(super) fn render_request(TaskView { task, state }: &TaskView, fire: FireKey) -> RenderedRequest {
     let stored = &task.definition.callback;
     let callback = if stored.is_template() {
         template::render(task, state, fire)
@@ -123,6 +136,7 @@ pub(super) fn rendered(TaskView { task, state }: &TaskView, fire: FireKey) -> Re
     let mut request = RenderedRequest::default();
     request.url = secret::masked(&callback.url);
     request.headers = callback.headers.iter().map(mask_header).collect();
+    // The response shows the body as text, so a binary body is left out.
     if callback.form != BodyForm::Bytes {
         request.body = Some(String::from_utf8_lossy(&callback.body).into_owned());
     }

@@ -37,8 +37,10 @@ impl Input for SizeLimits {
 }
 
 impl SizeLimits {
-    /// Checks a callback against the size limits. If it exceeds one, it is checked again against the stored task,
-    /// because an existing task may stay oversized.
+    /// Checks a callback against the size limits. `id` names the task that the write may replace, if any.
+    ///
+    /// A task that was stored before the limits existed may keep its size. So if the callback exceeds a limit, this
+    /// reads the stored task, and checks again with its callback as the allowance.
     pub(super) async fn check(
         self,
         api: &ApiState,
@@ -50,7 +52,9 @@ impl SizeLimits {
         if self.is_import {
             return Ok(());
         }
-        let Err(size_error) = sizes::check(callback, None) else {
+
+        let no_stored_callback = None;
+        let Err(size_error) = sizes::check(callback, no_stored_callback) else {
             return Ok(());
         };
 

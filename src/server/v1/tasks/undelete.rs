@@ -5,20 +5,21 @@ use std::time::Duration;
 
 use axum::extract::State;
 
-use crate::http::call::{random_key, within, write};
-use crate::http::search::{COMPLEX_SCHEDULE_ADVICE, offload_if_slow, with_step_limit};
+use crate::http::call::{within, write};
+use crate::http::search::offload_if_slow;
 use crate::http::{ApiError, Context, DEFINITIONS, Json, JsonBytes, Operation, Query, TaskInPath, WRITES};
 use crate::v1::directory;
 use crate::v1::reads::failed_read_error;
-use crate::v1::tasks::dry_run::WriteSimulation;
+use crate::v1::tasks::dry_run::{WriteSimulation, simulated_request};
 use crate::v1::tasks::sizes::SizeLimits;
 use crate::v1::writes::error_wording;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Failed;
-use xcron_core::features::undelete::{check, was_deleted_in_bulk};
+use xcron_core::directory::Directory;
+use xcron_core::features::undelete::{check as check_eligibility, was_deleted_in_bulk};
 use xcron_core::form::read;
-use xcron_core::intent::{self, Intent};
-use xcron_core::task::{Life, TaskState, TaskView};
+use xcron_core::intent::Intent;
+use xcron_core::task::{Definition, Life, TaskState};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::imports::{UndeleteQuery, UndeleteResult, Undeleted};
 use xcron_types::json::{Timestamp, must_be};
@@ -55,21 +56,12 @@ pub(super) async fn undelete(
     let now_ms = api.clock.wall_ms();
     let (body_id, definition) = read::new_task(&body.bytes, &namespace, now_ms)?;
     drop(body);
+    validate_request(&id, body_id.as_ref(), query.revision)?;
 
-    if body_id.is_some_and(|body_id| body_id != id) {
-        return Err(must_be("id", "the id in the path").into());
-    }
-    // Accept only the lower half of the `u32` range, so that later edits can raise the revision without overflow.
-    if !(1..=u32::MAX / 2).contains(&query.revision) {
-        return Err(must_be("revision", "the revision of the exported task").into());
-    }
-
-    let (stored_state, deleted_ms) = read_tombstone(&api, timeout, &id).await?;
-    // Check that this delete may be undone with this definition. An `Err` is the reason to leave the task alone.
-    let eligibility = check(&query, &definition, stored_state.as_ref(), deleted_ms);
-    let mut response = Undeleted::new(eligibility.err().unwrap_or(UndeleteResult::Revived));
-    response.deleted_at = deleted_ms.map(Timestamp::from_millis);
-    response.bulk = stored_state.as_ref().is_some_and(was_deleted_in_bulk);
+    let stored = read_state_and_delete_time(&api, timeout, &id).await?;
+    // An `Err` is the reason to leave the task alone.
+    let eligibility = check_eligibility(&query, &definition, stored.state.as_ref(), stored.deleted_ms);
+    let mut response = stored.response(eligibility.err().unwrap_or(UndeleteResult::Revived));
     let Ok(delete_to_undo) = eligibility else {
         return Ok(Json(response));
     };
@@ -77,65 +69,111 @@ pub(super) async fn undelete(
     api.jobs.require_public_url_for_job(&definition)?;
     let existing_task = None;
     sizes.check(&api, timeout, existing_task, &definition.callback).await?;
-    // The simulation needs the cluster's settings (the directory) only to look up the task's calendar.
-    let directory = match definition.bounds.calendar {
-        Some(_) => directory::fresh(&api, timeout).await?,
-        None => Arc::default(),
-    };
 
     // Simulate the write first, because only that shows the state in which the task comes back.
+    let directory = read_directory_if_needed(&api, timeout, &definition).await?;
     let intent = Intent::Undelete(definition, delete_to_undo);
-    let request = intent::Request {
-        id: id.clone(),
-        key: random_key(api.entropy.as_ref()),
-        received_ms: now_ms,
-        intent: intent.clone(),
-    };
     let simulation = WriteSimulation {
-        request,
+        request: simulated_request(&api, id.clone(), intent.clone(), now_ms),
         stored_task: None,
-        deleted_task: stored_state,
+        deleted_task: stored.state,
         directory,
     };
-    let simulate_write = move || with_step_limit(COMPLEX_SCHEDULE_ADVICE, || simulation.run());
-    let revived = offload_if_slow(&api, id.namespace(), simulate_write).await?;
-
-    let error_words = error_wording("revived");
-    if let Some(TaskView { state, .. }) = revived.map_err(|rejection| error_words.error(Failed::Rejected(rejection)))? {
-        response.next_due_at = state.next_due_ms.map(Timestamp::from_millis);
-        response.paused = state.pause.is_some();
-        let doubtful_runs = state.failed.iter().filter(|failed| failed.is_in_doubt());
-        response.in_doubt = doubtful_runs.map(|failed| failed.count).sum();
+    let simulate = move || simulation.run_with_step_limit("revived");
+    if let Some(revived) = offload_if_slow(&api, id.namespace(), simulate).await? {
+        add_revived_state(&mut response, &revived.state);
     }
 
     if mode.dry_run != Some(true) {
         let idempotency_key = None;
+        let error_words = error_wording("revived");
         Box::pin(write(&api, timeout, idempotency_key, id, intent, &error_words)).await?;
     }
     Ok(Json(response))
 }
 
-/// Returns the stored state for `id`, if any. If that state is a tombstone (the record of a deleted task), also returns
-/// the time of the delete.
-async fn read_tombstone(
+/// Checks that the body does not name another task, and that the exported task's `revision` is plausible.
+#[inline]
+fn validate_request(path_id: &TaskId, body_id: Option<&TaskId>, revision: u32) -> Result<(), ApiError> {
+    if body_id.is_some_and(|body_id| body_id != path_id) {
+        return Err(must_be("id", "the id in the path").into());
+    }
+    // Accept only the lower half of the `u32` range, so that later edits can raise the revision without overflow.
+    if !(1..=u32::MAX / 2).contains(&revision) {
+        return Err(must_be("revision", "the revision of the exported task").into());
+    }
+    Ok(())
+}
+
+/// Reads the cluster's directory if the task uses one of the calendars in it. Otherwise returns an empty directory.
+async fn read_directory_if_needed(
+    api: &ApiState,
+    timeout: Option<Duration>,
+    definition: &Definition,
+) -> Result<Arc<Directory>, ApiError> {
+    if definition.bounds.calendar.is_none() {
+        return Ok(Arc::default());
+    }
+    directory::fresh(api, timeout).await
+}
+
+/// Adds the revived task's next due time, its pause, and its number of runs in doubt to the response.
+#[inline]
+fn add_revived_state(response: &mut Undeleted, state: &TaskState) {
+    response.next_due_at = state.next_due_ms.map(Timestamp::from_millis);
+    response.paused = state.pause.is_some();
+
+    let doubtful_runs = state.failed.iter().filter(|failed| failed.is_in_doubt());
+    response.in_doubt = doubtful_runs.map(|failed| failed.count).sum();
+}
+
+/// What the cluster has stored under a task id.
+struct StoredState {
+    /// The state of an existing or a deleted task. `None` if the cluster has neither.
+    state: Option<TaskState>,
+    /// When the task was deleted. `None` unless `state` is that of a deleted task.
+    deleted_ms: Option<u64>,
+}
+
+impl StoredState {
+    /// Builds a response with `result`, and with what is known about the delete.
+    #[inline]
+    fn response(&self, result: UndeleteResult) -> Undeleted {
+        let mut response = Undeleted::new(result);
+        response.deleted_at = self.deleted_ms.map(Timestamp::from_millis);
+        response.bulk = self.state.as_ref().is_some_and(was_deleted_in_bulk);
+        response
+    }
+}
+
+/// Reads the state that is stored under `id`. If it is that of a deleted task, also reads the time of the delete.
+async fn read_state_and_delete_time(
     api: &ApiState,
     timeout: Option<Duration>,
     id: &TaskId,
-) -> Result<(Option<TaskState>, Option<u64>), ApiError> {
+) -> Result<StoredState, ApiError> {
     let read = async {
         let state = api.tasks.stored_state(id.clone()).await?;
-        if state.as_ref().is_none_or(|state| state.life != Life::Deleted) {
-            return Ok((state, None));
+        let is_deleted = state.as_ref().is_some_and(|state| state.life == Life::Deleted);
+        if !is_deleted {
+            return Ok(StoredState {
+                state,
+                deleted_ms: None,
+            });
         }
 
-        // If no deletion is found, the tombstone expired or the task was revived between the two reads.
-        // `Failed::Unknown` stands for an unknown result, here and after a timeout: the client is told to try again.
-        let (at_ms, _) = api.tasks.deletion(id.clone()).await?.ok_or(Failed::Unknown)?;
-        Ok((state, Some(at_ms)))
+        let Some((at_ms, _)) = api.tasks.deletion(id.clone()).await? else {
+            // The record expired, or the task was revived, between the two reads. This error asks the client to retry.
+            return Err(Failed::Unknown);
+        };
+        Ok(StoredState {
+            state,
+            deleted_ms: Some(at_ms),
+        })
     };
 
-    within(timeout, Box::pin(read))
-        .await
-        .unwrap_or(Err(Failed::Unknown))
-        .map_err(failed_read_error)
+    match within(timeout, Box::pin(read)).await {
+        Some(result) => result.map_err(failed_read_error),
+        None => Err(failed_read_error(Failed::Unknown)),
+    }
 }

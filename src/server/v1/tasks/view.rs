@@ -45,9 +45,11 @@ pub(crate) fn task_info(TaskView { task, state }: &TaskView, visibility: UrlVisi
         info.next_start_at = state.next_start_ms().map(Timestamp::from_millis);
     }
 
-    info.queued = state.live.iter().filter_map(queued).collect();
-    info.retrying = state.live.iter().filter_map(retrying).collect();
-    info.claimed = state.live.iter().rev().find_map(claimed);
+    // Group the unfinished runs in `state.live` by their phase.
+    info.queued = state.live.iter().filter_map(as_queued_run).collect();
+    info.retrying = state.live.iter().filter_map(as_retrying_run).collect();
+    // The response has room for only one claimed run, so show the last.
+    info.claimed = state.live.iter().rev().find_map(as_claimed_run);
     info.running = crate::v1::tasks::running::jobs(state, key, visibility);
     info.outcomes = state
         .outcomes
@@ -94,22 +96,27 @@ pub(crate) fn detailed_task_info(
     }
 
     let now_ms = api.clock.wall_ms();
+    // With a fixed delay between runs, the stored due time may be provisional and already past. Correct it.
     info.next_due_at = stored.earliest_next_due_ms(now_ms).map(Timestamp::from_millis);
 
     info.unfinished.open_failures = state.open_failures();
-    let may_be_overdue = may_owe(state, now_ms);
-    if may_be_overdue {
-        // The context is missing until this node has loaded the cluster's settings.
-        let context = api.health.overdue_context(now_ms).unwrap_or_else(|| {
-            let default_cluster_settings = Arc::default();
-            OverdueContext::new(now_ms, default_cluster_settings)
-        });
+    // `may_owe` is a cheap test that rules out overdue work for most tasks.
+    if may_owe(state, now_ms) {
+        let context = overdue_context_or_default(api, now_ms);
         info.unfinished.overdue = Assessment::new(Some(task), state, &context).overdue_count();
     }
     Ok(info)
 }
 
-fn queued(live: &LiveFire) -> Option<QueuedRun> {
+/// Returns the cluster's settings that decide when work is overdue, or the defaults if this node has not loaded them.
+fn overdue_context_or_default(api: &ApiState, now_ms: u64) -> OverdueContext {
+    api.health.overdue_context(now_ms).unwrap_or_else(|| {
+        let default_cluster_settings = Arc::default();
+        OverdueContext::new(now_ms, default_cluster_settings)
+    })
+}
+
+fn as_queued_run(live: &LiveFire) -> Option<QueuedRun> {
     if !matches!(live.phase, Phase::Queued { .. }) {
         return None;
     }
@@ -121,7 +128,7 @@ fn queued(live: &LiveFire) -> Option<QueuedRun> {
 }
 
 /// Converts an unfinished run for the response, if it is waiting for its next attempt.
-fn retrying(live: &LiveFire) -> Option<RetryingRun> {
+fn as_retrying_run(live: &LiveFire) -> Option<RetryingRun> {
     let Phase::Retrying { at_ms, reason, is_sent } = live.phase else {
         return None;
     };
@@ -139,7 +146,7 @@ fn retrying(live: &LiveFire) -> Option<RetryingRun> {
     Some(run)
 }
 
-fn claimed(live: &LiveFire) -> Option<ClaimedRun> {
+fn as_claimed_run(live: &LiveFire) -> Option<ClaimedRun> {
     if !live.is_claimed() {
         return None;
     }
