@@ -108,7 +108,8 @@ pub(super) struct Fields {
 impl Fields {
     /// Builds the channel that the flags describe, and reads its secrets from their files or variables.
     fn definition(self) -> anyhow::Result<ChannelDefinition> {
-        // `HIDDEN` tells the server to keep the stored value.
+        // For an omitted URL or password, send the placeholder `HIDDEN`, with which the server keeps the stored value.
+        // A channel without a username has no password to keep.
         let url = secret(self.url, self.url_file, self.url_env)?.unwrap_or_else(|| HIDDEN.to_owned());
         let mut password = secret(self.password, self.password_file, self.password_env)?;
         if password.is_none() && self.username.is_some() {
@@ -124,28 +125,30 @@ impl Fields {
             to: self.to.iter().map(|to| to.trim().to_owned()).collect(),
             password,
             username: self.username,
+            // `None` leaves the default, which requires STARTTLS.
             starttls: self.no_starttls.then_some(false),
         })
     }
 }
 
-/// Reads a secret from whichever is given: the flag's own value, a file or an environment variable. `None` if none is.
+/// Reads a secret from a `file` or an environment `variable`, which must hold exactly one line. If neither is named,
+/// returns `given`, the secret that was typed on the command line, if any.
 pub(super) fn secret(
     given: Option<String>,
     file: Option<PathBuf>,
     variable: Option<String>,
 ) -> anyhow::Result<Option<String>> {
-    let (source, text) = match (file, variable) {
+    let (source, read_result) = match (file, variable) {
         (Some(path), _) => (path.display().to_string(), read(&path)),
         (_, Some(name)) => {
-            let text = std::env::var(&name).map_err(|_| "it is not set, or not valid UTF-8".to_owned());
-            (format!("the variable {name}"), text)
+            let value = std::env::var(&name).map_err(|_| "it is not set, or not valid UTF-8".to_owned());
+            (format!("the variable {name}"), value)
         }
         (None, None) => return Ok(given),
     };
 
     let unreadable = |reason: &str| usage(format!("cannot read {source}: {reason}"));
-    let text = text.map_err(|reason| unreadable(&reason))?;
+    let text = read_result.map_err(|reason| unreadable(&reason))?;
     match text.trim() {
         "" => Err(unreadable("it is empty")),
         line if line.contains(['\n', '\r']) => Err(unreadable("it must have only one line")),
@@ -221,8 +224,9 @@ async fn send_test(api: &Api, show: Show, name: &str) -> anyhow::Result<()> {
     let response = api.sdk().test_channel(checked_name(name)?).raw().await?;
     let result: ChannelTest = serde_json::from_slice(&response.body)?;
 
-    // Programs also get the response of a failed test.
-    if result.sent || !show.is_for_people() {
+    // For a failed test, people see only the error below. Machine-readable output is printed in either case.
+    let is_machine_readable = !show.is_for_people();
+    if result.sent || is_machine_readable {
         let message = format!("sent to {name}: {}", result.reply.unwrap_or_default());
         show.done(name, &response.body, &message)?;
     }

@@ -10,6 +10,9 @@ use xcron_types::calendars::CalendarDefinition;
 use xcron_types::json::Date;
 use xcron_types::text::escaped;
 
+/// The first year that a calendar can hold.
+pub(super) const CALENDAR_YEAR_MIN: i16 = 1970;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Holiday,
@@ -55,11 +58,15 @@ impl Dates {
             .or_else(|| Some((*self.days.keys().next()?, *self.days.keys().next_back()?)))
     }
 
-    pub(super) fn of(&self, wanted: Kind) -> impl Iterator<Item = Date> {
+    pub(super) fn of_kind(&self, wanted: Kind) -> impl Iterator<Item = Date> {
         self.days
             .iter()
             .filter(move |(_, (kind, _))| *kind == wanted)
             .map(|(date, _)| *date)
+    }
+
+    pub(super) fn has_any(&self, kind: Kind) -> bool {
+        self.of_kind(kind).next().is_some()
     }
 
     /// A summary line with the number of business days that `new` has in each year of the input, up to `valid_until`.
@@ -83,29 +90,15 @@ impl Dates {
         Ok(dates)
     }
 
-    /// Marks for removal the stored dates that the file omits between its first and last date, and extends
-    /// `valid_until`.
-    ///
-    /// Only the kinds of dates that the file contains are replaced. So next year's file leaves this year's dates alone,
-    /// and a file of workdays leaves the holidays alone.
+    /// Prepares the dates of an imported file to update the `stored` calendar. Sets `removed` to the stored dates that
+    /// the file drops, and infers `valid_until` unless the file states it.
     pub(super) fn with_removals_and_validity(mut self, stored: &CalendarDefinition) -> Self {
         let Some((first, last)) = self.span() else { return self };
-        let lists_every_day = self.fully_listed_range.is_some();
-        let has_holidays = lists_every_day || self.of(Kind::Holiday).next().is_some();
-        let has_workdays = lists_every_day || self.of(Kind::Workday).next().is_some();
+        self.removed = self.dropped_dates(stored, first, last);
 
-        let mut removed: Vec<Date> = Vec::new();
-        if has_holidays {
-            removed.extend(&stored.holidays);
-        }
-        if has_workdays {
-            removed.extend(&stored.workdays);
-        }
-        removed.retain(|date| (first..=last).contains(date) && !self.days.contains_key(date));
-        self.removed = removed;
-
-        // A file of workdays alone does not show that the stored holidays are complete for any longer.
-        let inferred_end = if has_holidays || stored.holidays.is_empty() {
+        // A file of workdays alone says nothing about later holidays, so it cannot extend a calendar that has holidays.
+        let can_extend_calendar = self.covers(Kind::Holiday) || stored.holidays.is_empty();
+        let inferred_end = if can_extend_calendar {
             Some(self.infer_valid_until(last, stored))
         } else {
             stored.valid_until
@@ -114,24 +107,44 @@ impl Dates {
         self
     }
 
-    /// The date up to which `stored` is complete after the import of a file that ends on `last`.
-    fn infer_valid_until(&self, last: Date, stored: &CalendarDefinition) -> Date {
-        let mut end = last;
-        // A list of every day ends exactly on `last`, whereas a list of holidays does not say how far it is complete.
-        if self.fully_listed_range.is_none() {
-            // Assume that the file is complete up to the end of its last date's year. A last date in January does not
-            // count for that year, because files often end with the next New Year's Day.
-            let year_end = Date(last.0.saturating_sub(1.month()).last_of_year());
-            end = end.max(year_end);
+    /// Whether the file says which dates are of this kind: it lists some of them, or it classifies every day.
+    fn covers(&self, kind: Kind) -> bool {
+        self.fully_listed_range.is_some() || self.has_any(kind)
+    }
+
+    /// The stored dates from `first` to `last` that the file omits, although it covers their kind.
+    ///
+    /// So next year's file leaves this year's dates alone, and a file of workdays leaves the holidays alone.
+    fn dropped_dates(&self, stored: &CalendarDefinition, first: Date, last: Date) -> Vec<Date> {
+        let mut dropped: Vec<Date> = Vec::new();
+        if self.covers(Kind::Holiday) {
+            dropped.extend(&stored.holidays);
+        }
+        if self.covers(Kind::Workday) {
+            dropped.extend(&stored.workdays);
         }
 
+        dropped.retain(|date| (first..=last).contains(date) && !self.days.contains_key(date));
+        dropped
+    }
+
+    /// Chooses the calendar's `valid_until` after the import of a file whose last date is `last`. An import never
+    /// shortens the validity of the `stored` calendar.
+    fn infer_valid_until(&self, last: Date, stored: &CalendarDefinition) -> Date {
+        let lists_every_day = self.fully_listed_range.is_some();
+        let file_end = if lists_every_day {
+            last
+        } else {
+            assumed_end_of_holiday_list(last)
+        };
+
         if let Some(stored_end) = stored.valid_until {
-            return end.max(stored_end);
+            return file_end.max(stored_end);
         }
 
         // Without `valid_until`, all stored dates are in effect, so the new `valid_until` must not cut any of them off.
         let stored_dates = stored.holidays.iter().chain(&stored.workdays);
-        stored_dates.copied().fold(end, Date::max)
+        stored_dates.copied().fold(file_end, Date::max)
     }
 
     pub(super) fn applied_to(&self, stored: &CalendarDefinition) -> CalendarDefinition {
@@ -147,12 +160,12 @@ impl Dates {
     fn merged(&self, stored: &[Date], kind: Kind) -> Vec<Date> {
         let mut dates = stored.to_vec();
         dates.retain(|date| !self.days.contains_key(date) && !self.removed.contains(date));
-        dates.extend(self.of(kind));
+        dates.extend(self.of_kind(kind));
         dates.sort_unstable();
         dates
     }
 
-    /// Warnings about likely mistakes in the input, about dates after `valid_until`, and about a year without holidays.
+    /// Returns the warnings from reading the input, and those about `new`, the calendar that results from it.
     pub(super) fn likely_mistakes(&self, new: &CalendarDefinition) -> Vec<String> {
         let mut warnings = self.warnings.clone();
         if let Some(last) = self.days.keys().next_back()
@@ -164,12 +177,7 @@ impl Dates {
             ));
         }
 
-        // Detect a skipped year, as when 2029 is imported into a calendar that ends with 2027.
-        let holiday_years: BTreeSet<i16> = new.holidays.iter().map(|date| date.0.year()).collect();
-        let mut preceding_years = self.days.keys().map(|date| date.0.year() - 1);
-        if let Some(first_year) = holiday_years.first()
-            && let Some(year) = preceding_years.find(|year| year > first_year && !holiday_years.contains(year))
-        {
+        if let Some(year) = self.skipped_year(new) {
             warnings.push(format!(
                 "the calendar has no holidays in {year}, but counts as valid then"
             ));
@@ -177,8 +185,20 @@ impl Dates {
         warnings
     }
 
-    /// A line for each date that `new` adds to the `old` calendar, and for each that it removes.
+    /// Finds a year without holidays that lies after the first holiday of `new`, and just before a year of the input.
+    /// For example, importing 2029 into a calendar that ends with 2027 skips 2028.
+    fn skipped_year(&self, new: &CalendarDefinition) -> Option<i16> {
+        let holiday_years: BTreeSet<i16> = new.holidays.iter().map(|date| date.0.year()).collect();
+        let first_year = holiday_years.first()?;
+
+        let mut preceding_years = self.days.keys().map(|date| date.0.year() - 1);
+        preceding_years.find(|year| year > first_year && !holiday_years.contains(year))
+    }
+
+    /// Describes the changes from `old` to `new`, one line for each date: `+ 2027-01-01 holiday New Year` for a date
+    /// that is new or has changed its kind, and `- 2027-01-02` for a removed one.
     pub(super) fn differences(&self, old: &CalendarDefinition, new: &CalendarDefinition) -> Vec<String> {
+        // `of_lists` fails only for a date that is both a holiday and a workday, which a valid calendar does not have.
         let old_days = Self::of_lists(&old.holidays, &old.workdays).unwrap_or_default().days;
         let new_days = Self::of_lists(&new.holidays, &new.workdays).unwrap_or_default().days;
 
@@ -186,7 +206,7 @@ impl Dates {
         for (date, (kind, _)) in &new_days {
             let is_unchanged = old_days.get(date).is_some_and(|(old_kind, _)| old_kind == kind);
             if !is_unchanged {
-                // Only the input has the names of dates.
+                // A calendar does not store the names of its dates, so take the name from the input.
                 let name = self.days.get(date).map_or("", |(_, name)| name);
                 let line = format!("+ {date} {} {}", kind.word(), escaped(name));
                 lines.push(line.trim_end().to_owned());
@@ -199,7 +219,17 @@ impl Dates {
     }
 }
 
-/// Counts the business days of the year that begins on `start`, as in `250 in 2027`.
+/// The date up to which a list of holidays is assumed to be complete: normally the end of the year of its `last` date.
+///
+/// A list that ends in January is complete only up to `last`, because files often include the next New Year's Day.
+fn assumed_end_of_holiday_list(last: Date) -> Date {
+    // Going back one month changes the year only for a date in January.
+    let month_before = last.0.saturating_sub(1.month());
+    last.max(Date(month_before.last_of_year()))
+}
+
+/// Describes how many business days the year that begins on `start` has, as in `250 in 2027`. If the calendar expires
+/// during that year, only the days up to its expiry count.
 fn describe_year(calendar: &CalendarDefinition, weekend: &[Weekday], start: Date) -> String {
     let is_business_day = |date: &Date| {
         let is_workday = calendar.workdays.binary_search(date).is_ok();
@@ -208,13 +238,13 @@ fn describe_year(calendar: &CalendarDefinition, weekend: &[Weekday], start: Date
     };
 
     let year_end = Date(start.0.last_of_year());
-    let early_end = calendar.valid_until.filter(|until| (start..year_end).contains(until));
-    let count = between(start, early_end.unwrap_or(year_end))
+    let expiry_in_year = calendar.valid_until.filter(|until| (start..year_end).contains(until));
+    let count = between(start, expiry_in_year.unwrap_or(year_end))
         .filter(is_business_day)
         .count();
 
     let year = start.0.year();
-    match early_end {
+    match expiry_in_year {
         Some(until) => format!("{count} in {year} (until {until})"),
         None => format!("{count} in {year}"),
     }
@@ -229,7 +259,8 @@ pub(super) fn between(first: Date, last: Date) -> impl Iterator<Item = Date> {
 pub(super) fn weekend_of(names: Option<&Vec<String>>) -> Result<Vec<Weekday>, String> {
     const NAMES: [&str; 7] = ["MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN"];
 
-    // A round trip through the API's form validates the names, and normalises their spelling.
+    // Reuse the API's parser on an otherwise empty calendar: `read` validates the names, and `show` spells them as in
+    // `NAMES`.
     let definition = CalendarDefinition {
         weekend: names.cloned(),
         ..CalendarDefinition::default()

@@ -94,13 +94,15 @@ pub(super) enum FileContent {
     DaysOff,
 }
 
-/// Parses a date in the `format` given by `--date-format`, or else in any unambiguous format.
+/// Parses a date in `format`, the value of `--date-format`. If there is no format or the text does not fit it, accepts
+/// an unambiguous date such as 2027-01-05.
 pub(super) fn read_date(text: &str, format: Option<&str>) -> Option<Date> {
     let Some(format) = format else {
         return text.parse().ok();
     };
 
     let parsed = match format.to_ascii_lowercase().as_str() {
+        // These two shorthands accept `.`, `-` or `/` between the numbers.
         "dmy" => jiff::civil::Date::strptime("%d/%m/%Y", text.replace(['.', '-'], "/")),
         "mdy" => jiff::civil::Date::strptime("%m/%d/%Y", text.replace(['.', '-'], "/")),
         _ => jiff::civil::Date::strptime(format, text),
@@ -200,46 +202,11 @@ impl Entry {
         }
     }
 
-    /// Infers or refines the kind of day from markers in the entry's names, such as "(regional holiday)". A suspicious
-    /// name flags the entry as ambiguous.
+    /// Sets or corrects `day_type` from a marker in the entry's names, such as "(regional holiday)". If the type stays
+    /// unknown and a name casts doubt on the day off, marks the entry as unclear.
     pub(super) fn infer_type_from_names(&mut self, weekend: &[Weekday]) {
-        let is_weekend = self
-            .spans
-            .iter()
-            .flat_map(|(first, last)| [first, last])
-            .all(|date| weekend.contains(&date.0.weekday()));
-
-        // Prefer a name that is a marker as a whole to a marker within a name.
-        let mut type_from_name = self.names.iter().find_map(|name| words::day_type(name));
-        if type_from_name.is_none() {
-            type_from_name = self
-                .names
-                .iter()
-                .find_map(|name| words::day_type_in_name(name, is_weekend));
-
-            // Chinese calendars tag their days off with 休 ("rest"). That counts as an explicit type, so the file's
-            // untagged rows will not be assumed to be holidays.
-            let has_rest_tag = self
-                .names
-                .iter()
-                .flat_map(|name| words::parts(name))
-                .any(|part| part == "休");
-            self.has_explicit_type |= type_from_name.is_some() && has_rest_tag;
-        }
-
-        // A name can restrict a stated holiday, or turn an observance into a workday.
-        let name_overrides = match self.day_type {
-            None => true,
-            Some(DayType::DayOff) => matches!(
-                type_from_name,
-                Some(DayType::RegionalHoliday | DayType::ObservanceOrHalfDay)
-            ),
-            Some(DayType::ObservanceOrHalfDay) => type_from_name == Some(DayType::Workday),
-            Some(_) => false,
-        };
-        if name_overrides {
-            self.day_type = type_from_name;
-        }
+        let is_weekend = self.starts_and_ends_on(weekend);
+        self.apply_marker_in_names(is_weekend);
 
         if self.day_type.is_none() {
             let doubtful_name = self.names.iter().find(|name| words::is_doubtful(name, is_weekend));
@@ -248,12 +215,53 @@ impl Entry {
             }
         }
 
-        // A remark in brackets, such as "(afternoon)", can make the entry ambiguous too.
-        self.examine_name_prefix_and_suffix();
+        self.record_name_parts();
     }
 
-    /// Examines both parts of a name such as "Short day (New Year)", because either may give the kind of day.
-    fn examine_name_prefix_and_suffix(&mut self) {
+    /// Whether the first and the last day of every span fall on one of these `weekdays`.
+    fn starts_and_ends_on(&self, weekdays: &[Weekday]) -> bool {
+        self.spans
+            .iter()
+            .flat_map(|(first, last)| [first, last])
+            .all(|date| weekdays.contains(&date.0.weekday()))
+    }
+
+    /// Takes the type of day from a name that is a marker, such as "Workday", or else from a name that contains one,
+    /// such as "Epiphany (regional holiday)".
+    fn apply_marker_in_names(&mut self, is_weekend: bool) {
+        if let Some(day_type) = self.names.iter().find_map(|name| words::day_type(name)) {
+            self.apply_type_from_name(day_type);
+            return;
+        }
+
+        let type_within_name = self
+            .names
+            .iter()
+            .find_map(|name| words::day_type_in_name(name, is_weekend));
+        if let Some(day_type) = type_within_name {
+            self.apply_type_from_name(day_type);
+            // A file that tags its days off states types explicitly, so its untagged rows may not be holidays.
+            self.has_explicit_type |= self.names.iter().any(|name| has_chinese_day_off_tag(name));
+        }
+    }
+
+    /// Sets `day_type` to the type that a name gives, unless the type that the row already has takes precedence.
+    fn apply_type_from_name(&mut self, type_from_name: DayType) {
+        let name_wins = match self.day_type {
+            None => true,
+            // A name can restrict a holiday to some regions, or to part of the day.
+            Some(DayType::DayOff) => matches!(type_from_name, DayType::RegionalHoliday | DayType::ObservanceOrHalfDay),
+            Some(DayType::ObservanceOrHalfDay) => type_from_name == DayType::Workday,
+            Some(_) => false,
+        };
+        if name_wins {
+            self.day_type = Some(type_from_name);
+        }
+    }
+
+    /// Splits a name such as "Short day (New Year)" in two, and adds both parts to `unrecognised_texts`. If the second
+    /// part is a remark such as "(afternoon)" and the type of day is unknown, also marks the entry as unclear.
+    fn record_name_parts(&mut self) {
         let Some(name) = self.names.first() else { return };
         let Some((prefix, suffix)) = name.split_once(['(', '（', '[', ':']) else {
             return;
@@ -261,19 +269,27 @@ impl Entry {
         let prefix = prefix.trim().to_owned();
         let suffix = suffix.trim_end_matches([')', '）', ']']).trim().to_owned();
 
-        // Decide whether the second part is a remark, such as "(afternoon)" or "(3 days)", which may change the kind of
-        // day. If it starts with a capital letter, it is probably just another name of the holiday.
-        let is_quantity = suffix.starts_with(|c: char| c.is_ascii_digit()) && suffix.contains(' ');
-        let is_remark = is_quantity || suffix.starts_with(char::is_lowercase) || suffix.ends_with(" only");
-        if is_remark && self.day_type.is_none() && !words::is_in(words::NEUTRAL, &suffix) {
+        if self.day_type.is_none() && is_qualifying_remark(&suffix) {
             self.mark_unclear(&suffix);
         }
 
-        // Keep both parts for a later comparison of all rows: a part that many share, such as "Short day", is a
-        // category.
+        // The import later compares these texts across rows. One that many share, such as "Short day", is a category.
         self.unrecognised_texts
             .push((Field::Prose("prefix".to_owned()), prefix));
         self.unrecognised_texts
             .push((Field::Prose("suffix".to_owned()), suffix));
     }
+}
+
+/// Whether a name has the tag 休 ("rest"), with which Chinese calendars mark their days off.
+fn has_chinese_day_off_tag(name: &str) -> bool {
+    words::parts(name).any(|part| part == "休")
+}
+
+/// Whether the second part of a name may change the holiday's length or scope, as "afternoon", "3 days" and "Banks
+/// only" do. Any other text that starts with a capital letter is probably just another name of the holiday.
+fn is_qualifying_remark(text: &str) -> bool {
+    let is_quantity = text.starts_with(|c: char| c.is_ascii_digit()) && text.contains(' ');
+    let is_remark = is_quantity || text.starts_with(char::is_lowercase) || text.ends_with(" only");
+    is_remark && !words::is_in(words::NEUTRAL, text)
 }

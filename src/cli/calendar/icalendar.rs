@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 
 use jiff::civil::{self, Weekday};
 
+use crate::calendar::dates::CALENDAR_YEAR_MIN;
 use crate::calendar::entry::{End, Entry, Field, ImportFlags, end_question, user_choice_for};
 use crate::calendar::words::{self, Column, DayType};
 use xcron_types::instant::read_duration;
 use xcron_types::json::Date;
 use xcron_types::limits::CALENDAR_YEAR_MAX;
+
+mod labels;
 
 /// The iCalendar property with which Apple's calendars mark days off and make-up workdays (weekend days that are worked
 /// in exchange for a holiday). In those calendars, events without the property are not days off.
@@ -33,17 +36,24 @@ struct EventLength {
     ends_at_day_boundary: bool,
 }
 
-/// Repairs iCalendar lines that were folded in the middle of a UTF-8 character, as some programs do, by moving the fold
-/// before that character.
+/// Repairs the UTF-8 characters that an iCalendar file splits across lines. Other files are returned unchanged.
+///
+/// iCalendar wraps a long line with a *fold*: a line break followed by a space or a tab. Some programs put the fold
+/// between the bytes of one character. This moves such a fold before the character.
 pub(super) fn rejoin_split_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
     const HEADER: &[u8] = b"BEGIN:VCALENDAR";
+    /// A byte order mark or blank lines may precede the header.
+    const HEADER_OFFSETS_TRIED: usize = 8;
 
-    // A byte order mark or blank lines may precede the header.
-    let is_icalendar = bytes.windows(HEADER.len()).take(8).any(|start| start == HEADER);
+    let is_icalendar = bytes
+        .windows(HEADER.len())
+        .take(HEADER_OFFSETS_TRIED)
+        .any(|start| start == HEADER);
     if !is_icalendar {
         return bytes.into();
     }
 
+    // In UTF-8, every byte of a character after the first is a continuation byte.
     let is_continuation = |byte: &u8| (0x80..0xc0).contains(byte);
     let mut repaired = bytes.to_vec();
     for at in 0..repaired.len() {
@@ -57,6 +67,8 @@ pub(super) fn rejoin_split_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
         let preceding = repaired[..at].iter().rev().take(2);
         let continuations = preceding.take_while(|byte| is_continuation(byte)).count();
         let character_start = at.saturating_sub(continuations + 1);
+
+        // Swap those bytes with the fold.
         repaired[character_start..at + fold_length].rotate_right(fold_length);
     }
     repaired.into()
@@ -71,13 +83,12 @@ pub(super) fn read(
     skipped: &mut Vec<String>,
 ) -> Result<Vec<Entry>, String> {
     let events = parse_events(text)?;
-    // With `--end`, the user has said whether end dates are inclusive. Otherwise they must be exclusive, as is
-    // standard.
+    // The standard makes end dates exclusive. Check that the file follows it, unless `--end` says what they mean.
     if flags.end.is_none() {
         check_ends_are_exclusive(&events)?;
     }
 
-    // Apple marks every day off with a property of its own, so an unmarked event in such a file is no holiday.
+    // Apple's calendars mark days off in their own way, which changes how each of their events is read.
     let is_apple_file = text.contains(APPLE_DAY_TYPE);
     let mut entries = Vec::new();
     for event in &events {
@@ -175,11 +186,17 @@ fn split(content: &str) -> Option<(String, &str)> {
     Some((head.split(';').next()?.trim().to_ascii_uppercase(), value.trim()))
 }
 
-/// Parses a DATE or DATE-TIME value into its date, and whether it means local midnight. Midnight UTC does not count.
-fn date_of(value: &str) -> Result<(civil::Date, bool), String> {
-    let (date, time) = value.split_once(['T', 't']).unwrap_or((value, "000000"));
+/// Parses the date of a value such as `20270105` or `20270105T090000`, and ignores its time.
+fn date_of(value: &str) -> Result<civil::Date, String> {
+    let date = value.split_once(['T', 't']).map_or(value, |(date, _)| date);
     let Date(date) = date.parse().map_err(|why| format!("{value:?} {why}"))?;
-    Ok((date, time == "000000"))
+    Ok(date)
+}
+
+/// Whether a value is a plain date, or has the local time 00:00:00. Midnight UTC does not count, because it may be any
+/// local hour.
+fn is_local_midnight(value: &str) -> bool {
+    value.split_once(['T', 't']).is_none_or(|(_, time)| time == "000000")
 }
 
 impl Event {
@@ -194,31 +211,6 @@ impl Event {
             .replace("\\;", ";")
     }
 
-    /// The regions of an event in one of Thunderbird's calendars, whose ids have the form `HASH-YEAR-REGIONS`.
-    fn thunderbird_regions(&self) -> Option<String> {
-        /// Bounds the work for a name with very many brackets.
-        const BRACKETS_TRIED_MAX: usize = 8;
-
-        let (hash, rest) = self.get("UID")?.split_once('-')?;
-        if hash.len() != 32 || self.get("CATEGORIES") != Some("Holidays") {
-            return None;
-        }
-        let year = self.get("DTSTART")?.get(..4)?;
-        let regions = rest.strip_prefix(year)?.strip_prefix('-')?;
-
-        // Prefer the list in the name, as in "Epiphany (BW, BY)", because the id has no separators between regions. The
-        // code of a single region appears only in the id.
-        let name = self.text("SUMMARY");
-        for (bracket, _) in name.match_indices('(').take(BRACKETS_TRIED_MAX) {
-            if let Some(list) = name[bracket + 1..].strip_suffix(')')
-                && words::normalised(list) == words::normalised(regions)
-            {
-                return Some(list.to_uppercase());
-            }
-        }
-        Some(regions.to_uppercase())
-    }
-
     fn dates(&self, name: &str) -> Result<Vec<civil::Date>, String> {
         let values = self
             .properties
@@ -226,30 +218,15 @@ impl Event {
             .into_iter()
             .flatten()
             .flat_map(|list| list.split(','));
-        values.map(|value| Ok(date_of(value)?.0)).collect()
+        values.map(date_of).collect()
     }
 
     /// Computes the event's length from its `DTEND` or `DURATION`. An event with neither lasts one day.
     ///
-    /// `end_flag` is the user's statement, with `--end`, of whether end dates are inclusive.
+    /// `end_flag` is the value of `--end`, which says whether end dates are inclusive.
     fn length(&self, start: civil::Date, end_flag: Option<End>) -> Result<EventLength, String> {
         if let Some(end_text) = self.get("DTEND") {
-            let (end, is_local_midnight) = date_of(end_text)?;
-            // A start without a time makes this an all-day event, even if its end has a time.
-            let starts_without_time = self.get("DTSTART").is_some_and(|start| start.len() == "YYYYMMDD".len());
-            let ends_at_day_boundary = is_local_midnight || starts_without_time;
-
-            // By default, the end date counts only if the event lasts into it. Midnight UTC does not reach into that
-            // date as written, but is no day boundary either, because it may be any local hour.
-            let includes_end = match end_flag {
-                Some(end_flag) => end_flag == End::Inclusive,
-                None => !ends_at_day_boundary && !end_text.ends_with("T000000Z"),
-            };
-            let days = end.duration_since(start).as_hours() / 24 + i64::from(includes_end);
-            return Ok(EventLength {
-                days,
-                ends_at_day_boundary,
-            });
+            return self.length_until(start, end_text, end_flag);
         }
 
         let duration_ms = match self.get("DURATION") {
@@ -262,121 +239,53 @@ impl Event {
         })
     }
 
-    /// Builds an entry with the event's name, type of day and regions, but no dates.
-    ///
-    /// Publishers label the type in a category, or at the start of the description. The entry keeps both the label,
-    /// such as "Public holiday", to which the user can refer with `--kind`, and the [`DayType`] that it means.
-    fn undated_entry(&self, is_apple_file: bool) -> Entry {
-        let description = self.text("DESCRIPTION");
-        let first_line = description.split("\\n").next().unwrap_or_default();
-        // The headline of "Public holiday - Banks are closed" is "Public holiday".
-        let headline = first_line.split(" -").next().unwrap_or_default();
-        let stated_regions = regions_in_headline(headline);
-        let thunderbird_regions = self.thunderbird_regions();
-        let is_thunderbird = thunderbird_regions.is_some();
+    /// Computes the length of an event whose `DTEND` is `end_text`. `end_flag` is the value of `--end`.
+    fn length_until(&self, start: civil::Date, end_text: &str, end_flag: Option<End>) -> Result<EventLength, String> {
+        let end = date_of(end_text)?;
 
-        // Ignore categories that mean a day off, because some files put "Holiday" on every event.
-        let categories = self.text("CATEGORIES");
-        let category = categories
-            .split(',')
-            .find(|word| words::day_type(word).is_some_and(|day_type| day_type != DayType::DayOff));
-        let kind_label = category.unwrap_or(headline);
+        // A start without a time makes this an all-day event, even if its end has a time.
+        let starts_without_time = self.get("DTSTART").is_some_and(|start| start.len() == "YYYYMMDD".len());
+        let ends_at_day_boundary = is_local_midnight(end_text) || starts_without_time;
+        let ends_at_utc_midnight = end_text.ends_with("T000000Z");
 
-        // Google's Chinese calendars label observances with a word that means "holiday" in other files, so recognise
-        // them by Google's hint on how to hide them ("如需隐藏") instead.
-        let is_observance = description.contains("\\n如需隐藏") || headline.starts_with("Observance");
-        let day_type = match self.get(APPLE_DAY_TYPE) {
-            Some("WORK-HOLIDAY") => Some(DayType::DayOff),
-            Some("ALTERNATE-WORKDAY") => Some(DayType::Workday),
-            // Apple's files have that property on every day off and workday.
-            _ if is_apple_file || is_observance => Some(DayType::ObservanceOrHalfDay),
-            // Thunderbird's calendars list a religious feast only where it is a public holiday.
-            _ if is_thunderbird && words::is_in("christian orthodox muslim hebrew hinduism", kind_label) => {
-                Some(DayType::DayOff)
-            }
-            _ if stated_regions.is_some() && category.is_none() => Some(DayType::RegionalHoliday),
-            _ => words::day_type_of_comma_list(kind_label),
+        let includes_end_date = match end_flag {
+            Some(end_flag) => end_flag == End::Inclusive,
+            // An event that ends at 09:00 takes up part of its end date. One that ends at 00:00 does not.
+            None => !ends_at_day_boundary && !ends_at_utc_midnight,
         };
-
-        let mut entry = Entry {
-            file_position: format!("line {}", self.line),
-            names: vec![self.text("SUMMARY")],
-            day_type,
-            has_explicit_type: day_type.is_some(),
-            // An unknown headline is usually prose. In Thunderbird's files it is a label, so keep it there.
-            kind_label: (day_type.is_some() || is_thunderbird).then(|| kind_label.to_owned()),
-            unrecognised_texts: vec![
-                (Field::Prose("description".to_owned()), headline.to_owned()),
-                (Field::Prose("categories".to_owned()), categories.clone()),
-            ],
-            ..Entry::default()
-        };
-
-        let regions = stated_regions.or(thunderbird_regions.as_deref()).unwrap_or_default();
-        if regions.starts_with(char::is_numeric) && day_type != Some(DayType::ObservanceOrHalfDay) {
-            // A count such as "15 states" makes the holiday regional without naming the regions. So the user must
-            // decide each such holiday separately, by its name.
-            entry.day_type = Some(DayType::RegionalHoliday);
-            entry.kind_label = Some(self.text("SUMMARY"));
-        } else {
-            entry.add_regions(regions);
-        }
-
-        if day_type.is_none()
-            && let Some(phrase) = phrase_limiting_day_off(&description)
-        {
-            entry.mark_unclear(phrase);
-        }
-        entry
+        let days_before_end_date = end.duration_since(start).as_hours() / 24;
+        Ok(EventLength {
+            days: days_before_end_date + i64::from(includes_end_date),
+            ends_at_day_boundary,
+        })
     }
 
-    /// Converts the event to an entry, with one span of dates for each occurrence.
-    ///
-    /// An endless series stops at `until`.
+    /// Converts the event to an entry, with one span of dates for each occurrence. An endless series stops at `until`.
     fn entry(&self, until: Option<Date>, flags: &ImportFlags, is_apple_file: bool) -> Result<Entry, String> {
         let mut entry = self.undated_entry(is_apple_file);
-        let location = self.text("LOCATION");
-        match user_choice_for(&flags.columns, LOCATION) {
-            Some(Column::Region) => entry.add_regions(&location),
-            Some(Column::Ignored) => {}
-            // Keep the location, because a comparison of all events may show that it divides them into categories.
-            _ => entry
-                .unrecognised_texts
-                .push((Field::Column(LOCATION.to_owned()), location)),
-        }
+        add_location(&mut entry, self.text("LOCATION"), flags);
 
-        let (start, starts_at_midnight) = date_of(self.get("DTSTART").ok_or("it has no DTSTART")?)?;
-        let EventLength {
-            days,
-            ends_at_day_boundary,
-        } = self.length(start, flags.end)?;
-        // Count zero days as one: many files give a one-day event the same start and end, although the end is
-        // exclusive.
-        let days = if days == 0 { 1 } else { days };
-        let to_last_day = jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")?;
+        let start_text = self.get("DTSTART").ok_or("it has no DTSTART")?;
+        let start = date_of(start_text)?;
+        let length = self.length(start, flags.end)?;
+        // Many files give a one-day event the same start and end, which computes as zero days.
+        let days = if length.days == 0 { 1 } else { length.days };
+        let first_to_last_day = jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")?;
 
-        // An event with a time of day is ambiguous, unless it is a working day: those often list their office hours.
-        let is_all_day = starts_at_midnight && ends_at_day_boundary;
+        let is_all_day = is_local_midnight(start_text) && length.ends_at_day_boundary;
         if !is_all_day {
-            // A marker such as "workday" in a name counts only on a weekend. Here, accept it on any day.
-            let assume_weekend = true;
-            let day_type = entry
-                .day_type
-                .or(words::day_type_in_name(&entry.names[0], assume_weekend));
-            if !matches!(day_type, Some(DayType::Workday | DayType::ObservanceOrHalfDay)) {
-                // Treat it as part of a day, unless the user decides otherwise with `--kind`.
-                entry.day_type = Some(DayType::ObservanceOrHalfDay);
-                entry.mark_unclear(TIMED_EVENT_LABEL);
-            }
+            mark_timed_event_unclear(&mut entry);
         }
 
         for first in self.occurrences(start, until)? {
-            entry.spans.push((Date(first), Date(first.saturating_add(to_last_day))));
+            let last = first.saturating_add(first_to_last_day);
+            entry.spans.push((Date(first), Date(last)));
         }
         Ok(entry)
     }
 
-    /// The start date of each occurrence of the event. An endless series stops at `until`.
+    /// Lists the start date of each occurrence: the dates of the repeat rule (`RRULE`), plus the extra dates (`RDATE`),
+    /// minus the excluded ones (`EXDATE`). An endless series stops at `until`.
     fn occurrences(&self, start: civil::Date, until: Option<Date>) -> Result<Vec<civil::Date>, String> {
         if self.get("RECURRENCE-ID").is_some() {
             return Err("it changes one date of a series (RECURRENCE-ID): list the dates as single events".to_owned());
@@ -394,24 +303,32 @@ impl Event {
     }
 }
 
-/// The list of regions in a description such as "Public holiday in Bavaria, Saxony".
-fn regions_in_headline(headline: &str) -> Option<&str> {
-    ["Public holiday in", "Gesetzlicher Feiertag in", "Feiertag in"]
-        .iter()
-        .find_map(|start| headline.strip_prefix(start)?.strip_prefix([':', ' ']))
+/// Adds an event's location to its entry, in the role that `--column location=ROLE` gives it.
+fn add_location(entry: &mut Entry, location: String, flags: &ImportFlags) {
+    match user_choice_for(&flags.columns, LOCATION) {
+        Some(Column::Region) => entry.add_regions(&location),
+        Some(Column::Ignored) => {}
+        // Keep the location, because a comparison of all events may show that it divides them into categories.
+        _ => entry
+            .unrecognised_texts
+            .push((Field::Column(LOCATION.to_owned()), location)),
+    }
 }
 
-/// Finds a phrase which suggests that an event is not a day off everywhere.
-fn phrase_limiting_day_off(description: &str) -> Option<&'static str> {
-    let description = description.to_lowercase();
-    let phrases = [
-        "not a public holiday",
-        "not a national holiday",
-        "regional holiday",
-        "nur in ",
-        "nicht arbeitsfrei",
-    ];
-    phrases.into_iter().find(|phrase| description.contains(phrase))
+/// Marks an event that has a time of day as an unclear half day, so that the user decides whether it is a day off.
+///
+/// An event that is known to be worked is left as it is, because such events often list their office hours.
+fn mark_timed_event_unclear(entry: &mut Entry) {
+    // `day_type_in_name` accepts a marker such as "workday" only on a weekend. Here, it counts on any day.
+    let assume_weekend = true;
+    let type_from_name = words::day_type_in_name(&entry.names[0], assume_weekend);
+
+    let day_type = entry.day_type.or(type_from_name);
+    let is_worked = matches!(day_type, Some(DayType::Workday | DayType::ObservanceOrHalfDay));
+    if !is_worked {
+        entry.day_type = Some(DayType::ObservanceOrHalfDay);
+        entry.mark_unclear(TIMED_EVENT_LABEL);
+    }
 }
 
 /// An `RRULE` for one day each year, such as 1 May or the last Monday of May.
@@ -426,7 +343,7 @@ struct YearlyRule {
 }
 
 impl YearlyRule {
-    /// Parses the value of an `RRULE`. Any other kind of rule is an error.
+    /// Parses an `RRULE` such as `FREQ=YEARLY;BYMONTH=5;BYDAY=-1MO`. Fails unless it repeats one day each year.
     fn parse(text: &str) -> Result<Self, String> {
         let unsupported = || {
             format!(
@@ -440,9 +357,10 @@ impl YearlyRule {
         for part in uppercase.split(';').filter(|part| !part.is_empty()) {
             match part.split_once('=').ok_or_else(unsupported)? {
                 ("FREQ", "YEARLY") => is_yearly = true,
+                // An interval of 1 is the default, and the first day of the week (`WKST`) does not affect these rules.
                 ("INTERVAL", "1") | ("WKST", _) => {}
                 ("COUNT", value) => rule.count = Some(value.parse().map_err(|_| unsupported())?),
-                ("UNTIL", value) => rule.until = Some(date_of(value)?.0),
+                ("UNTIL", value) => rule.until = Some(date_of(value)?),
                 ("BYMONTH", value) => rule.month = Some(value.parse().map_err(|_| unsupported())?),
                 ("BYMONTHDAY", value) => match value.parse::<i8>() {
                     Ok(day @ 1..) => rule.day = Some(day),
@@ -453,16 +371,16 @@ impl YearlyRule {
             }
         }
 
-        // Without `BYMONTH`, the other `BY` parts apply to the whole year, which is not supported.
-        let spans_whole_year = rule.month.is_none() && uppercase.contains("BY");
-        if !is_yearly || spans_whole_year {
+        // Without `BYMONTH`, `BYMONTHDAY` repeats in every month, and `BYDAY` counts the weekdays of the whole year.
+        let has_day_without_month = rule.month.is_none() && uppercase.contains("BY");
+        if !is_yearly || has_day_without_month {
             return Err(unsupported());
         }
         Ok(rule)
     }
 
-    /// Lists the dates of this yearly rule: `start`, and then at most one in each year. A rule without an end stops at
-    /// `valid_until`.
+    /// Lists the dates of this rule: `start`, and then at most one in each year. The rule's own `UNTIL` or `COUNT` ends
+    /// the list. A rule that has neither stops at the calendar's `valid_until`.
     fn expand(&self, start: civil::Date, valid_until: Option<Date>) -> Result<Vec<civil::Date>, String> {
         let last = match (self.until, valid_until) {
             (Some(until), _) => until,
@@ -482,8 +400,9 @@ impl YearlyRule {
             .chain(repeats)
             .take(self.count.unwrap_or(usize::MAX));
 
-        // Drop occurrences before 1970, the first year that a calendar can hold.
-        Ok(dates.filter(|date| date.year() >= 1970 && *date <= last).collect())
+        Ok(dates
+            .filter(|date| date.year() >= CALENDAR_YEAR_MIN && *date <= last)
+            .collect())
     }
 
     /// The occurrence in `year`, if that year has the date. The month and the day default to those of `start`.

@@ -9,9 +9,9 @@ use jiff::civil::Weekday;
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::json::Date;
 use xcron_types::limits::{CALENDAR_DATES_MAX, CALENDAR_YEAR_MAX};
-use xcron_types::text_file::{self, Comments};
+use xcron_types::text_file::{self, Comments, NotText};
 
-use crate::calendar::dates::{Dates, Kind, between, weekend_of};
+use crate::calendar::dates::{CALENDAR_YEAR_MIN, Dates, Kind, between, weekend_of};
 use crate::calendar::entry::{Entry, FileContent, ImportFlags};
 use crate::calendar::words::DayType;
 use crate::calendar::{icalendar, json, kinds, regions, spreadsheet, table, warnings};
@@ -30,6 +30,8 @@ const LATEST_FIRST_BUSINESS_DAY: i16 = 10;
 const EARLIEST_LAST_BUSINESS_DAY: i16 = 362;
 /// Lowest plausible ratio of worked weekdays to worked weekend days. A six-day week has 5, and a seven-day week 2.5.
 const WEEKDAYS_PER_WORKED_WEEKEND_DAY_MIN: usize = 4;
+/// A file lists nearly all weekend days if it has more than this many of them for each one that it omits.
+const WEEKEND_DAYS_LISTED_PER_OMITTED: usize = 8;
 /// Maximum number of dates, including duplicates, that all date ranges of a file may expand to.
 const EXPANDED_MAX: usize = 1 << 20;
 
@@ -43,8 +45,7 @@ pub(super) fn parse(bytes: &[u8], flags: &ImportFlags, given: &CalendarDefinitio
     let mut entries = read_entries(&text, flags, given, &mut dates)?;
     let weekend = weekend_of(dates.weekend.as_ref().or(given.weekend.as_ref()))?;
 
-    // Keep the entries of the user's regions, and classify each, such as a day off or a workday. The user settles
-    // unclear ones with `--kind`.
+    // Drop the entries of other regions, and decide the type of day of the rest.
     for entry in &mut entries {
         entry.infer_type_from_names(&weekend);
     }
@@ -54,15 +55,15 @@ pub(super) fn parse(bytes: &[u8], flags: &ImportFlags, given: &CalendarDefinitio
 
     add_entries(&mut dates, &entries, flags.declared_content)?;
 
-    // A remark such as "work on 9 October instead" is not parsed. If no row lists a workday, such days would be lost,
-    // unless the user has confirmed with `--as` that the rows are complete.
-    let has_workdays = dates.of(Kind::Workday).next().is_some();
-    if !has_workdays && flags.declared_content.is_none() {
+    // Remarks such as "work on 9 October instead" are not parsed. They are harmless if workdays have rows of their own,
+    // or if the user has confirmed with `--as` that the rows are complete.
+    if !dates.has_any(Kind::Workday) && flags.declared_content.is_none() {
         refuse_remarks_about_other_days(&entries)?;
     }
 
-    // A file with `weekend` is in xcron's own API format, so it needs no inference or plausibility checks.
-    if dates.weekend.is_none() {
+    // Only xcron's own API format states the weekend. Such a file is exact, so it needs no inference or checks.
+    let is_api_format = dates.weekend.is_some();
+    if !is_api_format {
         add_implied_dates_and_check(&mut dates, &entries, flags.declared_content, &weekend)?;
     }
 
@@ -87,45 +88,33 @@ fn refuse_remarks_about_other_days(entries: &[Entry]) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds the dates that the file implies by omitting them, and fails or warns if the result is implausible.
+/// Adds the dates that the file implies by omitting them, and drops those that follow the normal week. Fails or warns
+/// if the result is implausible.
 ///
-/// `declared_content` is the user's statement of what the file lists, such as `--as business-days`.
+/// `declared_content` is the value of `--as`, with which the user says what the file lists.
 fn add_implied_dates_and_check(
     dates: &mut Dates,
     entries: &[Entry],
     declared_content: Option<FileContent>,
     weekend: &[Weekday],
 ) -> Result<(), String> {
-    if dates.days.is_empty() {
-        let example = match dates.skipped.first() {
-            Some(skipped) => format!(" (not read: {skipped})"),
-            None => String::new(),
-        };
-        return Err(format!(
-            "it has no dates that can be used{example}; 'xcron calendar import --help' lists the formats"
-        ));
+    refuse_file_without_dates(dates)?;
+    handle_omitted_weekend_days(dates, declared_content, weekend)?;
+
+    let workdays = ListedWorkdays::of(dates, weekend);
+    let coverage = if lists_business_days(entries, declared_content) {
+        add_unlisted_days_as_holidays(dates, &workdays);
+        Coverage::EveryDay
+    } else {
+        infer_coverage(dates, &workdays)
+    };
+    if coverage == Coverage::EveryDay {
+        reduce_to_exceptions(dates, weekend);
     }
 
-    add_worked_weekends(dates, declared_content, weekend)?;
-    let lists_all_business_days = lists_business_days(entries, declared_content);
-
-    // A calendar stores only the exceptions to the normal week: weekdays that are off, and weekend days that are
-    // worked.
-    let implausible_workdays = reduce_to_exceptions_and_check(dates, lists_all_business_days, weekend);
-    let implausibility = implausible_workdays.or_else(|| excess_holidays(dates, weekend));
-
-    // With `--as`, the user has confirmed the meaning of the dates.
-    match (implausibility, declared_content) {
-        (Some(implausibility), None) => {
-            return Err(format!(
-                "{implausibility}: if it lists all business days, pass --as business-days; if it is right, --as holidays or --as workdays"
-            ));
-        }
-        (Some(implausibility), Some(FileContent::BusinessDays)) => {
-            let warning = format!("check that the file lists every business day: {implausibility}");
-            dates.warnings.push(warning);
-        }
-        _ => {}
+    let problem = implausible_workdays(&workdays, coverage).or_else(|| excess_holidays(dates, weekend));
+    if let Some(problem) = problem {
+        report_implausible_result(dates, &problem, declared_content)?;
     }
 
     let warnings = warnings::find(entries, dates, declared_content, weekend);
@@ -133,7 +122,43 @@ fn add_implied_dates_and_check(
     Ok(())
 }
 
-/// Reads the rows or events of a file in any format. Notes on skipped parts and unused flags go into `dates`.
+/// Fails if no date was imported. The error quotes the first part of the file that was skipped, if any.
+fn refuse_file_without_dates(dates: &Dates) -> Result<(), String> {
+    if !dates.days.is_empty() {
+        return Ok(());
+    }
+
+    let example = match dates.skipped.first() {
+        Some(skipped) => format!(" (not read: {skipped})"),
+        None => String::new(),
+    };
+    Err(format!(
+        "it has no dates that can be used{example}; 'xcron calendar import --help' lists the formats"
+    ))
+}
+
+/// Fails with `problem`, unless the user has confirmed the meaning of the dates with `--as`.
+fn report_implausible_result(
+    dates: &mut Dates,
+    problem: &str,
+    declared_content: Option<FileContent>,
+) -> Result<(), String> {
+    let Some(declared_content) = declared_content else {
+        return Err(format!(
+            "{problem}: if it lists all business days, pass --as business-days; if it is right, --as holidays or --as workdays"
+        ));
+    };
+
+    // Still warn about a list of business days, because every gap in it has become a holiday.
+    if declared_content == FileContent::BusinessDays {
+        let warning = format!("check that the file lists every business day: {problem}");
+        dates.warnings.push(warning);
+    }
+    Ok(())
+}
+
+/// Detects whether a file is iCalendar, JSON or CSV, and reads its events or rows. Adds to `dates` a note on each
+/// skipped part, and a warning about any `--column` that matches no heading.
 fn read_entries(
     text: &str,
     flags: &ImportFlags,
@@ -141,7 +166,11 @@ fn read_entries(
     dates: &mut Dates,
 ) -> Result<Vec<Entry>, String> {
     let start = text.trim_start();
-    if start.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:")) {
+    let is_icalendar = start
+        .get(.."BEGIN:".len())
+        .is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:"));
+    if is_icalendar {
+        // The location is the only property of an event that `--column` can name.
         dates
             .warnings
             .extend(warnings::unused_columns(flags, [icalendar::LOCATION]));
@@ -164,6 +193,16 @@ fn read_entries(
 
 /// Decodes a file from the `encoding` that `--encoding` names, or else from the one that its bytes suggest.
 fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
+    refuse_excel_workbook(bytes)?;
+
+    match encoding {
+        Some(name) => decode_named_encoding(bytes, name),
+        None => decode_unknown_encoding(bytes),
+    }
+}
+
+/// Fails with advice if the file starts with the signature of an Excel workbook.
+fn refuse_excel_workbook(bytes: &[u8]) -> Result<(), String> {
     const ADVICE: &str = "save its sheet as CSV, and import that";
 
     if bytes.starts_with(b"PK\x03\x04") {
@@ -172,26 +211,37 @@ fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, String> {
     if bytes.starts_with(b"\xd0\xcf\x11\xe0") {
         return Err(format!("it is an Excel workbook (xls): {ADVICE}"));
     }
+    Ok(())
+}
 
-    // Invalid bytes are tolerated in comment lines, because nothing reads those.
-    let decode_unicode = |bytes: &[u8]| text_file::decode(bytes, Comments::Lines);
-    let text = if let Some(name) = encoding {
-        let encoding =
-            Encoding::for_label(name.as_bytes()).ok_or_else(|| format!("--encoding: {name:?} is unknown"))?;
-        encoding
-            .decode_without_bom_handling_and_without_replacement(bytes)
-            .ok_or_else(|| format!("it is not in {}: pass another --encoding", encoding.name()))?
-    } else {
-        // iCalendar's line wrapping may split a UTF-8 character. Files of other formats pass through unchanged.
-        match decode_unicode(&icalendar::rejoin_split_characters(bytes)) {
-            Ok(text) => return Ok(text),
-            Err(error) => decode_east_asian(bytes)
-                .ok_or_else(|| format!("{error}, or pass --encoding, such as gbk, shift-jis or windows-1252"))?,
-        }
+/// Decodes a file from the encoding called `name`, such as `gbk`.
+fn decode_named_encoding(bytes: &[u8], name: &str) -> Result<String, String> {
+    let encoding = Encoding::for_label(name.as_bytes()).ok_or_else(|| format!("--encoding: {name:?} is unknown"))?;
+    let text = encoding
+        .decode_without_bom_handling_and_without_replacement(bytes)
+        .ok_or_else(|| format!("it is not in {}: pass another --encoding", encoding.name()))?;
+
+    normalised_text(text.as_bytes()).map_err(|error| error.to_string())
+}
+
+/// Decodes a file as Unicode or, if that fails, from an East Asian encoding.
+fn decode_unknown_encoding(bytes: &[u8]) -> Result<String, String> {
+    // iCalendar's line wrapping may split a UTF-8 character. Files of other formats pass through unchanged.
+    let repaired = icalendar::rejoin_split_characters(bytes);
+    let unicode_error = match normalised_text(&repaired) {
+        Ok(text) => return Ok(text),
+        Err(error) => error,
     };
 
-    // The converted text still needs the clean-up that every text file gets.
-    decode_unicode(text.as_bytes()).map_err(|error| error.to_string())
+    let text = decode_east_asian(bytes)
+        .ok_or_else(|| format!("{unicode_error}, or pass --encoding, such as gbk, shift-jis or windows-1252"))?;
+    normalised_text(text.as_bytes()).map_err(|error| error.to_string())
+}
+
+/// Validates Unicode text, removes its byte order mark, and normalises its line endings. Comment lines may have invalid
+/// bytes, because nothing reads them.
+fn normalised_text(bytes: &[u8]) -> Result<String, NotText> {
+    text_file::decode(bytes, Comments::Lines)
 }
 
 /// Tries each East Asian encoding, and returns the only result that contains a common calendar word. Decoding one of
@@ -210,9 +260,11 @@ fn decode_east_asian(bytes: &[u8]) -> Option<Cow<'_, str>> {
     if candidates.next().is_some() { None } else { Some(text) }
 }
 
-/// With `--as days-off`, adds the weekend days that the file omits as workdays. Without `--as`, fails if the file lists
-/// nearly all weekend days, because the missing ones are probably worked.
-fn add_worked_weekends(
+/// Decides what it means that the file omits some weekend days between its first and last date.
+///
+/// With `--as days-off`, they are added as workdays. Without `--as`, this fails if the file lists nearly all weekend
+/// days, because the few omitted ones are probably worked.
+fn handle_omitted_weekend_days(
     dates: &mut Dates,
     declared_content: Option<FileContent>,
     weekend: &[Weekday],
@@ -221,7 +273,7 @@ fn add_worked_weekends(
     let (listed, missing): (Vec<_>, Vec<_>) = covered_dates
         .filter(|date| weekend.contains(&date.0.weekday()))
         .partition(|date| dates.days.contains_key(date));
-    let lists_nearly_all = listed.len() > 8 * missing.len();
+    let lists_nearly_all = listed.len() > WEEKEND_DAYS_LISTED_PER_OMITTED * missing.len();
 
     match (declared_content, missing.first()) {
         (Some(FileContent::DaysOff), _) => missing.iter().try_for_each(|date| dates.add(*date, Kind::Workday, "")),
@@ -261,9 +313,9 @@ fn holiday_or_workday(
         // list becomes a holiday.
         Some(DayType::ObservanceOrHalfDay) if lists_all_business_days => return Ok(Kind::Workday),
         Some(DayType::ObservanceOrHalfDay) => return Err("it is not a full day off"),
-        // This type is only inferred from a heading such as "Trade date", so the user can overrule it.
+        // A date under a heading such as "Trade date" is a workday, unless `--as` says that the file lists days off.
         Some(DayType::ListedBusinessDay) => user_declared_days_off,
-        // An unmarked date is a holiday by default.
+        // An unmarked date is a holiday, unless `--as` says that the file lists workdays or business days.
         None => user_declared_days_off || declared_content.is_none(),
     };
     Ok(if is_day_off { Kind::Holiday } else { Kind::Workday })
@@ -275,113 +327,176 @@ fn holiday_or_workday(
 /// say.
 fn add_entries(dates: &mut Dates, entries: &[Entry], declared_content: Option<FileContent>) -> Result<(), String> {
     let lists_all_business_days = lists_business_days(entries, declared_content);
-    let mut total_days = 0;
-    let mut days_before_1970 = 0;
+    let mut counts = DayCounts::default();
 
     for entry in entries {
         let file_position = &entry.file_position;
         let name = entry.names.join(" ");
-        let kind = match holiday_or_workday(entry.day_type, declared_content, lists_all_business_days) {
-            Ok(kind) => kind,
-            Err(reason) => {
-                dates.skipped.push(format!("{file_position}: {name:?}: {reason}"));
-                continue;
-            }
-        };
-
-        for &(first, last) in &entry.spans {
-            if last < first {
-                return Err(format!(
-                    "{file_position}: it ends on {last}, before it begins on {first}"
-                ));
-            }
-
-            for (day_in_span, date) in between(first, last).enumerate() {
-                total_days += 1;
-                if total_days > EXPANDED_MAX || day_in_span >= CALENDAR_DATES_MAX || date.0.year() > CALENDAR_YEAR_MAX {
-                    return Err(format!(
-                        "{file_position}: a calendar can have at most {CALENDAR_DATES_MAX} dates, up to the year {CALENDAR_YEAR_MAX}"
-                    ));
-                }
-
-                if date.0.year() < 1970 {
-                    days_before_1970 += 1;
-                } else {
-                    dates
-                        .add(date, kind, &name)
-                        .map_err(|reason| format!("{file_position}: {reason}"))?;
-                }
-            }
+        match holiday_or_workday(entry.day_type, declared_content, lists_all_business_days) {
+            Ok(kind) => add_spans(dates, &entry.spans, kind, &name, &mut counts)
+                .map_err(|reason| format!("{file_position}: {reason}"))?,
+            Err(skip_reason) => dates.skipped.push(format!("{file_position}: {name:?}: {skip_reason}")),
         }
     }
 
-    if days_before_1970 > 0 {
-        dates.skipped.push(format!("dates before 1970: {days_before_1970}"));
+    if counts.too_early > 0 {
+        dates
+            .skipped
+            .push(format!("dates before {CALENDAR_YEAR_MIN}: {}", counts.too_early));
     }
     Ok(())
 }
 
-/// Reduces a file that covers every day to its exceptions: weekday holidays and weekend workdays. With
-/// `lists_all_business_days`, unlisted weekdays become holidays. Returns a message if the workdays look implausible.
-fn reduce_to_exceptions_and_check(
+/// Running totals of the days to which the spans of a file expand.
+#[derive(Default)]
+struct DayCounts {
+    /// All days, including duplicates.
+    total: usize,
+    /// The days that were skipped, because they are before the first year that a calendar can hold.
+    too_early: usize,
+}
+
+/// Adds every day of the inclusive `spans` to `dates` with this `kind` and `name`, and updates the file's `counts`.
+fn add_spans(
     dates: &mut Dates,
-    lists_all_business_days: bool,
-    weekend: &[Weekday],
-) -> Option<String> {
-    let is_weekend = |date: &Date| weekend.contains(&date.0.weekday());
-    let (mut first, mut last) = dates.span()?;
-    let (worked_weekends, worked_weekdays): (Vec<Date>, Vec<Date>) = dates.of(Kind::Workday).partition(is_weekend);
-
-    if lists_all_business_days {
-        // If the file lists about a year of business days, extend its range to 1 January and 31 December. The days off
-        // at both ends of the year lie outside the listed dates, and would otherwise not become holidays.
-        let spans_year = worked_weekdays.len() >= WEEKDAYS_IN_FULL_YEAR_MIN;
-        if spans_year && first.0.day_of_year() <= LATEST_FIRST_BUSINESS_DAY {
-            first = Date(first.0.first_of_year());
-        }
-        if spans_year && last.0.day_of_year() >= EARLIEST_LAST_BUSINESS_DAY {
-            last = Date(last.0.last_of_year());
+    spans: &[(Date, Date)],
+    kind: Kind,
+    name: &str,
+    counts: &mut DayCounts,
+) -> Result<(), String> {
+    for &(first, last) in spans {
+        if last < first {
+            return Err(format!("it ends on {last}, before it begins on {first}"));
         }
 
-        for date in between(first, last) {
-            dates.days.entry(date).or_insert((Kind::Holiday, String::new()));
+        for (day_in_span, date) in between(first, last).enumerate() {
+            counts.total += 1;
+            let year = date.0.year();
+            let has_too_many_days = counts.total > EXPANDED_MAX || day_in_span >= CALENDAR_DATES_MAX;
+            if has_too_many_days || year > CALENDAR_YEAR_MAX {
+                return Err(format!(
+                    "a calendar can have at most {CALENDAR_DATES_MAX} dates, up to the year {CALENDAR_YEAR_MAX}"
+                ));
+            }
+
+            if year < CALENDAR_YEAR_MIN {
+                counts.too_early += 1;
+            } else {
+                dates.add(date, kind, name)?;
+            }
         }
-    } else if worked_weekdays.len() < WEEKDAYS_IN_FULL_LIST_MIN {
-        // A file that lists hardly any ordinary weekdays has only exceptions already.
-        return None;
-    } else if dates.of(Kind::Holiday).next().is_none() {
-        return Some(format!(
-            "it has no holiday, and {} workdays such as {} that are no weekend",
-            worked_weekdays.len(),
-            worked_weekdays[0]
-        ));
+    }
+    Ok(())
+}
+
+/// The workdays that a file lists, in order.
+struct ListedWorkdays {
+    on_weekdays: Vec<Date>,
+    on_weekends: Vec<Date>,
+}
+
+impl ListedWorkdays {
+    fn of(dates: &Dates, weekend: &[Weekday]) -> Self {
+        let (on_weekends, on_weekdays): (Vec<Date>, Vec<Date>) = dates
+            .of_kind(Kind::Workday)
+            .partition(|date| weekend.contains(&date.0.weekday()));
+        Self {
+            on_weekdays,
+            on_weekends,
+        }
+    }
+}
+
+/// Which days a file classifies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Coverage {
+    /// Only the days that differ from the normal week, as a list of holidays does.
+    Exceptions,
+    /// Many ordinary weekdays, but no holiday. This may be a list of all business days.
+    WorkdaysOnly,
+    /// Every day from its first date to its last.
+    EveryDay,
+}
+
+/// Infers which days a file classifies. One that lists many ordinary weekdays has more than just exceptions.
+fn infer_coverage(dates: &Dates, workdays: &ListedWorkdays) -> Coverage {
+    if workdays.on_weekdays.len() < WEEKDAYS_IN_FULL_LIST_MIN {
+        Coverage::Exceptions
+    } else if dates.has_any(Kind::Holiday) {
+        Coverage::EveryDay
+    } else {
+        Coverage::WorkdaysOnly
+    }
+}
+
+/// Completes a list of all business days: every date in its range that it omits becomes a holiday.
+fn add_unlisted_days_as_holidays(dates: &mut Dates, workdays: &ListedWorkdays) {
+    let Some((mut first, mut last)) = dates.span() else {
+        return;
+    };
+
+    // A year's list may start on 4 January, because the days before are off. So if the list is about a year long,
+    // extend its range to a nearby 1 January and 31 December.
+    let spans_year = workdays.on_weekdays.len() >= WEEKDAYS_IN_FULL_YEAR_MIN;
+    if spans_year && first.0.day_of_year() <= LATEST_FIRST_BUSINESS_DAY {
+        first = Date(first.0.first_of_year());
+    }
+    if spans_year && last.0.day_of_year() >= EARLIEST_LAST_BUSINESS_DAY {
+        last = Date(last.0.last_of_year());
     }
 
-    dates.fully_listed_range = Some((first, last));
-    dates.days.retain(|date, (kind, _)| match kind {
-        Kind::Holiday => !is_weekend(date),
-        Kind::Workday => is_weekend(date),
+    for date in between(first, last) {
+        dates.days.entry(date).or_insert((Kind::Holiday, String::new()));
+    }
+}
+
+/// Reduces a list of every day to what a calendar stores: holidays on weekdays, and workdays on weekends. The list's
+/// original range is kept in `fully_listed_range`.
+fn reduce_to_exceptions(dates: &mut Dates, weekend: &[Weekday]) {
+    dates.fully_listed_range = dates.span();
+
+    dates.days.retain(|date, (kind, _)| {
+        let is_weekend = weekend.contains(&date.0.weekday());
+        match kind {
+            Kind::Holiday => !is_weekend,
+            Kind::Workday => is_weekend,
+        }
     });
+}
 
-    // Many worked weekends are suspicious: "Holiday: no" on a Sunday may only mean that it is not a named holiday.
-    if worked_weekends.len() * WEEKDAYS_PER_WORKED_WEEKEND_DAY_MIN > worked_weekdays.len() {
-        return Some(format!(
+/// Describes why the file's workdays were probably misread. Returns `None` if they are plausible.
+fn implausible_workdays(workdays: &ListedWorkdays, coverage: Coverage) -> Option<String> {
+    let ListedWorkdays {
+        on_weekdays,
+        on_weekends,
+    } = workdays;
+    let works_many_weekends = on_weekends.len() * WEEKDAYS_PER_WORKED_WEEKEND_DAY_MIN > on_weekdays.len();
+
+    match coverage {
+        Coverage::WorkdaysOnly => Some(format!(
+            "it has no holiday, and {} workdays such as {} that are no weekend",
+            on_weekdays.len(),
+            on_weekdays[0]
+        )),
+        // "Holiday: no" on a Sunday is read as a workday, but may only mean that the day is not a named holiday.
+        Coverage::EveryDay if works_many_weekends => Some(format!(
             "it makes {} weekend days business days, such as {}",
-            worked_weekends.len(),
-            worked_weekends[0]
-        ));
+            on_weekends.len(),
+            on_weekends[0]
+        )),
+        Coverage::EveryDay | Coverage::Exceptions => None,
     }
-    None
 }
 
 /// Describes the first stretch of days with more holidays than [`HOLIDAYS_MAX`] allows, if there is one.
 fn excess_holidays(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
     let weekday_holidays: Vec<Date> = dates
-        .of(Kind::Holiday)
+        .of_kind(Kind::Holiday)
         .filter(|date| !weekend.contains(&date.0.weekday()))
         .collect();
 
     for (holidays_max, window_days) in HOLIDAYS_MAX {
+        // Try a window that starts on each holiday. The holidays are sorted, so a binary search counts those in it.
         for (index, start) in weekday_holidays.iter().enumerate() {
             let end = Date(start.0.saturating_add(window_days.days()));
             let count = weekday_holidays[index..].partition_point(|date| *date < end);

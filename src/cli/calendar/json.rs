@@ -25,6 +25,7 @@ pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
             "name" | "updated_at" | "warning" | "division" => {}
             _ => {
                 let field_rows = collect_rows(&name, &value);
+                // Tell the user about an ignored field. A list without dates, such as an empty one, needs no note.
                 if field_rows.is_empty() && !value.is_array() {
                     dates.skipped.push(format!("the field {name:?}"));
                 }
@@ -35,58 +36,76 @@ pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
     Ok(rows)
 }
 
-/// Collects the rows nested at any depth in the JSON field `name`, so that no list of dates is overlooked. Unless the
-/// name is a generic one such as `holidays` or `data`, it is added to each row as the row's region or kind of day.
+/// Collects the rows in the JSON field `name`, at any depth, so that no list of dates is overlooked.
 fn collect_rows(name: &str, value: &Value) -> Vec<Row> {
-    // In a map from dates to names, each field is one row.
     if is_meant_as_date(name) {
-        let mut cells = cells_with_default_heading(value, "name");
-        // The value may repeat the date, which must not count as a second date of the row.
-        cells.retain(|(_, cell)| cell != name);
-        cells.insert(0, ("date".to_owned(), name.to_owned()));
-        return vec![Row {
-            file_position: name.to_owned(),
-            cells,
-        }];
+        return vec![row_keyed_by_date(name, value)];
     }
 
     // Truncate the name to bound memory use, because every row gets a copy.
-    let name = &format!("{name:.60}");
-    let is_year = name.parse::<u16>().is_ok();
-    let is_generic = name.is_empty() || is_year || words::is_in("holidays days dates events data years response", name);
+    let name = format!("{name:.60}");
+    let is_generic = is_generic_name(&name);
 
-    let mut rows = Vec::new();
-    match value {
-        Value::Array(items) if is_generic || contains_date(value) => {
-            let list_name = if name.is_empty() { "the list" } else { name };
-            for (number, item) in (1..).zip(items) {
-                rows.push(Row {
-                    file_position: format!("item {number} of {list_name}"),
-                    cells: cells_with_default_heading(item, "date"),
-                });
-            }
-        }
-        Value::Object(members) => {
-            for (member_name, member) in members {
-                rows.extend(collect_rows(member_name, member));
-            }
-        }
-        _ => {}
-    }
-    if is_generic {
-        return rows;
-    }
-
-    let (heading, cell) = match name.as_str() {
-        "workdays" => ("workday", "true"),
-        // gov.uk has a list of `events` for each region.
-        name if value["events"].is_array() => ("region", name),
-        name => ("kind", name),
+    let mut rows = match value {
+        Value::Array(items) if is_generic || contains_date(value) => rows_of_list(&name, items),
+        Value::Object(members) => members
+            .iter()
+            .flat_map(|(member_name, member)| collect_rows(member_name, member))
+            .collect(),
+        _ => Vec::new(),
     };
-    for row in &mut rows {
-        row.cells.push((heading.to_owned(), cell.to_owned()));
+
+    // A specific name, such as `workdays` or `scotland`, describes every row in the field.
+    if !is_generic {
+        let (heading, cell) = cell_for_field_name(&name, value);
+        for row in &mut rows {
+            row.cells.push((heading.to_owned(), cell.to_owned()));
+        }
     }
     rows
+}
+
+/// Converts a field such as `"2027-01-01": "New Year"` into a row.
+fn row_keyed_by_date(date: &str, value: &Value) -> Row {
+    let mut cells = cells_with_default_heading(value, "name");
+    // The value may repeat the date, which must not count as a second date of the row.
+    cells.retain(|(_, cell)| cell != date);
+    cells.insert(0, ("date".to_owned(), date.to_owned()));
+
+    Row {
+        file_position: date.to_owned(),
+        cells,
+    }
+}
+
+/// Converts each item of a list into a row. `name` is the list's field, and is empty for a list at the top level.
+fn rows_of_list(name: &str, items: &[Value]) -> Vec<Row> {
+    let list_name = if name.is_empty() { "the list" } else { name };
+
+    let mut rows = Vec::new();
+    for (number, item) in (1..).zip(items) {
+        rows.push(Row {
+            file_position: format!("item {number} of {list_name}"),
+            cells: cells_with_default_heading(item, "date"),
+        });
+    }
+    rows
+}
+
+/// Whether a field's name, such as `data` or `2027`, gives neither a region nor a special kind of day.
+fn is_generic_name(name: &str) -> bool {
+    let is_year = name.parse::<u16>().is_ok();
+    name.is_empty() || is_year || words::is_in("holidays days dates events data years response", name)
+}
+
+/// Returns the heading and the text of a cell that says what the name of a field means for the rows in its `value`.
+fn cell_for_field_name<'a>(name: &'a str, value: &Value) -> (&'static str, &'a str) {
+    match name {
+        "workdays" => ("workday", "true"),
+        // gov.uk has a list of `events` for each region.
+        _ if value["events"].is_array() => ("region", name),
+        _ => ("kind", name),
+    }
 }
 
 /// Whether a value at any depth looks like a date.

@@ -14,46 +14,50 @@ use xcron_types::text::{counted, escaped};
 
 /// Maximum number of kinds listed in one error message.
 const LISTED_MAX: usize = 60;
+/// The wildcard with which `--kind` refers to all unclear rows that no other `--kind` decides.
+const ALL_UNCLEAR_ROWS: &str = "*";
 
 /// Finds the fields whose unrecognised values seem to divide the rows into categories, such as a type column in an
 /// unknown language.
 fn suspected_type_fields(entries: &[Entry]) -> BTreeSet<Field> {
-    let mut rows_by_value = BTreeMap::<_, Vec<&Entry>>::new();
-    let mut filled_cells = BTreeMap::<_, usize>::new();
+    let mut rows_by_field_and_text = BTreeMap::<(&Field, &String), Vec<&Entry>>::new();
+    let mut filled_cells = BTreeMap::<&Field, usize>::new();
     for entry in entries {
-        for (field, text) in entry
-            .unrecognised_texts
-            .iter()
-            .filter(|(_, text)| may_describe_day_type(text))
-        {
-            rows_by_value.entry((field, text)).or_default().push(entry);
-            *filled_cells.entry(field).or_default() += 1;
+        for (field, text) in &entry.unrecognised_texts {
+            if may_describe_day_type(text) {
+                rows_by_field_and_text.entry((field, text)).or_default().push(entry);
+                *filled_cells.entry(field).or_default() += 1;
+            }
         }
     }
 
     let mut fields = BTreeSet::new();
-    for ((field, _), rows) in rows_by_value {
-        // A value that every row has divides nothing.
-        if rows.len() >= entries.len() {
-            continue;
-        }
-
-        // Ignore digits, so that "Spring Festival, day 1" and "Spring Festival, day 2" count as one name.
-        let distinct_names: BTreeSet<_> = rows
-            .iter()
-            .map(|row| row.names.concat().replace(char::is_numeric, ""))
-            .collect();
-        // A value is a category if differently named rows share it, or if its column is only partly filled. Free text
-        // needs more evidence, and matters only if the kind of day of some row is still unknown.
-        let is_category = match field {
-            Field::Column(_) => distinct_names.len() >= 2 || filled_cells[field] < entries.len(),
-            Field::Prose(_) => distinct_names.len() >= 3 && rows.iter().any(|row| row.day_type.is_none()),
-        };
-        if is_category {
+    for ((field, _), rows) in rows_by_field_and_text {
+        // A text that every row has does not divide the rows.
+        let is_in_every_row = rows.len() >= entries.len();
+        let is_partly_filled = filled_cells[field] < entries.len();
+        if !is_in_every_row && looks_like_category(field, &rows, is_partly_filled) {
             fields.insert(field.clone());
         }
     }
     fields
+}
+
+/// Whether a text that all these `rows` have in `field` seems to name a category of days, rather than one holiday.
+/// `is_partly_filled` says whether some rows of the file have no text in that field.
+fn looks_like_category(field: &Field, rows: &[&Entry], is_partly_filled: bool) -> bool {
+    // Ignore digits, so that "Spring Festival, day 1" and "Spring Festival, day 2" count as one holiday.
+    let holiday_names: BTreeSet<_> = rows
+        .iter()
+        .map(|row| row.names.concat().replace(char::is_numeric, ""))
+        .collect();
+
+    match field {
+        // Different holidays share the text, or the column singles out some rows.
+        Field::Column(_) => holiday_names.len() >= 2 || is_partly_filled,
+        // Free text is weaker evidence, and matters only if the type of one of the rows is still unknown.
+        Field::Prose(_) => holiday_names.len() >= 3 && rows.iter().any(|row| row.day_type.is_none()),
+    }
 }
 
 /// Whether an unrecognised text could say something about the kind of day.
@@ -98,11 +102,8 @@ impl FileConventions {
         }
     }
 
-    /// Checks whether it is unclear if an entry is a day off, given how the rest of its file (`self`) marks days. If
-    /// so, returns the label under which the user is asked to decide it, as in `--kind LABEL=holiday`.
-    ///
-    /// An entry's `kind_label` is the file's own wording, such as "Bank holiday", and its `day_type` is the meaning
-    /// that the import has recognised, if any.
+    /// Returns `None` if it is clear whether the entry is a day off. Otherwise, returns the label under which the user
+    /// is asked to decide that, as in `--kind LABEL=holiday`.
     fn label_if_ambiguous(&self, entry: &Entry, weekend: &[Weekday]) -> Option<String> {
         if let Some(label) = &entry.kind_label
             && self.has_ambiguous_label(entry)
@@ -112,15 +113,21 @@ impl FileConventions {
         if let Some(text) = self.find_ambiguous_text(entry, weekend) {
             return Some(text);
         }
-        if entry.day_type.is_some() {
-            return None;
+        if entry.day_type.is_none() {
+            return self.label_if_untyped_row_is_ambiguous(entry);
         }
+        None
+    }
 
-        // The row does not state its type. It is taken as a holiday, except in these two cases.
+    /// A row that does not state its type is normally a holiday. If the rest of the file casts doubt on that, returns
+    /// the label under which the user is asked about the row.
+    fn label_if_untyped_row_is_ambiguous(&self, entry: &Entry) -> Option<String> {
+        // A name that recurs only on weekends may mean "working Saturday".
         if self.weekend_only_names.contains(&entry.names) {
-            // A name that recurs only on weekends may mean "working Saturday".
             return Some(entry.names.join(" "));
         }
+
+        // If other rows state their type, the lack of one may mean that this day is no holiday.
         let other_rows_have_types = self.has_explicit_holidays || !self.suspected_type_fields.is_empty();
         if other_rows_have_types {
             return Some("unmarked".to_owned());
@@ -147,13 +154,7 @@ impl FileConventions {
     fn find_ambiguous_text(&self, entry: &Entry, weekend: &[Weekday]) -> Option<String> {
         let is_weekend = starts_on_weekend(entry, weekend);
         for (field, text) in &entry.unrecognised_texts {
-            // A column can cast doubt on a stated holiday, whereas prose matters only in a row of unknown type.
-            let is_relevant = match entry.day_type {
-                None => true,
-                Some(DayType::DayOff) => matches!(field, Field::Column(_)),
-                Some(_) => false,
-            };
-            if !is_relevant || !may_describe_day_type(text) {
+            if !can_cast_doubt(field, entry.day_type) || !may_describe_day_type(text) {
                 continue;
             }
 
@@ -165,6 +166,17 @@ impl FileConventions {
             }
         }
         None
+    }
+}
+
+/// Whether an unrecognised text in `field` can make a row of this `day_type` ambiguous.
+fn can_cast_doubt(field: &Field, day_type: Option<DayType>) -> bool {
+    match day_type {
+        None => true,
+        // Free text is too weak to question a stated holiday, but a column is not.
+        Some(DayType::DayOff) => matches!(field, Field::Column(_)),
+        // The row is not taken for a full day off anyway.
+        Some(_) => false,
     }
 }
 
@@ -229,6 +241,7 @@ fn weekend_only_names(entries: &[Entry], weekend: &[Weekday]) -> BTreeSet<Vec<St
 
     dates_by_name.retain(|_, dates| {
         let only_on_weekends = dates.iter().all(|date| weekend.contains(&date.weekday()));
+        // A real holiday may fall on a weekend in several years, but does not come back in another month of one year.
         let recurs_within_year = dates
             .windows(2)
             .any(|pair| pair[0].year() == pair[1].year() && pair[0].month() != pair[1].month());
@@ -240,20 +253,10 @@ fn weekend_only_names(entries: &[Entry], weekend: &[Weekday]) -> BTreeSet<Vec<St
 /// Sets the type of each entry that the user has decided with a flag such as `--kind 'Bank holiday=skip'`. Fails if
 /// ambiguous entries remain, or if a flag matches no entry.
 pub(super) fn apply_kind_flags(entries: &mut [Entry], flags: &ImportFlags) -> Result<(), String> {
-    const ALL_UNCLEAR_ROWS: &str = "*";
-
+    // Collect every label that the file has, to detect a mistyped `--kind` at the end.
     let mut known_labels = BTreeSet::from([ALL_UNCLEAR_ROWS.to_owned()]);
     for entry in &mut *entries {
-        // `--kind` can refer to a row by its name, by the file's word for its kind, or by the wildcard.
-        let mut labels: Vec<&str> = entry
-            .names
-            .iter()
-            .chain(&entry.kind_label)
-            .map(String::as_str)
-            .collect();
-        if entry.is_unclear {
-            labels.push(ALL_UNCLEAR_ROWS);
-        }
+        let labels = labels_for_kind_flag(entry);
         known_labels.extend(labels.iter().map(|label| label.trim().to_lowercase()));
 
         if let Some(day_type) = labels.iter().find_map(|label| user_choice_for(&flags.kinds, label)) {
@@ -270,6 +273,21 @@ pub(super) fn apply_kind_flags(entries: &mut [Entry], flags: &ImportFlags) -> Re
         return Err(format!("--kind: no row has the kind or name {kind:?}"));
     }
     Ok(())
+}
+
+/// The labels by which `--kind` can refer to an entry, in order of precedence: its names, the file's word for its kind,
+/// and the wildcard if the entry is unclear.
+fn labels_for_kind_flag(entry: &Entry) -> Vec<&str> {
+    let mut labels: Vec<&str> = entry
+        .names
+        .iter()
+        .chain(&entry.kind_label)
+        .map(String::as_str)
+        .collect();
+    if entry.is_unclear {
+        labels.push(ALL_UNCLEAR_ROWS);
+    }
+    labels
 }
 
 /// Fails if the user has yet to decide some ambiguous entries. The error groups them by their label.

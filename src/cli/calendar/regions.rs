@@ -22,46 +22,63 @@ const LISTED_MAX: usize = 60;
 /// Fewest rows with which a label that looks nationwide stops the import. With fewer, it gets a warning.
 const NATIONWIDE_ROWS_MIN: usize = 3;
 
-/// Removes the entries that do not apply in the regions of `--region`, and reports them in `dates`. Fails if the file
-/// needs that flag and it is missing.
+/// Keeps only the entries that apply in the regions of `--region`, and adds notes about the others to `dates`. Fails if
+/// the file has regional entries and that flag is missing.
 pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut Dates) -> Result<(), String> {
     // A file about a single country must not make the user choose that country with `--region`.
     forget_single_country(entries);
 
     if let Some(wanted) = &flags.region {
         let selection = Selection::new(wanted, entries)?;
-        let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(entries)
-            .into_iter()
-            .partition(|entry| selection.includes(entry));
-
-        // A dropped "region" may really mean "everywhere", in words that the import does not know.
-        check_nationwide_rows_kept(&kept, &dropped, flags, dates)?;
-        dates.warnings.extend(selection.overlap_warning(&kept, &dropped));
-        dates.skipped.extend(describe_dropped(&dropped));
-        *entries = kept;
+        drop_other_regions(entries, &selection, flags, dates)?;
     } else if let Some(entry) = first_regional(entries) {
-        return Err(region_question(
-            &format!("{} applies only in some regions", entry.summary()),
-            entries,
-        ));
+        let reason = format!("{} applies only in some regions", entry.summary());
+        return Err(region_question(&reason, entries));
     }
 
-    // A regional holiday that is left applies to the user, unless it does not say which regions it is for.
-    for entry in entries
-        .iter_mut()
-        .filter(|entry| entry.day_type == Some(DayType::RegionalHoliday))
-    {
-        if region_labels(entry).next().is_some() {
-            entry.day_type = Some(DayType::DayOff);
-            // If any row is explicitly typed as a day off, a later check asks the user about all rows without a type.
-            // The label "regional" says nothing about those rows, so it must not cause that question.
-            entry.has_explicit_type = false;
-        } else if flags.region.as_deref() != Some(NO_REGION) {
-            entry.mark_unclear(&entry.kind_label.clone().unwrap_or_else(|| "regional".to_owned()));
+    for entry in entries {
+        if entry.day_type == Some(DayType::RegionalHoliday) {
+            resolve_regional_holiday(entry, flags);
         }
     }
-
     Ok(())
+}
+
+/// Removes the entries that are outside the `selection`, and adds notes and warnings about them to `dates`. Fails if
+/// they seem to include the nationwide holidays.
+fn drop_other_regions(
+    entries: &mut Vec<Entry>,
+    selection: &Selection,
+    flags: &ImportFlags,
+    dates: &mut Dates,
+) -> Result<(), String> {
+    let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(entries)
+        .into_iter()
+        .partition(|entry| selection.includes(entry));
+
+    check_nationwide_rows_kept(&kept, &dropped, flags, dates)?;
+    dates.warnings.extend(selection.overlap_warning(&kept, &dropped));
+    dates.skipped.extend(describe_dropped(&dropped));
+
+    *entries = kept;
+    Ok(())
+}
+
+/// Decides a regional holiday that remains after the entries of other regions were removed.
+///
+/// If it names its regions, it applies to the user and becomes a day off. Otherwise it is marked as unclear, unless
+/// `--region none` says that the user wants no regional holidays.
+fn resolve_regional_holiday(entry: &mut Entry, flags: &ImportFlags) {
+    let names_its_regions = region_labels(entry).next().is_some();
+    if names_its_regions {
+        entry.day_type = Some(DayType::DayOff);
+        // An explicit day off would make all untyped rows unclear. But this row only said "regional", which tells
+        // nothing about those rows.
+        entry.has_explicit_type = false;
+    } else if flags.region.as_deref() != Some(NO_REGION) {
+        let label = entry.kind_label.clone().unwrap_or_else(|| "regional".to_owned());
+        entry.mark_unclear(&label);
+    }
 }
 
 /// Clears the entries' countries unless there are several to choose from.
@@ -116,7 +133,9 @@ fn region_question(reason: &str, entries: &[Entry]) -> String {
     let mut choices: Vec<&str> = all_labels.into_iter().collect();
 
     // Only the start of a long list is shown, so put a region such as `BY` before its parts `BY-AU` and `BY (partly)`.
-    choices.sort_by_key(|label| label.matches(['-', '(']).count());
+    choices.sort_by_key(|label| nesting_depth(label));
+
+    // The two special values go first, if they would select anything.
     if entries.iter().any(|entry| entry.excludes_regions) {
         choices.insert(0, "other (for a region that the file does not name)");
     }
@@ -125,6 +144,11 @@ fn region_question(reason: &str, entries: &[Entry]) -> String {
     }
 
     format!("{reason}: pass --region with one or more of {}", join(&choices))
+}
+
+/// How deep a label lies within other regions: 0 for `BY`, and 1 for `BY-AU` or `BY (partly)`.
+fn nesting_depth(label: &str) -> usize {
+    label.matches(['-', '(']).count()
 }
 
 fn join(region_labels: &[&str]) -> String {
@@ -148,7 +172,8 @@ fn members(label: &str) -> Vec<String> {
         .flat_map(|part| part.split(" and "))
     {
         // Spaces separate codes, as in "BW BY", but not the words of a name such as "New York".
-        if part.split_whitespace().all(is_code) && !part.contains(char::is_lowercase) {
+        let is_list_of_codes = part.split_whitespace().all(is_code) && !part.contains(char::is_lowercase);
+        if is_list_of_codes {
             members.extend(part.split_whitespace().map(normalised));
         } else {
             members.push(normalised(part));
@@ -179,6 +204,15 @@ fn lists_any_region(entry: &Entry, regions: &BTreeSet<String>) -> bool {
         .any(|member| regions.contains(&member))
 }
 
+/// The entries whose list of regions has this one, even if it is a list of exceptions such as "All except TI".
+fn rows_listing_region(entries: &[Entry], normalised_name: String) -> Vec<&Entry> {
+    let region = BTreeSet::from([normalised_name]);
+    entries
+        .iter()
+        .filter(|entry| lists_any_region(entry, &region))
+        .collect()
+}
+
 /// The places that `--region` chooses, by their normalised names.
 struct Selection {
     /// Each chosen region, together with the regions that contain it.
@@ -190,8 +224,7 @@ struct Selection {
 impl Selection {
     /// Resolves the comma-separated names of `--region` against the regions and countries in the file.
     ///
-    /// Choosing a region also chooses its country, so `BY` selects Bavaria and Germany. Two values are special: `none`
-    /// selects no region, and `other` stands for one that only rows such as "All except TI" include.
+    /// Choosing a region also chooses its country, so `BY` selects Bavaria and Germany. `none` selects no region.
     fn new(wanted: &str, entries: &[Entry]) -> Result<Self, String> {
         let names: Vec<&str> = wanted
             .split(',')
@@ -199,44 +232,63 @@ impl Selection {
             .filter(|name| *name != NO_REGION)
             .collect();
 
-        // Start with the countries that the user has named. The loop adds those of the named regions.
+        // Take the named countries first, because they tell apart regions that have the same name.
         let mut countries = countries_of(entries);
         countries.retain(|country| names.iter().any(|name| normalised(name) == *country));
 
-        let mut regions = Vec::new();
+        let mut selection = Self {
+            regions: Vec::new(),
+            countries,
+        };
         for name in names {
-            let only_this_name = BTreeSet::from([normalised(name)]);
-            let is_country = only_this_name.is_subset(&countries);
-            let mut region_rows: Vec<&Entry> = entries
-                .iter()
-                .filter(|entry| lists_any_region(entry, &only_this_name))
-                .collect();
-            if name == UNLISTED_REGION {
-                region_rows.extend(entries.iter().filter(|entry| entry.excludes_regions));
-            }
+            selection.add_region(name, entries)?;
+        }
+        Ok(selection)
+    }
 
-            if !region_rows.is_empty() {
-                // A town such as `BY-AU` also has the holidays of its state, `BY`.
-                regions.push(with_enclosing_regions(name));
-            } else if !is_country {
-                return Err(region_question(&format!("the file has no region {name:?}"), entries));
-            }
+    /// Adds the region called `name`, and its country. Fails if `name` is neither a region in the file nor a country
+    /// that is already selected.
+    fn add_region(&mut self, name: &str, entries: &[Entry]) -> Result<(), String> {
+        let normalised_name = normalised(name);
+        let is_country = self.countries.contains(&normalised_name);
 
-            // Unless the user has named the country, infer it from the rows of the region.
-            let region_countries = countries_of(region_rows);
-            let is_country_chosen = !region_countries.is_disjoint(&countries);
-            if is_country || is_country_chosen {
-                continue;
-            }
-            if region_countries.len() > 1 {
-                return Err(format!(
-                    "several countries have a region {name:?}: pass --region COUNTRY,REGION"
-                ));
-            }
-            countries.extend(region_countries);
+        let mut region_rows = rows_listing_region(entries, normalised_name);
+        if name == UNLISTED_REGION {
+            // `other` stands for a region that only rows such as "All except TI" include.
+            region_rows.extend(entries.iter().filter(|entry| entry.excludes_regions));
         }
 
-        Ok(Self { regions, countries })
+        let is_region = !region_rows.is_empty();
+        if !is_region && !is_country {
+            return Err(region_question(&format!("the file has no region {name:?}"), entries));
+        }
+
+        if is_region {
+            // A town such as `BY-AU` also has the holidays of its state, `BY`.
+            self.regions.push(with_enclosing_regions(name));
+        }
+        if !is_country {
+            self.add_country_of_region(name, region_rows)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the country that the rows of the region `name` belong to. Fails if several countries have such a region,
+    /// and none of them is selected yet.
+    fn add_country_of_region(&mut self, name: &str, region_rows: Vec<&Entry>) -> Result<(), String> {
+        let candidates = countries_of(region_rows);
+        let is_already_selected = !candidates.is_disjoint(&self.countries);
+        if is_already_selected {
+            return Ok(());
+        }
+
+        if candidates.len() > 1 {
+            return Err(format!(
+                "several countries have a region {name:?}: pass --region COUNTRY,REGION"
+            ));
+        }
+        self.countries.extend(candidates);
+        Ok(())
     }
 
     /// Whether the entry applies in one of the chosen regions or countries.
@@ -254,14 +306,15 @@ impl Selection {
             return entry.excludes_regions && !self.countries.is_empty();
         }
 
-        self.regions.iter().any(|region| {
-            let is_listed = lists_any_region(entry, region);
+        // An entry such as "All except TI" applies in the regions that it does not list.
+        self.regions.iter().any(|region_and_enclosing| {
+            let is_listed = lists_any_region(entry, region_and_enclosing);
             if entry.excludes_regions { !is_listed } else { is_listed }
         })
     }
 
-    /// Warns about dropped rows whose region may overlap one in this selection, such as `BY (partly)` for `--region
-    /// BY`.
+    /// Warns about dropped rows that may still apply in the chosen regions. For example, `--region BY` drops the rows
+    /// of `BY (partly)`. `kept` and `dropped` are the rows that this selection includes and excludes.
     fn overlap_warning(&self, kept: &[Entry], dropped: &[Entry]) -> Option<String> {
         let codes: BTreeSet<&str> = kept
             .iter()
@@ -274,11 +327,7 @@ impl Selection {
         // Skip rows such as "All except BY": they name the regions in which they do not apply.
         for entry in dropped.iter().filter(|entry| !entry.excludes_regions) {
             for label in &entry.regions {
-                // Words before a code, as in "außer BY" (except BY), may mean all the other regions. Codes are usually
-                // in capitals, so lowercase letters tell such a phrase from a list such as "BW BY".
-                let has_words = label.contains(char::is_lowercase);
-                let may_exclude = has_words && label.split_whitespace().skip(1).any(|word| codes.contains(word));
-                if may_exclude || self.is_mentioned_in(label) {
+                if may_mean_all_except(label, &codes) || self.is_mentioned_in(label) {
                     examples
                         .entry(label)
                         .or_insert_with(|| format!("{label:?}, such as {}", entry.summary()));
@@ -305,6 +354,14 @@ impl Selection {
             .filter_map(|names| names.iter().max_by_key(|name| name.len()));
         chosen.any(|name| mentioned.contains(name))
     }
+}
+
+/// Whether a label may mean "all regions except these" in another language, as "außer BY" does: it has one of the
+/// file's region `codes` after its first word.
+fn may_mean_all_except(label: &str, codes: &BTreeSet<&str>) -> bool {
+    // Codes are usually in capitals, so a label without lowercase letters is just a list, such as "BW BY".
+    let has_words = label.contains(char::is_lowercase);
+    has_words && label.split_whitespace().skip(1).any(|word| codes.contains(word))
 }
 
 fn countries_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> BTreeSet<String> {
@@ -372,31 +429,37 @@ fn find_nationwide_label<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> Option<
         return None;
     }
 
-    // A label is a real region if a row lists it beside another, or if a dropped row of it repeats a kept date. Of the
-    // remaining labels, suspect the one with the most dropped rows.
+    // Suspect the most frequent dropped label that is not known to be a real region.
     let real_regions = evident_regions(kept, dropped);
     let (label, row_count) = labels_most_frequent_first(dropped)
         .into_iter()
         .find(|(label, _)| !real_regions.contains(label))?;
 
-    // The user may have selected the nationwide label already, as in `--region 'BY,Alle Länder'`. Assume so if the kept
-    // rows have several labels, and one that may be nationwide has more rows than the suspect.
-    let kept_counts = labels_most_frequent_first(kept);
-    let is_nationwide_label_chosen = kept_counts.len() > 1
-        && kept_counts
-            .iter()
-            .any(|(chosen, count)| *count > row_count && !real_regions.contains(chosen));
-    if is_nationwide_label_chosen {
+    if is_nationwide_label_chosen(kept, &real_regions, row_count) {
         return None;
     }
 
     // A file that never lists two regions in one row may hold unrelated markets, which have no nationwide days.
     let has_related_regions = kept.iter().chain(dropped).any(|entry| entry.regions.len() > 1);
+    // Nationwide holidays usually outnumber those of a single region.
+    let has_many_rows = row_count >= NATIONWIDE_ROWS_MIN && row_count > kept.len();
     Some(SuspectedNationwideLabel {
         label,
         row_count,
-        has_strong_evidence: has_related_regions && row_count >= NATIONWIDE_ROWS_MIN && row_count > kept.len(),
+        has_strong_evidence: has_related_regions && has_many_rows,
     })
+}
+
+/// Whether the user seems to have chosen the nationwide label beside a region, as in `--region 'BY,Alle Länder'`.
+///
+/// A kept label is taken for the nationwide one if it is not among the `real_regions`, and has more rows than the best
+/// candidate among the dropped labels, which has `dropped_label_rows`.
+fn is_nationwide_label_chosen(kept: &[Entry], real_regions: &BTreeSet<&str>, dropped_label_rows: usize) -> bool {
+    let kept_labels = labels_most_frequent_first(kept);
+    kept_labels.len() > 1
+        && kept_labels
+            .iter()
+            .any(|(label, rows)| *rows > dropped_label_rows && !real_regions.contains(*label))
 }
 
 /// The labels that evidently name real regions. A label for "everywhere" would never be listed beside another, and

@@ -6,7 +6,8 @@ use crate::calendar::columns::{Row, is_meant_as_date};
 use crate::calendar::entry::{ImportFlags, read_date};
 use crate::calendar::words::{self, Column};
 
-/// Reads the data rows of a CSV file. The last line before them gives the headings, and earlier ones are titles.
+/// Reads the data rows of a CSV file. The last line before the data gives the headings. Earlier lines are titles, and
+/// are ignored. Any line before the data that has digits is noted in `skipped`.
 pub(super) fn read(text: &str, flags: &ImportFlags, skipped: &mut Vec<String>) -> Result<Vec<Row>, String> {
     let mut reader = csv::ReaderBuilder::new()
         .delimiter(guess_delimiter(text))
@@ -24,7 +25,8 @@ pub(super) fn read(text: &str, flags: &ImportFlags, skipped: &mut Vec<String>) -
         }
 
         let line = line_number(text, &record);
-        if !rows.is_empty() || is_data_row(&record, &headings, flags) {
+        let data_has_begun = !rows.is_empty();
+        if data_has_begun || is_data_row(&record, &headings, flags) {
             rows.push(Row {
                 file_position: format!("line {line}"),
                 cells: with_headings(&record, &headings),
@@ -38,6 +40,8 @@ pub(super) fn read(text: &str, flags: &ImportFlags, skipped: &mut Vec<String>) -
                 "line {line}: it has no date, such as 2027-01-05 (see --date-format)"
             ));
         }
+
+        // Take this line for the headings, until another line before the data replaces it.
         headings = record;
     }
     Ok(rows)

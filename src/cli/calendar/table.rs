@@ -24,14 +24,17 @@ pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, Stri
     let end = match flags.end {
         Some(end) => end,
         None if roles.keys().any(|heading| is_last_day_heading(heading)) => End::Inclusive,
-        None => infer_inclusive_end(&parsed_rows)?,
+        None => {
+            check_ends_are_inclusive(&parsed_rows)?;
+            End::Inclusive
+        }
     };
 
     let mut entries = Vec::new();
-    for (row, Row { file_position, .. }) in parsed_rows.into_iter().zip(rows) {
-        let row_entries = row
-            .entries(end)
-            .map_err(|reason| format!("{file_position}: {reason}"))?;
+    for (parsed_row, row) in parsed_rows.into_iter().zip(rows) {
+        let row_entries = parsed_row
+            .into_entries(end)
+            .map_err(|reason| format!("{}: {reason}", row.file_position))?;
         entries.extend(row_entries);
     }
     Ok(entries)
@@ -43,6 +46,7 @@ fn parse_rows(
     roles: &BTreeMap<&str, Column>,
     date_format: Option<&str>,
 ) -> Result<Vec<ParsedRow>, String> {
+    // Some tables mark their holidays in a column, as with an "x" under "Holiday".
     let holiday_heading = holiday_marker_heading(rows, roles);
     let table_has_region_column = roles
         .iter()
@@ -59,19 +63,13 @@ fn parse_rows(
         for (heading, cell) in cells {
             let role = roles[heading.as_str()];
             if role != Column::Ignored {
-                row.add(role, heading, cell, date_format)
+                row.add_cell(role, heading, cell, date_format)
                     .map_err(|reason| format!("{file_position}: {reason}"))?;
             }
         }
 
-        // If the table marks its holidays in a column, as with an "x" under "Holiday", a row without that mark may be
-        // an ordinary day. Empty cells are absent from `cells`.
-        let states_day_type = row.type_from_yes_no.is_some() || row.type_from_description.is_some();
-        if let Some(holiday_heading) = holiday_heading
-            && !states_day_type
-            && cells.iter().all(|(heading, _)| heading != holiday_heading)
-        {
-            row.entry.mark_unclear(&format!("no {holiday_heading}"));
+        if let Some(holiday_heading) = holiday_heading {
+            row.mark_unclear_if_no_holiday_mark(cells, holiday_heading);
         }
         parsed_rows.push(row);
     }
@@ -89,28 +87,45 @@ fn holiday_marker_heading<'r>(rows: &'r [Row], roles: &BTreeMap<&str, Column>) -
     None
 }
 
-/// Confirms that the table's end dates are inclusive. Fails and asks for `--end` at the first row that leaves it open.
-///
-/// A row that ends on its start date is inclusive in itself. Any other row needs a stated duration that fits. If it
-/// states none, the table's one-day holidays decide: more rows must end on their start date than on the day after.
-fn infer_inclusive_end(rows: &[ParsedRow]) -> Result<End, String> {
-    let spans = rows.iter().filter_map(|row| Some((row, row.start()?, row.end_date?)));
-    let distances = spans.clone().map(|(_, start, end)| (end.0 - start.0).get_days());
-    let same_day_ends = distances.clone().filter(|days| *days == 0).count();
-    let next_day_ends = distances.filter(|days| *days == 1).count();
+/// Checks that the table's end dates are the last day off, and not the day after it. If a row gives no evidence for
+/// that, fails and asks for `--end`.
+fn check_ends_are_inclusive(rows: &[ParsedRow]) -> Result<(), String> {
+    let one_day_rows_are_inclusive = one_day_holidays_end_on_start_date(rows);
 
-    for (row, start, end) in spans {
-        let inclusive_length = (end.0 - start.0).get_days() + 1;
-        let is_inclusive = match row.length {
-            Some(length) => i32::from(length) == inclusive_length,
-            None => same_day_ends > next_day_ends,
+    for row in rows {
+        let (Some(start), Some(end)) = (row.start(), row.end_date) else {
+            continue;
         };
-        if start != end && !is_inclusive {
+
+        let is_inclusive = match row.day_count {
+            // An exclusive end on the start date would leave no day at all.
+            _ if start == end => true,
+            // A stated duration settles it: "3 days" from 1 May to 3 May includes 3 May.
+            Some(day_count) => i32::from(day_count) == days_from(start, end) + 1,
+            // Otherwise, assume that the row is written like the table's one-day holidays.
+            None => one_day_rows_are_inclusive,
+        };
+        if !is_inclusive {
             return Err(end_question(&row.entry.file_position, start, end));
         }
     }
+    Ok(())
+}
 
-    Ok(End::Inclusive)
+/// Whether the table seems to write a one-day holiday as "1 May to 1 May", rather than as "1 May to 2 May". It does if
+/// more rows end on their start date than on the next day.
+fn one_day_holidays_end_on_start_date(rows: &[ParsedRow]) -> bool {
+    let days_to_end = rows
+        .iter()
+        .filter_map(|row| Some(days_from(row.start()?, row.end_date?)));
+    let same_day_ends = days_to_end.clone().filter(|days| *days == 0).count();
+    let next_day_ends = days_to_end.filter(|days| *days == 1).count();
+    same_day_ends > next_day_ends
+}
+
+/// The number of days from `start` to `end`, which is 0 for the same date.
+fn days_from(start: Date, end: Date) -> i32 {
+    (end.0 - start.0).get_days()
 }
 
 /// Whether a yes or no only confirms what is assumed anyway, as "nationwide: yes" and "half day: no" do.
@@ -161,10 +176,11 @@ struct ParsedRow {
     /// The row's dates, each with the kind of day that its column heading implies, if any.
     dates: Vec<(Date, Option<DayType>)>,
     /// The error for the first cell that looks like a date but cannot be parsed. Reported if the row has no valid date.
-    bad_date: Option<String>,
+    date_error: Option<String>,
     observed: Option<Date>,
     end_date: Option<Date>,
-    length: Option<u16>,
+    /// The holiday's duration in days, if the row states it.
+    day_count: Option<u16>,
     /// The kind of day according to a yes/no column, such as `is_holiday`.
     type_from_yes_no: Option<DayType>,
     /// The kind of day according to a descriptive cell, such as "public holiday".
@@ -180,9 +196,9 @@ impl ParsedRow {
     }
 
     /// Records one cell in the row, according to the role of its column.
-    fn add(&mut self, column: Column, heading: &str, cell: &str, date_format: Option<&str>) -> Result<(), String> {
-        // A text such as "7 days in all" is understood only in a column of durations. Elsewhere, keep it, so that the
-        // import can tell the user that those days would be missed.
+    fn add_cell(&mut self, column: Column, heading: &str, cell: &str, date_format: Option<&str>) -> Result<(), String> {
+        // A text such as "7 days in all" is parsed only in a column of durations. In any other column, save it as a
+        // remark, so that the import can tell the user about the days that it would miss.
         if words::mentions_duration_or_make_up_day(cell) && column != Column::DayCount {
             self.entry.remark = Some(cell.to_owned());
         }
@@ -194,76 +210,85 @@ impl ParsedRow {
         }
 
         let dates = dates_in(cell, date_format).unwrap_or_default();
-        if column == Column::EndDate {
-            // The end of a holiday of several days.
-            let [last_day] = dates[..] else {
-                return Err(unreadable_message(heading, cell));
-            };
-            self.end_date = Some(last_day);
-        } else if column == Column::ObservedDate && dates.len() == 1 {
-            // The day that is off instead of the holiday's nominal date.
-            self.observed = Some(dates[0]);
-        } else if column == Column::Name || dates.is_empty() {
-            // A name, a region, a number of days, a type of day, or free text.
-            self.add_undated(column, heading, cell, answer)?;
-        } else {
-            // A heading such as "Workdays" gives the kind of day of the dates below it.
-            let column_type = match column {
-                Column::MarksDaysAs(day_type) => Some(day_type),
-                _ => None,
-            };
-            self.dates.extend(dates.iter().map(|date| (*date, column_type)));
+        match (column, dates.as_slice()) {
+            (Column::EndDate, [date]) => self.end_date = Some(*date),
+            (Column::EndDate, _) => return Err(unreadable_message(heading, cell)),
+            (Column::ObservedDate, [date]) => self.observed = Some(*date),
+            // A name stays a name, even if it looks like a date.
+            (Column::Name, _) | (_, []) => self.add_undated(column, heading, cell, answer)?,
+            _ => self.add_dates(column, &dates),
         }
         Ok(())
     }
 
-    /// Records a name, or a cell that could not be parsed as a date. `answer` is its value if it says yes or no.
-    ///
-    /// A row that is marked as unclear stops the import, unless the user decides it with a flag.
+    /// Records the dates of one cell. A heading such as "Workdays" also gives their type of day.
+    fn add_dates(&mut self, column: Column, dates: &[Date]) {
+        let column_type = match column {
+            Column::MarksDaysAs(day_type) => Some(day_type),
+            _ => None,
+        };
+        self.dates.extend(dates.iter().map(|date| (*date, column_type)));
+    }
+
+    /// Marks the row as unclear if it has nothing under `holiday_heading`, the column in which the table marks its
+    /// holidays. Such a row may be an ordinary day, unless another cell states its type.
+    fn mark_unclear_if_no_holiday_mark(&mut self, cells: &[(String, String)], holiday_heading: &str) {
+        let states_day_type = self.type_from_yes_no.is_some() || self.type_from_description.is_some();
+        // Empty cells are absent from `cells`.
+        let has_mark = cells.iter().any(|(heading, _)| heading == holiday_heading);
+
+        if !states_day_type && !has_mark {
+            self.entry.mark_unclear(&format!("no {holiday_heading}"));
+        }
+    }
+
+    /// Records a cell that holds no date: a name, a region, a number of days, a type of day, or free text. `answer` is
+    /// the cell's value if it says yes or no.
     fn add_undated(&mut self, column: Column, heading: &str, cell: &str, answer: Option<bool>) -> Result<(), String> {
-        let label = format!("{heading}: {cell}");
         let has_digit = cell.contains(char::is_numeric);
 
         match column {
             // This column should have the date on which the holiday is observed, so a digit suggests a malformed date.
             Column::ObservedDate if has_digit => return Err(unreadable_message(heading, cell)),
             Column::DayCount if has_digit => match columns::length(cell) {
-                Some(days) => self.length = Some(days),
-                None => self.entry.mark_unclear(&label),
+                Some(days) => self.day_count = Some(days),
+                // The user has to decide a row whose duration cannot be read.
+                None => self.entry.mark_unclear(&format!("{heading}: {cell}")),
             },
             Column::Region if is_country(heading) => self.entry.country = Some(cell.to_owned()),
             Column::Region => self.entry.add_regions(cell),
             // Headings such as "Holiday", "Workday", "Public" and "Nationwide".
             Column::MarksDaysAs(_) | Column::IsPublic | Column::IsNational => {
-                self.add_day_type_cell(column, heading, cell, answer, label)?;
+                self.add_day_type_cell(column, heading, cell, answer)?;
             }
             _ => self.add_text(column, heading, cell),
         }
         Ok(())
     }
 
-    /// Parses an undated cell under a heading that asks about the type of day, such as "Holiday" or "Nationwide".
-    /// `answer` is its value if it says yes or no, and `label` is how messages quote it.
+    /// Records a cell under a heading that asks a question about the day, such as "Holiday" or "Nationwide". `answer`
+    /// is the cell's value if it says yes or no.
     ///
-    /// The caller has skipped the answers that confirm the default: "Nationwide: yes", "Public: yes" and "Half day:
-    /// no".
+    /// The caller has already skipped the answers that change nothing, such as "no" under "Half day".
     fn add_day_type_cell(
         &mut self,
         column: Column,
         heading: &str,
         cell: &str,
         answer: Option<bool>,
-        label: String,
     ) -> Result<(), String> {
+        // Messages and `--kind` refer to the row by this label.
+        let label = format!("{heading}: {cell}");
+
         match (column, answer) {
             (Column::IsNational, Some(false)) => self.refine_day_type(DayType::RegionalHoliday, &label),
-            // A holiday that is not public is an observance. Under "Half day", a closing time counts as a yes.
+            // A holiday that is not public is an observance. Any text under "Half day", such as "13:00", means yes.
             (Column::IsPublic, Some(false)) | (Column::MarksDaysAs(DayType::ObservanceOrHalfDay), _) => {
                 self.refine_day_type(DayType::ObservanceOrHalfDay, &label);
             }
             (Column::MarksDaysAs(day_type), Some(is_yes)) => self.add_yes_or_no(day_type, is_yes, label),
 
-            // The cell is neither a valid date nor an answer.
+            // The remaining cells say neither yes nor no. They hold a malformed date, a name, or something unknown.
             (Column::MarksDaysAs(_), None) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
                 return Err(not_a_date_message(cell));
             }
@@ -290,9 +315,9 @@ impl ParsedRow {
 
     /// Records a text as the row's name, as its kind of day, or else as unrecognised.
     fn add_text(&mut self, column: Column, heading: &str, cell: &str) {
-        // Keep this error in case the row turns out to have no valid date.
-        if self.bad_date.is_none() && is_meant_as_date(cell) {
-            self.bad_date = Some(not_a_date_message(cell));
+        // The text may be a malformed date. Save that error, to report it if the row has no valid date.
+        if self.date_error.is_none() && is_meant_as_date(cell) {
+            self.date_error = Some(not_a_date_message(cell));
         }
 
         match (column, words::day_type_of_comma_list(cell)) {
@@ -307,17 +332,20 @@ impl ParsedRow {
             }
             // An unknown term under a heading such as "Type" needs the user's decision.
             (Column::Kind, None) => self.entry.mark_unclear(cell),
-            // Keep unknown text, because a comparison with the other rows may show that it is a category. Prose needs
-            // more evidence for that than a column of short labels.
-            (_, None) => {
-                let field = if column == Column::Remark || cell.len() > LABEL_BYTES_MAX {
-                    Field::Prose(heading.to_owned())
-                } else {
-                    Field::Column(heading.to_owned())
-                };
-                self.entry.unrecognised_texts.push((field, cell.to_owned()));
-            }
+            (_, None) => self.add_unrecognised_text(column, heading, cell),
         }
+    }
+
+    /// Saves a text that the import does not understand. A later comparison with the other rows may show that it is a
+    /// category. A remark or a long text is saved as prose, which that comparison treats as weaker evidence.
+    fn add_unrecognised_text(&mut self, column: Column, heading: &str, cell: &str) {
+        let is_prose = column == Column::Remark || cell.len() > LABEL_BYTES_MAX;
+        let field = if is_prose {
+            Field::Prose(heading.to_owned())
+        } else {
+            Field::Column(heading.to_owned())
+        };
+        self.entry.unrecognised_texts.push((field, cell.to_owned()));
     }
 
     /// Records the row's kind of day. A restriction such as "half day" overrides "public holiday" in another cell.
@@ -338,7 +366,7 @@ impl ParsedRow {
     /// Converts the row into one entry for each of its dates. Only the start date gets the row's end or duration.
     ///
     /// `end` says whether an end date is inclusive.
-    fn entries(mut self, end: End) -> Result<Vec<Entry>, String> {
+    fn into_entries(mut self, end: End) -> Result<Vec<Entry>, String> {
         const NO_DATE: &str =
             "it has no date, such as 2027-01-05: remove it and any dated title above it, or pass --date-format";
 
@@ -347,14 +375,14 @@ impl ParsedRow {
             self.dates = vec![(observed, None)];
         }
         let Some(start) = self.start() else {
-            return Err(self.bad_date.unwrap_or_else(|| NO_DATE.to_owned()));
+            return Err(self.date_error.unwrap_or_else(|| NO_DATE.to_owned()));
         };
         if self.dates.len() > DATES_PER_ROW_MAX {
             return Err(format!("it has more than {DATES_PER_ROW_MAX} dates"));
         }
 
-        // A row with a country and no regions applies in that whole country, which is wrong for a regional holiday.
-        // Without the country, the import later asks the user about the row.
+        // A regional holiday that names only its country would apply in that whole country. Clear the country, so that
+        // the import asks the user about the row instead.
         if self.entry.regions.is_empty() && self.type_from_description == Some(DayType::RegionalHoliday) {
             self.entry.country = None;
         }
@@ -367,21 +395,26 @@ impl ParsedRow {
             } else {
                 first
             };
-            // If the row has only one date, a column heading such as "Holidays" does not make it a day off, because
-            // such lists often include other kinds of days.
-            let day_type = if self.dates.len() == 1 {
-                row_type.or(column_type.filter(|day_type| *day_type != DayType::DayOff))
-            } else {
-                column_type.or(row_type)
-            };
-
             entries.push(Entry {
                 spans: vec![(first, last)],
-                day_type,
+                day_type: self.type_of_date(row_type, column_type),
                 ..self.entry.clone()
             });
         }
         Ok(entries)
+    }
+
+    /// Chooses the type of one of the row's dates. `row_type` is what the row's other cells say, and `column_type` is
+    /// what the heading above that date says.
+    fn type_of_date(&self, row_type: Option<DayType>, column_type: Option<DayType>) -> Option<DayType> {
+        // Several dates in a row are told apart by their headings, such as "Holidays" and "Workdays".
+        if self.dates.len() != 1 {
+            return column_type.or(row_type);
+        }
+
+        // A plain list under "Holidays" often includes other kinds of days, so that heading does not prove a day off.
+        let trusted_column_type = column_type.filter(|day_type| *day_type != DayType::DayOff);
+        row_type.or(trusted_column_type)
     }
 
     /// Combines the row's yes/no columns with its description, which can restrict a holiday but not contradict it.
@@ -401,7 +434,7 @@ impl ParsedRow {
             Some(last) if end == End::Exclusive && last > start => Date(last.0.saturating_sub(1.day())),
             Some(last) => last,
             None => {
-                let further_days = i32::from(self.length.unwrap_or(1) - 1);
+                let further_days = i32::from(self.day_count.unwrap_or(1) - 1);
                 Date(start.0.saturating_add(further_days.days()))
             }
         }

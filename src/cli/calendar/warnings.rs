@@ -122,19 +122,21 @@ fn unrecognised_numeric_columns(entries: &[Entry]) -> Option<String> {
     )
 }
 
-/// Warns about whole years with hardly any holidays. Holiday libraries return such years when their data has run out.
+/// Warns about the years with hardly any holidays, among those that lie wholly between `first` and `last`. Holiday
+/// libraries return such years when their data has run out.
 fn years_without_data(dates: &Dates, first: Date, last: Date) -> Option<String> {
     let mut years = Vec::new();
-    for start in first.0.first_of_year().series(1.year()) {
-        let end = start.last_of_year();
-        if end > last.0 {
+    for year_start in first.0.first_of_year().series(1.year()) {
+        let year_end = year_start.last_of_year();
+        if year_end > last.0 {
             break;
         }
 
-        let days = dates.days.range(Date(start)..=Date(end));
-        let holidays = days.filter(|(_, (kind, _))| *kind == Kind::Holiday).count();
-        if start >= first.0 && holidays < YEARLY_HOLIDAYS_MIN {
-            years.push(start.year().to_string());
+        let days = dates.days.range(Date(year_start)..=Date(year_end));
+        let holiday_count = days.filter(|(_, (kind, _))| *kind == Kind::Holiday).count();
+        let is_whole_year = year_start >= first.0;
+        if is_whole_year && holiday_count < YEARLY_HOLIDAYS_MIN {
+            years.push(year_start.year().to_string());
         }
     }
 
@@ -165,28 +167,36 @@ fn uncovered_new_year(first: Date, last: Date) -> Option<String> {
     )
 }
 
-/// Warns about holidays that have no effect because they fall on the weekend, unless they are part of a longer one.
+/// Warns about holidays that have no effect because they fall on the weekend. Those within a holiday of several days
+/// are expected, and get no warning.
 fn holidays_on_weekends(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
     let (mut on_weekends, on_weekdays): (Vec<Date>, Vec<Date>) = dates
-        .of(Kind::Holiday)
+        .of_kind(Kind::Holiday)
         .partition(|date| weekend.contains(&date.0.weekday()));
     on_weekends.retain(|date| !is_in_longer_holiday(dates, *date, weekend));
 
-    // Only the start of a long list is shown, so begin with the dates that may really be workdays. A name that also
-    // occurs on a weekday is probably a real holiday, and goes last. Otherwise, later dates come first.
-    let name_of = |date: &Date| {
-        let (_, name) = &dates.days[date];
-        name
-    };
-    let weekday_names: BTreeSet<&String> = on_weekdays.iter().map(name_of).collect();
-    on_weekends.reverse();
-    on_weekends.sort_by_key(|date| weekday_names.contains(name_of(date)));
+    // Only the start of a long list is shown.
+    sort_likely_workdays_first(&mut on_weekends, &on_weekdays, dates);
 
     with_list(
         "these holidays fall on the weekend, so they have no effect; check for a missing substitute day, \
          or pass --kind NAME=workday if one is worked",
         on_weekends.into_iter().map(|date| describe(dates, date)),
     )
+}
+
+/// Reorders holidays that fall on the weekend, given in date order, so that those that may really be workdays come
+/// first. One that shares its name with a holiday on a weekday is probably a real holiday, and goes last.
+fn sort_likely_workdays_first(on_weekends: &mut [Date], on_weekdays: &[Date], dates: &Dates) {
+    let name_of = |date: &Date| {
+        let (_, name) = &dates.days[date];
+        name
+    };
+    let weekday_names: BTreeSet<&String> = on_weekdays.iter().map(name_of).collect();
+
+    // The sort is stable, so reversing first puts the latest dates first within each of the two groups.
+    on_weekends.reverse();
+    on_weekends.sort_by_key(|date| weekday_names.contains(name_of(date)));
 }
 
 /// Whether a holiday of the same name falls on a weekday next to the weekend of `date`.
@@ -201,7 +211,7 @@ fn is_in_longer_holiday(dates: &Dates, date: Date, weekend: &[Weekday]) -> bool 
 
 fn workdays_on_weekdays(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
     let on_weekdays = dates
-        .of(Kind::Workday)
+        .of_kind(Kind::Workday)
         .filter(|date| !weekend.contains(&date.0.weekday()));
 
     with_list(

@@ -169,27 +169,38 @@ pub(super) fn parts(name: &str) -> impl Iterator<Item = &str> {
         .flat_map(|part| part.split(" - "))
 }
 
-/// Finds the kind of day in a delimited part of a name, such as "(regional holiday)". A workday marker counts only on a
-/// weekend, because on other days it refers to another date.
+/// Finds the type of day that a part of a name states, as in "Epiphany (regional holiday)". `is_weekend` says whether
+/// the named date falls on the weekend.
 ///
-/// Returns `None` if no part has a marker, or if the parts disagree.
+/// Returns `None` if no part states a type, or if the parts disagree.
 pub(super) fn day_type_in_name(name: &str, is_weekend: bool) -> Option<DayType> {
-    // A part that ends in "work" marks a make-up workday, unless it is negated with 不.
-    let is_make_up =
-        |part: &str| ["补班", "補班", "上班"].iter().any(|end| part.ends_with(end)) && !part.contains('不');
-    let mut day_types = parts(name).filter_map(|part| day_type(part).or(is_make_up(part).then_some(DayType::Workday)));
-
+    let mut day_types = parts(name).filter_map(day_type_of_name_part);
     let first = day_types.next()?;
     if day_types.any(|other| other != first) {
         return None;
     }
 
-    // A name with a month (月) in it mentions a date, to which the marker may refer.
-    let names_a_month = name.contains('月');
-    if first == DayType::Workday && (!is_weekend || names_a_month) {
+    // Only a weekend day needs to be marked as a workday. On a weekday, or in a name that mentions a date with 月
+    // ("month"), such a marker probably refers to another day.
+    let may_refer_to_another_day = !is_weekend || name.contains('月');
+    if first == DayType::Workday && may_refer_to_another_day {
         return None;
     }
     Some(first)
+}
+
+/// The type of day that one part of a name states, either as a known word or as a Chinese phrase for a make-up workday.
+fn day_type_of_name_part(part: &str) -> Option<DayType> {
+    /// "Make-up work" in simplified and in traditional Chinese, and "go to work".
+    const WORK_ENDINGS: [&str; 3] = ["补班", "補班", "上班"];
+    const NEGATION: char = '不';
+
+    if let Some(known_type) = day_type(part) {
+        return Some(known_type);
+    }
+
+    let says_work = WORK_ENDINGS.iter().any(|ending| part.ends_with(ending)) && !part.contains(NEGATION);
+    says_work.then_some(DayType::Workday)
 }
 
 /// Whether a text mentions further days: a duration, as in `共7天` (seven days in all), or a make-up workday.

@@ -1,0 +1,194 @@
+//! Reads an event's type of day and its regions, which each publisher of iCalendar files labels differently. No I/O.
+
+use crate::calendar::entry::{Entry, Field};
+use crate::calendar::icalendar::{APPLE_DAY_TYPE, Event};
+use crate::calendar::words::{self, DayType};
+
+impl Event {
+    /// Builds an entry with the event's name, type of day and regions, but no dates.
+    pub(super) fn undated_entry(&self, is_apple_file: bool) -> Entry {
+        let description = self.text("DESCRIPTION");
+        let categories = self.text("CATEGORIES");
+        let thunderbird_regions = self.thunderbird_regions();
+        let labels = Labels {
+            description: &description,
+            headline: headline_of(&description),
+            category: category_with_day_type(&categories),
+            thunderbird_regions: thunderbird_regions.as_deref(),
+        };
+
+        let day_type = self.apple_day_type(is_apple_file).or_else(|| labels.day_type());
+        // An unrecognised label is usually just prose, except in Thunderbird's calendars.
+        let has_kind_label = day_type.is_some() || labels.is_from_thunderbird();
+
+        let mut entry = Entry {
+            file_position: format!("line {}", self.line),
+            names: vec![self.text("SUMMARY")],
+            day_type,
+            has_explicit_type: day_type.is_some(),
+            kind_label: has_kind_label.then(|| labels.kind_label().to_owned()),
+            unrecognised_texts: vec![
+                (Field::Prose("description".to_owned()), labels.headline.to_owned()),
+                (Field::Prose("categories".to_owned()), categories.clone()),
+            ],
+            ..Entry::default()
+        };
+        self.restrict_to_regions(&mut entry, labels.regions());
+
+        if day_type.is_none()
+            && let Some(phrase) = phrase_limiting_day_off(&description)
+        {
+            entry.mark_unclear(phrase);
+        }
+        entry
+    }
+
+    /// The event's type of day according to Apple's own property. `None` if the file is from another publisher.
+    fn apple_day_type(&self, is_apple_file: bool) -> Option<DayType> {
+        match self.get(APPLE_DAY_TYPE) {
+            Some("WORK-HOLIDAY") => Some(DayType::DayOff),
+            Some("ALTERNATE-WORKDAY") => Some(DayType::Workday),
+            // Apple marks every day off and every make-up workday, so its other events are mere observances.
+            _ if is_apple_file => Some(DayType::ObservanceOrHalfDay),
+            _ => None,
+        }
+    }
+
+    /// Restricts the event's entry to `regions`, which is a list such as "Bavaria, Saxony" or a count such as
+    /// "15 states".
+    fn restrict_to_regions(&self, entry: &mut Entry, regions: &str) {
+        let is_count = regions.starts_with(char::is_numeric);
+        if is_count && entry.day_type != Some(DayType::ObservanceOrHalfDay) {
+            // A count does not say which regions have the holiday. Label the entry with its name, so that the user can
+            // decide each such holiday separately with `--kind`.
+            entry.day_type = Some(DayType::RegionalHoliday);
+            entry.kind_label = Some(self.text("SUMMARY"));
+        } else {
+            entry.add_regions(regions);
+        }
+    }
+
+    /// The regions of an event from one of Thunderbird's holiday calendars. `None` for any other event.
+    fn thunderbird_regions(&self) -> Option<String> {
+        /// Bounds the work for a name with very many brackets.
+        const BRACKETS_TRIED_MAX: usize = 8;
+
+        let regions_in_id = self.regions_in_thunderbird_id()?;
+
+        // The id has no separators between regions, so prefer the same list in the name, as in "Epiphany (BW, BY)".
+        let name = self.text("SUMMARY");
+        for (bracket, _) in name.match_indices('(').take(BRACKETS_TRIED_MAX) {
+            if let Some(list) = name[bracket + 1..].strip_suffix(')')
+                && words::normalised(list) == words::normalised(regions_in_id)
+            {
+                return Some(list.to_uppercase());
+            }
+        }
+
+        // The code of a single region appears only in the id.
+        Some(regions_in_id.to_uppercase())
+    }
+
+    /// The last part of the event's id, if the event is from Thunderbird, whose ids have the form `HASH-YEAR-REGIONS`.
+    fn regions_in_thunderbird_id(&self) -> Option<&str> {
+        const HASH_LENGTH: usize = 32;
+
+        let (hash, year_and_regions) = self.get("UID")?.split_once('-')?;
+        if hash.len() != HASH_LENGTH || self.get("CATEGORIES") != Some("Holidays") {
+            return None;
+        }
+
+        let year = self.get("DTSTART")?.get(.."YYYY".len())?;
+        year_and_regions.strip_prefix(year)?.strip_prefix('-')
+    }
+}
+
+/// The texts of an event in which publishers state its type of day and its regions.
+struct Labels<'a> {
+    description: &'a str,
+    /// The start of the description, such as "Public holiday in Bavaria".
+    headline: &'a str,
+    /// The event's category that names a type of day, such as "Observance".
+    category: Option<&'a str>,
+    /// `None` unless the event is from one of Thunderbird's calendars.
+    thunderbird_regions: Option<&'a str>,
+}
+
+impl Labels<'_> {
+    fn is_from_thunderbird(&self) -> bool {
+        self.thunderbird_regions.is_some()
+    }
+
+    /// The file's own word for the type of day, such as "Public holiday". The user can refer to it with `--kind`.
+    fn kind_label(&self) -> &str {
+        self.category.unwrap_or(self.headline)
+    }
+
+    /// The regions in which the event applies, as the file writes them. Empty if it names none.
+    fn regions(&self) -> &str {
+        regions_in_headline(self.headline)
+            .or(self.thunderbird_regions)
+            .unwrap_or_default()
+    }
+
+    /// The type of day that the labels mean. `None` if they are not recognised.
+    fn day_type(&self) -> Option<DayType> {
+        const RELIGIONS: &str = "christian orthodox muslim hebrew hinduism";
+
+        if self.describes_observance() {
+            return Some(DayType::ObservanceOrHalfDay);
+        }
+        // Thunderbird's calendars list a religious feast only where it is a public holiday.
+        if self.is_from_thunderbird() && words::is_in(RELIGIONS, self.kind_label()) {
+            return Some(DayType::DayOff);
+        }
+        if self.category.is_none() && regions_in_headline(self.headline).is_some() {
+            return Some(DayType::RegionalHoliday);
+        }
+        words::day_type_of_comma_list(self.kind_label())
+    }
+
+    /// Whether the description says that the event is an observance, and not a day off.
+    fn describes_observance(&self) -> bool {
+        // Google's Chinese calendars label observances with a word that means "holiday" in other files. So look for the
+        // line that Google adds to each observance, which starts with "to hide".
+        const GOOGLE_HINT_ON_HIDING: &str = "\\n如需隐藏";
+
+        self.description.contains(GOOGLE_HINT_ON_HIDING) || self.headline.starts_with("Observance")
+    }
+}
+
+/// The start of a description, up to a dash or a line break: "Public holiday" for "Public holiday - Banks are closed".
+fn headline_of(description: &str) -> &str {
+    // iCalendar writes a line break as a backslash and an `n`.
+    let first_line = description.split("\\n").next().unwrap_or_default();
+    first_line.split(" -").next().unwrap_or_default()
+}
+
+/// Finds the first of the comma-separated `categories` that names a type of day. Those that mean a day off are ignored,
+/// because some files put "Holiday" on every event.
+fn category_with_day_type(categories: &str) -> Option<&str> {
+    categories
+        .split(',')
+        .find(|word| words::day_type(word).is_some_and(|day_type| day_type != DayType::DayOff))
+}
+
+/// The list of regions in a description such as "Public holiday in Bavaria, Saxony".
+fn regions_in_headline(headline: &str) -> Option<&str> {
+    ["Public holiday in", "Gesetzlicher Feiertag in", "Feiertag in"]
+        .iter()
+        .find_map(|start| headline.strip_prefix(start)?.strip_prefix([':', ' ']))
+}
+
+/// Finds a phrase which suggests that an event is not a day off everywhere.
+fn phrase_limiting_day_off(description: &str) -> Option<&'static str> {
+    let description = description.to_lowercase();
+    let phrases = [
+        "not a public holiday",
+        "not a national holiday",
+        "regional holiday",
+        "nur in ",
+        "nicht arbeitsfrei",
+    ];
+    phrases.into_iter().find(|phrase| description.contains(phrase))
+}
