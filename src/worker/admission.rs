@@ -18,7 +18,7 @@ use crate::request::{Refusal, RunRequest};
 use crate::run_store::{RunState, RunStore};
 use crate::runs::{ClaimResult, Worker};
 use crate::{command, parameters};
-use xcron_types::jobs::ReportStatus;
+use xcron_types::jobs::{ClaimedReport, ReportStatus};
 use xcron_types::limits::BODY_BYTES_MAX;
 use xcron_types::{json, webhook};
 
@@ -62,9 +62,8 @@ impl Worker {
         }
     }
 
-    /// Handles one HTTP request, and returns the response's status and text. For a new run, the response waits until
-    /// xcron has decided the worker's claim (its request to be the only one to execute the run), but not for the
-    /// command.
+    /// Handles a health check, a test call or a request to start a run, and returns the response's status and text.
+    /// For a new run, the response waits for xcron's permission to execute it, but not for the command.
     async fn handle(self: &Arc<Self>, request: Request<Incoming>) -> Result<(StatusCode, String), Refusal> {
         if let Some((status, text)) = self.respond_to_health_check(&request) {
             return Ok((status, text.to_owned()));
@@ -82,36 +81,16 @@ impl Worker {
 
         // The run executes in its own Tokio task, so a client that disconnects cannot leave it half started.
         let admission = self.with_run_store(|run_store| self.admit(run_store, &config, request))?;
-        let pending_claim = match admission {
-            Admission::Repeat(status, text) => return Ok((status, text.to_owned())),
-            Admission::New(pending_claim) => pending_claim,
-        };
-
-        // The claim is undecided if the time runs out, or if the run gives up and drops the channel.
-        let Ok(Ok(claim)) = timeout(RESPONSE_TIMEOUT, pending_claim).await else {
-            return Err(unavailable(CLAIM_UNDECIDED_TEXT));
-        };
-        let text = match claim {
-            ClaimResult::Won { .. } => "started",
-            // Respond with 202 although the command has not started. xcron has already assigned the run to this worker,
-            // and learns of the failure from the final report.
-            ClaimResult::WonButNotSaved(reason) => &format!("not started: {reason}"),
-            ClaimResult::Lost => "not started: another worker has the run, or it has ended",
-            // The setting `origins` lists the xcron nodes to which the worker sends its claims and reports.
-            ClaimResult::Refused(cause) => {
-                return Err(unavailable(&format!(
-                    "the worker's `origins` refuse the claim: {cause}"
-                )));
-            }
-        };
-        Ok((StatusCode::ACCEPTED, text.to_owned()))
+        match admission {
+            Admission::Repeat(status, text) => Ok((status, text.to_owned())),
+            Admission::New(pending_claim) => respond_when_claim_is_decided(pending_claim).await,
+        }
     }
 
-    /// Starts the requested run if there is capacity for it. xcron may send a run more than once, so a run that is in
-    /// progress or has succeeded is not started again.
+    /// Starts the requested run in the background, if there is capacity for it. `Admission::New` holds the channel
+    /// that tells whether xcron lets this worker execute the run.
     ///
-    /// A new run begins with a claim: the worker asks xcron for the sole right to execute it. `Admission::New` holds
-    /// the channel on which xcron's decision arrives.
+    /// xcron may send a run more than once, so a run that is in progress or has succeeded is not started again.
     fn admit(
         self: &Arc<Self>,
         run_store: &mut RunStore,
@@ -129,6 +108,7 @@ impl Worker {
 
         match run_state {
             RunState::Startable => {}
+            // xcron has not yet decided whether this worker may execute the run.
             RunState::Claiming => return Err(unavailable(CLAIM_UNDECIDED_TEXT)),
             RunState::Running => return Ok(Admission::Repeat(StatusCode::ACCEPTED, "already started")),
             RunState::Succeeded => return Ok(Admission::Repeat(StatusCode::OK, "already succeeded")),
@@ -142,7 +122,7 @@ impl Worker {
         self.check_capacity(run_store, config, &request.job)?;
         run_store.make_room_for_record(self.clock.wall_ms()).map_err(busy)?;
 
-        match self.begin(run_store, job, request) {
+        match self.start_run(run_store, job, request) {
             Ok(pending_claim) => Ok(Admission::New(pending_claim)),
             Err(cause) => Err(unavailable(&format!("the worker cannot save its state: {cause}"))),
         }
@@ -155,14 +135,13 @@ impl Worker {
         }
 
         let limit = config.concurrency;
-        let runs_of_all_jobs = run_store.running(None);
-        if runs_of_all_jobs >= limit {
+        if run_store.running_count() >= limit {
             return Err(busy(format!("the worker has reached its `concurrency` of {limit}")));
         }
 
         if let Some(job) = config.jobs.get(job_name)
             && let Some(limit) = job.concurrency
-            && run_store.running(Some(job_name)) >= limit
+            && run_store.running_count_of(job_name) >= limit
         {
             return Err(busy(format!(
                 "the job {job_name} has reached its `concurrency` of {limit}"
@@ -171,15 +150,15 @@ impl Worker {
         Ok(())
     }
 
-    /// Handles a test call (a trial callback that belongs to no run), and returns its result as the response. The
-    /// worker stores no run for it, and sends no reports to xcron. The command runs only if the job sets `test_calls`.
+    /// Handles a test call, with which a user tries out a task. The command runs only if the job has opted in. Its
+    /// result goes into the response, and the worker neither records a run nor reports to xcron.
     async fn handle_test_call(
         &self,
         config: &WorkerConfig,
         mut request: RunRequest,
     ) -> Result<(StatusCode, String), Refusal> {
         let job = find_job_and_add_parameters(config, &mut request)?;
-        if !job.takes_test_calls {
+        if !job.runs_on_test_calls {
             return Ok((
                 StatusCode::OK,
                 "the test call is valid; the command was not run".to_owned(),
@@ -187,6 +166,8 @@ impl Worker {
         }
 
         self.with_run_store(|run_store| self.check_capacity(run_store, config, &request.job))?;
+
+        // All test calls share one lock file, so only one of them runs at a time.
         let lock_path = config.state_directory.join("test.guard");
         let log_path = self.log_path(&request);
         if command::is_running(&lock_path) {
@@ -195,6 +176,8 @@ impl Worker {
 
         request.set_variable("XCRON_TEST", true);
         request.set_variable("XCRON_PROGRESS_FILE", "/dev/null");
+
+        // The response waits for the command, so limit the command to the time allowed for a response.
         let time_limit = job.timeout.unwrap_or(RESPONSE_TIMEOUT).min(RESPONSE_TIMEOUT);
         let stop = async {
             sleep(time_limit).await;
@@ -203,16 +186,46 @@ impl Worker {
 
         // Nobody watches the live output of a test call, so it goes to a channel without receivers.
         let report = command::run(job, request, &lock_path, log_path, &watch::Sender::default(), stop).await;
-
-        let status = if report.status == ReportStatus::Succeeded {
-            StatusCode::OK
-        } else {
-            StatusCode::INTERNAL_SERVER_ERROR
-        };
-        let message = report.message.unwrap_or_default();
-        let output = report.output.unwrap_or_default();
-        Ok((status, format!("{message}\n{output}")))
+        Ok(test_call_response(report))
     }
+}
+
+/// Waits for xcron to decide this worker's claim, its request to be the only one that executes a run. Returns the
+/// status and text of the response to the request that started the run.
+async fn respond_when_claim_is_decided(
+    pending_claim: oneshot::Receiver<ClaimResult>,
+) -> Result<(StatusCode, String), Refusal> {
+    // The claim is undecided if the time runs out, or if the run gives up and drops the channel.
+    let Ok(Ok(claim)) = timeout(RESPONSE_TIMEOUT, pending_claim).await else {
+        return Err(unavailable(CLAIM_UNDECIDED_TEXT));
+    };
+
+    let text = match claim {
+        ClaimResult::Won { .. } => "started",
+        // Respond with 202 although the command has not started. xcron has already assigned the run to this worker,
+        // and learns of the failure from the final report.
+        ClaimResult::WonButNotSaved(reason) => &format!("not started: {reason}"),
+        ClaimResult::Lost => "not started: another worker has the run, or it has ended",
+        // The setting `origins` lists the xcron nodes to which the worker sends its claims and reports.
+        ClaimResult::Refused(cause) => {
+            return Err(unavailable(&format!(
+                "the worker's `origins` refuse the claim: {cause}"
+            )));
+        }
+    };
+    Ok((StatusCode::ACCEPTED, text.to_owned()))
+}
+
+/// Turns the result of a test call's command into the status and text of the response.
+fn test_call_response(report: ClaimedReport) -> (StatusCode, String) {
+    let status = if report.status == ReportStatus::Succeeded {
+        StatusCode::OK
+    } else {
+        StatusCode::INTERNAL_SERVER_ERROR
+    };
+    let message = report.message.unwrap_or_default();
+    let output = report.output.unwrap_or_default();
+    (status, format!("{message}\n{output}"))
 }
 
 /// Finds the job that the request names, and adds that job's parameters to the request's environment variables.

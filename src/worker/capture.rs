@@ -134,7 +134,7 @@ impl Tail {
 pub(crate) struct CopyQueue {
     cleaner: Cleaner,
     open_line: Vec<u8>,
-    waiting: Vec<Vec<u8>>,
+    waiting_lines: Vec<Vec<u8>>,
     waiting_bytes: usize,
     dropped_lines: u64,
 }
@@ -162,25 +162,28 @@ impl CopyQueue {
             return;
         }
 
-        if self.waiting.len() < WAITING_LINES_MAX && self.waiting_bytes < WAITING_BYTES_MAX {
+        if self.waiting_lines.len() < WAITING_LINES_MAX && self.waiting_bytes < WAITING_BYTES_MAX {
             self.waiting_bytes += self.open_line.len();
-            self.waiting.push(self.open_line.clone());
+            self.waiting_lines.push(self.open_line.clone());
         } else {
             self.dropped_lines += 1;
         }
         self.open_line.clear();
     }
 
-    /// Empties the queue, and returns its lines with secrets redacted. Notes mark where output was cut or dropped.
+    /// Empties the queue, and returns its lines without newlines and with secrets redacted. A note in brackets is added
+    /// where a line was too long, and at the end if lines were dropped because the queue was full.
     pub(crate) fn take_lines(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
-        for bytes in self.waiting.drain(..) {
+        for bytes in self.waiting_lines.drain(..) {
             let text = self.cleaner.decode_to_plain_text(&bytes);
-            // A truncated line may end inside a secret. For a line with its newline, this is ordinary redaction.
+            // A line that was truncated may end in the first half of a secret, which must be hidden too.
             let mut line = self.cleaner.secrets.redact_unfinished(&text);
+
+            let is_at_length_limit = bytes.len() == COPIED_LINE_BYTES_MAX;
             if line.ends_with('\n') {
                 line.pop();
-            } else if bytes.len() == COPIED_LINE_BYTES_MAX {
+            } else if is_at_length_limit {
                 line += " [rest of line omitted]";
             }
             lines.push(line);

@@ -9,8 +9,11 @@ use crate::programs;
 use xcron_core::template::has_placeholder;
 
 impl WorkerConfig {
-    /// Lists what the jobs need and this machine lacks. These are not errors, because a file may be checked on another
-    /// machine, and because one broken job must not block the reload of all others.
+    /// Returns a warning for each thing that the jobs need but this machine lacks: environment variables, working
+    /// directories and programs.
+    ///
+    /// These are not errors, because the configuration may be meant for another machine, and because one broken job
+    /// must not block the reload of all others.
     pub fn machine_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if let Err(cause) = self.check_variables() {

@@ -26,7 +26,7 @@ use xcron_types::job_output::OutputUpdate;
 use xcron_types::jobs::{ClaimedReport, ReportRequest, ReportStatus};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const SURVIVORS: &str = "some of its processes cannot be killed";
+const SURVIVING_PROCESSES_TEXT: &str = "some of its processes cannot be killed";
 
 /// Runs a job's command and returns the final report. The command is terminated if this future is dropped, or if `stop`
 /// completes; the output of `stop` is the reason to report.
@@ -41,24 +41,7 @@ pub(crate) async fn run(
     live_output: &watch::Sender<OutputUpdate>,
     stop: impl Future<Output = String>,
 ) -> ClaimedReport {
-    let input = match &job.stdin {
-        Some(text) => text.clone().into_bytes(),
-        None => request.body.to_vec(),
-    };
-    let launch = Launch {
-        argv: job.argv.clone(),
-        environment: job.environment.clone().into_iter().chain(request.variables).collect(),
-        input,
-        kill_after: job.kill_after,
-        harmless_exit_codes: job.harmless_exit_codes.clone(),
-        copies_output: job.copies_output_to_worker_log,
-        log: output_log_path.into(),
-        // If the command writes a log file of its own, the new lines there count as output too.
-        followed_log: job.log_file.clone().map(Into::into),
-        // The guard records the command's process here, so that the worker can kill it if the guard dies.
-        identity: lock_path.with_extension("pid").into(),
-    };
-
+    let launch = build_launch(job, &request.body, request.variables, lock_path, output_log_path);
     let mut guard = match spawn_guard(&job.directory, lock_path) {
         Ok(guard) => guard,
         Err(cause) => {
@@ -76,7 +59,7 @@ pub(crate) async fn run(
     drop(guard_input.write_all(launch_line.as_bytes()).await);
 
     let mut wait_for_exit = pin!(read_until_exit(guard_output, &request.job, &request.id, live_output));
-    let (exit, reason) = tokio::select! {
+    let (exit, stop_reason) = tokio::select! {
         exit = &mut wait_for_exit => (exit, String::new()),
         reason = stop => {
             // Closing this pipe tells the guard to terminate the command.
@@ -86,18 +69,47 @@ pub(crate) async fn run(
     };
 
     if let Some(exit) = exit {
-        return final_report(exit, &reason);
+        return final_report(exit, &stop_reason);
     }
 
     // The guard died without reporting an exit, so the command may still be running unsupervised.
-    kill_session(&guard);
-    let mut report = end_unguarded(lock_path, "the command's guard process was killed").await;
+    kill_descendants(&guard);
+    let mut report = kill_orphans_and_report_in_doubt(lock_path, "the command's guard process was killed").await;
     report.output = non_empty(live_output.borrow().output.clone());
     report
 }
 
+/// Builds the instructions for the guard, the child process that runs and supervises a job's command.
+fn build_launch(
+    job: &Job,
+    request_body: &[u8],
+    request_variables: impl IntoIterator<Item = (String, String)>,
+    lock_path: &Path,
+    output_log_path: PathBuf,
+) -> Launch {
+    let input = match &job.stdin {
+        Some(text) => text.clone().into_bytes(),
+        None => request_body.to_vec(),
+    };
+    // The guard records the command's process here, so that the worker can kill it if the guard dies.
+    let pid_file = lock_path.with_extension("pid");
+
+    Launch {
+        argv: job.argv.clone(),
+        environment: job.environment.clone().into_iter().chain(request_variables).collect(),
+        input,
+        kill_after: job.kill_after,
+        harmless_exit_codes: job.harmless_exit_codes.clone(),
+        copies_output: job.copies_output_to_worker_log,
+        log: output_log_path.into(),
+        // If the command writes a log file of its own, the new lines there count as output too.
+        followed_log: job.log_file.clone().map(Into::into),
+        identity: pid_file.into(),
+    }
+}
+
 /// Kills a dead guard's descendants. The guard is not reaped yet, so its session id cannot have been reused.
-fn kill_session(guard: &Child) {
+fn kill_descendants(guard: &Child) {
     if let Some(id) = guard.id()
         && let Ok(id) = i32::try_from(id)
         && let Some(session) = Pid::from_raw(id)
@@ -110,10 +122,8 @@ fn non_empty(text: String) -> Option<String> {
     if text.is_empty() { None } else { Some(text) }
 }
 
-/// Reads the JSON lines from a guard, the child process that supervises a command, and returns the command's exit.
-/// `None` means that the guard has died.
-///
-/// Until then, each message may bring the latest tail of the output, for `live_output`, and lines for the worker's log.
+/// Reads the messages of a guard, the child process that supervises a command, and passes on the command's output.
+/// Returns how the command ended, or `None` if the guard has died without saying so.
 async fn read_until_exit(
     messages: ChildStdout,
     job: &str,
@@ -121,35 +131,36 @@ async fn read_until_exit(
     live_output: &watch::Sender<OutputUpdate>,
 ) -> Option<Exit> {
     let mut messages = BufReader::new(messages).lines();
-    loop {
-        let message = messages.next_line().await.ok()??;
-        let Ok(NewOutput {
-            live: latest_tail,
-            copied: lines_to_log,
-        }) = serde_json::from_str(&message)
-        else {
-            // The only other kind of message is the guard's last one, the `Exit`.
-            return serde_json::from_str(&message).ok();
-        };
+    while let Ok(Some(message)) = messages.next_line().await {
+        match serde_json::from_str::<NewOutput>(&message) {
+            Ok(output) => publish_output(output, job, id, live_output).await,
+            // The only other kind of message is the guard's last one.
+            Err(_) => return serde_json::from_str::<Exit>(&message).ok(),
+        }
+    }
+    None
+}
 
-        if let Some(update) = latest_tail {
-            live_output.send_replace(update);
-        }
-        for line in lines_to_log {
-            info!(job, id, "output: {line}");
-            // Heartbeats share this task, and must not wait for thousands of lines.
-            tokio::task::yield_now().await;
-        }
+/// Publishes the latest tail of a command's output on `live_output`, and writes its new lines to the worker's log.
+async fn publish_output(output: NewOutput, job: &str, id: &str, live_output: &watch::Sender<OutputUpdate>) {
+    if let Some(latest_tail) = output.live {
+        live_output.send_replace(latest_tail);
+    }
+
+    for line in output.copied {
+        info!(job, id, "output: {line}");
+        // Heartbeats share this Tokio task, and must not wait for thousands of lines.
+        tokio::task::yield_now().await;
     }
 }
 
 /// Kills what is left of a command whose guard has died, and returns the final report.
-async fn end_unguarded(lock: &Path, reason: &str) -> ClaimedReport {
+async fn kill_orphans_and_report_in_doubt(lock: &Path, reason: &str) -> ClaimedReport {
     let marker = format!("XCRON_PROGRESS_FILE={}", lock.with_extension("progress").display());
     if kill_orphans(&lock.with_extension("pid"), &marker).await {
         in_doubt(failure(reason.to_owned()))
     } else {
-        in_doubt(failure(format!("{reason}; {SURVIVORS}")))
+        in_doubt(failure(format!("{reason}; {SURVIVING_PROCESSES_TEXT}")))
     }
 }
 
@@ -182,7 +193,7 @@ pub(crate) async fn recover(lock: &Path) -> ClaimedReport {
 
     match serde_json::from_slice(&fs::read(lock).unwrap_or_default()) {
         Ok(exit) => final_report(exit, "terminated because the worker crashed during this run"),
-        Err(_) => end_unguarded(lock, "the worker or its machine crashed during this run").await,
+        Err(_) => kill_orphans_and_report_in_doubt(lock, "the worker or its machine crashed during this run").await,
     }
 }
 
@@ -199,7 +210,8 @@ fn in_doubt(mut report: ClaimedReport) -> ClaimedReport {
     report
 }
 
-/// Turns a command's exit into the final report. `stop_reason` is reported if the worker terminated the command.
+/// Turns a command's exit into the final report: a success, a failure, or a failure that is marked as in doubt because
+/// the work may have been done. `stop_reason` is reported if the worker terminated the command.
 fn final_report(exit: Exit, stop_reason: &str) -> ClaimedReport {
     let mut report = failure(describe_exit(&exit, stop_reason));
     report.output = non_empty(exit.output);
@@ -208,9 +220,11 @@ fn final_report(exit: Exit, stop_reason: &str) -> ClaimedReport {
     // A job can list nonzero codes that count as success in its `harmless_exit_codes`.
     let is_success = exit.is_harmless || status.is_some_and(|status| status.success());
 
-    // The result is unknown if some of the command's processes could not be killed. It is also unknown after our
-    // SIGTERM, when exit code 0 can mean "finished the work" or "stopped cleanly".
-    if exit.has_survivors || (is_success && exit.was_terminated) {
+    // After our SIGTERM, exit code 0 can mean either "finished the work" or "stopped cleanly".
+    let is_ambiguous_success = is_success && exit.was_terminated;
+    // Processes that could not be killed may still be doing the work.
+    let may_still_be_working = exit.has_survivors;
+    if may_still_be_working || is_ambiguous_success {
         return in_doubt(report);
     }
 
@@ -238,8 +252,9 @@ fn describe_exit(exit: &Exit, stop_reason: &str) -> String {
         parts.push(format!("killed by signal {signal}"));
     }
 
+    // The status is missing if the command could not be killed, or else because it never started.
     if exit.has_survivors {
-        parts.push(SURVIVORS.to_owned());
+        parts.push(SURVIVING_PROCESSES_TEXT.to_owned());
     } else if status.is_none() {
         parts.push("cannot start the command".to_owned());
     }

@@ -37,7 +37,7 @@ const SECRET_VARIABLE: &str = "WEBHOOK_SECRET";
 const SECRET_PREFIX: &str = "whsec_";
 /// The environment variables that every command inherits from the worker. Others may hold secrets, so they are
 /// withheld unless `pass_environment` names them.
-const INHERITED: [&str; 7] = ["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "TZ", "USER"];
+const ALWAYS_INHERITED_VARIABLES: [&str; 7] = ["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "TZ", "USER"];
 
 /// Builds a TLS configuration that trusts the system's certificates, and those in the given PEM file.
 pub type TlsFactory = fn(Option<&Path>) -> anyhow::Result<rustls::ClientConfig>;
@@ -81,7 +81,7 @@ pub(crate) struct Job {
     /// Grace period between SIGTERM and SIGKILL when the command is terminated.
     pub(crate) kill_after: Duration,
     pub(crate) parameters: BTreeMap<String, Pattern>,
-    pub(crate) takes_test_calls: bool,
+    pub(crate) runs_on_test_calls: bool,
     /// The exit codes that count as success, besides 0.
     pub(crate) harmless_exit_codes: Vec<i32>,
     /// Whether the command's output also goes to the worker's own log.
@@ -198,7 +198,7 @@ fn read_text(path: &Path) -> anyhow::Result<String> {
         anyhow::bail!("{name} is larger than {WORKER_CONFIG_BYTES_MAX} bytes");
     }
 
-    // The comment syntax only says where invalid UTF-8 is tolerated. Comments are not removed.
+    // Invalid UTF-8 is tolerated inside comments, so the decoder needs to know the comment syntax.
     text_file::decode(&bytes, Comments::Trailing).with_context(|| format!("cannot read {name}"))
 }
 
@@ -227,17 +227,9 @@ impl Parser<'_> {
         let line_text = self.text.lines().nth(line_number - 1).unwrap_or_default();
         let key = quotable_key(line_text);
 
-        let hint = if line_text.contains('\u{a0}') {
-            "; the line has a no-break space (U+00A0)"
-        } else if line_text.starts_with("```") {
-            "; remove the Markdown fence"
-        } else if key == Some("command") {
-            r#"; write command = ["program", "argument"], or shell = "a line for the shell""#
-        } else {
-            ""
-        };
+        let hint = syntax_hint(line_text, key);
 
-        // The message may quote the offending value.
+        // The parser's message may quote the offending value, so replace it if that value is a secret.
         let message = if error.message().contains(SECRET_PREFIX) {
             "a secret is not expected here"
         } else {
@@ -268,10 +260,11 @@ impl Parser<'_> {
         Ok(*count.get_ref())
     }
 
-    /// Parses all jobs. Each starts with the environment that the top of the file defines.
+    /// Parses all jobs. They share a base environment: a few of the worker's own variables, such as `PATH`, and those
+    /// that the top level of the file sets.
     fn jobs(&self, file: &Document) -> anyhow::Result<BTreeMap<String, Job>> {
         let mut environment = BTreeMap::new();
-        for name in INHERITED {
+        for name in ALWAYS_INHERITED_VARIABLES {
             if let Some(value) = (self.worker_variable)(name) {
                 environment.insert(name.to_owned(), value);
             }
@@ -342,7 +335,7 @@ impl Parser<'_> {
 
         let mut origins = Vec::new();
         for text in list.get_ref() {
-            let Some(origin) = origin(text.get_ref()) else {
+            let Some(origin) = parse_origin(text.get_ref()) else {
                 let reason = "must have only a scheme, a host and a port, such as http://127.0.0.1:8000";
                 return Err(self.error(text.span(), "origins", reason));
             };
@@ -383,8 +376,9 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Applies the settings `environment` and `pass_environment` of one table: adds the variables `explicitly_set`, and
-    /// copies `inherited_names` from the worker's own environment. Fails for a name that is in both.
+    /// Adds variables to a command's environment. `explicitly_set` is the setting `environment`, with names and values.
+    /// `inherited_names` is the setting `pass_environment`, whose values come from the worker's own environment.
+    /// Fails if a name is in both.
     fn extend_environment(
         &self,
         command_environment: &mut BTreeMap<String, String>,
@@ -450,8 +444,9 @@ impl Parser<'_> {
             let error = |reason: &str| self.error(key.span(), &field, reason);
             self.check_variable_name(key, &field)?;
 
-            let is_reserved =
-                name.starts_with("XCRON_") || name.starts_with("WEBHOOK_") || INHERITED.contains(&name.as_str());
+            let is_reserved = name.starts_with("XCRON_")
+                || name.starts_with("WEBHOOK_")
+                || ALWAYS_INHERITED_VARIABLES.contains(&name.as_str());
             if is_reserved || environment.contains_key(name) {
                 return Err(error("would replace a variable of the worker or of `environment`"));
             }
@@ -466,11 +461,12 @@ impl Parser<'_> {
         Ok(parameters)
     }
 
-    /// Returns a job's program and arguments, from either its `command` or its `shell`.
+    /// Returns a job's program and arguments, from either its `command` or its `shell`. `job_name` and `job_field`,
+    /// such as `jobs.backup`, locate the job in error messages.
     fn argv(
         &self,
-        name: &Spanned<String>,
-        field: &str,
+        job_name: &Spanned<String>,
+        job_field: &str,
         table: &JobTable,
         environment: &BTreeMap<String, String>,
     ) -> anyhow::Result<Vec<String>> {
@@ -481,7 +477,7 @@ impl Parser<'_> {
                 let argv = vec![shell.to_owned(), "-c".to_owned(), line.get_ref().clone()];
                 ("shell", line.span(), argv)
             }
-            _ => return Err(self.error(name.span(), field, "must have either `command` or `shell`")),
+            _ => return Err(self.error(job_name.span(), job_field, "must have either `command` or `shell`")),
         };
 
         let is_blank_line = matches!(&table.shell, Some(line) if line.get_ref().trim().is_empty());
@@ -489,14 +485,14 @@ impl Parser<'_> {
         let has_zero_byte = argv.iter().any(|word| word.contains('\0'));
         if is_blank_line || lacks_program || has_zero_byte {
             let reason = "must not be empty or contain a zero byte";
-            return Err(self.error(span, &format!("{field}.{key}"), reason));
+            return Err(self.error(span, &format!("{job_field}.{key}"), reason));
         }
 
         Ok(argv)
     }
 
-    /// Validates one `[jobs.NAME]` table. `environment` holds the variables that all jobs share, and the job adds its
-    /// own.
+    /// Validates one `[jobs.NAME]` table and builds its job. `environment` holds the variables that all jobs share, to
+    /// which the job adds its own.
     fn job(
         &self,
         name: &Spanned<String>,
@@ -521,7 +517,7 @@ impl Parser<'_> {
         Ok(Job {
             argv,
             parameters: self.parameters(&field, &table.parameters, &environment)?,
-            takes_test_calls: table.test_calls,
+            runs_on_test_calls: table.test_calls,
             harmless_exit_codes: self.harmless_exit_codes(&field, &table.harmless_exit_codes)?,
             copies_output_to_worker_log,
             log_file: table.log_file.as_deref().map(|path| self.resolve_path(path)),
@@ -533,6 +529,20 @@ impl Parser<'_> {
             timeout: table.timeout.as_ref().map(|timeout| (*timeout.get_ref()).into()),
             kill_after: table.kill_after.map_or(DEFAULT_KILL_AFTER, Into::into),
         })
+    }
+}
+
+/// Returns a hint to append to the syntax error for a line of TOML that assigns `key`. The hint is empty unless the
+/// line has a common mistake.
+fn syntax_hint(line: &str, key: Option<&str>) -> &'static str {
+    if line.contains('\u{a0}') {
+        "; the line has a no-break space (U+00A0)"
+    } else if line.starts_with("```") {
+        "; remove the Markdown fence"
+    } else if key == Some("command") {
+        r#"; write command = ["program", "argument"], or shell = "a line for the shell""#
+    } else {
+        ""
     }
 }
 
@@ -563,7 +573,7 @@ fn is_variable_name(name: &str) -> bool {
 }
 
 /// Parses an HTTP or HTTPS origin. Returns `None` if the URL is invalid or has more than a scheme, a host and a port.
-fn origin(text: &str) -> Option<String> {
+fn parse_origin(text: &str) -> Option<String> {
     let url = Url::parse(text).ok()?;
     let origin = url.origin().ascii_serialization();
     let is_bare = url.as_str().strip_suffix('/') == Some(&origin);

@@ -72,20 +72,23 @@ impl Decoder {
     }
 }
 
-/// Whether a line is UTF-8, perhaps with some damage, and not GBK that forms UTF-8 characters by accident.
+/// Guesses whether a line is UTF-8, possibly damaged, rather than the Chinese encoding GBK. Validation alone cannot
+/// tell, because GBK bytes often form valid UTF-8 characters by accident.
 fn looks_like_utf8(line: &[u8]) -> bool {
     let invalid_sequences = line.utf8_chunks().filter(|chunk| !chunk.invalid().is_empty()).count();
     let characters = line.utf8_chunks().flat_map(|chunk| chunk.valid().chars());
     let non_ascii: Vec<_> = characters.filter(|c| !c.is_ascii()).collect();
 
-    // GBK often forms two-byte characters, but rarely longer ones.
-    if non_ascii.iter().filter(|c| c.len_utf8() > 2).count() > invalid_sequences {
+    // GBK rarely forms UTF-8 characters of three or four bytes by accident.
+    let long_characters = non_ascii.iter().filter(|c| c.len_utf8() > 2).count();
+    if long_characters > invalid_sequences {
         return true;
     }
 
-    // Common Chinese characters in GBK have none of these bytes, whereas Cyrillic or Greek text in UTF-8 has many. Such
-    // a line counts as UTF-8 if less than a third of its non-ASCII sequences are damaged.
-    if line.iter().any(|byte| (0x80..=0xa0).contains(byte)) {
+    // These bytes are frequent in Cyrillic or Greek UTF-8, but common Chinese characters in GBK do not use them.
+    let has_byte_unusual_in_gbk = line.iter().any(|byte| (0x80..=0xa0).contains(byte));
+    if has_byte_unusual_in_gbk {
+        // Tolerate some damage, as long as valid characters outnumber it by more than two to one.
         return non_ascii.len() > 2 * invalid_sequences;
     }
 

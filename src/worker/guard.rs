@@ -81,38 +81,17 @@ pub fn run() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The main function of the guard, the process that supervises one command for the worker. Reads a `Launch` from
-/// standard input, runs its command, and sends the `Exit` to the worker and to the lock file. Returns an error only if
-/// the command has not been started.
-///
-/// The lock file is inherited, already locked, as standard error. A restarted worker waits for its release, and then
-/// reads the `Exit` from it.
+/// The main function of the guard, the process that supervises one command for the worker. Reads the command from
+/// standard input, runs it, and reports its output and its exit. Returns an error only if the command has not started.
 async fn guard() -> io::Result<()> {
-    // Lead a new session and adopt orphaned descendants, so that all of the command's processes can be found later.
-    setsid()?;
-    // Other systems have no subreapers, so the worker refuses to start there.
-    #[cfg(target_os = "linux")]
-    rustix::process::set_child_subreaper(Some(getpid()))?;
+    become_supervisor()?;
+    let launch = read_launch()?;
+    let stop = notify_when_stdin_closes()?;
 
-    // Ignore signals meant for the worker, by installing handlers that do nothing. Tokio keeps a handler installed
-    // after its `Signal` is dropped, and the command does not inherit handlers.
-    for kind in [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::terminate()] {
-        drop(signal(kind)?);
-    }
-
-    let mut line = String::new();
-    io::stdin().read_line(&mut line)?;
-    let launch: Launch = serde_json::from_str(&line)?;
-
-    // The worker writes nothing more, so the next read returns only when it closes the pipe or dies.
-    let (stop_sender, stop) = oneshot::channel();
-    std::thread::Builder::new().spawn(move || stop_sender.send(io::stdin().read_line(&mut line)))?;
-
-    // The relay keeps the tail of the output, redacts the secrets of the environment from it, and streams it to the
-    // worker. With `copies_output`, it also sends each line for the worker's own log.
+    // The command's output goes both to the worker, through the relay, and to a log file.
     let relay = Relay::start(io::stdout(), &launch.environment, launch.copies_output)?;
     let mut log = LogFile::create(launch.log.as_ref());
-    let mut capture = |bytes: &[u8]| {
+    let capture = |bytes: &[u8]| {
         relay.push(bytes);
         log.push(bytes);
     };
@@ -127,39 +106,14 @@ async fn guard() -> io::Result<()> {
     let mut tree = ProcessTree::spawn(launch, output_writer)?;
 
     let wait_for_exit = async {
-        let exit = tree.finish(stop).await;
+        let exit = tree.wait_or_terminate(stop).await;
         if let Some(follower) = follower {
             follower.finish().await;
         }
         exit
     };
-    let capture_forever = async {
-        read_all(&mut output, &mut capture).await;
-        std::future::pending().await
-    };
-    let mut exit = tokio::select! {
-        exit = wait_for_exit => exit,
-        never = capture_forever => never,
-    };
-
-    // Read the bytes that are already in the pipe without a timeout, so that a slow machine loses no output.
-    let buffered_bytes = rustix::io::ioctl_fionread(&output).unwrap_or(0);
-    read_all((&mut output).take(buffered_bytes), &mut capture).await;
-    drop(timeout(LATE_OUTPUT_TIMEOUT, read_all(&mut output, &mut capture)).await);
-
-    // A command that a signal has killed, or that the guard has told to stop, may have written half a secret. That
-    // needs stricter redaction.
-    let lacks_exit_code = exit.status.and_then(exit_code).is_none();
-    exit.output = if lacks_exit_code || exit.was_terminated {
-        relay.tail.lock().unfinished_text()
-    } else {
-        relay.tail.lock().text()
-    };
-    exit.log_error = log.close().err().map(|cause| cause.to_string());
-    save_exit_and_release_lock(&exit);
-
-    relay.finish();
-    write_line(io::stdout(), &exit);
+    let exit = capture_output_until(wait_for_exit, &mut output, capture).await;
+    report_exit(exit, relay, log);
 
     // Keep draining the pipe. Closing it would kill a background process that still writes to it.
     tokio::select! {
@@ -170,7 +124,84 @@ async fn guard() -> io::Result<()> {
     Ok(())
 }
 
-/// Writes the exit to the lock file (standard error), and unlocks that file.
+/// Prepares this process to supervise a command. It leads a new session and adopts orphaned descendants, so that all
+/// of the command's processes can be found later. It also ignores the signals that are meant for the worker.
+fn become_supervisor() -> io::Result<()> {
+    setsid()?;
+    // Only Linux has subreapers, which adopt orphans. The worker refuses to start on other systems.
+    #[cfg(target_os = "linux")]
+    rustix::process::set_child_subreaper(Some(getpid()))?;
+
+    // Install handlers that do nothing. Tokio keeps a handler installed after its `Signal` is dropped, and the command
+    // does not inherit handlers.
+    for kind in [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::terminate()] {
+        drop(signal(kind)?);
+    }
+    Ok(())
+}
+
+/// Reads the description of the command to run, which the worker sends as one line of JSON on standard input.
+fn read_launch() -> io::Result<Launch> {
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    Ok(serde_json::from_str(&line)?)
+}
+
+/// Returns a channel that completes when the worker closes this process's standard input, or dies.
+fn notify_when_stdin_closes() -> io::Result<oneshot::Receiver<io::Result<usize>>> {
+    let (sender, receiver) = oneshot::channel();
+    // The worker writes nothing after its first line, so this read blocks until the pipe closes.
+    std::thread::Builder::new().spawn(move || sender.send(io::stdin().read_line(&mut String::new())))?;
+    Ok(receiver)
+}
+
+/// Passes a command's `output` to `capture` until `wait_for_exit` completes, and returns the exit. Also captures the
+/// output that arrives shortly after the exit.
+async fn capture_output_until(
+    wait_for_exit: impl Future<Output = Exit>,
+    output: &mut pipe::Receiver,
+    mut capture: impl FnMut(&[u8]),
+) -> Exit {
+    // The command may close its output long before it exits, so the end of the output must not end the wait.
+    let capture_forever = async {
+        read_all(&mut *output, &mut capture).await;
+        std::future::pending().await
+    };
+    let exit = tokio::select! {
+        exit = wait_for_exit => exit,
+        never = capture_forever => never,
+    };
+
+    // Read the bytes that are already in the pipe without a timeout, so that a slow machine loses no output.
+    let buffered_bytes = rustix::io::ioctl_fionread(&*output).unwrap_or(0);
+    read_all((&mut *output).take(buffered_bytes), &mut capture).await;
+
+    // Further output needs a timeout, because a background process may keep the pipe open forever.
+    drop(timeout(LATE_OUTPUT_TIMEOUT, read_all(&mut *output, &mut capture)).await);
+    exit
+}
+
+/// Adds the tail of the command's output and any logging error to `exit`, and sends it to the worker. First saves it in
+/// the lock file, from which a restarted worker reads it.
+fn report_exit(mut exit: Exit, relay: Relay, log: LogFile) {
+    // An interrupted command may have written only half of a secret, which must be hidden too.
+    let lacks_exit_code = exit.status.and_then(exit_code).is_none();
+    let was_interrupted = lacks_exit_code || exit.was_terminated;
+    exit.output = if was_interrupted {
+        relay.tail.lock().unfinished_text()
+    } else {
+        relay.tail.lock().text()
+    };
+    exit.log_error = log.close().err().map(|cause| cause.to_string());
+    save_exit_and_release_lock(&exit);
+
+    // The exit must be the last message to the worker, so send the remaining output first.
+    relay.finish();
+    write_line(io::stdout(), &exit);
+}
+
+/// Writes the exit to the lock file, and unlocks it. The guard inherits that file, already locked, as standard error.
+/// A restarted worker waits for its release, and then reads the exit from it.
 fn save_exit_and_release_lock(exit: &Exit) {
     write_line(io::stderr(), exit);
     let _ = flock(io::stderr(), FlockOperation::Unlock);
@@ -190,8 +221,9 @@ async fn read_all(mut pipe: impl AsyncRead + Unpin, mut capture: impl FnMut(&[u8
 /// The command's process and all its descendants.
 struct ProcessTree {
     command: Pid,
-    status: Option<i32>,
-    is_gone: bool,
+    /// The raw status from `wait`, once the command itself has exited.
+    exit_status: Option<i32>,
+    have_all_exited: bool,
     kill_after: Duration,
     harmless_exit_codes: Vec<i32>,
     child_exits: unix::Signal,
@@ -207,7 +239,7 @@ impl ProcessTree {
         std::thread::Builder::new().spawn(move || stdin_writer.write_all(&launch.input))?;
 
         // Going through the shell gives a clear error for a missing program, and runs scripts without `#!`. `"$@"`
-        // passes the arguments on without interpreting them.
+        // passes the arguments on without interpreting them, and "xcron" is the shell's `$0` in error messages.
         let child = Command::new(DEFAULT_SHELL)
             .args(["-c", r#"exec "$@""#, "xcron"])
             .args(launch.argv)
@@ -225,8 +257,8 @@ impl ProcessTree {
 
         Ok(Self {
             command: Pid::from_child(&child),
-            status: None,
-            is_gone: false,
+            exit_status: None,
+            have_all_exited: false,
             kill_after: launch.kill_after,
             harmless_exit_codes: launch.harmless_exit_codes,
             child_exits,
@@ -237,28 +269,29 @@ impl ProcessTree {
     ///
     /// As under cron, the background processes of a successful command keep running. After any other exit they are
     /// terminated, because the command may be run again.
-    async fn finish(&mut self, stop: impl Future) -> Exit {
+    async fn wait_or_terminate(&mut self, stop: impl Future) -> Exit {
         tokio::select! {
-            () = self.reap_until(|tree| tree.status.is_some()) => {}
+            () = self.reap_until(|tree| tree.exit_status.is_some()) => {}
             // Check once more, without blocking, in case the command has just exited by itself.
             _ = stop => self.reap_exited_children(),
         }
 
         // Without an exit status, `stop` came first and the command is still running.
-        let was_terminated = self.status.is_none();
-        let has_survivors = match self.status {
-            // The job's `harmless_exit_codes` count as success too.
-            Some(status) if status == 0 || self.has_harmless_exit_code() => false,
-            // Helpers of a failed command, such as `tee`, get a moment to finish first.
-            Some(_) => {
-                let have_all_ended = self.is_gone_within(LATE_OUTPUT_TIMEOUT).await || self.try_terminate_all().await;
-                !have_all_ended
-            }
-            None => !self.try_terminate_all().await,
+        let was_terminated = self.exit_status.is_none();
+        // A job can list nonzero codes that count as success in its `harmless_exit_codes`.
+        let has_succeeded = self.exit_status == Some(0) || self.has_harmless_exit_code();
+
+        // Survivors are processes that had to be terminated, but could not be.
+        let has_survivors = if has_succeeded {
+            false
+        } else if was_terminated {
+            !self.try_terminate_all().await
+        } else {
+            !self.try_end_leftover_processes().await
         };
 
         Exit {
-            status: self.status,
+            status: self.exit_status,
             is_harmless: self.has_harmless_exit_code(),
             was_terminated,
             has_survivors,
@@ -267,8 +300,17 @@ impl ProcessTree {
     }
 
     fn has_harmless_exit_code(&self) -> bool {
-        let code = self.status.and_then(exit_code);
+        let code = self.exit_status.and_then(exit_code);
         code.is_some_and(|code| self.harmless_exit_codes.contains(&code))
+    }
+
+    /// Ends the processes that a failed command has left behind, and returns whether all have ended. They first get a
+    /// moment to finish by themselves, because a helper such as `tee` may still be writing output.
+    async fn try_end_leftover_processes(&mut self) -> bool {
+        if self.all_exit_within(LATE_OUTPUT_TIMEOUT).await {
+            return true;
+        }
+        self.try_terminate_all().await
     }
 
     /// Sends SIGTERM to all processes, and SIGKILL after the grace period. Returns whether every process has ended.
@@ -278,7 +320,7 @@ impl ProcessTree {
 
         let mut grace_period = self.kill_after;
         for _ in 0..KILLS_MAX {
-            if self.is_gone_within(grace_period).await {
+            if self.all_exit_within(grace_period).await {
                 return true;
             }
             self.signal(&[Signal::KILL]);
@@ -289,7 +331,7 @@ impl ProcessTree {
 
     fn signal(&self, signals: &[Signal]) {
         // Use the command's process id only until the command is reaped; after that, the id may be reused.
-        let command = if self.status.is_none() {
+        let command = if self.exit_status.is_none() {
             Some(self.command)
         } else {
             None
@@ -297,8 +339,10 @@ impl ProcessTree {
         signal_descendants(getpid(), command, signals);
     }
 
-    async fn is_gone_within(&mut self, limit: Duration) -> bool {
-        timeout(limit, self.reap_until(|tree| tree.is_gone)).await.is_ok()
+    async fn all_exit_within(&mut self, limit: Duration) -> bool {
+        timeout(limit, self.reap_until(|tree| tree.have_all_exited))
+            .await
+            .is_ok()
     }
 
     async fn reap_until(&mut self, condition: impl Fn(&Self) -> bool) {
@@ -309,13 +353,13 @@ impl ProcessTree {
         }
     }
 
-    /// Reaps the children that have exited, and sets `is_gone` if none is left. Orphans are reparented to the guard, so
-    /// a guard without children has no descendants.
+    /// Reaps the children that have exited, and sets `have_all_exited` if none is left. Orphans are reparented to the
+    /// guard, so a guard without children has no descendants.
     fn reap_exited_children(&mut self) {
-        self.is_gone = loop {
+        self.have_all_exited = loop {
             match wait(WaitOptions::NOHANG) {
-                Ok(Some((pid, status))) if pid == self.command && self.status.is_none() => {
-                    self.status = Some(status.as_raw());
+                Ok(Some((pid, status))) if pid == self.command && self.exit_status.is_none() => {
+                    self.exit_status = Some(status.as_raw());
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => break false,

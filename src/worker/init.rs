@@ -28,11 +28,12 @@ pub fn run() -> anyhow::Result<ExitCode> {
         if !status.success() {
             // The worker may have crashed. Each command has a supervising process, its guard, which now needs time to
             // stop the command and record the result.
-            drop(timeout(GUARDS_TIMEOUT, reap_all(&mut child_exits)).await);
+            wait_for_children(&mut child_exits, GUARDS_TIMEOUT).await;
         }
 
+        // The kernel kills all other processes when process 1 exits, so let them end cleanly first.
         terminate_all_other_processes();
-        drop(timeout(BACKGROUND_TIMEOUT, reap_all(&mut child_exits)).await);
+        wait_for_children(&mut child_exits, BACKGROUND_TIMEOUT).await;
         anyhow::Ok(status)
     })?;
 
@@ -68,12 +69,18 @@ async fn supervise_worker(child_exits: &mut unix::Signal) -> anyhow::Result<Exit
             _ = child_exits.recv() => continue,
             _ = terminate.recv() => Signal::TERM,
             _ = interrupt.recv() => Signal::INT,
-            // An image can inherit SIGQUIT as its stop signal from a base image such as nginx's.
+            // Treat SIGQUIT as a normal stop, because base images such as nginx's make it their stop signal.
             _ = quit.recv() => Signal::TERM,
             _ = hangup.recv() => Signal::HUP,
         };
+        // Ignore errors: if the worker has just exited, the next iteration reaps it.
         let _ = kill_process(worker, forwarded);
     }
+}
+
+/// Waits until all child processes have exited, or until `limit` has passed.
+async fn wait_for_children(child_exits: &mut unix::Signal, limit: Duration) {
+    drop(timeout(limit, reap_all(child_exits)).await);
 }
 
 /// Reaps children until none is left.

@@ -29,6 +29,7 @@ mod request;
 mod run_store;
 mod runs;
 mod secrets;
+mod timing;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -103,11 +104,12 @@ impl WorkerService {
 
         loop {
             tokio::select! {
-                _ = self.hangup.recv() => {}
+                _ = self.hangup.recv() => {
+                    if let Err(cause) = load_config().and_then(|config| reload(&worker, config)) {
+                        error!("configuration not reloaded; the previous one stays in use: {cause:#}");
+                    }
+                }
                 () = self.stop_signals.next() => break,
-            }
-            if let Err(cause) = load_config().and_then(|config| reload(&worker, config)) {
-                error!("configuration not reloaded; the previous one stays in use: {cause:#}");
             }
         }
 
@@ -149,6 +151,7 @@ async fn accept_connections(listener: TcpListener, worker: Arc<Worker>) {
 
     while let Ok(permit) = permits.clone().acquire_owned().await {
         let Ok((stream, _)) = listener.accept().await else {
+            // The process may be out of file descriptors, so pause before trying again.
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
@@ -200,15 +203,15 @@ async fn drain(worker: &Worker, signals: &mut StopSignals) {
     let grace_period = worker.config().stop_timeout;
     info!("stopping: waiting up to {grace_period:?} for running jobs; another signal terminates them");
     tokio::select! {
-        () = worker.until(RunStore::is_idle) => {}
+        () = worker.wait_until(RunStore::is_idle) => {}
         () = sleep(grace_period) => {}
         () = signals.next_ignoring_quick_repeats() => {}
     }
 
     worker.terminate_commands();
-    worker.until(RunStore::is_idle).await;
+    worker.wait_until(RunStore::is_idle).await;
 
-    let all_reported = worker.until(|run_store| run_store.unsettled().next().is_none());
+    let all_reported = worker.wait_until(RunStore::are_all_reported);
     if timeout(LAST_REPORTS_TIMEOUT, all_reported).await.is_err() {
         warn!("some results are not reported yet; they will be sent after the next start");
     }

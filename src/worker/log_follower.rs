@@ -20,37 +20,39 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_BYTES_MAX: u64 = 1 << 20;
 /// How many bytes before the read position are compared, to notice that the file was rewritten or rotated.
 const COMPARED_BYTES: u64 = 256;
-const SKIPPED_MARK: &[u8] = b"\n[output omitted]\n";
+const OMISSION_NOTE: &[u8] = b"\n[output omitted]\n";
 
 pub(crate) struct LogFollower {
     /// Dropping this sender makes the thread read for the last time.
-    running: mpsc::Sender<()>,
+    stop_on_drop: mpsc::Sender<()>,
     finished: oneshot::Receiver<()>,
 }
 
 impl LogFollower {
-    /// Notes where the file ends now, and copies everything after that to `output`.
+    /// Starts a thread that copies everything appended to the file from now on to `output`, like `tail -f`.
     pub(crate) async fn start(path: PathBuf, output: PipeWriter) -> io::Result<Self> {
-        // No message is sent on this channel: dropping `running` tells the thread to stop.
-        let (running, stopped) = mpsc::channel();
-        let (report_start, started) = oneshot::channel();
-        let (report_finish, finished) = oneshot::channel();
+        // No message is sent on this channel: dropping the sender tells the thread to stop.
+        let (stop_on_drop, stopped) = mpsc::channel();
+        let (started_sender, started) = oneshot::channel();
+        let (finished_sender, finished) = oneshot::channel();
 
         std::thread::Builder::new().spawn(move || {
             let cursor = Cursor::at_end(path);
-            let _ = report_start.send(());
+            let _ = started_sender.send(());
+
+            // An error means that `output` cannot be written, so there is nowhere to report it.
             drop(follow(cursor, output, &stopped));
-            report_finish.send(())
+            finished_sender.send(())
         })?;
 
         // Wait until the thread has found the file's end, but go on if the file system hangs.
         drop(timeout(READ_TIMEOUT, started).await);
-        Ok(Self { running, finished })
+        Ok(Self { stop_on_drop, finished })
     }
 
     /// Copies the rest of the file. The caller must keep reading the pipe meanwhile.
     pub(crate) async fn finish(self) {
-        drop(self.running);
+        drop(self.stop_on_drop);
         drop(timeout(READ_TIMEOUT, self.finished).await);
     }
 }
@@ -111,14 +113,17 @@ impl Cursor {
         self.preceding = bytes_before(file, offset, COMPARED_BYTES).unwrap_or_default();
     }
 
-    /// Returns the bytes that were added since the last read. If there are more than `READ_BYTES_MAX`, returns only the
-    /// last of them, after `SKIPPED_MARK`.
+    /// Whether the file was rewritten or rotated, judging by whether the bytes just before the cursor have changed.
+    fn was_rewritten(&self, file: &File) -> bool {
+        let preceding = bytes_before(file, self.offset, COMPARED_BYTES);
+        !preceding.is_ok_and(|bytes| bytes == self.preceding)
+    }
+
+    /// Returns the bytes that were added to the file since the last read, and moves the cursor past them. If there are
+    /// more than `READ_BYTES_MAX`, the older ones are replaced by a note.
     fn read_new(&mut self) -> io::Result<Vec<u8>> {
         let file = self.open()?;
-
-        // If the bytes before the cursor have changed, the file was rewritten or rotated.
-        let preceding = bytes_before(&file, self.offset, COMPARED_BYTES);
-        if !preceding.is_ok_and(|bytes| bytes == self.preceding) {
+        if self.was_rewritten(&file) {
             self.move_to(&file, 0);
         }
 
@@ -126,14 +131,14 @@ impl Cursor {
         let added_bytes = end.saturating_sub(self.offset);
         let mut bytes = bytes_before(&file, end, added_bytes.min(READ_BYTES_MAX))?;
         if added_bytes > READ_BYTES_MAX {
-            // Drop the partial line, in which half of a secret could not be recognised.
+            // Drop the partial first line. It may start inside a secret, which redaction would then miss.
             let line_start = bytes.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            bytes = [SKIPPED_MARK, &bytes[line_start..]].concat();
+            bytes = [OMISSION_NOTE, &bytes[line_start..]].concat();
         }
 
         if added_bytes > 0 {
             self.move_to(&file, end);
-            // `read_last` needs this time only to detect a rewrite when no new bytes were ever seen.
+            // The old modification time only serves to detect a rewrite with identical content, which this is not.
             self.mtime_before_command = None;
         }
         Ok(bytes)

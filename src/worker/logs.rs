@@ -61,28 +61,29 @@ fn append(file: &mut File, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)
 }
 
-/// Deletes the oldest log files that exceed the limits on age, count or total size. `unsettled_ids` are the runs that
-/// are unfinished or not reported yet; their logs are always kept.
-pub(crate) fn prune(state_directory: &Path, now_ms: u64, unsettled_ids: &[String]) {
+/// Deletes the oldest log files that exceed the limits on age, count or total size. Always keeps the logs of
+/// `unreported_ids`, the runs whose result has not been reported to xcron yet.
+pub(crate) fn prune(state_directory: &Path, now_ms: u64, unreported_ids: &[String]) {
     let Ok(entries) = fs::read_dir(state_directory.join(DIRECTORY)) else {
         return;
     };
     let mut logs: Vec<_> = entries
         .flatten()
-        .filter_map(|entry| ClosedLog::from_entry(&entry, unsettled_ids))
+        .filter_map(|entry| PrunableLog::from_entry(&entry, unreported_ids))
         .collect();
     logs.sort_unstable();
 
-    // Go from the newest log to the oldest, so that the oldest ones exceed the limits.
     let cutoff_secs = now_ms.saturating_sub(WORKER_REMEMBERED_MS) / 1_000;
     let mut total_bytes = 0;
-    for (newer_logs, log) in logs.iter().rev().enumerate() {
+    let newest_first = logs.iter().rev();
+    for (index, log) in newest_first.enumerate() {
         total_bytes += log.bytes;
-        if log.sent_secs >= cutoff_secs && newer_logs < WORKER_REMEMBERED_MAX && total_bytes <= TOTAL_BYTES_MAX {
-            continue;
-        }
 
-        if let Err(error) = fs::remove_file(&log.path) {
+        let is_too_old = log.sent_secs < cutoff_secs;
+        let exceeds_limits = index >= WORKER_REMEMBERED_MAX || total_bytes > TOTAL_BYTES_MAX;
+        if (is_too_old || exceeds_limits)
+            && let Err(error) = fs::remove_file(&log.path)
+        {
             warn!(%error, "cannot delete {}", log.path.display());
         }
     }
@@ -90,19 +91,19 @@ pub(crate) fn prune(state_directory: &Path, now_ms: u64, unsettled_ids: &[String
 
 /// The log of a run that has been reported. The order of the fields sorts older logs first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct ClosedLog {
+struct PrunableLog {
     sent_secs: u64,
     bytes: u64,
     path: PathBuf,
 }
 
-impl ClosedLog {
-    /// Returns `None` if the file is not a log, or if its run is among the `open` ones.
-    fn from_entry(entry: &fs::DirEntry, open: &[String]) -> Option<Self> {
+impl PrunableLog {
+    /// Returns `None` if the file is not a log, or if its run is among `unreported_ids`.
+    fn from_entry(entry: &fs::DirEntry, unreported_ids: &[String]) -> Option<Self> {
         let name = entry.file_name();
         let stem = name.to_str()?.strip_suffix(".log")?;
         let (sent_secs, id) = stem.split_once('-')?;
-        if open.iter().any(|open_id| open_id == id) {
+        if unreported_ids.iter().any(|unreported| unreported == id) {
             return None;
         }
 

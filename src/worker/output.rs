@@ -23,7 +23,8 @@ pub(crate) fn message_with_log(text: &str, log: Option<&str>) -> String {
     message(&format!("{}{log}", &text[..text.floor_char_boundary(room)]))
 }
 
-/// Builds a heartbeat from the last line of a progress file. `None` if the file is missing, unreadable or empty.
+/// Builds a heartbeat from the last line of a progress file. `cleaner` decodes the text and redacts its secrets.
+/// `None` if the file is missing, unreadable or empty.
 pub(crate) fn read_progress(path: &Path, cleaner: &mut Cleaner) -> Option<ReportRequest> {
     // Accept only a regular file, because opening a named pipe would block.
     let metadata = path.metadata().ok()?;
@@ -39,11 +40,11 @@ pub(crate) fn read_progress(path: &Path, cleaner: &mut Cleaner) -> Option<Report
 
     let text = cleaner.clean(&bytes);
     let last_line = text.trim().lines().next_back()?;
-    Some(progress(last_line))
+    Some(parse_progress(last_line))
 }
 
 /// Parses a progress line such as `40% copying` into a heartbeat. The percentage and the message are both optional.
-fn progress(line: &str) -> ReportRequest {
+fn parse_progress(line: &str) -> ReportRequest {
     let mut heartbeat = ReportRequest::new(ReportStatus::Running);
     let mut text = line.trim();
 
@@ -73,7 +74,7 @@ mod tests {
             ("140% of the plan", None, Some("140% of the plan")),
             ("NaN% done", None, Some("NaN% done")),
         ] {
-            let report = progress(line);
+            let report = parse_progress(line);
             assert_eq!((report.progress, report.message.as_deref()), (fraction, text));
         }
     }

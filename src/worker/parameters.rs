@@ -56,18 +56,11 @@ impl Pattern {
         })
     }
 
-    /// Checks a member of the request's body against the pattern, and returns its value as text.
-    fn check(&self, member: Option<&RawValue>) -> Result<String, String> {
-        let json = member.ok_or("is missing from the body")?.get();
-
-        // Pass numbers and booleans on as written, so that no digit is lost to rounding. The first character rules out
-        // the other JSON types: a string, an array, an object and `null`.
-        let is_number_or_boolean = !json.starts_with(['"', '[', '{', 'n']);
-        let value = if is_number_or_boolean {
-            json.to_owned()
-        } else {
-            serde_json::from_str::<String>(json).map_err(|_| "must be a string, a number or a boolean")?
-        };
+    /// Returns the value of a field of the request's JSON body as text, if the whole value matches this pattern. The
+    /// error says what is wrong with the field, such as "is missing from the body".
+    fn validate(&self, field: Option<&RawValue>) -> Result<String, String> {
+        let json = field.ok_or("is missing from the body")?.get();
+        let value = scalar_as_text(json).ok_or("must be a string, a number or a boolean")?;
         if value.len() > VALUE_BYTES_MAX || value.contains('\0') {
             return Err(format!("must have at most {VALUE_BYTES_MAX} bytes, and no zero byte"));
         }
@@ -80,6 +73,17 @@ impl Pattern {
     }
 }
 
+/// Converts a JSON string, number or boolean to plain text. `None` for an array, an object or `null`.
+fn scalar_as_text(json: &str) -> Option<String> {
+    // Strings, arrays, objects and `null` can be recognised by their first character.
+    let is_number_or_boolean = !json.starts_with(['"', '[', '{', 'n']);
+    if is_number_or_boolean {
+        // Keep the value as written, so that no digit is lost to rounding.
+        return Some(json.to_owned());
+    }
+    serde_json::from_str::<String>(json).ok()
+}
+
 /// Extracts the declared parameters from a request body, as names and values of environment variables. Errors never
 /// quote a value, which may be a secret.
 pub(crate) fn variables(parameters: &BTreeMap<String, Pattern>, body: &[u8]) -> Result<Vec<(String, String)>, String> {
@@ -87,7 +91,7 @@ pub(crate) fn variables(parameters: &BTreeMap<String, Pattern>, body: &[u8]) -> 
 
     let mut variables = Vec::new();
     for (name, pattern) in parameters {
-        match pattern.check(members.get(name).copied()) {
+        match pattern.validate(members.get(name).copied()) {
             Ok(value) => variables.push((name.clone(), value)),
             Err(reason) => return Err(format!("the parameter `{name}` {reason}")),
         }

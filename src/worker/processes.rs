@@ -37,8 +37,9 @@ impl Process {
         let stat = String::from_utf8_lossy(&stat);
 
         // The program name in parentheses can contain any bytes, so parse from the last `)`.
-        let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        // These are the fields 3 to 22 in proc_pid_stat(5), from `state` to `starttime`.
+        let (_, after_name) = stat.rsplit_once(')')?;
+        let fields: Vec<_> = after_name.split_whitespace().collect();
+        // The first 20 fields after the name run from `state` to `starttime`; see proc_pid_stat(5).
         let &[state, parent, group, session, .., threads, _, started] = fields.get(..20)? else {
             return None;
         };
@@ -66,6 +67,11 @@ impl Process {
         self.id == other.id && self.started == other.started
     }
 
+    /// The id of the process group. `None` if it is not positive: a process that is exiting can show a group of -1.
+    fn valid_group(&self) -> Option<Pid> {
+        Pid::from_raw(self.group.max(0))
+    }
+
     fn has_environment_variable(&self, assignment: &str) -> bool {
         let environment = fs::read(format!("/proc/{}/environ", self.id)).unwrap_or_default();
         environment
@@ -76,7 +82,7 @@ impl Process {
 
 /// Moves the processes for which `is_root` holds out of `others`, with their descendants. Parents come first, so that a
 /// script is signalled before it can continue with its next line.
-fn take_trees(others: &mut Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
+fn remove_with_descendants(others: &mut Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
     let mut taken: Vec<_> = others.extract_if(.., |process| is_root(process)).collect();
     let mut next = 0;
     while let Some(parent) = taken.get(next).copied() {
@@ -88,16 +94,18 @@ fn take_trees(others: &mut Vec<Process>, is_root: impl Fn(&Process) -> bool) -> 
     taken
 }
 
-/// Signals every process that descends from `guard`, a command's supervising process, or is in its session. Whole
-/// groups are signalled, to also reach processes that are being forked.
+/// Sends `signals` to every process that descends from `guard`, a command's supervising process, or is in its session.
+/// Whole process groups are signalled, to also reach processes that are being forked.
 ///
-/// `command_group` comes first, so that a script cannot go on to its next line when its child dies. The guard's own
-/// group is spared, because a living guard still has to report the result.
+/// The guard's own group is spared, because a living guard still has to report the result.
 pub(crate) fn signal_descendants(guard: Pid, command_group: Option<Pid>, signals: &[Signal]) {
+    let is_in_guard_session = |process: &Process| process.session == guard.as_raw_pid();
+    let descendants = remove_with_descendants(&mut Process::all(), is_in_guard_session);
+
+    // Signal the command's own group first, so that a script cannot go on to its next line when its child dies.
     let mut groups = Vec::from_iter(command_group);
-    for process in take_trees(&mut Process::all(), |process| process.session == guard.as_raw_pid()) {
-        // A process that is exiting can show a group of -1.
-        if let Some(group) = Pid::from_raw(process.group.max(0))
+    for process in descendants {
+        if let Some(group) = process.valid_group()
             && group != guard
             && !groups.contains(&group)
         {
@@ -154,6 +162,7 @@ pub(crate) async fn kill_orphans(pid_file: &Path, marker_variable: &str) -> bool
     // Search again after each round, because a process may have forked before it was killed.
     for _ in 0..KILLS_MAX {
         orphans = block_in_place(|| find_orphans(&orphans, session, marker_variable));
+        // A zombie has ended, although it is still listed.
         if orphans.iter().all(|orphan| orphan.is_zombie) {
             return true;
         }
@@ -171,18 +180,18 @@ pub(crate) async fn kill_orphans(pid_file: &Path, marker_variable: &str) -> bool
 /// A process belongs to the command if it is already `known`, has inherited the run's `marker_variable` (`NAME=value`),
 /// or is in the Unix `session` in which the command was started.
 fn find_orphans(known: &[Process], session: Option<i32>, marker_variable: &str) -> Vec<Process> {
-    // Spare this worker and its jobs: the worker has the marker too if the command has restarted it.
-    let mut others = Process::all();
-    take_trees(&mut others, |process| process.id == getpid().as_raw_pid());
+    // Exclude this worker and its descendants. If the command has restarted the worker, they have the marker too.
+    let mut candidates = Process::all();
+    remove_with_descendants(&mut candidates, |process| process.id == getpid().as_raw_pid());
 
-    let mut orphans = take_trees(&mut others, |process| {
+    let mut orphans = remove_with_descendants(&mut candidates, |process| {
         known.iter().any(|known| process.is(known)) || process.has_environment_variable(marker_variable)
     });
 
-    // An unrelated session may have reused the id, unless one of the command's processes is still in the session.
+    // Session ids are reused, so trust the id only if one of the command's processes is still in that session.
     let is_in_session = |process: &Process| Some(process.session) == session;
     if orphans.iter().any(is_in_session) {
-        orphans.extend(take_trees(&mut others, is_in_session));
+        orphans.extend(remove_with_descendants(&mut candidates, is_in_session));
     }
     orphans
 }

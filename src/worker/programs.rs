@@ -15,7 +15,7 @@ use crate::config::{DEFAULT_SHELL, Job};
 /// Characters from which on a script cannot be split without a real shell parser.
 const QUOTES_AND_COMPLEX_SYNTAX: [char; 11] = ['\'', '"', '`', '$', '\\', '(', '{', '<', '#', '*', '?'];
 /// Shell builtins that affect neither whether later commands run, nor how they are found.
-const PLAIN_BUILTINS: [&str; 6] = ["echo", "exec", "printf", "set", "true", "umask"];
+const HARMLESS_BUILTINS: [&str; 6] = ["echo", "exec", "printf", "set", "true", "umask"];
 /// Programs that run the command in their arguments.
 const WRAPPERS: [&str; 7] = ["env", "exec", "flock", "ionice", "nice", "nohup", "timeout"];
 const SHELLS: [&str; 5] = ["ash", "bash", "dash", "sh", "zsh"];
@@ -34,6 +34,14 @@ pub(crate) fn problems(job: &Job) -> Vec<String> {
     checker.problems
 }
 
+/// Whether the commands that follow a checked command can be checked too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NextStep {
+    Continue,
+    /// The command may change how later programs are found, or whether they run at all.
+    StopChecking,
+}
+
 struct ProgramChecker<'j> {
     job: &'j Job,
     /// The working directory, which a script's `cd` changes.
@@ -47,69 +55,60 @@ impl ProgramChecker<'_> {
     /// Records a problem for each program in a shell script that cannot be started. Only the simple commands at the
     /// start of the script are checked: in `backup && upload "$FILE"; tidy`, those are `backup` and `upload`.
     fn check_script(&mut self, script: &str) {
-        // Keep only the whole words before the first character that needs a shell parser, such as `"` or `$`.
-        // Separators and output redirections are simple enough to be handled below.
-        let mut plain = script;
-        if let Some((start, _)) = script.split_once(QUOTES_AND_COMPLEX_SYNTAX) {
-            plain = start.trim_end_matches(|c: char| !c.is_whitespace());
-        }
-        if script[plain.len()..].starts_with("()") {
-            // The last word names a function that the script defines.
+        let Some(simple_part) = simple_prefix(script) else {
             return;
-        }
+        };
 
-        // Make each redirection start a word with `>`, so that its `&` or `|` does not end the command.
-        let plain = plain
-            .replace(">&", ">")
-            .replace("&>", " >")
-            .replace(">|", ">")
-            .replace('>', " >");
-
-        for command in plain.split([';', '&', '|', '\n']) {
+        for command in normalise_redirections(simple_part).split([';', '&', '|', '\n']) {
             let mut words: Vec<_> = command.split_whitespace().collect();
             if let Some(redirection) = words.iter().position(|word| word.starts_with('>')) {
                 words.truncate(redirection);
             }
 
             // After a command such as `export` or `PATH=…`, it is unknown how the shell finds the later programs.
-            let can_continue = self.check_command(&words);
-            if !can_continue {
+            let next_step = self.check_command(&words);
+            if next_step == NextStep::StopChecking {
                 return;
             }
         }
     }
 
     /// Checks one command, and returns whether the commands after it can be checked too.
-    fn check_command(&mut self, words: &[&str]) -> bool {
+    fn check_command(&mut self, words: &[&str]) -> NextStep {
         match words {
-            [] => true,
+            [] => NextStep::Continue,
             ["cd", directory] => {
                 self.directory = self.resolve_path(directory);
-                self.directory.is_dir()
+                if self.directory.is_dir() {
+                    NextStep::Continue
+                } else {
+                    NextStep::StopChecking
+                }
             }
-            [first, ..] if first.starts_with("PATH=") => false,
+            [first, ..] if first.starts_with("PATH=") => NextStep::StopChecking,
             [first, rest @ ..] if first.contains('=') => self.check_command(rest),
             [program, arguments @ ..] => self.check_program(program, arguments),
         }
     }
 
     /// Records a problem if `program` cannot be started, and also checks the command inside a wrapper such as `nice` or
-    /// `sh -c`. Returns whether later commands can be checked too, regardless of any problem with this one.
-    fn check_program(&mut self, program: &str, arguments: &[&str]) -> bool {
+    /// `sh -c`. Returns whether the script's later commands can be checked too.
+    fn check_program(&mut self, program: &str, arguments: &[&str]) -> NextStep {
         let Some(location) = self.look_up(program) else {
             self.problems.push(format!("{program} is not in the job's PATH"));
-            return true;
+            return NextStep::Continue;
         };
 
         let path = self.resolve_path(&location);
+        // For a shell builtin, the lookup returns a bare name instead of a path.
         let is_builtin = !location.contains('/');
         // A builtin such as `export` or `exit` may change how later commands are found, or whether they run.
-        if is_builtin && !PLAIN_BUILTINS.contains(&program) {
-            return false;
+        if is_builtin && !HARMLESS_BUILTINS.contains(&program) {
+            return NextStep::StopChecking;
         }
-        if !is_builtin && let Some(problem) = file_problem(&path) {
+        if !is_builtin && let Some(problem) = why_not_executable(&path) {
             self.problems.push(format!("{program} {problem}"));
-            return true;
+            return NextStep::Continue;
         }
 
         let name = program.rsplit('/').next().unwrap_or(program);
@@ -123,7 +122,7 @@ impl ProgramChecker<'_> {
             self.shell = path;
             self.check_script(script);
         }
-        true
+        NextStep::Continue
     }
 
     /// Asks the shell where `program` is in the job's `PATH`. Returns its path, or the bare name of a shell builtin.
@@ -142,6 +141,7 @@ impl ProgramChecker<'_> {
             .output()
             .ok()?;
 
+        // Take the last line, in case the shell's startup files print something first.
         String::from_utf8_lossy(&output.stdout)
             .lines()
             .next_back()
@@ -156,29 +156,48 @@ impl ProgramChecker<'_> {
     }
 }
 
+/// Returns the whole words of a script before the first character that needs a real shell parser, such as `"` or `$`.
+/// `None` if the last of those words names a function that is being defined, as in `tidy () { … }`.
+fn simple_prefix(script: &str) -> Option<&str> {
+    let prefix = match script.split_once(QUOTES_AND_COMPLEX_SYNTAX) {
+        // The character may be in the middle of a word, so drop the start of that word too.
+        Some((start, _)) => start.trim_end_matches(|c: char| !c.is_whitespace()),
+        None => script,
+    };
+
+    let defines_function = script[prefix.len()..].starts_with("()");
+    if defines_function { None } else { Some(prefix) }
+}
+
+/// Rewrites each output redirection as a word that starts with a plain `>`, so that its `&` or `|` is not mistaken for
+/// the end of a command. For example, `backup 2>&1` becomes `backup 2 >1`.
+fn normalise_redirections(script: &str) -> String {
+    script
+        .replace(">&", ">")
+        .replace("&>", " >")
+        .replace(">|", ">")
+        .replace('>', " >")
+}
+
 /// Returns the command that a wrapper program runs, such as `backup --all` for `nice -n 10 backup --all`. Skips the
-/// wrapper's options, numbers, and the lock file of `flock`.
-///
-/// The result is empty after an option that may take a word as its value, because that word could be mistaken for the
-/// command.
+/// wrapper's options, numbers, and the lock file of `flock`. The result is empty if the command cannot be identified.
 fn wrapped_command<'a>(wrapper: &str, mut arguments: &'a [&'a str]) -> &'a [&'a str] {
-    let is_number = |word: &str| word.starts_with(|c: char| c.is_ascii_digit());
     let mut expects_lock_file = wrapper == "flock";
 
-    while let [first, rest @ ..] = arguments {
-        if first.starts_with('-') {
-            let takes_number = rest.first().is_some_and(|next| is_number(next));
-            let includes_number = first.ends_with(|c: char| c.is_ascii_digit());
-            // The options of `flock` come before its lock file, and take either no value or a number.
-            let can_be_skipped = expects_lock_file || takes_number || includes_number;
-            if !can_be_skipped {
-                return &[];
-            }
-        } else if !is_number(first) {
+    while let [word, rest @ ..] = arguments {
+        let is_option = word.starts_with('-');
+
+        // An option may take the next word as its value, which could be mistaken for the command. That cannot happen
+        // with a numeric value, or before the lock file, because the options of `flock` take only numbers.
+        if is_option && !expects_lock_file && !has_numeric_value(word, rest) {
+            return &[];
+        }
+
+        // The first word that is neither an option nor a number starts the command, unless it is the lock file.
+        if !is_option && !starts_with_digit(word) {
             if !expects_lock_file {
                 break;
             }
-            // This word is the lock file.
             expects_lock_file = false;
         }
         arguments = rest;
@@ -186,9 +205,18 @@ fn wrapped_command<'a>(wrapper: &str, mut arguments: &'a [&'a str]) -> &'a [&'a 
     arguments
 }
 
-/// Says why the file cannot be executed, as the rest of a sentence that starts with its name. `None` if no problem is
-/// found.
-fn file_problem(path: &Path) -> Option<String> {
+/// Whether a command-line option has a number as its value, as in `-n 10` or `-n10`.
+fn has_numeric_value(option: &str, following: &[&str]) -> bool {
+    let is_followed_by_number = following.first().is_some_and(|next| starts_with_digit(next));
+    is_followed_by_number || option.ends_with(|c: char| c.is_ascii_digit())
+}
+
+fn starts_with_digit(word: &str) -> bool {
+    word.starts_with(|c: char| c.is_ascii_digit())
+}
+
+/// Says why the file cannot be executed, such as "is not an executable file". `None` if no problem is found.
+fn why_not_executable(path: &Path) -> Option<String> {
     if let Err(cause) = path.metadata() {
         return Some(format!("cannot be found: {cause}"));
     }
@@ -196,7 +224,12 @@ fn file_problem(path: &Path) -> Option<String> {
         return Some("is not an executable file".to_owned());
     }
 
-    // A script also needs the interpreter that its `#!` line names.
+    missing_interpreter_problem(path)
+}
+
+/// Describes the problem if the file is a script whose `#!` line names an interpreter that does not exist. `None`
+/// otherwise, and also if the file cannot be read.
+fn missing_interpreter_problem(path: &Path) -> Option<String> {
     let mut start = Vec::new();
     File::open(path)
         .ok()?

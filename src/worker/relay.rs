@@ -26,73 +26,74 @@ pub(crate) struct NewOutput {
 
 pub(crate) struct Relay {
     pub(crate) tail: Arc<Mutex<Tail>>,
-    copies: Option<Arc<Mutex<CopyQueue>>>,
+    log_lines: Option<Arc<Mutex<CopyQueue>>>,
     /// Dropping this sender makes the thread write its last message.
-    running: mpsc::Sender<()>,
+    stop_on_drop: mpsc::Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Relay {
-    /// Starts the thread that periodically sends the command's latest output to the worker, through this process's
-    /// standard output. Secrets from `environment` are redacted. With `copies_output`, it also sends each line for the
-    /// worker's own log.
+    /// Starts a thread that periodically sends the tail of the command's output to the worker, with the secrets from
+    /// `environment` redacted. With `copies_output_to_worker_log`, the thread also sends the individual lines.
     pub(crate) fn start(
         to_worker: io::Stdout,
         environment: &BTreeMap<String, String>,
-        copies_output: bool,
+        copies_output_to_worker_log: bool,
     ) -> io::Result<Self> {
         let tail = Arc::new(Mutex::new(Tail::new(Cleaner::new(environment))));
-        let copies = if copies_output {
+        let log_lines = if copies_output_to_worker_log {
             let queue = CopyQueue::new(Cleaner::new(environment));
             Some(Arc::new(Mutex::new(queue)))
         } else {
             None
         };
 
-        // No message is sent on this channel: dropping `running` tells the thread to stop.
-        let (running, stopped) = mpsc::channel();
+        // No message is sent on this channel: dropping `stop_on_drop` tells the thread to stop.
+        let (stop_on_drop, stopped) = mpsc::channel();
         let thread = thread::Builder::new().spawn({
             let tail = tail.clone();
-            let copies = copies.clone();
+            let log_lines = log_lines.clone();
             move || {
                 while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                    let live = tail.lock().take_update();
-                    send(&to_worker, live, copies.as_deref());
+                    let new_tail = tail.lock().take_update();
+                    send(&to_worker, new_tail, log_lines.as_deref());
                 }
 
-                // Flush the remaining lines. No live update is needed, because the final report has the output.
-                send(&to_worker, None, copies.as_deref());
+                // Flush the remaining lines. The tail is not needed, because the command's final report includes it.
+                send(&to_worker, None, log_lines.as_deref());
             }
         })?;
 
         Ok(Self {
             tail,
-            copies,
-            running,
+            log_lines,
+            stop_on_drop,
             thread,
         })
     }
 
     pub(crate) fn push(&self, bytes: &[u8]) {
         self.tail.lock().push(bytes);
-        if let Some(copies) = &self.copies {
-            copies.lock().push(bytes);
+        if let Some(log_lines) = &self.log_lines {
+            log_lines.lock().push(bytes);
         }
     }
 
     /// Sends the remaining lines, and waits until they are written.
     pub(crate) fn finish(self) {
-        if let Some(copies) = &self.copies {
-            copies.lock().end_line();
+        if let Some(log_lines) = &self.log_lines {
+            log_lines.lock().end_line();
         }
 
-        drop(self.running);
+        drop(self.stop_on_drop);
         drop(self.thread.join());
     }
 }
 
-fn send(worker: &io::Stdout, live: Option<OutputUpdate>, copies: Option<&Mutex<CopyQueue>>) {
-    let copied = copies.map(|copies| copies.lock().take_lines()).unwrap_or_default();
+fn send(worker: &io::Stdout, live: Option<OutputUpdate>, log_lines: Option<&Mutex<CopyQueue>>) {
+    let copied = log_lines
+        .map(|log_lines| log_lines.lock().take_lines())
+        .unwrap_or_default();
     if live.is_some() || !copied.is_empty() {
         write_line(worker, &NewOutput { live, copied });
     }

@@ -25,6 +25,10 @@ pub(crate) fn overall_result(results: &[Result<ClaimResponse, Error>]) -> Overal
     }
 }
 
+pub(crate) fn is_accepted(results: &[Result<ClaimResponse, Error>]) -> bool {
+    matches!(overall_result(results), OverallResult::Accepted(_))
+}
+
 pub(crate) fn is_cancelled(results: &[Result<ClaimResponse, Error>]) -> bool {
     matches!(overall_result(results), OverallResult::Accepted(response) if response.cancel)
 }
@@ -37,8 +41,12 @@ pub(crate) fn describe_errors(results: &[Result<ClaimResponse, Error>]) -> Strin
         messages.extend(causes.map(ToString::to_string));
     }
 
-    // The errors of the HTTP library quote URLs too, so cut every word at the path of reports.
-    let text = messages.join(": ");
+    remove_report_paths(&messages.join(": "))
+}
+
+/// Removes the path from each report URL in `text`, because anyone who knows it can report a result for the run. For
+/// example, `http://node/v1/reports/SECRET` becomes `http://node`.
+fn remove_report_paths(text: &str) -> String {
     let words: Vec<_> = text
         .split(' ')
         .map(|word| word.split(REPORTS_PATH).next().unwrap_or_default())

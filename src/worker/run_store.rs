@@ -8,7 +8,7 @@
 //! | running | `confirm`, when xcron grants the claim | acknowledged with 202 |
 //! | succeeded | `end` | acknowledged with 200 |
 //! | failed, not yet reported | `end` | acknowledged with 202 |
-//! | failed and reported | `settle` | started if its timestamp is newer, or else refused with 409 |
+//! | failed and reported | `try_mark_reported` | started if its timestamp is newer, or else refused with 409 |
 //!
 //! For example, a request with timestamp 100 starts a command, which fails. Once the failure is reported, xcron's retry
 //! with timestamp 130 starts the command again, whereas a replay of the first request does not.
@@ -89,35 +89,17 @@ pub(crate) struct RunStore {
 }
 
 impl Record {
-    fn is_settled(&self) -> bool {
+    /// Whether the run has ended, and its result has been reported or the worker has given up on that.
+    fn is_reported(&self) -> bool {
         self.ended.is_some() && self.unreported.is_none()
     }
 }
 
 impl RunStore {
-    /// Creates and locks the directory `state`, and loads the runs that an earlier worker process has stored there.
-    pub(crate) fn open(state: &Path, now_ms: u64) -> anyhow::Result<Self> {
-        let directory = state.join("runs");
-        let name = state.display();
-        let unusable = || format!("cannot use {name} for the worker's state; set `state`");
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&directory)
-            .with_context(unusable)?;
-
-        let lock = private_file(&state.join("lock")).with_context(unusable)?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => bail!("another worker is using {name}; stop it, or set `state`"),
-            Err(TryLockError::Error(cause)) => return Err(cause).context(format!("cannot lock {name}")),
-        }
-
-        // Sync the parents, so that new directories survive a power cut. The outer parent may be unreadable, which is
-        // not an error.
-        File::open(state)?.sync_all()?;
-        drop(File::open(state.join("..")).and_then(|parent| parent.sync_all()));
-
+    /// Creates and locks the worker's state directory, and loads the runs that an earlier worker process stored there.
+    pub(crate) fn open(state_directory: &Path, now_ms: u64) -> anyhow::Result<Self> {
+        let directory = state_directory.join("runs");
+        let lock = create_and_lock(state_directory, &directory)?;
         let records = read_records(&directory)?;
 
         // The commands of runs that had not ended may have outlived the previous worker process.
@@ -146,14 +128,24 @@ impl RunStore {
         self.directory.join(format!("{id}.{extension}"))
     }
 
-    /// Counts the runs of `job` that have not ended, or those of all jobs for `None`.
-    pub(crate) fn running(&self, job: Option<&str>) -> usize {
+    /// Counts the runs that have not ended.
+    pub(crate) fn running_count(&self) -> usize {
+        self.records.values().filter(|record| record.ended.is_none()).count()
+    }
+
+    /// Counts the runs of `job` that have not ended.
+    pub(crate) fn running_count_of(&self, job: &str) -> usize {
         let running = self.records.values().filter(|record| record.ended.is_none());
-        running.filter(|record| job.is_none_or(|job| job == record.job)).count()
+        running.filter(|record| record.job == job).count()
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.running(None) == 0
+        self.running_count() == 0
+    }
+
+    /// Whether every run has ended, and no result is left to report.
+    pub(crate) fn are_all_reported(&self) -> bool {
+        self.unreported_ids().next().is_none()
     }
 
     /// Whether a command of `job` that the previous worker process started may still be running.
@@ -165,9 +157,9 @@ impl RunStore {
     }
 
     /// The ids of the runs that are still running, or whose result is not reported yet.
-    pub(crate) fn unsettled(&self) -> impl Iterator<Item = &str> {
-        let unsettled = self.records.iter().filter(|(_, record)| !record.is_settled());
-        unsettled.map(|(id, _)| id.as_str())
+    pub(crate) fn unreported_ids(&self) -> impl Iterator<Item = &str> {
+        let unreported = self.records.iter().filter(|(_, record)| !record.is_reported());
+        unreported.map(|(id, _)| id.as_str())
     }
 
     pub(crate) fn run_state(&self, id: &str, sent_secs: u64) -> RunState {
@@ -175,18 +167,18 @@ impl RunStore {
             None => RunState::Startable,
             Some(record) if record.ended.is_some_and(|ended| ended.has_succeeded) => RunState::Succeeded,
             Some(record) if record.is_unconfirmed && record.ended.is_none() => RunState::Claiming,
-            Some(record) if !record.is_settled() => RunState::Running,
+            Some(record) if !record.is_reported() => RunState::Running,
             Some(record) if sent_secs > record.sent_secs => RunState::Startable,
             Some(_) => RunState::FailedAndRequestIsStale,
         }
     }
 
-    /// Makes room for one more run: deletes expired records and, if the store is still full, the oldest finished run
-    /// whose request is too old to be replayed. If there is still no room, the error names the limit that was reached.
+    /// Makes room for one more run: deletes expired records and, if the store is still full, the oldest reported run.
+    /// If there is no room, the error names the limit that was reached.
     pub(crate) fn make_room_for_record(&mut self, now_ms: u64) -> Result<(), String> {
         // A run cannot be forgotten until its result is reported. Such runs pile up if the worker cannot reach the
         // xcron nodes in its setting `origins`.
-        let unreported_runs = self.unsettled().count();
+        let unreported_runs = self.unreported_ids().count();
         if unreported_runs >= WORKER_RUNS_MAX {
             return Err(format!(
                 "{WORKER_RUNS_MAX} runs are running or not reported yet; check `origins`"
@@ -195,9 +187,13 @@ impl RunStore {
 
         self.forget_expired(now_ms);
         if self.records.len() >= WORKER_REMEMBERED_MAX {
-            let oldest = self.settled_before(now_ms.saturating_sub(REPLAYABLE_MS)).min();
-            let (_, id) = oldest.ok_or_else(|| format!("{WORKER_REMEMBERED_MAX} runs have ended in ten minutes"))?;
-            self.forget(&id.clone());
+            // A request's signature stays valid for up to ten minutes. If its run were forgotten sooner, a replay of
+            // the request would start the run again.
+            let cutoff_ms = now_ms.saturating_sub(REPLAYABLE_MS);
+            let Some((_ended_ms, oldest_id)) = self.reported_runs_ended_before(cutoff_ms).min() else {
+                return Err(format!("{WORKER_REMEMBERED_MAX} runs have ended in ten minutes"));
+            };
+            self.forget(&oldest_id.clone());
         }
         Ok(())
     }
@@ -255,7 +251,7 @@ impl RunStore {
 
     /// Marks the final report as done after it was sent to the paths in `reports`. Returns `false` and changes nothing
     /// if a request has added another path meanwhile; the caller must then send the report again.
-    pub(crate) fn settle(&mut self, id: &str, reports: &[String]) -> bool {
+    pub(crate) fn try_mark_reported(&mut self, id: &str, reports: &[String]) -> bool {
         if self.records.get(id).is_some_and(|record| record.reports != reports) {
             return false;
         }
@@ -287,14 +283,15 @@ impl RunStore {
         File::open(&self.directory)?.sync_all()
     }
 
-    fn settled_before(&self, before_ms: u64) -> impl Iterator<Item = (u64, &String)> {
-        let settled = self.records.iter().filter(|(_, record)| record.is_settled());
-        let ends = settled.filter_map(|(id, record)| Some((record.ended?.at_ms, id)));
+    /// Yields the end time and the id of each reported run that ended before `before_ms`.
+    fn reported_runs_ended_before(&self, before_ms: u64) -> impl Iterator<Item = (u64, &String)> {
+        let reported = self.records.iter().filter(|(_, record)| record.is_reported());
+        let ends = reported.filter_map(|(id, record)| Some((record.ended?.at_ms, id)));
         ends.filter(move |(at_ms, _)| *at_ms < before_ms)
     }
 
     fn forget_expired(&mut self, now_ms: u64) {
-        let expired = self.settled_before(now_ms.saturating_sub(WORKER_REMEMBERED_MS));
+        let expired = self.reported_runs_ended_before(now_ms.saturating_sub(WORKER_REMEMBERED_MS));
         for id in expired.map(|(_, id)| id.clone()).collect::<Vec<_>>() {
             self.forget(&id);
         }
@@ -306,6 +303,31 @@ impl RunStore {
             warn!(id, %error, "cannot delete the file of an old run");
         }
     }
+}
+
+/// Creates the worker's state directory with `runs_directory` inside it, and locks it against other workers. The lock
+/// lasts until the returned file is dropped.
+fn create_and_lock(state_directory: &Path, runs_directory: &Path) -> anyhow::Result<File> {
+    let name = state_directory.display();
+    let unusable = || format!("cannot use {name} for the worker's state; set `state`");
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(runs_directory)
+        .with_context(unusable)?;
+
+    let lock = private_file(&state_directory.join("lock")).with_context(unusable)?;
+    match lock.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => bail!("another worker is using {name}; stop it, or set `state`"),
+        Err(TryLockError::Error(cause)) => return Err(cause).context(format!("cannot lock {name}")),
+    }
+
+    // A new directory survives a power cut only once its parent is synced.
+    File::open(state_directory)?.sync_all()?;
+    // Ignore errors here, because the worker may not be allowed to read the state directory's parent.
+    drop(File::open(state_directory.join("..")).and_then(|parent| parent.sync_all()));
+    Ok(lock)
 }
 
 /// Loads each `RUN_ID.json` in `directory`, keyed by run id. A damaged file is an error, because ignoring it could
@@ -383,7 +405,7 @@ mod tests {
         let (mut run_store, _state) = run_store();
         end(&mut run_store, false);
         assert_eq!(run_store.run_state("a", SENT + 1), RunState::Running);
-        assert!(run_store.settle("a", &running().reports));
+        assert!(run_store.try_mark_reported("a", &running().reports));
         assert_eq!(run_store.run_state("a", SENT), RunState::FailedAndRequestIsStale);
         assert_eq!(run_store.run_state("a", SENT + 1), RunState::Startable);
     }
@@ -406,8 +428,8 @@ mod tests {
         let (mut run_store, _state) = run_store();
         end(&mut run_store, false);
         run_store.record_repeated_request("a", SENT + 1, "/2");
-        assert!(!run_store.settle("a", &running().reports));
-        assert_eq!(run_store.unsettled().count(), 1);
+        assert!(!run_store.try_mark_reported("a", &running().reports));
+        assert_eq!(run_store.unreported_ids().count(), 1);
     }
 
     #[test]
@@ -415,7 +437,7 @@ mod tests {
         let (mut run_store, _state) = run_store();
         end(&mut run_store, true);
         run_store.forget_expired(WORKER_REMEMBERED_MS + 1);
-        run_store.settle("a", &running().reports);
+        run_store.try_mark_reported("a", &running().reports);
         run_store.forget_expired(WORKER_REMEMBERED_MS);
         assert_eq!(run_store.run_state("a", SENT), RunState::Succeeded);
         run_store.forget_expired(WORKER_REMEMBERED_MS + 1);

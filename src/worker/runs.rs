@@ -26,9 +26,10 @@ use crate::command::{self, failure};
 use crate::config::{Job, WorkerConfig};
 use crate::logs;
 use crate::output::{message_with_log, read_progress};
-use crate::report_results::{OverallResult, describe_errors, is_cancelled, overall_result};
+use crate::report_results::{OverallResult, describe_errors, is_accepted, is_cancelled, overall_result};
 use crate::request::RunRequest;
 use crate::run_store::{Ending, Record, RunStore};
+use crate::timing::{self, Backoff, HeartbeatSchedule, TimeLimit};
 use xcron_client::{Error, OutputSender, Reporter};
 use xcron_runtime::clock::Clock;
 use xcron_types::job_output::OutputUpdate;
@@ -36,25 +37,10 @@ use xcron_types::jobs::{ClaimResponse, ClaimedReport, ReportRequest, ReportStatu
 use xcron_types::json;
 use xcron_types::limits::WORKER_REMEMBERED_MS;
 
-const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(300);
-/// Longest interval between heartbeats. Heartbeats are sent even if the task does not require them, because the worker
-/// learns of a cancellation from their responses.
-const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// Interval for reading the progress file, and for retrying a failed heartbeat.
-const TICK: Duration = Duration::from_secs(1);
-/// Shortest pause between two checks whether a heartbeat is due. Must be well below `HEARTBEAT_INTERVAL_MIN`.
-const HEARTBEAT_LOOP_PAUSE_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_INITIAL: Duration = Duration::from_millis(250);
-/// Longest delay between retries of a claim or of a final report. Keep it below five seconds, because a newly elected
-/// leader in the xcron cluster relies on a retry arriving within that time.
-const BACKOFF_MAX: Duration = Duration::from_secs(4);
 /// Minimum time for which the worker retries a claim (its request for the sole right to execute a run), even if the
 /// task's timeout is shorter, so that the retries outlast a leader election in the xcron cluster.
 const CLAIM_TIMEOUT_MIN: Duration = Duration::from_mins(1);
 const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
-/// The worker terminates a command this long after the task's timeout, so that xcron times out first and records
-/// `job_timeout`.
-const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// The resolution of `webhook-timestamp`.
 const TIMESTAMP_STEP: Duration = Duration::from_secs(1);
 
@@ -83,7 +69,7 @@ pub(crate) struct Worker {
 impl Worker {
     /// Creates the worker, and resumes the runs that the previous worker process left unfinished or unreported.
     pub(crate) fn start(config: WorkerConfig, run_store: RunStore, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let unsettled: Vec<String> = run_store.unsettled().map(str::to_owned).collect();
+        let unreported_ids: Vec<String> = run_store.unreported_ids().map(str::to_owned).collect();
         let worker = Arc::new(Self {
             config: Mutex::new(Arc::new(config)),
             run_store: Mutex::new(run_store),
@@ -92,7 +78,7 @@ impl Worker {
             must_terminate: watch::Sender::new(false),
         });
 
-        for id in unsettled {
+        for id in unreported_ids {
             let worker = worker.clone();
             tokio::spawn(async move { Run { worker, id }.resume().await });
         }
@@ -122,7 +108,7 @@ impl Worker {
         self.must_terminate.send_replace(true);
     }
 
-    pub(crate) async fn until(&self, condition: impl Fn(&RunStore) -> bool) {
+    pub(crate) async fn wait_until(&self, condition: impl Fn(&RunStore) -> bool) {
         while !self.with_run_store(|run_store| condition(run_store)) {
             sleep(Duration::from_millis(50)).await;
         }
@@ -133,20 +119,15 @@ impl Worker {
         block_in_place(|| work(&mut self.run_store.lock()))
     }
 
-    /// Saves a new run. Then, in the background, claims it (asks xcron for the sole right to execute it) and executes
-    /// it. The returned channel gets the claim's result.
-    pub(crate) fn begin(
+    /// Saves a new run, and spawns a Tokio task that asks xcron for the sole right to execute it and then does so. The
+    /// returned channel gets xcron's decision.
+    pub(crate) fn start_run(
         self: &Arc<Self>,
         run_store: &mut RunStore,
         job: &Job,
         request: RunRequest,
     ) -> io::Result<oneshot::Receiver<ClaimResult>> {
-        // Send three heartbeats within the task's limit, so that a lost one does not fail the run.
-        let heartbeat_interval = match request.headers.heartbeat {
-            Some(limit) => (limit / 3).clamp(HEARTBEAT_INTERVAL_MIN, HEARTBEAT_INTERVAL_MAX),
-            None => HEARTBEAT_INTERVAL_MAX,
-        };
-
+        let heartbeat_interval = timing::heartbeat_interval(request.headers.heartbeat);
         let record = self.unclaimed_record(&request, heartbeat_interval);
         run_store.begin(&request.id, record)?;
 
@@ -182,30 +163,10 @@ impl Worker {
 
     async fn prune_logs(self: Arc<Self>) {
         loop {
-            let open: Vec<_> = self.with_run_store(|run_store| run_store.unsettled().map(str::to_owned).collect());
-            block_in_place(|| logs::prune(&self.config().state_directory, self.clock.wall_ms(), &open));
+            let unreported: Vec<_> =
+                self.with_run_store(|run_store| run_store.unreported_ids().map(str::to_owned).collect());
+            block_in_place(|| logs::prune(&self.config().state_directory, self.clock.wall_ms(), &unreported));
             sleep(PRUNE_INTERVAL).await;
-        }
-    }
-}
-
-/// A time limit of a run. The order of the fields makes the limit that expires first the smaller one.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct TimeLimit {
-    enforced: Duration,
-    /// The value that the user has set, which the report quotes.
-    configured: Duration,
-}
-
-impl TimeLimit {
-    fn new(configured: Duration) -> Self {
-        Self::extended_by(configured, Duration::ZERO)
-    }
-
-    fn extended_by(configured: Duration, margin: Duration) -> Self {
-        Self {
-            enforced: configured + margin,
-            configured,
         }
     }
 }
@@ -232,10 +193,10 @@ impl Run {
         self.path("guard")
     }
 
-    /// Claims the run, executes its command and reports the result. `claim_sender` gets the result of the claim.
+    /// Asks xcron for the sole right to execute the run, runs its command and reports the result. `claim_sender` gets
+    /// xcron's decision on that claim.
     async fn execute(&self, job: &Job, request: RunRequest, claim_sender: oneshot::Sender<ClaimResult>) {
-        // A failure is reported no sooner than a second from now. xcron's retry then has a later `webhook-timestamp`,
-        // so the worker can tell it from a replay of this request.
+        // The timer starts now, but is awaited only after a failure.
         let one_second_after_request = sleep(TIMESTAMP_STEP);
 
         let claim_timeout = request.headers.timeout.unwrap_or_default().max(CLAIM_TIMEOUT_MIN);
@@ -245,7 +206,7 @@ impl Run {
                 // Ignore errors: the request handler may have stopped waiting for the claim.
                 drop(claim_sender.send(claim_result.clone()));
                 match claim_result {
-                    ClaimResult::Won { fence } => self.run_command(job, request, fence).await,
+                    ClaimResult::Won { fence } => self.run_with_heartbeats(job, request, fence).await,
                     ClaimResult::WonButNotSaved(reason) => {
                         failure(format!("the command has not started, because {reason}"))
                     }
@@ -262,6 +223,8 @@ impl Run {
         let has_failed = report.status == ReportStatus::Failed;
         self.save_result(report);
         if has_failed {
+            // xcron may retry as soon as it learns of the failure. The worker tells a retry from a replayed request by
+            // its later `webhook-timestamp`, which counts whole seconds.
             one_second_after_request.await;
         }
         self.send_saved_result().await;
@@ -270,26 +233,30 @@ impl Run {
     /// Asks xcron for the sole right to execute this run, retrying until xcron decides. Saves a granted claim, and
     /// deletes the run's record otherwise.
     async fn claim(&self) -> ClaimResult {
+        // A claim is an ordinary report that the run is running.
         let mut claim = ClaimedReport::from(ReportRequest::new(ReportStatus::Running));
         claim.message = Some("started".to_owned());
 
-        let mut backoff = BACKOFF_INITIAL;
-        let rejection = loop {
-            let next_try = sleep(backoff);
+        let mut backoff = Backoff::new();
+        loop {
+            let next_try = backoff.start_timer();
             let results = self.send_to_all_urls(&self.record(), claim.clone()).await;
 
             match overall_result(&results) {
-                OverallResult::Accepted(response) if response.cancel => break ClaimResult::Lost,
-                OverallResult::Accepted(response) => {
-                    let fencing_token = response.fence;
-                    return self.save_won_claim(fencing_token);
+                // xcron responds with `cancel` if another worker has the run, or if the run has ended.
+                OverallResult::Accepted(response) if response.cancel => {
+                    self.forget_unclaimed();
+                    return ClaimResult::Lost;
                 }
-                OverallResult::FailedPermanently => break ClaimResult::Refused(describe_errors(&results)),
+                OverallResult::Accepted(response) => return self.save_won_claim(response.fence),
+                OverallResult::FailedPermanently => {
+                    self.forget_unclaimed();
+                    return ClaimResult::Refused(describe_errors(&results));
+                }
                 OverallResult::FailedTemporarily => {}
             }
 
-            let is_first_try = backoff == BACKOFF_INITIAL;
-            if is_first_try {
+            if backoff.is_first_try() {
                 warn!(
                     id = self.id,
                     "the claim is not confirmed yet; retrying: {}",
@@ -297,12 +264,14 @@ impl Run {
                 );
             }
             next_try.await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
-        };
+            backoff.increase();
+        }
+    }
 
+    /// Deletes the record of a run that xcron has not allowed this worker to execute.
+    fn forget_unclaimed(&self) {
         info!(id = self.id, "job not started: its claim has lost or was refused");
         self.worker.with_run_store(|run_store| run_store.forget(&self.id));
-        rejection
     }
 
     fn save_won_claim(&self, fence: Option<u64>) -> ClaimResult {
@@ -312,15 +281,10 @@ impl Run {
         }
     }
 
-    /// Runs the command while sending heartbeats, and returns the final report. `fence` is the fencing token that xcron
-    /// has granted with the claim, with which the command's database can reject writes from earlier executions.
-    async fn run_command(&self, job: &Job, mut request: RunRequest, fence: Option<u64>) -> ClaimedReport {
-        // Both the worker's file and the task can set a timeout. The shorter one applies.
-        let mut time_limit = TimeLimit::new(job.timeout.unwrap_or(Duration::MAX));
-        if let Some(task_timeout) = request.headers.timeout {
-            // The margin lets xcron time out first, so that it records the failure as a timeout.
-            time_limit = time_limit.min(TimeLimit::extended_by(task_timeout, TIMEOUT_MARGIN));
-        }
+    /// Runs the command while sending heartbeats, and returns the final report. `fence` is xcron's fencing token, with
+    /// which the command's database can reject writes from earlier executions.
+    async fn run_with_heartbeats(&self, job: &Job, mut request: RunRequest, fence: Option<u64>) -> ClaimedReport {
+        let time_limit = TimeLimit::shorter_of(job.timeout, request.headers.timeout);
 
         request.set_variable("XCRON_PROGRESS_FILE", self.path("progress").display());
         if let Some(fence) = fence {
@@ -329,35 +293,28 @@ impl Run {
 
         let cancelled = Notify::new();
         let stop = self.wait_for_stop_reason(time_limit, &cancelled);
-        let command = Box::pin(self.run_when_commands_from_before_restart_end(job, request, stop));
+        let command = Box::pin(self.run_command(job, request, stop));
         // The cleaner redacts the job's secrets from the progress messages in heartbeats.
         let cleaner = Cleaner::new(&job.environment);
         self.with_heartbeats(command, &cancelled, Some(cleaner)).await
     }
 
-    /// Runs the command once the job's commands from before a crash have ended. xcron cannot prevent that overlap: it
-    /// gave up on those runs if their heartbeats stopped for long enough.
+    /// Runs the command while streaming its output to xcron, and returns the final report. If `stop` completes, the run
+    /// ends early, and the text from `stop` is reported as the reason.
     ///
-    /// Returns the final report for xcron. If `stop` completes, the run ends early, with its output as the reason.
-    async fn run_when_commands_from_before_restart_end(
-        &self,
-        job: &Job,
-        request: RunRequest,
-        stop: impl Future<Output = String>,
-    ) -> ClaimedReport {
+    /// First waits for any command of the same job that a crashed worker has left running. xcron cannot prevent that
+    /// overlap, because it gives up on a run whose heartbeats have stopped.
+    async fn run_command(&self, job: &Job, request: RunRequest, stop: impl Future<Output = String>) -> ClaimedReport {
         let mut stop = pin!(stop);
-        let have_earlier_runs_ended = |run_store: &RunStore| !run_store.has_run_from_before_restart(&request.job);
-        if !self
-            .worker
-            .with_run_store(|run_store| have_earlier_runs_ended(run_store))
-        {
+        let has_leftover = |run_store: &RunStore| run_store.has_run_from_before_restart(&request.job);
+        if self.worker.with_run_store(|run_store| has_leftover(run_store)) {
             info!(
                 job = request.job,
                 id = self.id,
                 "job waits for its command from before the restart"
             );
             tokio::select! {
-                () = self.worker.until(have_earlier_runs_ended) => {}
+                () = self.worker.wait_until(|run_store| !has_leftover(run_store)) => {}
                 reason = &mut stop => {
                     return failure(format!("{reason}; the command has not started, because an earlier one was stopping"));
                 }
@@ -396,18 +353,24 @@ impl Run {
             let report = if record.is_unconfirmed {
                 failure("the worker or its machine crashed before the command started".to_owned())
             } else {
-                // The command's supervising process stops it when a worker dies, so only collect the result. Progress
-                // is not sent, because the secrets to redact from it are no longer known.
-                let lock_path = self.command_lock_path();
-                let ignored_cancellation = Notify::new();
-                let progress_cleaner = None;
-                self.with_heartbeats(command::recover(&lock_path), &ignored_cancellation, progress_cleaner)
-                    .await
+                self.recover_result().await
             };
             self.save_result(report);
         }
 
         self.send_saved_result().await;
+    }
+
+    /// Waits for a command from before the worker's restart to end, and returns its final report. Sends heartbeats
+    /// meanwhile.
+    async fn recover_result(&self) -> ClaimedReport {
+        let lock_path = self.command_lock_path();
+        // The command's supervising process began to terminate it when the worker died, so a cancellation adds nothing.
+        let ignored_cancellation = Notify::new();
+        // Send no progress, because the secrets to redact from it are no longer known.
+        let progress_cleaner = None;
+        self.with_heartbeats(command::recover(&lock_path), &ignored_cancellation, progress_cleaner)
+            .await
     }
 
     /// Waits until the run times out, xcron cancels it or the worker stops, and returns that reason as text.
@@ -447,57 +410,61 @@ impl Run {
         mut cleaner: Option<Cleaner>,
     ) -> std::convert::Infallible {
         let clock = &self.worker.clock;
-        let interval = Duration::from_millis(self.record().heartbeat_ms);
+        let mut schedule = HeartbeatSchedule::new(Duration::from_millis(self.record().heartbeat_ms));
         let mut heartbeat = ReportRequest::new(ReportStatus::Running);
-        let mut next_due = Duration::ZERO;
-        let mut claimed_urls = Vec::new();
-        let mut was_failing = false;
+        let mut previous_urls = Vec::new();
 
-        // Delay the first heartbeat, because xcron would not store one that arrives right after the claim.
-        sleep(interval.min(TICK)).await;
-
+        sleep(schedule.initial_delay()).await;
         loop {
             let record = self.record();
 
-            // New progress is sent at once.
             if let Some(cleaner) = &mut cleaner
                 && let Some(latest) = read_progress(progress_file, cleaner)
                 && latest != heartbeat
             {
                 heartbeat = latest;
-                next_due = Duration::ZERO;
+                schedule.make_due_now();
             }
 
-            // When xcron sends this run again, the request has a new report URL, at which the worker must claim the run
-            // again. A heartbeat makes that claim, so send one at once if the URLs have changed.
-            if clock.monotonic() >= next_due || record.reports != claimed_urls {
+            // When xcron sends this run again, it adds a report URL, and expects a heartbeat there at once.
+            if schedule.is_due(clock.monotonic()) || record.reports != previous_urls {
                 let sent_at = clock.monotonic();
-                let results = self.send_to_all_urls(&record, heartbeat.clone().into()).await;
-                claimed_urls = record.reports;
+                let results = self.send_heartbeat(&record, heartbeat.clone(), cancelled).await;
+                previous_urls = record.reports;
 
-                // A cancellation is out of date if another report URL has arrived meanwhile.
-                if is_cancelled(&results) && claimed_urls == self.record().reports {
-                    cancelled.notify_one();
+                if is_accepted(&results) {
+                    schedule.record_success(sent_at);
+                } else {
+                    if !schedule.is_failing() {
+                        let cause = describe_errors(&results);
+                        warn!(
+                            id = self.id,
+                            "heartbeats fail, and the job goes on; check `origins`: {cause}"
+                        );
+                    }
+                    schedule.record_failure(sent_at);
                 }
-
-                let is_failing = !matches!(overall_result(&results), OverallResult::Accepted(_));
-                if is_failing && !was_failing {
-                    let cause = describe_errors(&results);
-                    warn!(
-                        id = self.id,
-                        "heartbeats fail, and the job goes on; check `origins`: {cause}"
-                    );
-                }
-                was_failing = is_failing;
-
-                let delay = if is_failing { interval.min(TICK) } else { interval };
-                next_due = sent_at + delay;
             }
 
-            // Wake at least once per `TICK` to look for new progress and URLs. The lower bound prevents a busy loop.
-            let until_due = next_due.saturating_sub(clock.monotonic());
-            sleep(until_due.clamp(HEARTBEAT_LOOP_PAUSE_MIN, TICK)).await;
+            sleep(schedule.time_to_next_check(clock.monotonic())).await;
         }
+    }
+
+    /// Sends one heartbeat to each of the run's report URLs, and returns the results. Notifies `cancelled` if xcron
+    /// responds that the run is cancelled.
+    async fn send_heartbeat(
+        &self,
+        record: &Record,
+        heartbeat: ReportRequest,
+        cancelled: &Notify,
+    ) -> Vec<Result<ClaimResponse, Error>> {
+        let results = self.send_to_all_urls(record, heartbeat.into()).await;
+
+        // A cancellation is out of date if xcron has meanwhile sent the run again, with a new report URL.
+        if is_cancelled(&results) && record.reports == self.record().reports {
+            cancelled.notify_one();
+        }
+        results
     }
 
     /// Adds the claimant id (which identifies this execution to xcron) and the log's location to a report, and sends it
@@ -537,44 +504,47 @@ impl Run {
 
     /// Retries the final report until a node accepts it, all report URLs fail permanently, or the run's record expires.
     async fn send_saved_result(&self) {
-        let mut backoff = BACKOFF_INITIAL;
+        let mut backoff = Backoff::new();
         loop {
             let record = self.record();
             let (Some(ended), Some(report)) = (record.ended, &record.unreported) else {
                 return;
             };
 
-            let next_try = sleep(backoff);
+            let next_try = backoff.start_timer();
             let results = self.send_to_all_urls(&record, report.clone()).await;
 
             let is_expired = self.worker.clock.wall_ms() > ended.at_ms.saturating_add(WORKER_REMEMBERED_MS);
             let has_failed_temporarily = matches!(overall_result(&results), OverallResult::FailedTemporarily);
             if has_failed_temporarily && !is_expired {
                 let cause = describe_errors(&results);
-                let is_first_try = backoff == BACKOFF_INITIAL;
-                if is_first_try {
+                if backoff.is_first_try() {
                     warn!(id = self.id, "the result is not reported yet; retrying: {cause}");
                 } else {
                     debug!(id = self.id, "the result is not reported yet: {cause}");
                 }
             } else {
-                if results.iter().all(Result::is_err) {
-                    let cause = describe_errors(&results);
-                    error!(id = self.id, "the result cannot be reported: {cause}");
-                }
-
-                // The run stays unsettled if another report URL has arrived meanwhile, which needs the report too.
-                let reported_urls = &record.reports;
-                let is_settled = self
-                    .worker
-                    .with_run_store(|run_store| run_store.settle(&self.id, reported_urls));
-                if is_settled {
+                // Reporting is not finished if xcron has added another report URL during the request.
+                let is_finished = self.try_finish_reporting(&record.reports, &results);
+                if is_finished {
                     return;
                 }
             }
 
             next_try.await;
-            backoff = (backoff * 2).min(BACKOFF_MAX);
+            backoff.increase();
         }
+    }
+
+    /// Marks the run as reported after the last try to send its result to `urls`, and logs an error if all of them
+    /// failed. Returns `false` and leaves the run unreported if it has gained another report URL meanwhile.
+    fn try_finish_reporting(&self, urls: &[String], results: &[Result<ClaimResponse, Error>]) -> bool {
+        if results.iter().all(Result::is_err) {
+            let cause = describe_errors(results);
+            error!(id = self.id, "the result cannot be reported: {cause}");
+        }
+
+        self.worker
+            .with_run_store(|run_store| run_store.try_mark_reported(&self.id, urls))
     }
 }

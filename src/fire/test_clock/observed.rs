@@ -104,24 +104,30 @@ impl Deliver for ObservedDeliver {
             now_ms: self.clock.real_ms(),
             ..attempt
         };
-        let exchanging = self.deliver.attempt_paced(attempt, extras, may_send, pacing);
+        let attempting = self.deliver.attempt_paced(attempt, extras, may_send, pacing);
 
-        let record = self.record.clone();
+        let recorded_attempts = self.record.clone();
         Box::pin(async move {
-            let ((delivered, captured), learned) = exchanging.await;
+            let ((delivered, response), feedback) = attempting.await;
 
-            // A busy response is not an attempt, so it is not listed.
-            if !learned.is_busy
+            // A response in which the receiver only says that it is busy does not count as an attempt.
+            if !feedback.is_busy
                 && let Delivered::Ended { answer, .. } = delivered
-                && let Some(entries) = &mut *record.lock()
             {
                 if let TargetAnswer::Status { code, .. } | TargetAnswer::Rejected { code, .. } = answer {
                     entry.status = Some(code);
                 }
-                entries.push(entry);
+                push_if_recording(&recorded_attempts, entry);
             }
 
-            ((delivered, captured), learned)
+            ((delivered, response), feedback)
         })
+    }
+}
+
+/// Adds `attempt` to the record. Does nothing unless the test clock is being advanced.
+fn push_if_recording(record: &Record, attempt: ClockAttempt) {
+    if let Some(attempts) = &mut *record.lock() {
+        attempts.push(attempt);
     }
 }

@@ -54,18 +54,19 @@ impl Window {
         may_have.then_some(ToPrepare { from_ms, added })
     }
 
-    /// Counts the in-memory runs due between `now_ms` and `to_ms`, by lane (one flow's queue of timers) and due
-    /// time. Lanes with a backlog are skipped.
+    /// Counts the in-memory runs that are due after `now_ms` and before `to_ms`, grouped by lane and due time. A lane
+    /// is the timer queue of one flow. Lanes that may not dispatch any more runs at present are skipped.
+    ///
+    /// The counts may be too low, because only a limited number of timers is examined.
     pub fn upcoming(&self, now_ms: u64, to_ms: u64) -> Vec<UpcomingFires> {
-        // `before` omits the lanes that have already handed the dispatcher as many runs as they may.
-        let lanes_without_backlog = self.lanes.before(to_ms);
-        let entries = lanes_without_backlog.flat_map(|lane| {
+        let entries = self.lanes.dispatchable_before(to_ms).flat_map(|lane| {
             let lane_entries = self.lanes.between(lane, now_ms + 1, to_ms).take(COUNTED_PER_LANE_MAX);
             lane_entries.map(move |(position, entry)| (lane, position, entry))
         });
 
         let mut upcoming: Vec<UpcomingFires> = Vec::new();
         for (lane, (at_ms, key), entry) in entries.take(COUNTED_MAX) {
+            // Count only first attempts.
             if entry.kind != TimerKind::Fire {
                 continue;
             }

@@ -44,9 +44,39 @@ pub(super) struct LaneShares {
 struct DroppedRuns {
     /// Position of the earliest run that was dropped from memory. The next pass of reloading starts here.
     next_pass_from: Option<DuePosition>,
-    /// The current pass's resume position and exclusive end time.
-    current_pass: Option<(DuePosition, u64)>,
+    current_pass: Option<ReloadPass>,
     last_reload_ms: u64,
+}
+
+/// The unread part of one scan of the due index for a namespace's dropped runs. The scan is read page by page.
+#[derive(Clone, Copy, Debug)]
+struct ReloadPass {
+    from: DuePosition,
+    /// The exclusive end of the scan.
+    to_ms: u64,
+}
+
+/// A namespace that may reload its dropped runs now. The field order sorts the one that has waited longest first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ReloadCandidate {
+    last_reload_ms: u64,
+    namespace: Arc<str>,
+    free_lanes: usize,
+}
+
+impl DroppedRuns {
+    /// Returns the scan in progress, or starts one from the earliest dropped run to `last_ms`, inclusive. `None` if
+    /// there is nothing to reload.
+    fn continue_or_start_pass(&mut self, last_ms: u64) -> Option<ReloadPass> {
+        if self.current_pass.is_none() {
+            let from = self.next_pass_from.take()?;
+            self.current_pass = Some(ReloadPass {
+                from,
+                to_ms: last_ms + 1,
+            });
+        }
+        self.current_pass
+    }
 }
 
 impl LaneShares {
@@ -106,6 +136,24 @@ impl LaneShares {
         (room >= lanes_max / 4).then_some(room)
     }
 
+    /// Chooses the namespace whose dropped runs are reloaded next: of those that may reload now, the one that has
+    /// waited longest.
+    ///
+    /// A namespace may reload if it has enough free lanes, and otherwise every `FORCED_RELOAD_MS`. Its lanes may all be
+    /// stuck on hanging receivers, while a dropped run for a healthy receiver could start without waiting in a lane.
+    fn next_to_reload(&self, now_ms: u64, entries_max: usize) -> Option<ReloadCandidate> {
+        let candidates = self.dropped.iter().filter_map(|(namespace, dropped)| {
+            let free_lanes = self.room(namespace, entries_max);
+            let may_reload = free_lanes.is_some() || now_ms.abs_diff(dropped.last_reload_ms) >= FORCED_RELOAD_MS;
+            may_reload.then(|| ReloadCandidate {
+                last_reload_ms: dropped.last_reload_ms,
+                namespace: namespace.clone(),
+                free_lanes: free_lanes.unwrap_or(0),
+            })
+        });
+        candidates.min()
+    }
+
     /// The earliest position in the due index that may hold a run which was dropped from memory because its namespace
     /// had too many lanes. Such a run is still stored, and a later scan reads it again.
     pub(super) fn oldest(&self) -> Option<DuePosition> {
@@ -113,7 +161,7 @@ impl LaneShares {
             dropped
                 .next_pass_from
                 .into_iter()
-                .chain(dropped.current_pass.map(|(at, _)| at))
+                .chain(dropped.current_pass.map(|pass| pass.from))
         };
         self.dropped.values().flat_map(of).min()
     }
@@ -157,60 +205,53 @@ impl Window {
         self.lane_shares.dropped.keys().any(has_room)
     }
 
-    /// Begins to reload runs that were dropped from memory because their namespace had exceeded its share of lanes
-    /// (timer queues, one per flow). Returns the namespace that has waited longest, and the range of the due index that
-    /// the caller must read and pass to `end_dropped`. `None` if no reload is due.
+    /// Begins to reload one page of the runs that were dropped from memory because their namespace used too much of it.
+    ///
+    /// Returns a namespace and a range of the due index. The caller must read that range from disk and pass the result
+    /// to [`Self::end_dropped`]. `None` if no reload is due.
     pub fn begin_dropped(&mut self, now_ms: u64) -> Option<(Arc<str>, Refill)> {
-        // A namespace without free lanes still reloads a few runs now and then. Its lanes may all be stuck on hanging
-        // receivers, while a dropped run for a healthy receiver could start at once, without waiting in a lane.
-        let candidates = self.lane_shares.dropped.iter().filter_map(|(namespace, dropped)| {
-            let free_lanes = self.lane_shares.room(namespace, self.entries_max);
-            let is_due = free_lanes.is_some() || now_ms.abs_diff(dropped.last_reload_ms) >= FORCED_RELOAD_MS;
-            is_due.then(|| (dropped.last_reload_ms, namespace.clone(), free_lanes))
-        });
-        // The tuples sort by the time of the last reload.
-        let (_, namespace, free_lanes) = candidates.min()?;
+        let ReloadCandidate {
+            namespace, free_lanes, ..
+        } = self.lane_shares.next_to_reload(now_ms, self.entries_max)?;
 
         let dropped = self.lane_shares.dropped.get_mut(&namespace)?;
         dropped.last_reload_ms = now_ms;
         self.lane_shares.last_reload_ms = now_ms;
 
-        // Continue the pass in progress, or start one at the earliest dropped run. Only runs that were handed to the
-        // dispatcher can have been dropped, so a pass ends after the latest of those.
+        // Only dispatched runs can have been dropped, so the scan can end after the latest of those.
         let latest_dispatched_ms = self.taken_to_ms;
-        let (from, to_ms) = match dropped.current_pass {
-            Some(pass) => pass,
-            None => (dropped.next_pass_from.take()?, latest_dispatched_ms + 1),
-        };
-        dropped.current_pass = Some((from, to_ms));
+        let pass = dropped.continue_or_start_pass(latest_dispatched_ms)?;
 
         let refill = Refill {
-            from,
-            to_ms,
-            // Each row that is read may need a lane of its own.
-            limit: free_lanes.unwrap_or(0).clamp(RELOAD_ROWS_MIN, super::scan::ROWS_MAX),
+            from: pass.from,
+            to_ms: pass.to_ms,
+            // Each row may need its own lane, which is an in-memory timer queue.
+            limit: free_lanes.clamp(RELOAD_ROWS_MIN, super::scan::ROWS_MAX),
             stopped_at: None,
         };
         Some((namespace, refill))
     }
 
-    /// Finishes one step of reloading the runs that were dropped from memory because their namespace had exceeded its
-    /// share of it. `entries` are the timers that the caller has read from disk for `refill`, the range that
-    /// [`Self::begin_dropped`] returned.
+    /// Puts one page of a namespace's dropped timers back into memory, and remembers where the next page starts.
+    ///
+    /// `refill` is the range that [`Self::begin_dropped`] returned, and `entries` are the timers that the caller has
+    /// read from disk for it.
     pub fn end_dropped(&mut self, namespace: &str, refill: Refill, entries: &[(u64, TaskKey, DueEntry)]) {
-        let Some(reload) = self.lane_shares.dropped.get_mut(namespace) else {
+        let Some(dropped) = self.lane_shares.dropped.get_mut(namespace) else {
             return;
         };
 
-        // Advance the current pass over the stored timers, or end it after its last page.
-        reload.current_pass = next_page_start(&refill, entries).map(|position| (position, refill.to_ms));
-        let were_more_dropped_meanwhile = reload.next_pass_from.is_some();
-        if reload.current_pass.is_none() && !were_more_dropped_meanwhile {
+        dropped.current_pass = next_page_start(&refill, entries).map(|from| ReloadPass {
+            from,
+            to_ms: refill.to_ms,
+        });
+        let is_last_page = dropped.current_pass.is_none();
+        let were_more_dropped_meanwhile = dropped.next_pass_from.is_some();
+        if is_last_page && !were_more_dropped_meanwhile {
             self.lane_shares.dropped.remove(namespace);
         }
 
-        // Put the timers back into memory. The read also returns timers that were never dropped, so skip those that are
-        // already being handled.
+        // The page also has timers that were never dropped, so skip those that are already being handled.
         for &(at_ms, key, entry) in entries {
             if !self.is_dispatched_or_waiting_for_task(Work::of(key, entry), at_ms) {
                 self.hold((at_ms, key), entry);

@@ -136,7 +136,7 @@ impl Lanes {
     }
 
     /// The lanes whose first entry may be taken, and is before this instant.
-    pub(super) fn before(&self, to_ms: u64) -> impl Iterator<Item = Target> {
+    pub(super) fn dispatchable_before(&self, to_ms: u64) -> impl Iterator<Item = Target> {
         let heads = self.heads.iter().take_while(move |(at, _)| at.0 < to_ms);
         heads.map(|(_, target)| *target)
     }
