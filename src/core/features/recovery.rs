@@ -95,14 +95,11 @@ pub fn route_of(namespace: &str, state: &TaskState, url: &str) -> Route {
     Route::new(secondary_index::namespace(namespace), number)
 }
 
-/// Parks the run whose failed attempt `report` describes. Returns `None` if the run has ended, or if waking it would
-/// gain little.
+/// Builds the record that *parks* a run after the failed attempt in `report`. A parked run waits out a long backoff,
+/// but its leader can retry it early, once the endpoint (`route`) works again.
 ///
-/// A parked run waits out a long backoff, but its leader can wake it once the receiver works again, or send it early as
-/// a *probe* to find that out. Neither happens before `not_before_ms`, which reflects a minimum wait such as the
-/// receiver's `Retry-After`.
-///
-/// `route` groups the runs that go to the same endpoint, and so recover together.
+/// No early retry happens before `not_before_ms`, which reflects a minimum wait such as the receiver's `Retry-After`.
+/// Returns `None` if the run will not be retried, or if an early retry would gain little.
 pub fn park(
     report: &Settle,
     state: &TaskState,
@@ -113,25 +110,34 @@ pub fn park(
     let AttemptResult::Retry { at_ms: retry_ms } = report.result else {
         return None;
     };
-    if retry_ms <= not_before_ms || retry_ms <= report.at_ms + UNPARKED_DELAY_MS_MAX {
+    let can_retry_earlier = not_before_ms < retry_ms;
+    if !can_retry_earlier || is_backoff_short(report, retry_ms) {
         return None;
     }
 
+    // The leader may also send the run early as a probe, to test the endpoint. Space out the probes of one run.
     let probe_gap_ms = PROBE_REST_MS.max(policy.age_max_ms / PROBES_PER_RUN_MAX);
+    let probe_from_ms = not_before_ms.max(report.at_ms + probe_gap_ms);
+
     let run = &report.of;
     Some(ParkedRun {
         key: run.key,
         fire: run.fire,
         route,
-        // A flow is a set of tasks that share a queue (a lane). The lane of the task's scheduled runs identifies it.
+        // This identifies the queue and rate limits that the task's scheduled runs use.
         flow: state.lane(Trigger::Schedule),
         attempts: report.attempt,
         revision: run.revision,
         retry_ms,
         not_before_ms,
-        probe_from_ms: not_before_ms.max(report.at_ms + probe_gap_ms),
+        probe_from_ms,
         was_unavailable: is_unavailable(report.reason),
     })
+}
+
+/// Whether the retry at `retry_ms` follows the failed attempt in `report` so soon that parking is not worth its cost.
+fn is_backoff_short(report: &Settle, retry_ms: u64) -> bool {
+    retry_ms <= report.at_ms + UNPARKED_DELAY_MS_MAX
 }
 
 #[cfg(test)]

@@ -57,25 +57,31 @@ pub struct RunSummary {
 impl RunSummary {
     /// Builds the summary of the run `fire`. `excerpt` is the response, error or job report of its last attempt.
     ///
-    /// The id and labels come from `state.extract`, a copy of parts of the task's definition. Returns `None` if that
-    /// copy lacks the id.
+    /// The id and labels come from the copy in the task's state, because the definition may be gone. Returns
+    /// `None` if the state has no id.
     pub fn new(state: &TaskState, fire: FireKey, task: Option<&Task>, excerpt: &str) -> Option<Self> {
-        // Take the latest attempt numbered 1, because an earlier revision may have had a run with the same key. If that
-        // record was dropped, take the oldest one left.
-        let mut attempts = state.attempts.iter().filter(|attempt| attempt.fire == fire);
-        let numbered_one = attempts.clone().rfind(|attempt| attempt.number == 1);
-        let first_attempt = numbered_one.or_else(|| attempts.next());
-
         Some(Self {
             task: state.extract.id.clone()?,
-            // An attempt's record has the time at which it ended.
-            started_ms: first_attempt.map(|attempt| attempt.at_ms.saturating_sub(attempt.took_ms)),
+            started_ms: first_attempt_start_ms(state, fire),
             target: state.target,
             origin: task.and_then(|task| origin_text(&task.definition.callback.url)),
             labels: state.extract.labels.clone(),
             excerpt: excerpt[..excerpt.floor_char_boundary(RUN_EXCERPT_BYTES_MAX)].to_owned(),
         })
     }
+}
+
+/// When the first attempt of the run `fire` started. If that attempt's record was dropped, the oldest remaining one
+/// counts. `None` if the run has no attempt records.
+fn first_attempt_start_ms(state: &TaskState, fire: FireKey) -> Option<u64> {
+    let mut attempts = state.attempts.iter().filter(|attempt| attempt.fire == fire);
+
+    // Search from the end, because an earlier revision of the task may have had a run with the same key.
+    let latest_numbered_one = attempts.clone().rfind(|attempt| attempt.number == 1);
+    let first_attempt = latest_numbered_one.or_else(|| attempts.next())?;
+
+    let ended_ms = first_attempt.at_ms;
+    Some(ended_ms.saturating_sub(first_attempt.took_ms))
 }
 
 /// The text to show for a run, given the details of its last attempt. Empty if there are none.

@@ -50,7 +50,7 @@ fn last_delete(state: &TaskState) -> u128 {
 /// alone.
 ///
 /// `definition` comes from the backup. `state` is the record that the delete left, or `None` if the cluster no longer
-/// has one.
+/// has one. `deleted_ms` is the time of the delete, if known.
 pub fn check(
     query: &UndeleteQuery,
     definition: &Definition,
@@ -63,6 +63,7 @@ pub fn check(
         exported_due_ms: query.next_due_at.map(Timestamp::as_millis),
     };
 
+    // Without a record there is nothing to check, so the client must have asked for such tasks explicitly.
     let state = match state {
         Some(state) => state,
         None if query.include_forgotten == Some(true) => return Ok(checked),
@@ -71,7 +72,7 @@ pub fn check(
     if state.life != Life::Deleted {
         return Err(UndeleteResult::Exists);
     }
-    if !is_selected(query, state, deleted_ms) {
+    if !matches_query_filters(query, state, deleted_ms) {
         return Err(UndeleteResult::NotSelected);
     }
 
@@ -109,7 +110,7 @@ fn was_deleted_again_individually(tombstone: &TaskState) -> bool {
 }
 
 /// Whether the delete has the time and the kind that `query` asks for.
-fn is_selected(query: &UndeleteQuery, state: &TaskState, deleted_ms: Option<u64>) -> bool {
+fn matches_query_filters(query: &UndeleteQuery, state: &TaskState, deleted_ms: Option<u64>) -> bool {
     if query.only_bulk == Some(true) && !was_deleted_in_bulk(state) {
         return false;
     }
@@ -119,26 +120,30 @@ fn is_selected(query: &UndeleteQuery, state: &TaskState, deleted_ms: Option<u64>
     deleted_ms.is_some_and(|at_ms| (since_ms..=until_ms).contains(&at_ms))
 }
 
-/// Whether the deleted task's record, `state`, evidently belongs to a different task than `definition`. Equal revisions
-/// prove nothing, because revisions restart once an id has expired.
-fn was_id_reused(definition: &Definition, state: &TaskState, cancelled_runs: &[Outcome]) -> bool {
-    // The ledger of a task with `period` always has the same unit as that `period`, such as days or weeks.
-    if let Some(rule) = &definition.period
-        && let Some(ledger) = state.any_ledger()
-        && rule.unit != ledger.unit
-    {
-        return true;
-    }
+/// Whether the deleted task evidently was a different task than the backup's `definition`, under the same id.
+///
+/// Comparing revisions is not enough, because they restart once an id has expired.
+fn was_id_reused(definition: &Definition, tombstone: &TaskState, cancelled_runs: &[Outcome]) -> bool {
+    has_other_period_unit(definition, tombstone) || has_other_one_shot_time(definition, tombstone, cancelled_runs)
+}
 
+/// Whether the deleted task counted its periods in another unit than `definition`, such as weeks instead of days.
+fn has_other_period_unit(definition: &Definition, tombstone: &TaskState) -> bool {
+    let Some(rule) = &definition.period else { return false };
+    tombstone.any_ledger().is_some_and(|ledger| ledger.unit != rule.unit)
+}
+
+/// Whether `definition` is a one-shot, and the run that the delete cancelled was certainly scheduled for another time.
+fn has_other_one_shot_time(definition: &Definition, tombstone: &TaskState, cancelled_runs: &[Outcome]) -> bool {
     let Schedule::Once { at_ms } = definition.schedule else {
         return false;
     };
     let Some(run) = cancelled_runs.last() else { return false };
 
-    // Another due time proves nothing if a client has moved the run. The first attempt clears the flag that says so.
-    let is_moved_by_client = state.is_touched;
-    let is_unmoved = run.fire.trigger == Trigger::Schedule && run.attempts == 0 && !is_moved_by_client;
-    is_unmoved && run.fire.due_ms != at_ms
+    // Another time proves nothing if a client has moved the run. `is_touched` records a move, but only until the run's
+    // first attempt.
+    let may_have_been_moved = tombstone.is_touched || run.attempts > 0;
+    run.fire.trigger == Trigger::Schedule && !may_have_been_moved && run.fire.due_ms != at_ms
 }
 
 /// Whether a delete has cancelled this run. Runs of periods do not count, because the task's period ledger outlives the

@@ -2,7 +2,7 @@
 //! must not depend on time zone data.
 
 use crate::features::periods::holidays::CalendarHistory;
-use crate::features::periods::ledger::{Entry, Mark, ParentStatus, PeriodLedger, Stage};
+use crate::features::periods::ledger::{Entry, ParentStatus, PeriodLedger, Stage};
 use crate::features::periods::rule::PeriodRule;
 use crate::op::period::{DuePeriods, LedgerPosition};
 use crate::task::{FireKey, Task, TaskState};
@@ -26,8 +26,10 @@ pub struct Dates<'t> {
 }
 
 impl<'t> Dates<'t> {
-    /// Prepares the date calculations for `task`. Returns `None` if the task has no `period`, or if it names a calendar
-    /// whose dates the caller has not loaded into the definition's `attached` field.
+    /// Prepares the date calculations for `task`. Returns `None` if the task has no `period`.
+    ///
+    /// If the task names a calendar, the caller must first load its dates into `attached`. Otherwise no timetable can
+    /// be built, and the result is `None` too.
     pub fn of(task: &'t Task) -> Option<Self> {
         let definition = &task.definition;
         let rule = definition.period.as_deref()?;
@@ -39,7 +41,6 @@ impl<'t> Dates<'t> {
         Some(Self {
             rule,
             created_ms: task.created_ms,
-            // This fails if the calendar is not loaded.
             timetable: task.timetable().ok()?,
             clock: LocalClock::new(definition.timezone().unwrap_or("UTC")).ok()?,
             business_calendar,
@@ -72,34 +73,41 @@ impl<'t> Dates<'t> {
         })
     }
 
-    /// For a schedule that has ended, returns the index of the first period that the task never has to run.
+    /// Returns the first period that lies beyond the end of the task's schedule, and so never needs a run.
     ///
-    /// `None` while the schedule continues, and until the leader has checked a newly imported ledger.
+    /// Returns `None` while the schedule continues, and until the leader has checked a newly imported ledger.
     pub(super) fn first_period_after_end(&self, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
         let timetable = self.timetable.as_ref()?;
         if !state.is_schedule_over() || ledger.is_imported {
             return None;
         }
 
-        // The periods that a due time has reached must be run in any case.
+        // Every period before this one has come due, and so needs a run however the schedule ended.
         let first_unreached = ledger.next;
-        let has_reached_max_runs = timetable.runs_max != 0 && state.begun >= timetable.runs_max.into();
-        if has_reached_max_runs {
+
+        let has_max_runs = timetable.runs_max != 0;
+        let runs_started = state.begun;
+        if has_max_runs && runs_started >= timetable.runs_max.into() {
             return Some(first_unreached);
         }
 
-        let mut end_index = match self.end_at_ms {
-            Some(end_ms) => ledger.unit.index(self.clock.day(end_ms)),
-            None => u32::MAX,
+        let end_by_date = self.first_period_after_end_date(timetable, ledger);
+        Some(end_by_date.max(first_unreached))
+    }
+
+    /// Returns the first period beyond the date on which the schedule has ended. The schedule ends at `end_at`, or
+    /// earlier if it runs out by itself, like a cron expression for a single year.
+    fn first_period_after_end_date(&self, timetable: &Timetable, ledger: &PeriodLedger) -> u32 {
+        let Some(end_at_ms) = self.end_at_ms else {
+            return self.period_after_last_due_date(ledger.next);
         };
 
-        // A schedule can also run out by itself, like a cron expression for a single year. The task must then run every
-        // period up to the one that contains its last due date.
-        if self.end_at_ms.is_none() || runs_out_by_itself(timetable) {
-            end_index = end_index.min(self.period_after_last_due_date(first_unreached));
+        let period_of_end_at = ledger.unit.index(self.clock.day(end_at_ms));
+        if runs_out_by_itself(timetable) {
+            period_of_end_at.min(self.period_after_last_due_date(ledger.next))
+        } else {
+            period_of_end_at
         }
-
-        Some(end_index.max(first_unreached))
     }
 
     /// The index after that of the period which contains an ended schedule's last due date. `first_unreached` is the
@@ -131,12 +139,12 @@ impl<'t> Dates<'t> {
 
     /// Whether the period `index` needs a run, and has not been opened yet.
     pub(super) fn needs_first_run(&self, ledger: &PeriodLedger, index: u32) -> bool {
-        ledger.mark(index) == Mark::Unopened && self.must_process(ledger, index)
+        !ledger.is_recorded(index) && self.must_process(ledger, index)
     }
 
     /// Whether `index` is a period of this ledger: it has been opened, or will have to be.
     pub(super) fn has_or_needs_run(&self, ledger: &PeriodLedger, index: u32) -> bool {
-        ledger.mark(index) != Mark::Unopened || self.must_process(ledger, index)
+        ledger.is_recorded(index) || self.must_process(ledger, index)
     }
 
     /// The index of the period that the run due at `due_ms` processes, taking `period.offset` into account.
@@ -152,31 +160,26 @@ impl<'t> Dates<'t> {
         first..=last
     }
 
-    /// The index of the period that the run due at `due_ms` processes, under the calendar as it was at `at_ms`.
+    /// The index of the period that the run due at `due_ms` processes, using the calendar as it was at `calendar_ms`.
     ///
     /// The run looks back by `periods_back` periods. For example, with business days and one period back, Monday's run
     /// processes Friday.
-    fn period_at_as_of(&self, due_ms: u64, at_ms: u64) -> u32 {
-        // A run that the calendar has moved still processes the period of its original date.
-        let business = self.timetable.as_ref().and_then(Timetable::business);
-        let original_date = business.and_then(|business| business.unmoved_date(due_ms));
-        let date = original_date.unwrap_or_else(|| self.clock.day(due_ms));
-
+    fn period_at_as_of(&self, due_ms: u64, calendar_ms: u64) -> u32 {
+        let date = self.original_due_date(due_ms);
         let PeriodRule { unit, periods_back, .. } = *self.rule;
 
-        // Only a task whose periods are business days has a calendar here.
-        let Some(calendar) = self.business_calendar else {
-            return unit.index(date).saturating_sub(periods_back.into());
-        };
+        match self.business_calendar {
+            Some(calendar) => unit.index(business_days_back(calendar, calendar_ms, date, periods_back)),
+            None => unit.index(date).saturating_sub(periods_back.into()),
+        }
+    }
 
-        let calendar = calendar.as_of(at_ms);
-        let business_day = if periods_back == 0 {
-            // This is `date` itself, or the business day before it if `date` is a day off.
-            calendar.shifted(Day(date.0 + 1), -1)
-        } else {
-            calendar.shifted(date, -i64::from(periods_back))
-        };
-        unit.index(business_day)
+    /// The local date of the due time `due_ms`. If the calendar has moved that run from a day off to a business day,
+    /// this is the day off.
+    fn original_due_date(&self, due_ms: u64) -> Day {
+        let business_schedule = self.timetable.as_ref().and_then(Timetable::business);
+        let date_before_move = business_schedule.and_then(|schedule| schedule.unmoved_date(due_ms));
+        date_before_move.unwrap_or_else(|| self.clock.day(due_ms))
     }
 
     /// The index of the period that the first due time after `at_ms` processes.
@@ -253,22 +256,30 @@ impl<'t> Dates<'t> {
 
     /// Builds the ledger entry for the first run of period `index`, which came due at `due_ms` and is waiting to start.
     pub(super) fn new_entry(&self, ledger: &PeriodLedger, index: u32, due_ms: u64) -> Entry {
-        // A period begins where the previous one ends, so a business day includes the days off before it.
-        let previous = self.previous_period(ledger, index);
-        let from = ledger.unit.first_day(previous.map_or(index, |previous| previous + 1));
+        let first_day = self.first_day_covered_by(ledger, index);
         let end_ms = self.end_ms(index);
 
-        // A run that looks back at a period must wait until that period is over.
-        let not_before_ms = if self.rule.periods_back == 0 { 0 } else { end_ms };
+        // A run that processes a past period, such as yesterday, must not start before that period is over.
+        let processes_past_period = self.rule.periods_back != 0;
+        let not_before_ms = if processes_past_period { end_ms } else { 0 };
 
         Entry {
             run: ledger.first_run(index),
-            from,
-            span_ms: (self.start_ms(from), end_ms),
+            from: first_day,
+            span_ms: (self.start_ms(first_day), end_ms),
             due_ms,
             not_before_ms,
             note: String::new(),
             stage: self.initial_stage(),
+        }
+    }
+
+    /// The first date that the period `index` covers. A period begins where the previous one ends, so a business day
+    /// also covers the days off before it: Monday's period begins on Saturday.
+    fn first_day_covered_by(&self, ledger: &PeriodLedger, index: u32) -> Day {
+        match self.previous_period(ledger, index) {
+            Some(previous) => ledger.unit.first_day(previous + 1),
+            None => ledger.unit.first_day(index),
         }
     }
 
@@ -295,11 +306,11 @@ impl<'t> Dates<'t> {
         passed.filter(|index| self.needs_first_run(ledger, *index))
     }
 
-    /// Computes the periods that become due with the due time `due_ms`. At most `runs_max` of them get a run, and older
-    /// ones are missed. For example, if five have come due during an outage and `runs_max` is 3, the oldest two are
-    /// missed.
+    /// Computes the periods that become due with the due time `due_ms`, and which of them get a run or are missed.
     ///
-    /// Past days off that have since become workdays are always listed as missed, even without a due time.
+    /// At most `runs_max` get a run. For example, if five have come due during an outage and `runs_max` is 3, the
+    /// oldest two are missed. Workdays that were added to the calendar too late are always missed, even without a due
+    /// time.
     pub(super) fn due_periods(&self, ledger: &PeriodLedger, due_ms: Option<u64>, runs_max: usize) -> DuePeriods {
         let mut due_periods = DuePeriods {
             missed: self.workdays_added_too_late(ledger).collect(),
@@ -307,28 +318,18 @@ impl<'t> Dates<'t> {
         };
         let Some(due_ms) = due_ms else { return due_periods };
 
-        let due_indexes = (ledger.next..=self.period_at(due_ms)).filter(|index| self.has_or_needs_run(ledger, *index));
-        let without_run = due_indexes
-            .clone()
-            .filter(|index| ledger.mark(*index) == Mark::Unopened);
-        let room = runs_max.min(PERIODS_UNFINISHED_MAX.saturating_sub(ledger.entries.len()));
-        let mut left_to_miss = without_run.count().saturating_sub(room);
+        let last_due = self.period_at(due_ms);
+        let mut left_to_miss = self.count_periods_to_miss(ledger, last_due, runs_max);
 
-        let mut previous_end_ms = ledger.end_ms;
-        for index in due_indexes {
-            // A period starts exactly where the previous one ended, even if the task's time zone has changed since.
-            let mut entry = self.new_entry(ledger, index, due_ms);
-            if previous_end_ms != 0 {
-                entry.span_ms = (previous_end_ms, entry.span_ms.1.max(previous_end_ms));
-            }
-            previous_end_ms = entry.span_ms.1;
+        for entry in self.consecutive_entries(ledger, last_due, due_ms) {
+            let index = entry.run.index;
             due_periods.new_position = Some(LedgerPosition {
                 next: index + 1,
-                end_ms: previous_end_ms,
+                end_ms: entry.end_ms(),
             });
 
             // A client may have run or resolved the period ahead of its due time.
-            if ledger.mark(index) != Mark::Unopened {
+            if ledger.is_recorded(index) {
                 continue;
             }
 
@@ -342,31 +343,68 @@ impl<'t> Dates<'t> {
 
         due_periods
     }
+
+    /// Of the newly due periods up to `last_due`, counts those that cannot get a run, because they exceed `runs_max` or
+    /// the ledger's limit on unfinished periods.
+    fn count_periods_to_miss(&self, ledger: &PeriodLedger, last_due: u32, runs_max: usize) -> usize {
+        let newly_due = ledger.next..=last_due;
+        let runs_needed = newly_due.filter(|index| self.needs_first_run(ledger, *index)).count();
+
+        let free_entries = PERIODS_UNFINISHED_MAX.saturating_sub(ledger.entries.len());
+        runs_needed.saturating_sub(runs_max.min(free_entries))
+    }
+
+    /// Builds an entry for each newly due period up to `last_due`, oldest first, skipping days off.
+    ///
+    /// Each period starts exactly where the previous one ended, even if the task's time zone has changed since.
+    fn consecutive_entries(&self, ledger: &PeriodLedger, last_due: u32, due_ms: u64) -> impl Iterator<Item = Entry> {
+        let newly_due = (ledger.next..=last_due).filter(move |index| self.has_or_needs_run(ledger, *index));
+        let mut previous_end_ms = ledger.end_ms;
+
+        newly_due.map(move |index| {
+            let mut entry = self.new_entry(ledger, index, due_ms);
+            let is_previous_end_known = previous_end_ms != 0;
+            if is_previous_end_known {
+                entry.move_start_to(previous_end_ms);
+            }
+            previous_end_ms = entry.end_ms();
+            entry
+        })
+    }
 }
 
-/// The ledger entry of the period that `fire` processes. A test call or a preview has no stored entry, so one is
-/// computed from its due time. `None` for a task without `period`.
+/// Returns the ledger entry of the period that the run `fire` processes. `None` for a task without `period`.
+///
+/// The entry is computed if no complete one is stored, as for a test call, a preview or an imported period.
 pub(crate) fn period_of_run(task: &Task, state: &TaskState, fire: FireKey) -> Option<Entry> {
-    let period = fire.trigger.period();
-
-    // An imported entry has no start and end times, so it is computed too.
-    if let Some(period) = period
+    let known_index = fire.trigger.period().map(|period| period.index);
+    if let Some(index) = known_index
         && let Some(ledger) = &state.ledger
-        && let Some(stored) = ledger.entries.at(period.index)
+        && let Some(stored) = ledger.entries.at(index)
         && stored.has_start_and_end()
     {
         return Some(stored.clone());
     }
 
     let dates = Dates::of(task)?;
-    let index = match period {
-        Some(period) => period.index,
-        None => dates.period_at(fire.due_ms),
-    };
+    let index = known_index.unwrap_or_else(|| dates.period_at(fire.due_ms));
 
+    // A task that is only being previewed may have no ledger yet.
     let empty_ledger = PeriodLedger::new(dates.rule.unit, index);
     let ledger = state.ledger.as_deref().unwrap_or(&empty_ledger);
     Some(dates.new_entry(ledger, index, fire.due_ms))
+}
+
+/// The business day that lies `count` business days before `date`, using the calendar as it was at `calendar_ms`. For a
+/// count of 0, that is `date` itself, or the previous business day if `date` is a day off.
+fn business_days_back(calendar: &Calendar, calendar_ms: u64, date: Day, count: u8) -> Day {
+    let version = calendar.as_of(calendar_ms);
+    if count == 0 {
+        let day_after = Day(date.0 + 1);
+        version.shifted(day_after, -1)
+    } else {
+        version.shifted(date, -i64::from(count))
+    }
 }
 
 /// Whether the schedule would have no further due time even if its end were lifted. False if a short search cannot

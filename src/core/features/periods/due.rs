@@ -4,11 +4,12 @@ use crate::apply::View;
 use crate::auxiliary::AuxRow;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{PeriodLedger, Ranges, RestoredLedgers};
-use crate::features::periods::review::{full_review, review_reactivation};
+use crate::features::periods::review::{apply_reactivation, pending_review};
 use crate::op::period::{Change, ConsumedDueTimes, DuePeriods, PeriodOp, Review, ScheduleAdvance};
 use crate::op::{Op, Stamp};
 use crate::spent::skip_spent_due_times;
 use crate::task::{FireKey, Task, TaskState, Trigger};
+use xcron_schedule::Timetable;
 
 pub(super) fn op(task: &Task, ledger: &PeriodLedger, stamp: Stamp, change: Change) -> Op<'static> {
     Op::Period(Box::new(PeriodOp {
@@ -32,35 +33,42 @@ impl RestoredLedgers {
     }
 }
 
-/// Returns the operation that brings the task's ledger (its record of which periods are done) up to date, or `None` if
-/// the ledger needs no such maintenance. `restored` describes the cluster's latest restore from a backup.
+/// Returns the operation that brings the task's ledger (its record of which periods are done) up to date with an event
+/// such as a restore, an import, an edit or a calendar change. `None` if the ledger is up to date.
 ///
-/// Maintenance is needed after a restore, an import, an edit, a resume, a calendar change or the end of the schedule,
-/// and when a job whose heartbeats have stopped reaches its deadline.
+/// `restored` describes the cluster's latest restore from a backup.
 pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
     let ledger = state.ledger.as_deref()?;
     let dates = Dates::of(task)?;
 
-    let comes_from_other_cluster = ledger.is_imported || ledger.handled_restore_epoch < restored.epoch;
-    let change = if comes_from_other_cluster {
+    let is_newly_restored = ledger.handled_restore_epoch < restored.epoch;
+    let change = if ledger.is_imported || is_newly_restored {
         change_after_restore(&dates, ledger, state, restored, now_ms)
-    } else if let Some(review) = full_review(&dates, ledger, state, now_ms) {
-        // This covers edits, resumes, calendar changes and the end of the schedule.
+    } else if let Some(review) = pending_review(&dates, ledger, state, now_ms) {
         Change::Review(review)
     } else {
-        // `full_review` ignores a ledger in the format of release 0.3.0, so handle its calendar changes here. Without a
-        // due time, this finds only the past days off that have become workdays, as missed periods.
-        let due_periods = dates.due_periods(ledger, None, 0);
-
-        // Any operation, even one without periods, makes the ledger stop waiting for a job that is past its deadline.
-        let is_job_wait_over = ledger.silent_job.is_some_and(|job| job.deadline_ms <= now_ms);
-        if due_periods.missed.is_empty() && !is_job_wait_over {
-            return None;
-        }
-        Change::record_periods(due_periods)
+        change_for_late_workdays_or_job_deadline(&dates, ledger, now_ms)?
     };
 
     Some(leader_op(task, ledger, now_ms, change))
+}
+
+/// Returns the change for the two kinds of maintenance that [`pending_review`] leaves out, if either is needed:
+///
+/// - Marking workdays that were added too late as missed, in a ledger that still has the format of release 0.3.0.
+/// - Ending the wait for a job whose heartbeats have stopped, once its deadline has passed.
+fn change_for_late_workdays_or_job_deadline(dates: &Dates<'_>, ledger: &PeriodLedger, now_ms: u64) -> Option<Change> {
+    let late_workdays = DuePeriods {
+        missed: dates.workdays_added_too_late(ledger).collect(),
+        ..DuePeriods::default()
+    };
+    let is_job_wait_over = ledger.silent_job.is_some_and(|job| job.deadline_ms <= now_ms);
+    if late_workdays.missed.is_empty() && !is_job_wait_over {
+        return None;
+    }
+
+    // Applying any change, even an empty one, ends the wait for a job that is past its deadline.
+    Some(Change::record_periods(late_workdays))
 }
 
 /// Builds a ledger operation that the leader proposes by itself, without a client's request.
@@ -68,10 +76,10 @@ pub(super) fn leader_op(task: &Task, ledger: &PeriodLedger, at_ms: u64, change: 
     op(task, ledger, Stamp { request: 0, at_ms }, change)
 }
 
-/// The next change for a restored or imported ledger, whose due periods the old cluster may have run.
+/// Returns the next change for a ledger that was restored from a backup, or imported.
 ///
-/// Those periods are put *in doubt*: they run only if a client names them. For example, if Monday's backup is restored
-/// on Wednesday, that applies to the periods that came due in between.
+/// The old cluster may have run the periods that have come due since the ledger was saved. They are therefore put *in
+/// doubt*, which means that they run only if a client names them.
 fn change_after_restore(
     dates: &Dates<'_>,
     ledger: &PeriodLedger,
@@ -79,19 +87,20 @@ fn change_after_restore(
     restored: RestoredLedgers,
     now_ms: u64,
 ) -> Change {
-    let doubt_until_ms = old_cluster_horizon_ms(ledger, state, restored, now_ms);
-    let due_ms = dates.latest_due_ms_in_lifetime(ledger, doubt_until_ms);
+    let old_cluster_ran_until_ms = old_cluster_horizon_ms(ledger, state, restored, now_ms);
+    let last_doubtful_due_ms = dates.latest_due_ms_in_lifetime(ledger, old_cluster_ran_until_ms);
 
-    // A task that was re-created, or got its `period` back, continues its old ledger. Commit the effects of that first:
-    // the periods that its new `period.first` skips must not be put in doubt.
-    let reactivation = review_reactivation(dates, &mut ledger.clone(), now_ms);
+    // If the task has just resumed an old ledger, commit the effects of that first, so that the periods which its
+    // `period.first` skips are not put in doubt. The leader then calls this function again.
+    let mut scratch_ledger = ledger.clone();
+    let reactivation = apply_reactivation(dates, &mut scratch_ledger, now_ms);
     let has_changes = reactivation != Review::default();
     if has_changes {
         return Change::Review(reactivation);
     }
 
     let unlimited_catch_up = usize::MAX;
-    Change::PutInDoubt(dates.due_periods(ledger, due_ms, unlimited_catch_up))
+    Change::PutInDoubt(dates.due_periods(ledger, last_doubtful_due_ms, unlimited_catch_up))
 }
 
 /// The latest due time whose period the old cluster may have run, before the ledger was restored or imported here.
@@ -109,15 +118,14 @@ fn old_cluster_horizon_ms(ledger: &PeriodLedger, state: &TaskState, restored: Re
     horizon_ms.max(ledger.started_early_due_ms)
 }
 
-/// Returns the next operation on the task's ledger (its record of which periods are done), or `None` if there is
-/// nothing to do.
+/// Returns the operation that *opens* the task's due periods: it adds them to the task's ledger, so that each gets a
+/// run. `None` if there is nothing to do.
 ///
-/// A due time sends no request itself. It *opens* every period up to its own, and each of those then gets a run. Before
-/// that, [`review`] brings the ledger up to date with any edit, calendar change or restore from a backup. `restored`
-/// describes the latest restore.
+/// If the ledger needs maintenance first, returns that operation instead. `restored` describes the cluster's latest
+/// restore from a backup.
 pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
-    if let Some(update) = review(task, state, restored, now_ms) {
-        return Some(update);
+    if let Some(maintenance) = review(task, state, restored, now_ms) {
+        return Some(maintenance);
     }
     if state.pause.is_some() {
         return None;
@@ -126,25 +134,29 @@ pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_m
     let ledger = state.ledger.as_deref()?;
     let dates = Dates::of(task)?;
 
-    // A pause or an edit saves a due time that has just come as a queued run. For a task with periods, that run is only
-    // a placeholder for the due time, which is handled first.
+    // A due time that was set aside earlier comes before the schedule's next one.
+    if let Some(due_ms) = queued_due_ms(state, now_ms) {
+        let change = open_queued_due(&dates, ledger, due_ms);
+        return Some(leader_op(task, ledger, now_ms, change));
+    }
+    open_next_due(task, &dates, ledger, state, now_ms)
+}
+
+/// Returns a past due time whose periods are still to be opened, although the schedule has moved on.
+///
+/// A pause or an edit saves a due time that has just come as a queued run. In a task with `period`, that run is never
+/// sent. It only stands for its due time.
+fn queued_due_ms(state: &TaskState, now_ms: u64) -> Option<u64> {
     let queued_run = state
         .live
         .iter()
-        .find(|run| run.fire.trigger == Trigger::Schedule && run.at_ms() <= now_ms && !run.is_running());
-
-    match queued_run {
-        Some(run) => {
-            let change = open_queued_due(&dates, ledger, run.fire.due_ms);
-            Some(leader_op(task, ledger, now_ms, change))
-        }
-        None => open_next_due(task, &dates, ledger, state, now_ms),
-    }
+        .find(|run| run.fire.trigger == Trigger::Schedule && run.at_ms() <= now_ms && !run.is_running())?;
+    Some(queued_run.fire.due_ms)
 }
 
 /// The change that opens the periods up to the due time of a queued run. The schedule is past that time already.
 fn open_queued_due(dates: &Dates<'_>, ledger: &PeriodLedger, due_ms: u64) -> Change {
-    let due_periods = dates.due_periods(ledger, dates.latest_due_ms(due_ms), dates.rule.catch_up.into());
+    let due_periods = periods_due_by(dates, ledger, due_ms);
     let consumed = ConsumedDueTimes {
         due_ms,
         schedule_advance: None,
@@ -168,32 +180,45 @@ fn open_next_due(
         return None;
     }
 
-    // If a client moved this run to an earlier time, its original due time still decides which periods to open.
-    let scheduled_ms = due_ms.max(state.moved_from_ms);
+    // If a client has brought this run forward, its original due time still decides which periods are due.
+    let original_due_ms = due_ms.max(state.moved_from_ms);
     let jitter_ms = state.delay_ms;
+    let now_without_jitter_ms = (now_ms - jitter_ms).max(original_due_ms);
 
-    // After an outage, several due times have passed: the latest one, and `skipped` earlier ones.
-    let passed = timetable.missed(scheduled_ms, (now_ms - jitter_ms).max(scheduled_ms));
-    // A time to which a client has moved the run need not be on the schedule, so round it down to one that is.
-    let on_schedule_ms = dates.latest_due_ms(passed.latest_ms);
-    let due_periods = dates.due_periods(ledger, on_schedule_ms, dates.rule.catch_up.into());
-
-    let runs_begun = state.begun + u64::from(!due_periods.entries.is_empty());
-    let following_ms = timetable.following(passed.latest_ms, runs_begun);
-    // Pass over the future due times that a client has already skipped or run early.
-    let next_due_ms = skip_spent_due_times(timetable, state, following_ms);
+    // Normally one due time has passed. After an outage, `passed.skipped` earlier ones have passed too.
+    let passed = timetable.missed(original_due_ms, now_without_jitter_ms);
+    let due_periods = periods_due_by(dates, ledger, passed.latest_ms);
     let consumed = ConsumedDueTimes {
         due_ms,
         schedule_advance: Some(ScheduleAdvance {
             passed_count: passed.skipped + 1,
-            next_due_ms,
+            next_due_ms: due_time_after(timetable, state, passed.latest_ms, &due_periods),
         }),
     };
 
-    // Stamp the operation with the due time rather than the current time, so that a late first run is reported as late.
-    let stamp_ms = if passed.skipped == 0 { due_ms } else { passed.latest_ms };
+    // Date the operation at the due time rather than now, so that a late start is reported as late.
+    let latest_due_ms = if passed.skipped == 0 { due_ms } else { passed.latest_ms };
     let change = encode_change(ledger, due_periods, consumed);
-    Some(leader_op(task, ledger, stamp_ms + jitter_ms, change))
+    Some(leader_op(task, ledger, latest_due_ms + jitter_ms, change))
+}
+
+/// The periods that are due by `due_ms`. Those beyond the task's `catch_up` limit are listed as missed.
+fn periods_due_by(dates: &Dates<'_>, ledger: &PeriodLedger, due_ms: u64) -> DuePeriods {
+    // A time to which a client has moved the run need not be on the schedule, so round it down to one that is.
+    let on_schedule_ms = dates.latest_due_ms(due_ms);
+    dates.due_periods(ledger, on_schedule_ms, dates.rule.catch_up.into())
+}
+
+/// The task's next due time, once the due time `due_ms` has made the periods in `opened` due. `None` if the schedule
+/// ends there.
+fn due_time_after(timetable: &Timetable, state: &TaskState, due_ms: u64, opened: &DuePeriods) -> Option<u64> {
+    // A due time counts once towards `max_runs` if it starts any period.
+    let starts_a_period = !opened.entries.is_empty();
+    let runs_begun = state.begun + u64::from(starts_a_period);
+    let following_ms = timetable.following(due_ms, runs_begun);
+
+    // Pass over the future due times that a client has already skipped or run early.
+    skip_spent_due_times(timetable, state, following_ms)
 }
 
 /// Builds the change that adds the periods in `due_periods` to the ledger and uses up the due times in `due_times`. The
@@ -207,11 +232,10 @@ fn encode_change(ledger: &PeriodLedger, mut due_periods: DuePeriods, due_times: 
     Change::OpenRanges(Ranges::of(&entries), due_periods, Some(due_times))
 }
 
-/// Returns the operation to commit before the task's period ledger is retired (because the task is deleted or loses its
-/// `period`), if one is needed.
+/// Returns the operation, if any, that must be committed before the task is deleted or loses its `period`.
 ///
-/// The operation records periods whose due times passed without a run, because a retired ledger has no schedule from
-/// which to derive them.
+/// The operation records the periods that have come due without getting a run. The task's ledger is kept afterwards,
+/// but has no schedule from which to work them out.
 pub(crate) fn before_retiring(
     task: &Task,
     state: &TaskState,
@@ -230,18 +254,18 @@ pub(crate) fn before_retiring(
     }
     let dates = Dates::of(task)?;
 
-    // Due periods beyond `runs_max` are recorded as missed instead of getting a run. Allow runs only if a pause keeps
-    // them from starting.
+    // A paused task keeps the periods as waiting, since the pause stops them from starting. Any other task would start
+    // them at once, so it gets no runs, and all are recorded as missed.
     let runs_max = if state.pause.is_some() {
         dates.rule.catch_up.into()
     } else {
         0
     };
-    let due_periods = dates.due_periods(ledger, dates.latest_due_ms_in_lifetime(ledger, at_ms), runs_max);
+    let latest_due_ms = dates.latest_due_ms_in_lifetime(ledger, at_ms);
+    let due_periods = dates.due_periods(ledger, latest_due_ms, runs_max);
 
-    // The ledger's position in the schedule moves only if a period has come due.
-    let has_passed_periods = due_periods.new_position.is_some();
-    if !has_passed_periods {
+    let has_any_come_due = due_periods.new_position.is_some();
+    if !has_any_come_due {
         return None;
     }
     Some(leader_op(task, ledger, at_ms, Change::record_periods(due_periods)))

@@ -25,6 +25,7 @@ const PERIODS_BACK_MAX: u8 = 31;
 const DEFAULT_ALERT_AFTER_MS: u64 = 60 * 60 * 1_000;
 /// Maximum number of periods in an imported ledger: a century of days.
 const EXPORTED_MAX: usize = 36_600;
+const YEAR_MS: u64 = 366 * 86_400_000;
 
 /// Validates a request's `period`, `needs` and `ledger`, and converts them to their stored form. `None` if the request
 /// has none of them.
@@ -48,11 +49,7 @@ pub(crate) fn read(
         return Err(malformed(format!("`period` {conflict}")));
     }
 
-    // The offset is stored negated. By default, a run processes the period before that of its due time.
-    let offset = i64::from(period.offset.unwrap_or(DEFAULT_OFFSET));
-    let Ok(periods_back @ ..=PERIODS_BACK_MAX) = u8::try_from(-offset) else {
-        return Err(must_be("period.offset", format!("from -{PERIODS_BACK_MAX} to 0")));
-    };
+    let periods_back = parse_offset(period.offset)?;
     let first = period
         .first
         .map(|label| parse_label(unit, "period.first", &label))
@@ -83,7 +80,18 @@ pub(crate) fn read(
     })))
 }
 
-/// Says why a task with this definition cannot have a `period` of `unit`, in a phrase that follows the field's name.
+/// Validates `period.offset`, and returns the number of periods that a run looks back. For example, an offset of -1
+/// gives 1: the run on 3 March processes 2 March.
+fn parse_offset(offset: Option<i32>) -> Result<u8, Invalid> {
+    let offset = i64::from(offset.unwrap_or(DEFAULT_OFFSET));
+    match u8::try_from(-offset) {
+        Ok(periods_back) if periods_back <= PERIODS_BACK_MAX => Ok(periods_back),
+        _ => Err(must_be("period.offset", format!("from -{PERIODS_BACK_MAX} to 0"))),
+    }
+}
+
+/// Returns the reason why a task with this definition cannot have a `period` of `unit`, or `None` if it can. The caller
+/// puts the word `period` in front of the reason to form the error message.
 fn conflict_with(definition: &Definition, unit: Unit) -> Option<&'static str> {
     let is_one_shot = !definition.schedule.is_periodic();
     if is_one_shot || definition.schedule == Schedule::Manual {
@@ -184,8 +192,8 @@ pub fn retired_calendar_key(state: &TaskState) -> Option<String> {
     Some(format!("{}/{name}", state.extract.id.as_ref()?.namespace()))
 }
 
-/// Converts a retired ledger (the record of periods that outlives a task's delete or the removal of its `period`) to
-/// its API form. `None` unless the task has a ledger and was deleted or has lost its `period`.
+/// Converts the period ledger that a task has left behind, when it was deleted or lost its `period`, to its API form.
+/// `None` if the task has no ledger, or still uses it.
 pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<RetiredLedger> {
     let is_in_use = state.ledger.is_some() && state.life != Life::Deleted;
     if is_in_use {
@@ -195,8 +203,7 @@ pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<Re
     let task_id = state.extract.id.as_ref()?;
 
     // The definition may be gone, so the time zone comes from the ledger.
-    let calendar_name_and_zone = ledger.metadata.as_ref().and_then(|metadata| metadata.calendar.as_ref());
-    let clock = calendar_name_and_zone.and_then(|(_, timezone)| LocalClock::new(timezone).ok());
+    let clock = stored_clock(ledger);
     let calendar_history = calendar.zip(clock.as_ref()).map(|(calendar, clock)| CalendarHistory {
         calendar,
         clock,
@@ -208,30 +215,37 @@ pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<Re
     // Runs made since the task lost its `period` may have done work that the ledger does not show.
     content.ledger.ran_without_period = runs_without_period(ledger, state);
 
-    Some(RetiredLedger::new(task_id, ledger.unclosed().len() as u64, content))
+    let unfinished_count = ledger.unclosed().len() as u64;
+    Some(RetiredLedger::new(task_id, unfinished_count, content))
 }
 
-/// The first and last due time of each series of runs that the task made while it had no `period`.
-///
-/// The task must have no `period` now, so that its unfinished runs count too.
+/// A clock in the time zone that the ledger has stored. Only a ledger of business days stores one.
+fn stored_clock(ledger: &PeriodLedger) -> Option<LocalClock> {
+    let (_, timezone) = ledger.metadata.as_ref()?.calendar.as_ref()?;
+    LocalClock::new(timezone).ok()
+}
+
+/// Lists the time ranges in which a task that currently has no `period` ran without one. Each range has the due times
+/// of its first and last run.
 fn runs_without_period(ledger: &PeriodLedger, state: &TaskState) -> Vec<[Timestamp; 2]> {
-    let mut series = Vec::new();
+    let mut ranges = Vec::new();
     if let Some(metadata) = &ledger.metadata {
         for &(first_ms, last_ms) in &metadata.runs_without_period_ms {
-            series.push([Timestamp::from_millis(first_ms), Timestamp::from_millis(last_ms)]);
+            ranges.push([Timestamp::from_millis(first_ms), Timestamp::from_millis(last_ms)]);
         }
     }
 
     // Include unfinished runs that have had an attempt, because they may also have done a period's work.
     for live in &state.live {
+        // A call to `on_result` only reports another run's outcome.
         let is_result_notification = live.fire.trigger == Trigger::Result;
         if live.attempts > 0 && !is_result_notification {
             let due = Timestamp::from_millis(live.fire.due_ms);
-            series.push([due, due]);
+            ranges.push([due, due]);
         }
     }
 
-    series
+    ranges
 }
 
 /// Validates a ledger that is imported without a task definition, and converts it to its stored form.
@@ -248,12 +262,20 @@ pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedge
                 "pairs of an earlier and a later time",
             ));
         }
-        metadata.add_runs_without_period((first.as_millis().min(now_ms), last.as_millis().min(now_ms)));
+        // No run can have happened in the future.
+        let range_ms = (first.as_millis().min(now_ms), last.as_millis().min(now_ms));
+        metadata.add_runs_without_period(range_ms);
     }
 
-    // These dates need no run, because they were holidays at the time, although the calendar no longer lists them.
+    metadata.former_holidays = parse_former_holidays(unit, &given.ledger.former_holidays)?;
+
+    Ok(Box::new(PackedLedger::of(&ledger)))
+}
+
+/// Validates the dates that need no run because they were holidays at the time, although the calendar no longer lists
+/// them. Returns their period indexes, sorted and without duplicates.
+fn parse_former_holidays(unit: Unit, labels: &[String]) -> Result<Vec<u32>, Invalid> {
     let field = "ledger.former_holidays";
-    let labels = &given.ledger.former_holidays;
     if labels.len() > FORMER_HOLIDAYS_MAX as usize {
         return Err(must_be(field, format!("a list of at most {FORMER_HOLIDAYS_MAX} dates")));
     }
@@ -262,9 +284,7 @@ pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedge
     for label in labels {
         sorted_dates.insert(parse_label(unit, field, label)?);
     }
-    metadata.former_holidays = sorted_dates.into_iter().collect();
-
-    Ok(Box::new(PackedLedger::of(&ledger)))
+    Ok(sorted_dates.into_iter().collect())
 }
 
 /// Converts a ledger to the export format, with one letter for the state of each period.
@@ -310,17 +330,9 @@ fn parse_export(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<P
     // The end of the period before `next`, or 0 if unknown.
     ledger.end_ms = given.end.map_or(0, Timestamp::as_millis);
     ledger.is_imported = true;
+    ledger.started_early_due_ms = due_ms_of_run_started_early(given, now_ms).unwrap_or(0);
 
-    // `touched` describes a run that a client has brought forward. The exporting cluster may have kept running, so once
-    // the new time has come, it may have done the periods up to the run's original due time. Remember that time, capped
-    // at one year ahead, so that those periods are not repeated unchecked.
-    if let Some([moved_to, moved_from]) = given.touched
-        && moved_to.as_millis() <= now_ms
-    {
-        ledger.started_early_due_ms = moved_from.as_millis().min(now_ms + 366 * 86_400_000);
-    }
-
-    if !states_fit(&ledger, &given.states) {
+    if !are_states_valid(&ledger, &given.states) {
         return Err(must_be(
             "ledger.states",
             "as an export has written it, with a letter for each period before `next`",
@@ -332,6 +344,18 @@ fn parse_export(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<P
     }
 
     Ok(ledger)
+}
+
+/// Returns the original due time of a run that a client had brought forward at the export, if its new time has come.
+///
+/// The exporting cluster may have made that run since, and so may have done the periods up to the original due time.
+/// The result is at most a year ahead.
+fn due_ms_of_run_started_early(export: &ExportedLedger, now_ms: u64) -> Option<u64> {
+    let [moved_to, moved_from] = export.touched?;
+    if moved_to.as_millis() > now_ms {
+        return None;
+    }
+    Some(moved_from.as_millis().min(now_ms + YEAR_MS))
 }
 
 /// Records the period `index` in the state that its `letter` in an export stands for: not started (`-`), succeeded
@@ -349,25 +373,28 @@ fn import_period(ledger: &mut PeriodLedger, index: u32, letter: char, now_ms: u6
             ledger.missed_ms = now_ms;
         }
         'u' => insert_in_doubt(ledger, index, FIRST_ROUND, now_ms),
-        'a' => {
-            // A rerun gets a new round number, and so a new `webhook-id`. The number is a hash of three values, of
-            // which an import knows only the time.
-            let leader_generation = 0;
-            let ledger_version = 0;
-            let unique_seed = [leader_generation, ledger_version, now_ms];
-            insert_in_doubt(ledger, index, new_round(unique_seed), now_ms);
-        }
+        'a' => insert_in_doubt(ledger, index, round_of_imported_rerun(now_ms), now_ms),
         _ => return Err(must_be("ledger.states", "made of s, r, m, u, a and -")),
     }
 
     Ok(())
 }
 
-/// Whether the `states` of an export have a letter for each period that the ledger has reached, and stay within the
-/// limits.
+/// Returns a round number for a period that was being run again at the export. The number gives the rerun a
+/// `webhook-id` that differs from that of the period's first run.
+fn round_of_imported_rerun(now_ms: u64) -> u32 {
+    // The number is a hash of three values, of which an import knows only the time.
+    let leader_generation = 0;
+    let ledger_version = 0;
+    new_round([leader_generation, ledger_version, now_ms])
+}
+
+/// Whether `states`, which has one letter per period from the ledger's first one, covers every period that the schedule
+/// has reached and stays within the size limits.
 ///
 /// `-` is a period that has had no run, `u` an unfinished first run, and `a` an unfinished rerun.
-fn states_fit(ledger: &PeriodLedger, states: &str) -> bool {
+fn are_states_valid(ledger: &PeriodLedger, states: &str) -> bool {
+    // `ledger.next` is the first period that the schedule has not reached.
     let Some(reached_count) = ledger.next.checked_sub(ledger.first) else {
         return false;
     };
@@ -375,7 +402,7 @@ fn states_fit(ledger: &PeriodLedger, states: &str) -> bool {
         return false;
     };
 
-    // Only a day off can still be `-` after the ledger has passed it.
+    // The schedule passes a period without a run only if it is a day off, which only business days have.
     if ledger.unit != Unit::BusinessDay && reached.contains('-') {
         return false;
     }

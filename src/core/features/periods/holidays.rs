@@ -14,6 +14,8 @@ use xcron_schedule::{Calendar, Day, LocalClock};
 /// the time, but which the calendar no longer lists. A calendar remembers fewer past days than this, so none is lost.
 pub(super) const FORMER_HOLIDAYS_MAX: u32 = 500;
 
+const DAY_MS: u64 = 86_400_000;
+
 /// A calendar with its earlier versions, as one task sees it.
 pub(super) struct CalendarHistory<'a> {
     pub(super) calendar: &'a Calendar,
@@ -24,8 +26,10 @@ pub(super) struct CalendarHistory<'a> {
 }
 
 impl CalendarHistory<'_> {
-    /// Whether the task must still process the date `index`, which has no period in the ledger yet. Considers both the
-    /// current calendar and the version in force on that date.
+    /// Whether the date `index`, which has had no run, needs one.
+    ///
+    /// Calendars often lose their past holidays when a new year is imported. A date that was a holiday at the time
+    /// therefore needs no run, unless the calendar now lists it explicitly in `workdays`.
     pub(super) fn must_process(&self, ledger: &PeriodLedger, index: u32) -> bool {
         let day = Day(index.into());
         let current = &self.calendar.days;
@@ -34,28 +38,39 @@ impl CalendarHistory<'_> {
             return false;
         }
 
-        // Once the task has moved past a date, only listing it in `workdays` makes it owed.
-        if current.workdays.binary_search(&day).is_ok() {
+        let is_explicit_workday = current.workdays.binary_search(&day).is_ok();
+        if is_explicit_workday {
             return true;
         }
-        if index < ledger.next {
-            return false;
-        }
 
-        // A new ledger judges past dates by the calendar as it was when the task was created. A re-created task
-        // continues an older ledger, so earlier calendar versions still count.
-        let began_ms = if ledger.is_from_earlier_task() {
-            0
-        } else {
-            // `as_of` sees only the changes before the given time, so add 1 to include one made at the creation.
-            self.created_ms + 1
-        };
-        let local_midnight_ms = (u64::from(index) + 1) * 86_400_000;
-        let day_end_ms = self.clock.instant_ms(local_midnight_ms);
+        // If the schedule has passed the date without giving it a run, it was a day off then.
+        !ledger.has_schedule_reached(index) && self.was_business_day_at_the_time(ledger, index)
+    }
 
-        let was_business_day = self.calendar.as_of(day_end_ms.max(began_ms)).has(day);
+    /// Whether the date `index` was a business day in the calendar version that was in force at the end of that date.
+    fn was_business_day_at_the_time(&self, ledger: &PeriodLedger, index: u32) -> bool {
+        // A business day's index is its number of days since 1970.
+        let next_local_midnight_ms = (u64::from(index) + 1) * DAY_MS;
+        let day_end_ms = self.clock.instant_ms(next_local_midnight_ms);
+        let version = self
+            .calendar
+            .as_of(day_end_ms.max(self.oldest_relevant_version_ms(ledger)));
+
+        // An import lacks the earlier calendar versions, and lists their holidays instead.
+        let was_business_day = version.has(Day(index.into()));
         let was_holiday_before_import = imported_holidays(ledger).binary_search(&index).is_ok();
         was_business_day && !was_holiday_before_import
+    }
+
+    /// The time of the oldest calendar version that applies to the task. That is the version at the task's creation,
+    /// unless the task continues the ledger of a deleted one, in which case all versions apply.
+    fn oldest_relevant_version_ms(&self, ledger: &PeriodLedger) -> u64 {
+        if ledger.is_from_earlier_task() {
+            0
+        } else {
+            // `Calendar::as_of` sees only changes before the given time. Add 1 to include one made at the creation.
+            self.created_ms + 1
+        }
     }
 }
 
@@ -66,25 +81,29 @@ fn imported_holidays(ledger: &PeriodLedger) -> &[u32] {
         .map_or(&[], |metadata| &metadata.former_holidays)
 }
 
-/// Lists, for an export, the dates that need no run because they were holidays at the time, although the current
-/// calendar makes them business days. Omits dates before `ledger.next`, which the task has already moved past.
+/// Lists the ledger's *former holidays* for an export. These dates need no run because they were holidays at the time,
+/// although the current calendar makes them business days.
 ///
-/// Only a task whose periods are business days has a calendar `history`, so each period index here is a day number.
+/// `history` is `None` unless the task's periods are business days.
 pub(super) fn former_holidays(ledger: &PeriodLedger, history: Option<CalendarHistory<'_>>) -> Vec<String> {
     let mut dates: BTreeSet<u32> = imported_holidays(ledger).iter().copied().collect();
-
     if let Some(history) = history {
-        // Only dates up to the calendar's last change can have passed under an earlier version.
-        let last_change = ledger.unit.index(Day::at(history.calendar.since_ms));
-        let earliest = last_change.saturating_sub(FORMER_HOLIDAYS_MAX).max(ledger.next);
-        for index in earliest..=last_change {
-            let is_business_day_now = history.calendar.days.has(Day(index.into()));
-            if is_business_day_now && !history.must_process(ledger, index) {
-                dates.insert(index);
-            }
-        }
+        dates.extend(holidays_of_earlier_versions(ledger, &history));
     }
 
-    let ahead = dates.range(ledger.next..).take(FORMER_HOLIDAYS_MAX as usize);
-    ahead.map(|index| ledger.unit.label(*index)).collect()
+    // The importing cluster needs only the dates that the schedule has not reached yet.
+    let unreached = dates.range(ledger.next..).take(FORMER_HOLIDAYS_MAX as usize);
+    unreached.map(|index| ledger.unit.label(*index)).collect()
+}
+
+/// The recent dates that the schedule has not reached, and that are business days now but were holidays at the time.
+fn holidays_of_earlier_versions(ledger: &PeriodLedger, history: &CalendarHistory<'_>) -> impl Iterator<Item = u32> {
+    // Only dates up to the calendar's last change can have passed under an earlier version.
+    let last_change = ledger.unit.index(Day::at(history.calendar.since_ms));
+    let earliest = last_change.saturating_sub(FORMER_HOLIDAYS_MAX).max(ledger.next);
+
+    (earliest..=last_change).filter(move |&index| {
+        let is_business_day_now = history.calendar.days.has(Day(index.into()));
+        is_business_day_now && !history.must_process(ledger, index)
+    })
 }

@@ -25,7 +25,10 @@ pub(crate) use ranges::{Entries, Ranges};
 /// and the days off between them.
 pub(crate) const DETAIL_ROWS: u32 = 640;
 const RANGES_WITHOUT_PERIOD_MAX: usize = 64;
+/// The length of the day on which daylight saving time ends.
 const LONGEST_DAY_MS: u64 = 25 * 3_600_000;
+const BITS_PER_MARK: u32 = 2;
+const MARKS_PER_BYTE: u32 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeriodLedger {
@@ -100,27 +103,19 @@ pub(crate) struct LedgerMetadata {
 }
 
 impl LedgerMetadata {
-    /// Records the first and last due time of runs that the task made while its definition had no `period`.
-    ///
-    /// If there are too many ranges, the oldest two are merged. That is safe, because it can only cause more periods to
-    /// be flagged as possibly done, never fewer.
+    /// Records a time range in which the task ran without `period`. The periods of that range will later be flagged as
+    /// possibly done. `range_ms` has the due times of the first and the last run.
     pub(crate) fn add_runs_without_period(&mut self, range_ms: (u64, u64)) {
         let ranges = &mut self.runs_without_period_ms;
-        let position = ranges.partition_point(|other| *other < range_ms);
-        ranges.insert(position, range_ms);
+        let sorted_position = ranges.partition_point(|other| *other < range_ms);
+        ranges.insert(sorted_position, range_ms);
+        merge_ranges_within_a_day(ranges);
 
-        // Merge ranges that are at most a day apart.
-        ranges.dedup_by(|(next_start_ms, next_end_ms), (_, end_ms)| {
-            let is_adjacent = *next_start_ms <= end_ms.saturating_add(LONGEST_DAY_MS);
-            if is_adjacent {
-                *end_ms = u64::max(*end_ms, *next_end_ms);
-            }
-            is_adjacent
-        });
-
+        // Stay within the limit by merging the oldest two ranges. That can only flag more periods, never fewer.
         if ranges.len() > RANGES_WITHOUT_PERIOD_MAX {
+            let (start_ms, _) = ranges[0];
             let (_, end_ms) = ranges.remove(1);
-            ranges[0].1 = end_ms;
+            ranges[0] = (start_ms, end_ms);
         }
     }
 
@@ -130,8 +125,21 @@ impl LedgerMetadata {
     }
 }
 
+/// Merges neighbouring time ranges that are at most a day apart. `ranges` must be sorted.
+fn merge_ranges_within_a_day(ranges: &mut Vec<(u64, u64)>) {
+    // `dedup_by` passes the later range first, and removes it if the closure returns true.
+    ranges.dedup_by(|(later_start_ms, later_end_ms), (_, earlier_end_ms)| {
+        let is_within_a_day = *later_start_ms <= earlier_end_ms.saturating_add(LONGEST_DAY_MS);
+        if is_within_a_day {
+            *earlier_end_ms = u64::max(*earlier_end_ms, *later_end_ms);
+        }
+        is_within_a_day
+    });
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark {
+    /// The period has had no run, and is neither missed nor resolved.
     Unopened,
     /// A run was created for the period. The period is unfinished while it has an [`Entry`], and has succeeded
     /// otherwise.
@@ -175,7 +183,8 @@ impl AuxRow for RestoredLedgers {
 }
 
 impl PeriodLedger {
-    /// An empty ledger that begins with the day, week or month whose index is `first`. A time of 0 means "not set".
+    /// An empty ledger (a task's record of which periods are done) that begins with the period `first`. All its times
+    /// start as 0, which means "not set".
     pub(crate) fn new(unit: Unit, first: u32) -> Self {
         Self {
             unit,
@@ -260,32 +269,45 @@ impl PeriodLedger {
 
     /// Returns the business day whose period included the hours of the day off `index`: the next one that has had a
     /// run.
-    pub(crate) fn covering(&self, index: u32) -> Option<u32> {
+    pub(crate) fn business_day_covering(&self, index: u32) -> Option<u32> {
         let is_missed = |later: &u32| self.entries.get(later).is_some_and(Entry::is_missed);
         let next = (index + 1..self.next).find(|later| self.mark(*later) != Mark::Unopened && !is_missed(later));
         next.filter(|next| self.mark(*next) != Mark::Missed)
     }
 
+    /// The stored state of the period `index`. Periods before the ledger's first one count as succeeded.
     pub(crate) fn mark(&self, index: u32) -> Mark {
         let Some(offset) = index.checked_sub(self.first) else {
             return Mark::Opened;
         };
-        // Each byte holds the marks of four periods.
+        let shift = (offset % MARKS_PER_BYTE) * BITS_PER_MARK;
         let bits = self
             .marks
-            .get(offset as usize / 4)
-            .map_or(0, |byte| byte >> (offset % 4 * 2));
+            .get((offset / MARKS_PER_BYTE) as usize)
+            .map_or(0, |byte| byte >> shift);
         [Mark::Unopened, Mark::Opened, Mark::Resolved, Mark::Missed][usize::from(bits & 3)]
     }
 
+    /// Whether the period `index` has had a run, or is marked as missed or resolved. Also true of every period before
+    /// the ledger's first one.
+    pub(super) fn is_recorded(&self, index: u32) -> bool {
+        self.mark(index) != Mark::Unopened
+    }
+
+    /// Whether the schedule has reached the period `index`, so that no later due time will start it.
+    pub(super) fn has_schedule_reached(&self, index: u32) -> bool {
+        index < self.next
+    }
+
+    /// Stores the state of the period `index` in the bit-packed `marks`, which grow as needed. Does nothing for a
+    /// period before the ledger's first one.
     pub(crate) fn set(&mut self, index: u32, mark: Mark) {
         let Some(offset) = index.checked_sub(self.first) else {
             return;
         };
 
-        // Each byte holds the marks of four periods.
-        let byte = offset as usize / 4;
-        let shift = offset % 4 * 2;
+        let byte = (offset / MARKS_PER_BYTE) as usize;
+        let shift = (offset % MARKS_PER_BYTE) * BITS_PER_MARK;
         if byte >= self.marks.len() {
             self.marks.resize(byte + 1, 0);
         }
@@ -299,7 +321,7 @@ impl PeriodLedger {
         self.first
             ..self
                 .next
-                .max(self.first + 4 * u32::try_from(self.marks.len()).unwrap_or(0))
+                .max(self.first + MARKS_PER_BYTE * u32::try_from(self.marks.len()).unwrap_or(0))
     }
 
     pub(crate) fn insert(&mut self, entry: Entry) {

@@ -89,10 +89,11 @@ impl Listing<'_> {
     fn page(&self, query: &PeriodQuery) -> Result<PeriodList, Rejection> {
         let unit = self.ledger.unit;
 
-        // A size that does not fit a `usize` gives an empty page.
+        // The API limits the size to 1,000, so the conversion cannot fail.
         let page_size = query
             .page_size
             .map_or(DEFAULT_PAGE_SIZE, |size| size.0.try_into().unwrap_or(0));
+        // The token names the newest period of the page.
         let newest = match &query.page_token {
             Some(token) => parse_page_token(unit, token)?,
             None => u32::MAX,
@@ -100,10 +101,7 @@ impl Listing<'_> {
 
         let mut list = PeriodList::default();
         list.first = unit.label(self.ledger.first);
-        // The open failures are the failed and missed periods, including those that the ledger has yet to mark as
-        // missed, as just after a calendar change.
-        let recorded_failures = self.ledger.open().count();
-        list.open = (recorded_failures + self.missed_but_unrecorded.len()) as u64;
+        list.open = self.count_open_failures();
 
         for index in self.indexes().rev().filter(|index| *index <= newest) {
             let Some(state) = self.state_of(index) else { continue };
@@ -119,6 +117,13 @@ impl Listing<'_> {
         }
 
         Ok(list)
+    }
+
+    /// The number of failed and missed periods. Includes those that the ledger has yet to mark as missed, as just after
+    /// a calendar change.
+    fn count_open_failures(&self) -> u64 {
+        let recorded_failures = self.ledger.open().count();
+        (recorded_failures + self.missed_but_unrecorded.len()) as u64
     }
 
     /// The indexes that may have a period to list, in ascending order.
@@ -180,18 +185,20 @@ impl Listing<'_> {
         self.add_times_run_id_and_note(&mut status, index);
 
         // A period has an entry from the creation of its run until it is done.
-        let Some(entry) = self.ledger.entries.get(&index) else {
-            if period_state == PeriodState::Waiting {
-                let cause = if self.state.pause.is_some() {
-                    "pause"
-                } else {
-                    "due_time"
-                };
-                status.waits_for = Some(wait_for(cause));
-            }
-            return status;
-        };
+        if let Some(entry) = self.ledger.entries.get(&index) {
+            self.add_failure_and_retry(&mut status, entry, period_state);
+            status.waits_for = wait_reason(self.ledger, self.state, entry, self.now_ms);
+        } else if period_state == PeriodState::Waiting {
+            // The period is due, but its run has not been created yet.
+            let is_paused = self.state.pause.is_some();
+            status.waits_for = Some(wait_for(if is_paused { "pause" } else { "due_time" }));
+        }
 
+        status
+    }
+
+    /// Fills in why the period of `entry` has failed, when it will be retried, and whether its work may be done anyway.
+    fn add_failure_and_retry(&self, status: &mut PeriodStatus, entry: &Entry, period_state: PeriodState) {
         if let Some(failure) = entry.failure() {
             status.in_doubt = failure.is_in_doubt();
             // The reason of a missed period would only repeat its state.
@@ -204,9 +211,6 @@ impl Listing<'_> {
             status.retry_at = timestamp_unless_zero(retrying.at_ms());
             status.in_doubt |= retrying.is_in_doubt();
         }
-
-        status.waits_for = wait_reason(self.ledger, self.state, entry, self.now_ms);
-        status
     }
 
     /// Fills in what is still known of the period `index`: the time that it covers, its run, and its note.
@@ -270,11 +274,8 @@ pub fn started_by(state: &TaskState, request: u128) -> Option<FireKey> {
 
 /// The reason why the period of `entry` has not started. `None` if it is running or has failed.
 fn wait_reason(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: u64) -> Option<PeriodWait> {
-    let waits_for_pause_or_other_run = |run: &LiveFire| state.must_stay(run);
-    let has_started =
-        |run: &LiveFire| run.attempts > 0 || (run.at_ms() <= now_ms && !waits_for_pause_or_other_run(run));
-    let live = state.live.iter().find(|live| live.fire == entry.fire());
-    if entry.failure().is_some() || live.is_some_and(has_started) {
+    let run = state.live.iter().find(|run| run.fire == entry.fire());
+    if entry.failure().is_some() || run.is_some_and(|run| has_started(state, run, now_ms)) {
         return None;
     }
 
@@ -282,39 +283,57 @@ fn wait_reason(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: 
     if state.retired_ledger.is_some() {
         return Some(wait_for("definition"));
     }
-
-    if let Stage::Waiting(ParentStatus::Unmet { task, unmet, .. }) = &entry.stage {
-        let mut wait = wait_for_period("parent", unmet.period.clone());
-        wait.task = Some(task.clone());
+    if let Some(wait) = wait_for_parent(entry).or_else(|| wait_for_other_period(ledger, entry)) {
         return Some(wait);
     }
-    if entry.stage == Stage::Waiting(ParentStatus::Unchecked) {
-        return Some(wait_for("parent"));
-    }
 
+    // A pause holds only the periods that the schedule has started.
+    let is_paused = state.pause.is_some() && entry.run.by == StartedBy::Schedule;
+    let must_end_first = entry.not_before_ms > now_ms;
+    let cause = if is_paused {
+        "pause"
+    } else if must_end_first {
+        "end"
+    } else {
+        // Nothing blocks the period, but other runs are ahead of it.
+        "turn"
+    };
+    Some(wait_for(cause))
+}
+
+/// Whether `run` has had an attempt, or is due and free to make one.
+fn has_started(state: &TaskState, run: &LiveFire, now_ms: u64) -> bool {
+    let is_blocked_by_pause_or_other_run = || state.must_stay(run);
+    run.attempts > 0 || (run.at_ms() <= now_ms && !is_blocked_by_pause_or_other_run())
+}
+
+/// Describes the wait of the period of `entry` for a parent task (one listed in `needs`), if it has such a wait.
+fn wait_for_parent(entry: &Entry) -> Option<PeriodWait> {
+    match &entry.stage {
+        Stage::Waiting(ParentStatus::Unmet { task, unmet, .. }) => {
+            let mut wait = wait_for_period("parent", unmet.period.clone());
+            wait.task = Some(task.clone());
+            Some(wait)
+        }
+        // The parents have not been asked yet, so none can be named.
+        Stage::Waiting(ParentStatus::Unchecked) => Some(wait_for("parent")),
+        _ => None,
+    }
+}
+
+/// Describes the wait of the period of `entry` for another period of the same task, if it has such a wait.
+fn wait_for_other_period(ledger: &PeriodLedger, entry: &Entry) -> Option<PeriodWait> {
     if ledger.in_order
         && let Some(oldest) = ledger.oldest_unclosed()
         && oldest < entry.run.index
     {
         return Some(wait_for_period("earlier_period", Some(ledger.unit.label(oldest))));
     }
-    // A job whose heartbeats have stopped may still be working, so other periods wait until its deadline.
-    if let Some(job) = ledger.silent_job {
-        return Some(wait_for_period(
-            "job_in_doubt",
-            Some(ledger.unit.label(job.period_index)),
-        ));
-    }
 
-    // "end" means that the period itself is not over yet, and "turn" that only other runs are ahead of it.
-    let cause = if state.pause.is_some() && entry.run.by == StartedBy::Schedule {
-        "pause"
-    } else if entry.not_before_ms > now_ms {
-        "end"
-    } else {
-        "turn"
-    };
-    Some(wait_for(cause))
+    // A job whose heartbeats have stopped may still be working, so other periods wait until its deadline.
+    let job = ledger.silent_job?;
+    let job_period = ledger.unit.label(job.period_index);
+    Some(wait_for_period("job_in_doubt", Some(job_period)))
 }
 
 fn wait_for_period(cause: &str, awaited_period: Option<String>) -> PeriodWait {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::features::periods::dates::Dates;
 use crate::features::periods::due::leader_op;
-use crate::features::periods::ledger::{Entry, Mark, ParentStatus, Stage, Unmet};
+use crate::features::periods::ledger::{Entry, ParentStatus, PeriodLedger, Stage, Unmet};
 use crate::op::Op;
 use crate::op::period::Change;
 use crate::task::{Task, TaskState};
@@ -32,9 +32,7 @@ pub type ParentAnswers = BTreeMap<Question, Option<Unmet>>;
 
 impl Question {
     /// Answers a child task's question whether its `parent` has finished the dates `from..to`. Returns the parent's
-    /// oldest period in that range that has neither succeeded nor been resolved, or `None` if the child may start.
-    ///
-    /// The period's due time, from which the child's wait is timed, is 0 if it is unknown.
+    /// oldest unfinished period in that range, or `None` if the child may start.
     pub fn answer(&self, parent: Option<(&Task, &TaskState)>) -> Option<Unmet> {
         // A parent that is missing or has no `period` blocks its children, although there is no period to name.
         let parent_unavailable = Unmet::default();
@@ -45,30 +43,44 @@ impl Question {
             return Some(parent_unavailable);
         };
 
-        let first = ledger.unit.index(self.from).max(ledger.first);
-        let last = ledger.unit.index(Day(self.to.0 - 1));
-        let schedule_end = dates.first_period_after_end(ledger, state).unwrap_or(u32::MAX);
-        let blocking = (first..=last).find(|index| match ledger.mark(*index) {
-            // A period without a run blocks the child, unless it lies beyond the parent's schedule or is a day off.
-            Mark::Unopened => *index < schedule_end && dates.must_process(ledger, *index),
-            _ => !ledger.is_closed(*index),
-        })?;
-
-        let scheduled_ms = dates.due_ms_within_search_budget(blocking);
-        let due_ms = match ledger.entries.get(&blocking) {
-            Some(entry) => {
-                // A due time from before the parent existed does not make the parent late.
-                let scheduled_ms = scheduled_ms.filter(|due_ms| *due_ms >= task.created_ms);
-                entry.due_ms_before_retries(scheduled_ms).max(entry.not_before_ms)
-            }
-            None => scheduled_ms.unwrap_or(0),
-        };
-
+        let unfinished = self.oldest_unfinished_period(&dates, ledger, state)?;
+        let due_ms = parent_due_ms(task, &dates, ledger, unfinished);
         Some(Unmet {
-            period: Some(ledger.unit.label(blocking)),
+            period: Some(ledger.unit.label(unfinished)),
             due_ms,
         })
     }
+
+    /// The parent task's oldest period within the dates `from..to` that needs a run, and has neither succeeded nor been
+    /// resolved.
+    fn oldest_unfinished_period(&self, dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
+        let last_day = Day(self.to.0 - 1);
+        let first = ledger.unit.index(self.from).max(ledger.first);
+        let last = ledger.unit.index(last_day);
+        let schedule_end = dates.first_period_after_end(ledger, state).unwrap_or(u32::MAX);
+
+        (first..=last).find(|index| {
+            if ledger.is_recorded(*index) {
+                !ledger.is_closed(*index)
+            } else {
+                // A period without a run needs one, unless it lies beyond the parent's schedule or is a day off.
+                *index < schedule_end && dates.must_process(ledger, *index)
+            }
+        })
+    }
+}
+
+/// When the period `index` of the `parent` task is or was due, or 0 if that is unknown. A child's wait for the period
+/// is timed from then.
+fn parent_due_ms(parent: &Task, dates: &Dates<'_>, ledger: &PeriodLedger, index: u32) -> u64 {
+    let scheduled_ms = dates.due_ms_within_search_budget(index);
+    let Some(entry) = ledger.entries.get(&index) else {
+        return scheduled_ms.unwrap_or(0);
+    };
+
+    // A due time from before the parent existed does not make the parent late.
+    let scheduled_ms = scheduled_ms.filter(|due_ms| *due_ms >= parent.created_ms);
+    entry.due_ms_before_retries(scheduled_ms).max(entry.not_before_ms)
 }
 
 /// The result of checking a child task's waiting periods against the responses received from its parents so far.
@@ -84,111 +96,155 @@ pub struct Judged {
     pub alert_ms: Option<u64>,
 }
 
-/// Works out which waiting periods of a task are still blocked by its parents (the tasks in its `needs`). `answers` has
-/// the parents' responses so far. The result has the queries still to send, or else the operation that stores any
-/// changes.
+/// Works out which waiting periods of a task are still blocked by its parents (the tasks in its `needs`).
+///
+/// `answers` has the parents' responses so far. If any are lacking, the result lists the questions to send, and the
+/// caller calls again with their answers. Otherwise the result has the operation that stores any changes.
 pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u64) -> Judged {
-    let mut result = Judged::default();
     let Some((ledger, rule)) = state.ledger.as_deref().zip(task.definition.period.as_deref()) else {
-        return result;
+        return Judged::default();
     };
-    let parents: Vec<(&str, TaskKey)> = rule
-        .needs
-        .iter()
-        .filter_map(|name| Some((name.as_str(), sibling(&task.id, name)?.key())))
-        .collect();
+    let parents = parents_of(task, &rule.needs);
+    let mut checker = ParentChecker {
+        parents: &parents,
+        answers,
+        alert_after_ms: rule.alert_after_ms,
+        now_ms,
+        result: Judged::default(),
+    };
 
-    let mut updates = Vec::new();
+    let mut changed_statuses = Vec::new();
     for entry in ledger.unmet() {
-        let period_index = entry.run.index;
-        let end = ledger.unit.first_day(period_index + 1);
-        let status = match result.find_blocker_and_queue_queries(&parents, entry.from, end, answers) {
-            Some((parent, unmet)) => result.record_wait(entry, parent, unmet, rule.alert_after_ms, now_ms),
-            None => ParentStatus::Met,
-        };
+        let next_period_start = ledger.unit.first_day(entry.run.index + 1);
+        let status = checker.check_period(entry, next_period_start);
 
-        let is_stored = matches!(&entry.stage, Stage::Waiting(stored) if *stored == status);
-        if !is_stored {
-            updates.push((period_index, status));
+        let is_unchanged = matches!(&entry.stage, Stage::Waiting(stored) if *stored == status);
+        if !is_unchanged {
+            changed_statuses.push((entry.run.index, status));
         }
     }
 
     // A parent that has not responded yet may still block a period, so store nothing until all have.
-    if !updates.is_empty() && result.unanswered.is_empty() {
-        result.op = Some(leader_op(task, ledger, now_ms, Change::Parents(updates)));
+    let mut result = checker.result;
+    if !changed_statuses.is_empty() && result.unanswered.is_empty() {
+        result.op = Some(leader_op(task, ledger, now_ms, Change::Parents(changed_statuses)));
     }
     result
 }
 
-impl Judged {
-    /// Of the parent tasks that still have an unfinished period within the dates `from..to`, returns the one whose
-    /// period was due first, with that period.
-    ///
-    /// Each parent is queried with a [`Question`]. Queries without a response in `answers` are added to
-    /// `self.unanswered`, and those that found an unfinished period to `self.blocked_by`.
-    fn find_blocker_and_queue_queries<'a>(
-        &mut self,
-        parents: &[(&'a str, TaskKey)],
-        from: Day,
-        to: Day,
-        answers: &'a ParentAnswers,
-    ) -> Option<(&'a str, &'a Unmet)> {
-        let mut blocker: Option<(&str, &Unmet)> = None;
+/// A task that is listed in another task's `needs`.
+struct Parent<'a> {
+    name: &'a str,
+    key: TaskKey,
+}
 
-        for &(name, parent) in parents {
-            let question = Question { parent, from, to };
-            let Some(answer) = answers.get(&question) else {
-                self.unanswered.insert(question);
-                continue;
-            };
-            let Some(unfinished_period) = answer else {
-                // This parent has finished all its periods for these dates.
-                continue;
-            };
+/// The parent tasks of `child` that `needs` names. Leaves out names that are not valid ids.
+fn parents_of<'a>(child: &Task, needs: &'a [String]) -> Vec<Parent<'a>> {
+    needs
+        .iter()
+        .filter_map(|name| {
+            let key = sibling(&child.id, name)?.key();
+            Some(Parent { name, key })
+        })
+        .collect()
+}
 
-            self.blocked_by.insert(question);
-            if blocker.is_none_or(|(_, earliest)| unfinished_period.due_ms < earliest.due_ms) {
-                blocker = Some((name, unfinished_period));
-            }
-        }
+/// An unfinished period of a parent task, which keeps a period of the child from starting.
+#[derive(Clone, Copy)]
+struct Blocker<'a> {
+    parent: &'a str,
+    parent_period: &'a Unmet,
+}
 
-        blocker
-    }
-
-    /// Returns the status of the child task's period `entry`, which waits for `parent_period` of the task `parent`.
-    /// Also records when that wait will become overdue.
-    fn record_wait(
-        &mut self,
-        entry: &Entry,
-        parent: &str,
-        parent_period: &Unmet,
-        alert_after_ms: u64,
-        now_ms: u64,
-    ) -> ParentStatus {
-        // An edit can give the parent's period a later due time, which must not make an overdue child look healthy.
-        if let Stage::Waiting(stored) = &entry.stage
-            && let ParentStatus::Unmet {
+impl Blocker<'_> {
+    /// Whether `status` says that the child has already waited too long for this same period of this same parent.
+    fn is_overdue_in(self, status: &ParentStatus) -> bool {
+        match status {
+            ParentStatus::Unmet {
                 task,
-                unmet: awaited,
-                is_overdue: true,
-            } = stored
-            && task == parent
-            && awaited.period == parent_period.period
+                unmet,
+                is_overdue,
+            } => *is_overdue && task == self.parent && unmet.period == self.parent_period.period,
+            _ => false,
+        }
+    }
+}
+
+/// Checks the waiting periods of one child task against its parents' responses, and collects in `result` what the
+/// caller must ask or watch next.
+struct ParentChecker<'a> {
+    parents: &'a [Parent<'a>],
+    answers: &'a ParentAnswers,
+    /// How long a period may wait for a parent before it is overdue.
+    alert_after_ms: u64,
+    now_ms: u64,
+    result: Judged,
+}
+
+impl<'a> ParentChecker<'a> {
+    /// Returns whether the parents let the child's period `entry` start. `end` is the day after that period.
+    fn check_period(&mut self, entry: &Entry, end: Day) -> ParentStatus {
+        let Some(blocker) = self.ask_parents(entry.from, end) else {
+            return ParentStatus::Met;
+        };
+
+        // An overdue wait stays overdue, even if an edit has given the parent's period a later due time.
+        if let Stage::Waiting(stored) = &entry.stage
+            && blocker.is_overdue_in(stored)
         {
             return stored.clone();
         }
 
-        let waiting_since_ms = parent_period.due_ms.max(entry.due_ms).max(entry.not_before_ms);
-        let alert_ms = waiting_since_ms + alert_after_ms;
-        let is_overdue = alert_ms <= now_ms;
-        if !is_overdue && self.alert_ms.is_none_or(|earliest_ms| alert_ms < earliest_ms) {
-            self.alert_ms = Some(alert_ms);
+        let waiting_since_ms = blocker.parent_period.due_ms.max(entry.due_ms).max(entry.not_before_ms);
+        let overdue_ms = waiting_since_ms + self.alert_after_ms;
+        let is_overdue = overdue_ms <= self.now_ms;
+        if !is_overdue {
+            self.check_again_by(overdue_ms);
         }
 
         ParentStatus::Unmet {
-            task: parent.to_owned(),
-            unmet: parent_period.clone(),
+            task: blocker.parent.to_owned(),
+            unmet: blocker.parent_period.clone(),
             is_overdue,
+        }
+    }
+
+    /// Looks up whether each parent has finished the dates `from..to`, and returns the unfinished period that was due
+    /// first. Records in `result` the questions that still need an answer, and those whose answer blocks the child.
+    fn ask_parents(&mut self, from: Day, to: Day) -> Option<Blocker<'a>> {
+        let mut earliest: Option<Blocker<'a>> = None;
+
+        for parent in self.parents {
+            let question = Question {
+                parent: parent.key,
+                from,
+                to,
+            };
+            let Some(answer) = self.answers.get(&question) else {
+                self.result.unanswered.insert(question);
+                continue;
+            };
+            let Some(parent_period) = answer else {
+                // This parent has finished all its periods for these dates.
+                continue;
+            };
+
+            self.result.blocked_by.insert(question);
+            if earliest.is_none_or(|other| parent_period.due_ms < other.parent_period.due_ms) {
+                earliest = Some(Blocker {
+                    parent: parent.name,
+                    parent_period,
+                });
+            }
+        }
+
+        earliest
+    }
+
+    /// Asks the caller to check the child again no later than `at_ms`.
+    fn check_again_by(&mut self, at_ms: u64) {
+        if self.result.alert_ms.is_none_or(|earliest_ms| at_ms < earliest_ms) {
+            self.result.alert_ms = Some(at_ms);
         }
     }
 }
@@ -226,9 +282,12 @@ impl Ancestors {
         self.paths.front()?.last()
     }
 
-    /// Records the parents of the task that [`Self::wanted`] named. Pass `None` if that task does not exist or has no
-    /// `period`. Fails on a cycle, an unknown direct parent or too many ancestors.
+    /// Advances the search of a task's ancestors by one step. `parents` is the `needs` list of the ancestor that
+    /// [`Self::wanted`] named, or `None` if that task does not exist or has no `period`.
+    ///
+    /// Fails on a cycle, an unknown direct parent or too many ancestors.
     pub fn found(&mut self, parents: Option<Vec<String>>) -> Result<(), String> {
+        // This is the chain of `needs` that leads from the child to the ancestor, without the child.
         let path = self.paths.pop_front().unwrap_or_default();
         if path.last() == Some(&self.child) {
             let chain = path.join(", which needs ");
@@ -246,7 +305,8 @@ impl Ancestors {
         for parent in parents.unwrap_or_default() {
             let is_new = self.seen.insert(parent.clone());
             if is_new {
-                self.paths.push_back([&path[..], &[parent]].concat());
+                let path_to_parent = [&path[..], &[parent]].concat();
+                self.paths.push_back(path_to_parent);
             }
         }
 

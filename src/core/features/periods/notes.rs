@@ -87,38 +87,21 @@ pub fn of_calendar(
     new: &BusinessDays,
     now_ms: u64,
 ) -> Vec<String> {
-    let local_clock = clock_of(&task.definition);
-    let today = local_clock.map(|clock| clock.day(now_ms));
+    let today = clock_of(&task.definition).map(|clock| clock.day(now_ms));
     let has_been_due = state.dues_past > 0;
-    let is_changed = |day: Day| old.has(day) != new.has(day);
-    let mut dates_by_effect = BTreeMap::<String, Vec<String>>::new();
 
-    if let Some(ledger) = &state.ledger
+    let dates_by_effect = if let Some(ledger) = &state.ledger
         && ledger.unit == Unit::BusinessDay
     {
-        let today_index = today.map_or(0, |today| ledger.unit.index(today));
-        for index in ledger.first..ledger.next.max(today_index) {
-            let day = Day(index.into());
-            if is_changed(day)
-                && let Some(effect) = effect_on_period(ledger, index, new)
-            {
-                dates_by_effect.entry(effect).or_default().push(day.to_string());
-            }
-        }
+        effects_on_periods(ledger, today, old, new)
     } else if let Some(today) = today
         && sends_formatted_due_date(&task.definition)
         && has_been_due
     {
-        // The task takes its date from a `{{due}}` placeholder and keeps no record of those dates, so warn of every
-        // recent one that changes.
-        let recent = (today.0 - RECENT_DAYS..=today.0).map(Day);
-        for day in recent.filter(|day| is_changed(*day)) {
-            let effect = format!(
-                "this day has begun, so the task may repeat or drop a date that it renders from `due`. {ADVICE}"
-            );
-            dates_by_effect.entry(effect).or_default().push(day.to_string());
-        }
-    }
+        effects_on_formatted_dates(today, old, new)
+    } else {
+        return Vec::new();
+    };
 
     dates_by_effect
         .iter()
@@ -126,39 +109,83 @@ pub fn of_calendar(
         .collect()
 }
 
+/// Descriptions of what a calendar change does, each with the dates to which it applies.
+type DatesByEffect = BTreeMap<String, Vec<String>>;
+
+/// Describes what changing the calendar from `old` to `new` does to the past periods of a business-day task.
+fn effects_on_periods(
+    ledger: &PeriodLedger,
+    today: Option<Day>,
+    old: &BusinessDays,
+    new: &BusinessDays,
+) -> DatesByEffect {
+    // A date is past if it is before today, or if the schedule has reached it.
+    let today_index = today.map_or(0, |today| ledger.unit.index(today));
+    let past_periods = ledger.first..ledger.next.max(today_index);
+
+    let mut dates_by_effect = DatesByEffect::new();
+    for index in past_periods {
+        let day = Day(index.into());
+        if old.has(day) != new.has(day)
+            && let Some(effect) = effect_on_period(ledger, index, new)
+        {
+            dates_by_effect.entry(effect).or_default().push(day.to_string());
+        }
+    }
+    dates_by_effect
+}
+
+/// Warns of every recent date that differs between the calendars `old` and `new`. This is for a task that takes its
+/// date from a `{{due}}` placeholder, and so has no record of which dates it has processed.
+fn effects_on_formatted_dates(today: Day, old: &BusinessDays, new: &BusinessDays) -> DatesByEffect {
+    let Day(today_number) = today;
+    let recent_days = (today_number - RECENT_DAYS..=today_number).map(Day);
+
+    let mut dates_by_effect = DatesByEffect::new();
+    for day in recent_days.filter(|day| old.has(*day) != new.has(*day)) {
+        let effect =
+            format!("this day has begun, so the task may repeat or drop a date that it renders from `due`. {ADVICE}");
+        dates_by_effect.entry(effect).or_default().push(day.to_string());
+    }
+    dates_by_effect
+}
+
 /// Describes the effect on the past period `index`, which the calendar `new` turns into a business day or a day off.
 /// `None` if the user has nothing to consider.
-///
-/// A period is *unopened* until it gets a run or is marked as missed or resolved, and *owed* if the task must run it.
 fn effect_on_period(ledger: &PeriodLedger, index: u32, new: &BusinessDays) -> Option<String> {
-    let day = Day(index.into());
-    let mark = ledger.mark(index);
-
-    if !new.has(day) {
-        return match mark {
-            Mark::Unopened => None,
-            _ => Some("the period has been opened, and stays although it is a day off.".to_owned()),
-        };
+    let becomes_business_day = new.has(Day(index.into()));
+    if becomes_business_day {
+        effect_of_new_business_day(ledger, index, new)
+    } else if ledger.is_recorded(index) {
+        Some("the period has been opened, and stays although it is a day off.".to_owned())
+    } else {
+        None
     }
+}
+
+/// Describes the effect of turning the past day off `index` into a business day of the calendar `new`. `None` if its
+/// period has had a run, was resolved, or will still get a run from the schedule.
+fn effect_of_new_business_day(ledger: &PeriodLedger, index: u32, new: &BusinessDays) -> Option<String> {
+    let is_recorded = ledger.is_recorded(index);
 
     // Calendars often lose their past holidays when a new year is imported. A past day off therefore needs a run only
     // if it is explicitly listed in `workdays`.
-    if mark == Mark::Unopened && !new.workdays.contains(&day) {
+    if !is_recorded && !new.workdays.contains(&Day(index.into())) {
         let effect =
             "this was a day off when it passed, so it is not owed. To run it anyway, use 'xcron task run --period'.";
         return Some(effect.to_owned());
     }
 
-    let has_due_time_passed = index < ledger.next;
-    let is_missed = matches!(mark, Mark::Unopened | Mark::Missed) && has_due_time_passed;
+    let still_needs_run = !is_recorded || ledger.mark(index) == Mark::Missed;
+    let is_missed = still_needs_run && ledger.has_schedule_reached(index);
     if !is_missed {
         return None;
     }
 
     let effect = "its due time has passed, so the period is missed until you run or resolve it.";
     // A business day's period includes the days off before it, so Monday's run may have done Sunday's work.
-    match ledger.covering(index) {
-        Some(later) if mark == Mark::Unopened => {
+    match ledger.business_day_covering(index) {
+        Some(later) if !is_recorded => {
             let label = ledger.unit.label(later);
             Some(format!("{effect} Period {label} has already covered its hours."))
         }

@@ -15,32 +15,45 @@ pub(crate) fn unfinished_periods(task: Option<&Task>, state: &TaskState, now_ms:
     let dates = task.and_then(Dates::of);
     let due_times = DueTimes::new(dates.as_ref(), task.map_or(0, |task| task.created_ms));
 
-    // After an import, the old cluster may have run the periods that have no run here. The leader records those first.
-    let mut unfinished = match &dates {
-        Some(dates) if !ledger.is_imported => periods_without_run(dates, ledger, state, &due_times, now_ms),
-        _ => Vec::new(),
-    };
-    add_periods_with_run(&mut unfinished, ledger, state, &due_times);
-
-    for index in ledger.missed() {
-        let missed = failure_without_attempt(ledger.first_run(index), Reason::Missed, ledger.missed_ms);
-        let due_ms = due_times.of_missed_period(index, ledger.missed_ms);
-        unfinished.push(UnfinishedWork::new(missed.fire, due_ms, Cause::Failed(missed)));
+    let mut unfinished = Vec::new();
+    // An imported ledger may lack runs that the old cluster has made, so a period without a run proves nothing.
+    if let Some(dates) = &dates
+        && !ledger.is_imported
+    {
+        add_late_workdays(&mut unfinished, dates, ledger, now_ms);
+        add_periods_without_run(&mut unfinished, dates, ledger, state, &due_times, now_ms);
     }
+    add_periods_with_run(&mut unfinished, ledger, state, &due_times);
+    add_missed_periods(&mut unfinished, ledger, &due_times);
 
-    // If the task is deleted or has lost its `period`, nothing can start, which outweighs any other cause.
-    if task.is_none() || state.ledger.is_none() {
-        for item in &mut unfinished {
-            item.cause = match item.cause {
-                Cause::Failed(outcome) => Cause::TaskOrPeriodRemoved(Some(outcome)),
-                _ => Cause::TaskOrPeriodRemoved(None),
-            };
-        }
+    let is_task_or_period_removed = task.is_none() || state.ledger.is_none();
+    if is_task_or_period_removed {
+        blame_removal(&mut unfinished);
     }
 
     // Each trigger holds its period's index, so this puts the oldest first.
     unfinished.sort_by_key(|item| item.fire.trigger);
     unfinished
+}
+
+/// Appends the periods that the ledger marks as missed to `unfinished`.
+fn add_missed_periods(unfinished: &mut Vec<UnfinishedWork>, ledger: &PeriodLedger, due_times: &DueTimes<'_>) {
+    for index in ledger.missed() {
+        let missed = failure_without_attempt(ledger.first_run(index), Reason::Missed, ledger.missed_ms);
+        let due_ms = due_times.of_missed_period(index, ledger.missed_ms);
+        unfinished.push(UnfinishedWork::new(missed.fire, due_ms, Cause::Failed(missed)));
+    }
+}
+
+/// Gives the removal of the task or of its `period` as the cause of all `unfinished` periods, because none of them can
+/// start any more. A failed period keeps its outcome.
+fn blame_removal(unfinished: &mut [UnfinishedWork]) {
+    for item in unfinished {
+        item.cause = match item.cause {
+            Cause::Failed(outcome) => Cause::TaskOrPeriodRemoved(Some(outcome)),
+            _ => Cause::TaskOrPeriodRemoved(None),
+        };
+    }
 }
 
 /// Looks up when a task's schedule made each period due.
@@ -111,17 +124,20 @@ fn add_periods_with_run(
     due_times: &DueTimes<'_>,
 ) {
     let jitter_ms = state.delay_ms;
-    let blocker = blocker(ledger, state);
+    let stuck_period = find_stuck_period(ledger, state);
     let has_parents = due_times.dates.is_some_and(|dates| !dates.rule.needs.is_empty());
 
     for entry in ledger.entries.values() {
         let originally_due_ms = due_times.earliest_start_ms(entry, jitter_ms);
 
-        // A period that is merely queued reports the period that holds it up.
-        let cause = match (cause_of(entry, state), &blocker) {
-            (Cause::Queued, Some((index, blocking_cause))) if *index != entry.run.index => blocking_cause.clone(),
-            (own_cause, _) => own_cause,
-        };
+        // A period that is merely queued reports the other period that holds it up, if there is one.
+        let mut cause = cause_of(entry, state);
+        if cause == Cause::Queued
+            && let Some(stuck) = &stuck_period
+            && stuck.index != entry.run.index
+        {
+            cause = stuck.cause_for_others.clone();
+        }
         let mut item = UnfinishedWork::new(entry.fire(), originally_due_ms, cause);
 
         // Time spent waiting for parent tasks does not count towards the default overdue deadline.
@@ -134,28 +150,28 @@ fn add_periods_with_run(
     }
 }
 
-/// The periods that should have run by now, although no run has been created for them.
-fn periods_without_run(
+/// Appends the past days off that have since become workdays to `unfinished`. They count as missed, because the
+/// schedule will not return to them.
+fn add_late_workdays(unfinished: &mut Vec<UnfinishedWork>, dates: &Dates<'_>, ledger: &PeriodLedger, now_ms: u64) {
+    for index in dates.workdays_added_too_late(ledger) {
+        let missed = failure_without_attempt(ledger.first_run(index), Reason::Missed, now_ms);
+        let due_ms = dates.end_ms(index);
+        unfinished.push(UnfinishedWork::new(missed.fire, due_ms, late_workday(missed)));
+    }
+}
+
+/// Appends the periods whose due time has passed without a run being created, as during a pause, to `unfinished`.
+fn add_periods_without_run(
+    unfinished: &mut Vec<UnfinishedWork>,
     dates: &Dates<'_>,
     ledger: &PeriodLedger,
     state: &TaskState,
     due_times: &DueTimes<'_>,
     now_ms: u64,
-) -> Vec<UnfinishedWork> {
-    let mut unfinished = Vec::new();
-    // Past days off that have since become workdays are missed, because the schedule will not return to them.
-    for index in dates.workdays_added_too_late(ledger) {
-        let missed = failure_without_attempt(ledger.first_run(index), Reason::Missed, now_ms);
-        unfinished.push(UnfinishedWork::new(
-            missed.fire,
-            dates.end_ms(index),
-            late_workday(missed),
-        ));
-    }
-
+) {
     let past_due_range = dates.due_without_run(ledger, state, now_ms);
     if past_due_range.is_empty() {
-        return unfinished;
+        return;
     }
 
     let new_task_first_due_ms = first_due_ms_if_new(dates, ledger, due_times.created_ms);
@@ -167,12 +183,10 @@ fn periods_without_run(
     // The range also includes days off, and periods that a client has run or resolved early.
     for index in past_due_range.filter(|index| dates.needs_first_run(ledger, *index)) {
         let due_ms = due_times.of_period_without_run(dates, index, new_task_first_due_ms);
-        // A run that looks back at a period must wait until that period is over.
-        let not_before_ms = if dates.rule.periods_back == 0 {
-            0
-        } else {
-            dates.end_ms(index)
-        };
+
+        // A run that processes a past period, such as yesterday, cannot start before that period is over.
+        let processes_past_period = dates.rule.periods_back != 0;
+        let not_before_ms = if processes_past_period { dates.end_ms(index) } else { 0 };
 
         let no_run_number = 0;
         unfinished.push(UnfinishedWork {
@@ -182,8 +196,6 @@ fn periods_without_run(
             cause: why_no_run_was_created(state, now_ms),
         });
     }
-
-    unfinished
 }
 
 /// The task's first due time, provided that its ledger is new: no due time has advanced it, and no earlier task has
@@ -237,18 +249,29 @@ fn cause_of(entry: &Entry, state: &TaskState) -> Cause {
     }
 }
 
-/// Returns the index of a stuck period that blocks all others, and the cause to report for the blocked periods. `None`
-/// if no period blocks others, or the blocking one is queued or running.
-fn blocker(ledger: &PeriodLedger, state: &TaskState) -> Option<(u32, Cause)> {
+/// A period that makes no progress, and keeps all other periods of its task from starting.
+struct StuckPeriod {
+    index: u32,
+    /// The cause to report for the periods that it blocks.
+    cause_for_others: Cause,
+}
+
+/// Returns the period that blocks all others: that of a job whose heartbeats have stopped or, with `in_order`, the
+/// oldest unfinished one. `None` if there is no such period, or it is merely queued or running.
+fn find_stuck_period(ledger: &PeriodLedger, state: &TaskState) -> Option<StuckPeriod> {
     let index = match ledger.silent_job {
         Some(job) => job.period_index,
         None if ledger.in_order => ledger.oldest_unclosed()?,
         None => return None,
     };
 
-    match ledger.entries.get(&index).map(|entry| cause_of(entry, state)) {
-        Some(Cause::Queued | Cause::Running) => None,
-        Some(parent @ Cause::Parent { .. }) => Some((index, parent)),
-        _ => Some((index, Cause::EarlierPeriod(ledger.unit.label(index)))),
-    }
+    let cause_for_others = match ledger.entries.get(&index).map(|entry| cause_of(entry, state)) {
+        Some(Cause::Queued | Cause::Running) => return None,
+        Some(parent @ Cause::Parent { .. }) => parent,
+        _ => Cause::EarlierPeriod(ledger.unit.label(index)),
+    };
+    Some(StuckPeriod {
+        index,
+        cause_for_others,
+    })
 }

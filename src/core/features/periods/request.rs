@@ -32,9 +32,8 @@ struct RequestContext<'a> {
 /// Returns the operation for a client's request to run, retry, backfill or resolve periods. `None` if a backfill finds
 /// no period to run.
 ///
-/// Attempts due up to `unrecorded_to_ms` may have been sent without being recorded, so their periods count as running.
-///
-/// `stamp` has the request's time and idempotency key.
+/// `stamp` has the request's time and idempotency key. The leader sends an attempt before it records it, so attempts
+/// due up to `unrecorded_to_ms` may be in flight, and their periods count as running.
 pub(crate) fn decide(
     intent: &Intent,
     task: &Task,
@@ -48,32 +47,14 @@ pub(crate) fn decide(
         ..RequestContext::new(task, state, stamp.at_ms)?
     };
 
-    // A period that is waiting for a retry needs no new run: its next attempt is brought forward.
-    let retrying = context.retrying(intent, key);
-    if let Some(live) = retrying
-        && !matches!(intent, Intent::Resolve(..))
-    {
-        return retry_now(key, state, live, stamp).map(Some);
+    // To run a period that is already waiting for a retry, bring that retry forward instead of starting a new run.
+    let retrying_run = context.find_retrying_run(intent, key);
+    let asks_for_run = !matches!(intent, Intent::Resolve(..));
+    if asks_for_run && let Some(run) = retrying_run {
+        return retry_now(key, state, run, stamp).map(Some);
     }
 
-    let change = match intent {
-        Intent::RunPeriod(request) => Change::Start(vec![context.entry_for_request(request)?]),
-        Intent::Redrive(id) => {
-            let index = context.failed_or_retrying_period(key, id, retrying)?;
-            Change::Start(vec![context.entry(index, StartedBy::Redrive)])
-        }
-        Intent::Backfill { from_ms, to_ms } => {
-            let periods = context.backfill(*from_ms..*to_ms);
-            Change::Start(periods.map(|index| context.entry(index, StartedBy::Backfill)).collect())
-        }
-        // A client names the period to resolve either by the id of its run or by its label, such as `2027-03-02`.
-        Intent::Resolve(id, note) => context.resolve(context.failed_or_retrying_period(key, id, retrying)?, note)?,
-        Intent::ResolvePeriod(label, note) => context.resolve(context.parse_label(label)?, note)?,
-        // Only `Intent::Run` remains, which names no period. Run the oldest failed or missed one, except those whose
-        // work may have been done anyway.
-        _ => Change::Start(vec![context.entry_for_request(&RunPeriod::default())?]),
-    };
-
+    let change = context.change_for(intent, key, retrying_run)?;
     if let Change::Start(entries) = &change {
         check_unfinished_period_limit(context.ledger, entries)?;
         if entries.is_empty() {
@@ -96,6 +77,20 @@ fn check_unfinished_period_limit(ledger: &PeriodLedger, entries: &[Entry]) -> Re
         )));
     }
     Ok(())
+}
+
+/// Applies the options of a client's request to the `entry` of the period that it runs.
+fn apply_run_options(entry: &mut Entry, request: &RunPeriod) {
+    let may_start_before_period_ends = request.early == Some(true) || request.again == Some(true);
+    if may_start_before_period_ends {
+        entry.not_before_ms = 0;
+    }
+    if request.ignore_needs == Some(true) {
+        entry.stage = Stage::Waiting(ParentStatus::Ignored);
+    }
+    if let Some(note) = &request.note {
+        entry.note.clone_from(note);
+    }
 }
 
 /// Returns the operation that makes a waiting retry due now, for any task with or without `period`. Fails if a pause
@@ -137,48 +132,77 @@ impl<'a> RequestContext<'a> {
         })
     }
 
+    /// Translates a client's request into a change of the ledger of the task `key`. `retrying_run` is the run that the
+    /// request names, if that is waiting for a retry.
+    fn change_for(&self, intent: &Intent, key: TaskKey, retrying_run: Option<&LiveFire>) -> Result<Change, Rejection> {
+        match intent {
+            Intent::RunPeriod(request) => Ok(Change::Start(vec![self.entry_for_request(request)?])),
+            Intent::Redrive(run_id) => {
+                let index = self.failed_or_retrying_period(key, run_id, retrying_run)?;
+                Ok(Change::Start(vec![self.entry_for_run(index, StartedBy::Redrive)]))
+            }
+            Intent::Backfill { from_ms, to_ms } => {
+                let periods = self.backfill(*from_ms..*to_ms);
+                let entries = periods.map(|index| self.entry_for_run(index, StartedBy::Backfill));
+                Ok(Change::Start(entries.collect()))
+            }
+            Intent::Resolve(run_id, note) => {
+                let index = self.failed_or_retrying_period(key, run_id, retrying_run)?;
+                self.resolve(index, note)
+            }
+            Intent::ResolvePeriod(label, note) => self.resolve(self.parse_label(label)?, note),
+            // Only `Intent::Run` remains. It is the same as a `RunPeriod` that names no period.
+            _ => Ok(Change::Start(vec![self.entry_for_request(&RunPeriod::default())?])),
+        }
+    }
+
     /// Converts the label in a request to a period index. Refuses a day off, and a period too far ahead.
     fn parse_label(&self, label: &str) -> Result<u32, Rejection> {
         let invalid = |error: String| Rejection::Invalid(malformed(format!("`period` {error}")));
         let index = self.ledger.unit.parse(label).map_err(invalid)?;
 
         // A period that the ledger has recorded remains valid if the calendar later makes it a day off.
-        let is_recorded = index >= self.ledger.first && self.ledger.mark(index) != Mark::Unopened;
+        let is_recorded = index >= self.ledger.first && self.ledger.is_recorded(index);
         if !is_recorded && self.dates.is_day_off(index) {
             return Err(invalid(format!("{label} is not a business day of the task's calendar")));
         }
 
-        let days_ahead = self.ledger.unit.first_day(index).0 - Day::at(self.now_ms).0;
-        if days_ahead > EARLY_DAYS_MAX {
+        let Day(first_day) = self.ledger.unit.first_day(index);
+        let Day(today) = Day::at(self.now_ms);
+        if first_day - today > EARLY_DAYS_MAX {
             return Err(invalid(format!("{label} is more than a year ahead")));
         }
         Ok(index)
     }
 
-    /// The index of the period whose run `id` has failed. `retrying` is that run if it is still waiting for a retry.
+    /// Returns the index of the period whose run `run_id` a client wants to retry or resolve. That run must have
+    /// failed, or be waiting for a retry. In the second case, the caller passes it as `retrying_run`.
     fn failed_or_retrying_period(
         &self,
         key: TaskKey,
-        id: &FireId,
-        retrying: Option<&LiveFire>,
+        run_id: &FireId,
+        retrying_run: Option<&LiveFire>,
     ) -> Result<u32, Rejection> {
-        if self.ledger.overdue().any(|waiting| waiting.run().id(key) == *id) {
+        // Clients see a period that has waited too long for a parent task among the failures, but it has not failed.
+        let mut waiting_for_parent = self.ledger.overdue();
+        if waiting_for_parent.any(|waiting| waiting.run().id(key) == *run_id) {
             return Err(Rejection::PeriodConflict(
                 "the period is waiting for a parent: retry or resolve that, and it starts by itself".to_owned(),
             ));
         }
 
-        let fire = match self.ledger.open().find(|failure| failure.run().id(key) == *id) {
+        let mut failures = self.ledger.open();
+        let fire = match failures.find(|failure| failure.run().id(key) == *run_id) {
             Some(failure) => failure.fire,
-            None => retrying.ok_or(Rejection::NotFailed)?.fire,
+            None => retrying_run.ok_or(Rejection::NotFailed)?.fire,
         };
-        let run = fire.trigger.period().ok_or(Rejection::NotFailed)?;
-        Ok(run.index)
+        let period = fire.trigger.period().ok_or(Rejection::NotFailed)?;
+        Ok(period.index)
     }
 
     /// The run that `intent` refers to, if that run is waiting for a retry. A request that names no period gets such a
     /// run only if no failed or missed period can be run instead.
-    fn retrying(&self, intent: &Intent, key: TaskKey) -> Option<&'a LiveFire> {
+    fn find_retrying_run(&self, intent: &Intent, key: TaskKey) -> Option<&'a LiveFire> {
         self.state.retrying().find(|live| match intent {
             Intent::Redrive(id) | Intent::Resolve(id, _) => live.fire.id(key, 0) == *id,
             Intent::RunPeriod(RunPeriod {
@@ -189,9 +213,9 @@ impl<'a> RequestContext<'a> {
         })
     }
 
-    /// Whether a client may run a period that has had no run yet without passing `early`. That is so if the period's
-    /// due time has passed, or if the schedule will never run it.
-    fn is_past(&self, index: u32) -> bool {
+    /// Whether the schedule has yet to make the period `index` due. False for a period that is due already,
+    /// for a day off, and for a period that the end of the schedule has left without a run.
+    fn is_due_later(&self, index: u32) -> bool {
         let Self {
             ledger,
             dates,
@@ -199,12 +223,16 @@ impl<'a> RequestContext<'a> {
             now_ms,
             ..
         } = self;
-        index < ledger.next
-            || dates.due_without_run(ledger, state, *now_ms).contains(&index)
-            || !dates.must_process(ledger, index)
-            || dates
-                .periods_cut_off_by_end(ledger, state, *now_ms)
-                .any(|cut_off| cut_off == index)
+
+        let has_come_due =
+            ledger.has_schedule_reached(index) || dates.due_without_run(ledger, state, *now_ms).contains(&index);
+        let is_day_off = || !dates.must_process(ledger, index);
+        if has_come_due || is_day_off() {
+            return false;
+        }
+
+        let mut cut_off_by_schedule_end = dates.periods_cut_off_by_end(ledger, state, *now_ms);
+        !cut_off_by_schedule_end.any(|cut_off| cut_off == index)
     }
 
     /// The failed and missed periods that a request may run without naming them. Excludes periods in doubt, whose work
@@ -224,11 +252,11 @@ impl<'a> RequestContext<'a> {
         })
     }
 
-    /// Builds the ledger entry for a new run of period `index`.
+    /// Builds the ledger entry with which the period `index` waits to be run at a client's request.
     ///
-    /// Only an unfinished period has an entry already. Such a period keeps its start and end times, and its `run`, so
-    /// that the receiver sees the same `webhook-id` again.
-    fn entry(&self, index: u32, by: StartedBy) -> Entry {
+    /// A period that is waiting or has failed has an entry already. It keeps its start and end times, and also the
+    /// identity of its run, so that the receiver sees the same `webhook-id` again.
+    fn entry_for_run(&self, index: u32, started_by: StartedBy) -> Entry {
         let fresh = self.dates.new_entry(self.ledger, index, self.now_ms);
 
         let mut entry = match self.ledger.entries.get(&index) {
@@ -244,12 +272,12 @@ impl<'a> RequestContext<'a> {
             },
         };
 
-        entry.run.by = by;
+        entry.run.by = started_by;
         entry
     }
 
     /// Whether a receiver may be working on the period.
-    fn has_begun(&self, index: u32) -> bool {
+    fn may_be_running(&self, index: u32) -> bool {
         self.state.live.iter().any(|live| {
             live.fire.trigger.period().is_some_and(|run| run.index == index)
                 && self.state.may_be_in_flight(live, self.now_ms, self.unrecorded_to_ms)
@@ -258,43 +286,63 @@ impl<'a> RequestContext<'a> {
 
     /// Builds the entry for a client's request to run one period, or says why that period cannot run.
     fn entry_for_request(&self, request: &RunPeriod) -> Result<Entry, Rejection> {
-        let is_again = request.again == Some(true);
-        let is_early = request.early == Some(true);
-        let ignores_needs = request.ignore_needs == Some(true);
-
         let index = match &request.period {
             Some(label) => self.parse_label(label)?,
             None => self.oldest_runnable_failure()?,
         };
-        let label = self.ledger.unit.label(index);
-        let refuse = |reason: &str| Err(Rejection::NothingToRun(format!("period {label} {reason}")));
 
-        // Only waiting, running and failed periods have a stage. Any other is done, missed or not started yet.
-        let stage = self.ledger.entries.get(&index).map(|entry| &entry.stage);
-        let started_by = match stage {
-            Some(Stage::Failed(_)) => StartedBy::Redrive,
-            Some(_) if self.has_begun(index) => return refuse("is running"),
-            Some(_) if !is_early && !ignores_needs => {
-                return refuse("is waiting, and starts by itself; `ignore_needs` or `early` overrides that");
+        // Only waiting, running and failed periods have an entry.
+        let started_by = match self.ledger.entries.get(&index) {
+            Some(existing) if existing.failure().is_some() => StartedBy::Redrive,
+            Some(_) => {
+                self.check_can_start_waiting_period(index, request)?;
+                StartedBy::Manual
             }
-            None if self.ledger.is_closed(index) && !is_again => return Err(self.already_closed(index, &label)),
-            None if self.ledger.mark(index) == Mark::Unopened && !is_early && !self.is_past(index) => {
-                return refuse("is not due yet: pass `early` to run it now instead");
+            None => {
+                self.check_can_start_new_run(index, request)?;
+                StartedBy::Manual
             }
-            _ => StartedBy::Manual,
         };
 
-        let mut entry = self.entry(index, started_by);
-        if is_early || is_again {
-            entry.not_before_ms = 0;
-        }
-        if ignores_needs {
-            entry.stage = Stage::Waiting(ParentStatus::Ignored);
-        }
-        if let Some(note) = &request.note {
-            entry.note.clone_from(note);
-        }
+        let mut entry = self.entry_for_run(index, started_by);
+        apply_run_options(&mut entry, request);
         Ok(entry)
+    }
+
+    /// Checks a request to run the period `index`, which is waiting or running already. Only a waiting period can be
+    /// started, and only if the request overrides a reason for waiting.
+    fn check_can_start_waiting_period(&self, index: u32, request: &RunPeriod) -> Result<(), Rejection> {
+        if self.may_be_running(index) {
+            return Err(self.refusal(index, "is running"));
+        }
+
+        let overrides_wait = request.early == Some(true) || request.ignore_needs == Some(true);
+        if !overrides_wait {
+            let reason = "is waiting, and starts by itself; `ignore_needs` or `early` overrides that";
+            return Err(self.refusal(index, reason));
+        }
+        Ok(())
+    }
+
+    /// Checks a request to run the period `index`, which is done, missed or not started yet. Repeating a period that is
+    /// done requires `again`, and running one ahead of its due time requires `early`.
+    fn check_can_start_new_run(&self, index: u32, request: &RunPeriod) -> Result<(), Rejection> {
+        let is_again = request.again == Some(true);
+        if self.ledger.is_closed(index) && !is_again {
+            return Err(self.already_closed(index));
+        }
+
+        let is_early = request.early == Some(true);
+        if !self.ledger.is_recorded(index) && !is_early && self.is_due_later(index) {
+            return Err(self.refusal(index, "is not due yet: pass `early` to run it now instead"));
+        }
+        Ok(())
+    }
+
+    /// The error for a request to run the period `index`, which cannot run for this `reason`.
+    fn refusal(&self, index: u32, reason: &str) -> Rejection {
+        let label = self.ledger.unit.label(index);
+        Rejection::NothingToRun(format!("period {label} {reason}"))
     }
 
     /// The period to run for a request that names none.
@@ -311,7 +359,8 @@ impl<'a> RequestContext<'a> {
         Err(Rejection::NothingToRun(format!("{reason}: name one with `period`")))
     }
 
-    fn already_closed(&self, index: u32, label: &str) -> Rejection {
+    fn already_closed(&self, index: u32) -> Rejection {
+        let label = self.ledger.unit.label(index);
         let explanation = if index < self.ledger.first {
             ", like all before the first"
         } else {
@@ -322,19 +371,20 @@ impl<'a> RequestContext<'a> {
         ))
     }
 
-    /// Returns the change that closes the period `index` without a run, or says why it cannot be closed.
+    /// Returns the change that marks the period `index` as resolved, so that it counts as done (closed) without a run.
+    /// Fails if the period is done already, is running, or still lies ahead.
     fn resolve(&self, index: u32, note: &str) -> Result<Change, Rejection> {
         let label = self.ledger.unit.label(index);
 
         if self.ledger.is_closed(index) {
             return Err(Rejection::PeriodClosed(format!("period {label} is closed already")));
         }
-        if self.has_begun(index) {
+        if self.may_be_running(index) {
             return Err(Rejection::PeriodConflict(format!(
                 "period {label} is running: cancel its run first"
             )));
         }
-        if self.ledger.mark(index) == Mark::Unopened && self.dates.end_ms(index) > self.now_ms {
+        if !self.ledger.is_recorded(index) && self.dates.end_ms(index) > self.now_ms {
             return Err(Rejection::PeriodConflict(format!(
                 "period {label} has not ended, and is not due yet"
             )));

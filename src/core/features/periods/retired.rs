@@ -15,7 +15,7 @@
 use crate::apply::failures::cancel_runs;
 use crate::apply::{Batch, Tally, View};
 use crate::features::periods::advance::{close_period, resolve};
-use crate::features::periods::ledger::{Entry, Stage};
+use crate::features::periods::ledger::{Entry, PeriodLedger, Stage};
 use crate::op::job::JobTicket;
 use crate::op::ledger::Action;
 use crate::op::{AttemptResult, Op, Stamp};
@@ -39,42 +39,55 @@ pub fn decide_result(state: &TaskState, ticket: &JobTicket, has_succeeded: bool,
 }
 
 impl TaskState {
-    /// Takes the task's period ledger out of use but keeps it, and cancels the runs of its periods. Periods that a
-    /// receiver may be working on are marked as in doubt. Does nothing to a ledger that is still in the format of
-    /// release 0.3.0.
+    /// Takes the task's period ledger out of use but keeps it, and cancels the runs of its periods. Does nothing to a
+    /// ledger that is still in the format of release 0.3.0.
     pub(crate) fn retire_ledger(&mut self, (at_ms, reason): (u64, Reason), metrics: &mut Tally) {
         let Some(mut ledger) = self.ledger.take_if(|ledger| ledger.is_upgraded()) else {
             return;
         };
 
-        let in_doubt = self.runs_possibly_at_receiver(at_ms);
+        self.cancel_period_runs(&mut ledger, at_ms, reason, metrics);
 
+        if let Some(metadata) = &mut ledger.metadata {
+            metadata.activated_or_retired_revision = self.revision;
+
+            // Without a schedule, the leader has no periods to catch up on, and no end of the schedule to report.
+            metadata.catches_up_at_once = false;
+            metadata.unhandled_schedule_end = None;
+        }
+
+        // This list was only a copy of the failures in the ledger.
+        self.failed = Vec::new();
+        self.retired_ledger = Some(ledger);
+    }
+
+    /// Cancels the unfinished runs of the task's periods, and marks each of those periods as failed in `ledger`, so
+    /// that it is not forgotten. If a receiver may be working on a run, its period is also marked as in doubt.
+    fn cancel_period_runs(&mut self, ledger: &mut PeriodLedger, at_ms: u64, reason: Reason, metrics: &mut Tally) {
+        let possibly_at_receiver = self.runs_possibly_at_receiver(at_ms);
+
+        // Cancelling appends one outcome for each run.
         let first_cancelled = self.outcomes.len();
         let is_period_run = |run: &LiveFire| run.fire.trigger.period().is_some();
         cancel_runs(self, is_period_run, (at_ms, reason), metrics);
 
-        // Each cancelled run leaves its period failed, so that the period is not forgotten.
         for outcome in &mut self.outcomes[first_cancelled..] {
-            // Use the flag with which a worker would report that the work may be done, because it has the same effect.
-            outcome.has_reported_doubt = in_doubt.contains(&outcome.fire);
+            // No worker has reported this doubt, but the flag has the effect that is needed.
+            outcome.has_reported_doubt = possibly_at_receiver.contains(&outcome.fire);
 
             let mut entries = ledger.entries.values_mut();
             if let Some(entry) = entries.find(|entry| entry.stage == Stage::Live(outcome.fire)) {
                 entry.stage = Stage::Failed(*outcome);
             }
         }
+    }
 
-        let metadata = ledger.metadata.get_or_insert_default();
-        metadata.activated_or_retired_revision = self.revision;
-
-        // Withdraw the requests that need a schedule: to start the periods of past due times, and to report those that
-        // the schedule's end leaves without a run.
-        metadata.catches_up_at_once = false;
-        metadata.unhandled_schedule_end = None;
-
-        // The task's list of failures was only derived from the ledger, which keeps them.
-        self.failed = Vec::new();
-        self.retired_ledger = Some(ledger);
+    /// If the task is deleted, keeps its record, and with it its period ledger, for at least `LEDGER_KEPT_MS` from
+    /// `at_ms`.
+    pub(super) fn renew_ledger_retention_if_deleted(&mut self, at_ms: u64) {
+        if self.life == Life::Deleted {
+            self.expire_ms = self.expire_ms.max(Some(at_ms + LEDGER_KEPT_MS));
+        }
     }
 
     /// The unfinished runs that a receiver may be working on at `at_ms`, or may have completed.
@@ -102,11 +115,8 @@ impl TaskState {
 }
 
 impl<V: View> Batch<'_, V> {
-    /// Updates the period ledger of a task that was already deleted or without `period` before `op`. The outcomes that
-    /// `op` added to the task begin at the index `first_new_outcome`.
-    ///
-    /// Records late successes, and the due times of runs made without `period`. If `period` returns, those times show
-    /// which periods may be done already.
+    /// Records the effects of `op` in a retired period ledger: one that was kept when its task was deleted or lost its
+    /// `period`. The outcomes that `op` has added to the task begin at the index `first_new_outcome`.
     pub(crate) fn update_retired_ledger(
         &mut self,
         key: TaskKey,
@@ -120,17 +130,16 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         };
 
+        // If the task gets its `period` back, these due times show which periods may be done already.
         for outcome in state.outcomes.iter().skip(first_new_outcome) {
             if may_have_run_without_period(outcome) {
-                let range_ms = (outcome.fire.due_ms, outcome.fire.due_ms);
-                ledger
-                    .metadata
-                    .get_or_insert_default()
-                    .add_runs_without_period(range_ms);
+                let due_ms = outcome.fire.due_ms;
+                let metadata = ledger.metadata.get_or_insert_default();
+                metadata.add_runs_without_period((due_ms, due_ms));
             }
         }
 
-        // A request that was in flight when the ledger was retired can still close its period.
+        // A request that was in flight when the ledger was retired can still succeed, which completes its period.
         if let Op::Attempted(attempt, _) = op
             && attempt.result == AttemptResult::Delivered
         {
@@ -140,8 +149,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Records a run's result that arrived after its task was deleted or lost its `period`. Returns whether the run's
-    /// period was still unfinished.
+    /// Records the result of a period's run that arrives after the task was deleted or lost its `period`. Returns
+    /// false, and changes nothing, if the ledger has no unfinished period for that run.
     pub(crate) fn record_retired(
         &mut self,
         key: TaskKey,
@@ -161,27 +170,24 @@ impl<V: View> Batch<'_, V> {
             return self.close_retired(key, index, resolution_note, at_ms);
         }
 
-        // The delete or edit cancelled the run, and left its period as failed but *in doubt*, because the receiver
-        // might still complete it. The failure is now certain.
         if let Some(ledger) = &mut state.retired_ledger
             && let Some(entry) = ledger.entries.get_mut(&index)
             && let Stage::Failed(outcome) = &mut entry.stage
         {
-            outcome.verdict = Verdict::Failed;
-            outcome.reason = Reason::JobFailed;
-            outcome.has_reported_doubt = false;
-            outcome.at_ms = at_ms;
+            confirm_failure(outcome, at_ms);
         }
         Ok(true)
     }
 
-    /// Closes a period of a task that was deleted or has lost its `period`: as resolved by a user if there is a `note`,
-    /// otherwise as succeeded. Returns whether the period was still unfinished.
+    /// Marks a period as done (closed) after its task was deleted or lost its `period`. With a `resolution_note`, a
+    /// user has resolved the period. Without one, its run has succeeded.
+    ///
+    /// Returns false, and changes nothing, if the period is done already or the task has no such ledger.
     pub(crate) fn close_retired(
         &mut self,
         key: TaskKey,
         index: u32,
-        note: Option<&str>,
+        resolution_note: Option<&str>,
         at_ms: u64,
     ) -> Result<bool, V::Error> {
         let Some(state) = self.state_mut(key) else {
@@ -195,17 +201,13 @@ impl<V: View> Batch<'_, V> {
         }
 
         let run = ledger.latest_run(index);
-        let closed = match note {
+        let closed_details = match resolution_note {
             Some(note) => resolve(ledger, index, note, at_ms),
             None => close_period(ledger, run, at_ms),
         };
 
-        // The retention of a deleted task's ledger starts again with each period that is closed.
-        if state.life == Life::Deleted {
-            state.expire_ms = state.expire_ms.max(Some(at_ms + LEDGER_KEPT_MS));
-        }
-
-        self.store_closed_periods(key, closed)?;
+        state.renew_ledger_retention_if_deleted(at_ms);
+        self.store_closed_periods(key, closed_details)?;
         Ok(true)
     }
 
@@ -230,6 +232,15 @@ impl<V: View> Batch<'_, V> {
         self.drop_ledger(key, &ledger)?;
         Ok(true)
     }
+}
+
+/// Turns the `outcome` of a run that was cancelled while the receiver might still have completed it into a certain
+/// failure, now that the receiver has reported one.
+fn confirm_failure(outcome: &mut Outcome, at_ms: u64) {
+    outcome.verdict = Verdict::Failed;
+    outcome.reason = Reason::JobFailed;
+    outcome.has_reported_doubt = false;
+    outcome.at_ms = at_ms;
 }
 
 /// Whether the task's callback may have been sent for this outcome, without belonging to a period.

@@ -13,7 +13,7 @@ use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 
 /// Whether a run gets a row in the list of runs. One-shot tasks that were simply delivered, or cancelled before any
 /// attempt, are only counted, because most runs are of that kind when many tasks come due at once.
-fn is_listed(state: &TaskState, outcome: &Outcome) -> bool {
+fn belongs_in_run_list(state: &TaskState, outcome: &Outcome) -> bool {
     match outcome.verdict {
         Verdict::Delivered => {
             state.was_job(outcome.fire)
@@ -34,7 +34,7 @@ fn record_removed_run(list: &mut ListUsage, key: &AuxKey, row: &RunRow) {
 
 /// Records that the leader found no remaining run that ended before `before_ms`, so that scans can skip that part of
 /// the list.
-fn mark_empty_before(list: &mut ListUsage, before_ms: u64) {
+fn advance_scan_start(list: &mut ListUsage, before_ms: u64) {
     // The leader may have missed the runs added since the previous removal, so scans must still reach those.
     let oldest_unseen_ms = list.oldest_added_ms.take().unwrap_or(u64::MAX);
     list.oldest_ms = list.oldest_ms.max(before_ms.min(oldest_unseen_ms));
@@ -50,10 +50,10 @@ impl<V: View> Batch<'_, V> {
         }
     }
 
-    /// Adds a run that has just ended to its namespace's hourly counts and, if `is_listed` says so, to the list of
-    /// runs.
+    /// Records a run that has just ended. Every run is added to its namespace's hourly counts. Runs of interest, such
+    /// as failures, also get a row in the list of runs.
     pub(crate) fn list_run(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
-        // A call to `on_result` is not a run.
+        // A call to the task's `on_result` URL only reports another run's outcome, so it does not count.
         if outcome.fire.trigger == Trigger::Result {
             return Ok(());
         }
@@ -62,7 +62,7 @@ impl<V: View> Batch<'_, V> {
         };
 
         let namespace = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
-        let is_listed = is_listed(state, outcome);
+        let is_listed = belongs_in_run_list(state, outcome);
         let hour = outcome.at_ms / HOUR_MS;
 
         // The batch keeps the counts in memory, so that many outcomes cause only one write.
@@ -72,7 +72,7 @@ impl<V: View> Batch<'_, V> {
             counts.add(outcome);
         } else {
             let namespace = namespace.to_owned();
-            let mut counts = self.read_counts(&namespace, hour)?;
+            let mut counts = self.load_or_create_counts(&namespace, hour)?;
             counts.add(outcome);
             self.counts.entry(namespace).or_default().push(counts);
         }
@@ -84,7 +84,9 @@ impl<V: View> Batch<'_, V> {
         HourCounts::key(HourCounts::order(namespace, hour), self.group_key())
     }
 
-    fn read_counts(&mut self, namespace: &str, hour: u64) -> Result<HourCounts, V::Error> {
+    /// Reads a namespace's counts for one hour. If that hour has no row yet, adds it to the namespace's usage, and
+    /// returns empty counts.
+    fn load_or_create_counts(&mut self, namespace: &str, hour: u64) -> Result<HourCounts, V::Error> {
         if let Some(counts) = self.row(&self.counts_key(namespace, hour))? {
             return Ok(counts);
         }
@@ -132,13 +134,10 @@ impl<V: View> Batch<'_, V> {
         self.put_row(row_key, &row)
     }
 
-    /// Trims the list of finished runs of one namespace and verdict, by removing the old runs that the leader has
-    /// chosen. Replies `Changed` if another removal was applied since the leader chose them.
+    /// Removes the old runs that the leader has chosen from a list of finished runs. Each namespace has one list for
+    /// each verdict, such as failed. Replies `Changed`, and removes nothing, if the leader's choice is out of date.
     fn remove_runs(&mut self, removal: &RemoveRuns) -> Result<Reply, V::Error> {
-        let usage = self.row::<RunUsage>(&RunUsage::key_of(&removal.namespace, self.group_key()))?;
-        let list = usage.map(|usage| usage.lists[removal.verdict as usize]);
-        // The number of removals so far serves as the list's version.
-        let Some(mut list) = list.filter(|list| list.removals == removal.removals) else {
+        let Some(mut list) = self.list_usage_unless_changed(removal)? else {
             return Ok(Reply::Changed);
         };
 
@@ -150,11 +149,24 @@ impl<V: View> Batch<'_, V> {
             record_removed_run(&mut list, key, &row);
         }
 
-        mark_empty_before(&mut list, removal.before_ms);
+        advance_scan_start(&mut list, removal.before_ms);
         list.removals += 1;
 
         self.edit_usage(&removal.namespace, |usage| usage.lists[removal.verdict as usize] = list)?;
         Ok(Reply::Done)
+    }
+
+    /// Reads the size and bounds of the list of runs that `removal` trims. `None` if the list is gone, or was trimmed
+    /// since the leader planned `removal`.
+    fn list_usage_unless_changed(&mut self, removal: &RemoveRuns) -> Result<Option<ListUsage>, V::Error> {
+        let Some(usage) = self.row::<RunUsage>(&RunUsage::key_of(&removal.namespace, self.group_key()))? else {
+            return Ok(None);
+        };
+
+        // The number of removals so far serves as the list's version.
+        let list = usage.lists[removal.verdict as usize];
+        let is_unchanged = list.removals == removal.removals;
+        Ok(is_unchanged.then_some(list))
     }
 
     /// Removes old statistics of a namespace: the rows in `removal.keys`, each of which counts the run outcomes of one
@@ -175,6 +187,7 @@ impl<V: View> Batch<'_, V> {
 
         self.edit_usage(&removal.namespace, |usage| {
             usage.hours = usage.hours.saturating_sub(deleted_rows);
+            // The leader has worked out the hour at which the remaining statistics begin.
             usage.first_hour = removal.first_hour;
         })?;
         Ok(Reply::Done)

@@ -51,10 +51,10 @@ impl<V: View> Batch<'_, V> {
         Ok(reply)
     }
 
-    /// Stores the `captured` response to the attempt in `report`, which has just been applied.
+    /// Stores the `captured` response to the attempt in `report`, which has just been applied. The response goes into
+    /// the attempt's *detail*, a row apart from the task's state.
     ///
-    /// A task's state has a short record of each recent attempt. The response goes into a separate row, the attempt's
-    /// *detail*, and `state.details` lists the attempts that have one.
+    /// `has_changed_run` says whether applying the report changed the state of its run.
     fn store_response(
         &mut self,
         report: &Settle,
@@ -65,6 +65,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = self.state_mut(run.key) else {
             return Ok(());
         };
+        // There is neither a response to store nor an old one to replace.
         if captured.is_none() && state.details.is_empty() {
             return Ok(());
         }
@@ -73,14 +74,10 @@ impl<V: View> Batch<'_, V> {
             fire: run.fire,
             number: report.attempt,
         };
-        let is_same_attempt = |record: &AttemptRecord| record.fire == attempt.fire && record.number == attempt.number;
-        let last_record = state.attempts.last();
-        let is_recorded = last_record.is_some_and(|record| is_same_attempt(record) && record.at_ms == report.at_ms);
+        let is_in_history = is_latest_attempt_record(state, attempt, report.at_ms);
 
-        // One due time can run twice if the task got a new schedule that also contains it. The earlier run's detail
-        // must then be replaced.
-        let is_second_run = is_recorded && state.attempts.iter().rev().skip(1).any(is_same_attempt);
-        if is_second_run && state.details.contains(&attempt) {
+        if is_in_history && has_detail_of_earlier_run(state, attempt) {
+            // Overwrite the earlier run's detail, even if this attempt has no response.
             let started_ms = report.at_ms.saturating_sub(report.took_ms.unwrap_or(0));
             return self.edit_detail(run.key, attempt, |detail| {
                 detail.captured = captured.cloned();
@@ -88,15 +85,15 @@ impl<V: View> Batch<'_, V> {
             });
         }
 
-        // A report that has left no trace, such as a duplicate, must not overwrite the stored response.
-        if captured.is_some() && (is_recorded || has_changed_run) {
+        // A report that has changed nothing, such as a duplicate, must not overwrite the stored response.
+        if captured.is_some() && (is_in_history || has_changed_run) {
             self.edit_detail(run.key, attempt, |detail| detail.captured = captured.cloned())?;
         }
         Ok(())
     }
 
-    /// Creates or edits an attempt's detail, evicting old details if there are too many. The caller must
-    /// already have loaded the task into this batch; otherwise nothing happens.
+    /// Creates or edits an attempt's detail (its stored response and job reports), and evicts old details if the task
+    /// then has too many. Does nothing if the task is deleted, or has not been loaded into this batch.
     pub(crate) fn edit_detail(
         &mut self,
         key: TaskKey,
@@ -106,16 +103,18 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = self.state_mut(key).filter(|state| state.life != Life::Deleted) else {
             return Ok(());
         };
+
+        // The task's state lists the attempts that have a detail. The details themselves are separate rows.
         if !state.details.contains(&attempt) {
             state.details.push(attempt);
         }
-        let is_full = state.details.len() > ATTEMPT_DETAILS_KEPT;
+        let has_too_many = state.details.len() > ATTEMPT_DETAILS_KEPT;
 
         let mut detail = self.row(&attempt.row(key))?.unwrap_or_default();
         edit(&mut detail);
         self.set_detail(key, attempt, Some(&detail))?;
 
-        if is_full {
+        if has_too_many {
             self.evict_details(key)?;
         }
         Ok(())
@@ -126,13 +125,13 @@ impl<V: View> Batch<'_, V> {
     ///
     /// The task must have at least one stored detail.
     fn evict_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        // Replicas must evict the same details, and release 0.4.0 always evicts the oldest.
-        let all_replicas_keep_failure_causes = self.replicas_are_newer_than_0_4()?;
+        // All replicas must evict the same details. While any may run release 0.4.0, do as it does: evict the oldest.
+        let can_keep_failure_causes = self.replicas_are_newer_than_0_4()?;
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
 
-        let evicted = if all_replicas_keep_failure_causes {
+        let evicted = if can_keep_failure_causes {
             state.surplus_details()
         } else {
             let oldest_attempt = state.details[0];
@@ -221,16 +220,12 @@ impl<V: View> Batch<'_, V> {
         attempt: AttemptKey,
         detail: Option<&AttemptDetail>,
     ) -> Result<(), V::Error> {
-        let mut bytes = 0;
-        if let Some(detail) = detail {
-            let encoded = detail.encode();
-            bytes = encoded.len() as u64;
-
-            // Unlike `put_row`, this takes bytes that are encoded already.
-            self.restore_row(attempt.row(key), encoded.into())?;
+        let bytes = if let Some(detail) = detail {
+            self.write_detail(key, attempt, detail)?
         } else {
             self.remove_row(attempt.row(key))?;
-        }
+            0
+        };
 
         // Release 0.2.0 does not count output, and all replicas must write the same rows.
         let all_replicas_count_output = self.is_tracking()?;
@@ -238,6 +233,16 @@ impl<V: View> Batch<'_, V> {
             self.record_output_size(key, attempt, bytes)?;
         }
         Ok(())
+    }
+
+    /// Writes the row of an attempt's detail, and returns its size in bytes.
+    fn write_detail(&mut self, key: TaskKey, attempt: AttemptKey, detail: &AttemptDetail) -> Result<u64, V::Error> {
+        let encoded = detail.encode();
+        let bytes = encoded.len() as u64;
+
+        // `restore_row` writes bytes that are encoded already, whereas `put_row` would encode the detail again.
+        self.restore_row(attempt.row(key), encoded.into())?;
+        Ok(bytes)
     }
 
     /// Records that an attempt's stored output (its response and job reports) now takes `bytes`, and updates the total
@@ -252,6 +257,8 @@ impl<V: View> Batch<'_, V> {
         self.record_output_size_in(namespace, key, attempt, bytes)
     }
 
+    /// Records that an attempt's stored output (its response and job reports) now takes `bytes`, and adjusts the total
+    /// of `namespace` by the difference. A size or total of 0 is stored as the absence of its row.
     fn record_output_size_in(
         &mut self,
         namespace: &str,
@@ -277,6 +284,24 @@ impl<V: View> Batch<'_, V> {
         }
         Ok(())
     }
+}
+
+fn is_record_of(record: &AttemptRecord, attempt: AttemptKey) -> bool {
+    record.fire == attempt.fire && record.number == attempt.number
+}
+
+/// Whether the newest record in the task's history of attempts is that of `attempt`, which ended at `ended_ms`.
+fn is_latest_attempt_record(state: &TaskState, attempt: AttemptKey, ended_ms: u64) -> bool {
+    let latest = state.attempts.last();
+    latest.is_some_and(|record| is_record_of(record, attempt) && record.at_ms == ended_ms)
+}
+
+/// Whether the detail stored under the key of `attempt`, the task's newest attempt, comes from an earlier run.
+///
+/// Two attempts have the same key if one due time runs twice, because the task got a new schedule that also has it.
+fn has_detail_of_earlier_run(state: &TaskState, attempt: AttemptKey) -> bool {
+    let mut earlier_records = state.attempts.iter().rev().skip(1);
+    earlier_records.any(|record| is_record_of(record, attempt)) && state.details.contains(&attempt)
 }
 
 fn drop_job_reports_before(detail: &mut AttemptDetail, before_ms: u64) {

@@ -65,8 +65,18 @@ impl Entry {
 
     /// Whether the period's start and end times are known. An export does not include them.
     pub(crate) fn has_start_and_end(&self) -> bool {
+        self.end_ms() != 0
+    }
+
+    /// The time at which the period ends, or 0 for an imported period.
+    pub(crate) fn end_ms(&self) -> u64 {
         let (_, end_ms) = self.span_ms;
-        end_ms != 0
+        end_ms
+    }
+
+    /// Moves the period's start to `start_ms`. Its end moves too if it would otherwise lie before the start.
+    pub(crate) fn move_start_to(&mut self, start_ms: u64) {
+        self.span_ms = (start_ms, self.end_ms().max(start_ms));
     }
 
     /// Whether the entry is for a missed period. Missed periods normally have no entry, but a date that became a

@@ -60,32 +60,27 @@ impl Ranges {
             .collect()
     }
 
-    /// Removes and returns the steps of the last range that can stay encoded, because their periods only wait their
-    /// turn.
+    /// Removes the backlog from the last range, and returns it still encoded, as steps with their repeat counts. The
+    /// backlog is the periods that only wait for earlier ones to start. It is empty if every entry must be decoded.
     ///
-    /// A range is one whole entry, followed by steps that each derive the next entry, with a repeat count. For example,
-    /// 730 waiting days are one entry and one step repeated 729 times, of which 728 are split off.
+    /// The range keeps two entries: the first, which is free to start, and the second, from which the backlog is later
+    /// decoded. For example, of 730 waiting days, 728 are split off.
     fn split_off_backlog(&mut self) -> Vec<(Step, u16)> {
-        let Some((first, steps)) = self.0.last_mut() else {
+        let Some((first_entry, steps)) = self.0.last_mut() else {
             return Vec::new();
         };
-
-        // The next period to start is chosen among the decoded entries only. A period may have to wait for its own end,
-        // so an encoded one must not end before those.
-        let are_ready_to_start = first.stage == Stage::Waiting(ParentStatus::Met);
-        if !are_ready_to_start || !steps.iter().all(|(step, _)| step.never_ends_before_previous()) {
+        if !starts_in_order(first_entry, steps) {
             return Vec::new();
         }
 
-        // The backlog is derived from the last decoded entry, which therefore must not change. Decode a second entry
-        // for that purpose, so that the first one is free to start.
-        let Some((step, repeats)) = steps.first_mut() else {
+        // Keep one repetition of the first step, which yields the second entry.
+        let Some((first_step, repeats)) = steps.first_mut() else {
             return Vec::new();
         };
         *repeats -= 1;
-        let steps_to_decode = vec![(*step, 1)];
+        let kept_steps = vec![(*first_step, 1)];
 
-        let mut backlog = std::mem::replace(steps, steps_to_decode);
+        let mut backlog = std::mem::replace(steps, kept_steps);
         backlog.retain(|(_, repeats)| *repeats > 0);
         backlog
     }
@@ -97,11 +92,34 @@ impl Ranges {
             for (step, count) in steps {
                 entries.reserve((*count).into());
                 for _ in 0..*count {
-                    entries.push(step.after(&entries[entries.len() - 1]));
+                    entries.push(step.next_entry(&entries[entries.len() - 1]));
                 }
             }
         }
         entries
+    }
+}
+
+/// Whether no period of a range can become ready to start before an earlier one. Only then may the later periods stay
+/// encoded, because the search for the next period to start sees decoded entries only.
+fn starts_in_order(first_entry: &Entry, steps: &[(Step, u16)]) -> bool {
+    // All entries of a range are in the same stage as the first.
+    let are_parents_done = first_entry.stage == Stage::Waiting(ParentStatus::Met);
+
+    // A period may have to wait for its own end, so the ends must be in order too.
+    are_parents_done && steps.iter().all(|(step, _)| step.never_ends_before_previous())
+}
+
+/// If `entry` was copied from `previous` and so still waits for the parent task's period of the previous date, makes it
+/// wait for that of its own date.
+///
+/// When a task and its parent catch up together, each period waits for the parent's period with the same label. This
+/// adjustment lets one repeated step encode them all.
+fn advance_awaited_parent_period(entry: &mut Entry, previous: &Entry) {
+    if let Stage::Waiting(ParentStatus::Unmet { unmet: awaited, .. }) = &mut entry.stage
+        && awaited.period == Some(previous.run.label())
+    {
+        awaited.period = Some(entry.run.label());
     }
 }
 
@@ -115,7 +133,7 @@ impl Step {
             periods,
             extra_ms: length_ms - i64::from(periods) * DAY_MS,
         };
-        (step.after(previous) == *entry).then_some(step)
+        (step.next_entry(previous) == *entry).then_some(step)
     }
 
     /// Whether the next period is certain to end no earlier than the previous one. A step is at least one day plus
@@ -124,35 +142,31 @@ impl Step {
         self.extra_ms >= -DAY_MS
     }
 
-    /// Reconstructs a delta-encoded ledger entry by applying this step to the `previous` entry.
-    ///
-    /// The step has the increase of the period's index, and the period's length as one day per index plus `extra_ms`.
-    /// For example, the next week is `periods: 1` with six extra days.
-    fn after(self, previous: &Entry) -> Entry {
-        let (_, start_ms) = previous.span_ms;
-        let length_ms = i64::from(self.periods) * DAY_MS + self.extra_ms;
-        let end_ms = start_ms.wrapping_add_signed(length_ms);
+    /// Decodes the ledger entry that follows `previous`. This step is the difference between the two.
+    fn next_entry(self, previous: &Entry) -> Entry {
+        // A period starts where the previous one ends, even across days off: Monday's business day begins on Saturday.
+        let first_day = previous.run.unit.first_day(previous.run.index + 1);
+        let start_ms = previous.end_ms();
+        let end_ms = start_ms.wrapping_add_signed(self.period_length_ms());
 
         let mut entry = previous.clone();
         entry.run.index += self.periods;
-        // A period's first date and start time directly follow the previous period, even across days off. For example,
-        // Monday's business day begins on Saturday.
-        entry.from = previous.run.unit.first_day(previous.run.index + 1);
+        entry.from = first_day;
         entry.span_ms = (start_ms, end_ms);
+
         let waits_for_period_end = previous.not_before_ms != 0;
         if waits_for_period_end {
             entry.not_before_ms = end_ms;
         }
-
-        // When a child task and its parent (a task in its `needs`) catch up together, each period of the child waits
-        // for the parent's period with the same label. Advancing the label lets one step describe them all.
-        if let Stage::Waiting(ParentStatus::Unmet { unmet, .. }) = &mut entry.stage
-            && unmet.period == Some(previous.run.label())
-        {
-            unmet.period = Some(entry.run.label());
-        }
+        advance_awaited_parent_period(&mut entry, previous);
 
         entry
+    }
+
+    /// The length of the period that this step leads to. It is stored as its difference from one day per index. For
+    /// example, a week advances the index by one, and so has six days in `extra_ms`.
+    fn period_length_ms(self) -> i64 {
+        i64::from(self.periods) * DAY_MS + self.extra_ms
     }
 }
 
