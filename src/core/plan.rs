@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use candidates::{Candidate, Known, SETTLED_MS, candidates};
 use settle::{Bounds, Price, settle};
 pub use shares::{LEAST_PERCENT, MOST_PERCENT};
-use shares::{least, most};
+use shares::{max_share_per_node, min_share_per_node};
 use xcron_types::id::{GroupCount, GroupId, NodeId};
 pub use zones::ZONES_MIN;
 
@@ -205,7 +205,7 @@ impl Nodes {
             .collect();
         let bounds = Bounds {
             most: caps.unwrap_or_else(|| self.room(distances.len(), width)),
-            least: least(distances.len() * width, self.ids.len()),
+            least: min_share_per_node(distances.len() * width, self.ids.len()),
         };
         settle(&mut held, &bounds, |group, held, from, to| {
             let crowding = if self.zones[from] == self.zones[to] {
@@ -279,7 +279,7 @@ impl Nodes {
     /// well.
     fn room(&self, groups: usize, width: usize) -> Vec<usize> {
         let count = self.ids.len();
-        let caps = vec![most(groups * width, count); count];
+        let caps = vec![max_share_per_node(groups * width, count); count];
         let total = groups * width * ROOM_PERCENT / 100;
         let smooth: Vec<usize> = ring::shuffled(&self.ids)
             .into_iter()

@@ -13,7 +13,7 @@ use placeholder::{Name, Piece, Placeholder, Values, pieces};
 use crate::features::periods::dates::period_of_run;
 use crate::form::error::DefinitionError;
 use crate::task::{BodyForm, Callback, Definition, FireKey, Overlap, Task, TaskState};
-use xcron_schedule::{LocalClock, Shift, steps};
+use xcron_schedule::{CalendarVersion, LocalClock, Shift, steps};
 use xcron_types::json::{Fault, Invalid};
 use xcron_types::limits::{PLACEHOLDERS_MAX, SCHEDULE_STEPS_MAX};
 
@@ -35,40 +35,56 @@ enum EscapeContext {
 /// Returns the callback with its placeholders replaced for one run. Invalid placeholders are left as they are; they can
 /// occur in stored secrets, which [`check`] cannot see.
 pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
-    let definition = &task.definition;
-
-    // These inputs are fixed at the run's first attempt, so that every retry sends the same values.
-    let fixed_inputs = state.fixed(fire);
-
-    // A backfill covers only the time since the previous due time, whatever has succeeded since.
-    let last_success_ms = if fire.is_backfill() {
-        previous_due_ms(task, fire.due_ms)
-    } else {
-        fixed_inputs.last_success_ms
-    };
-    let start_ms = definition.bounds.start_ms.unwrap_or(task.created_ms);
-
-    // The definition only names its business-day calendar. The caller has attached the dates.
-    let named_calendar = definition.bounds.calendar.as_ref();
-    let calendar = named_calendar.and_then(|used| used.attached.as_ref());
-    let period = period_of_run(task, state, fire);
-    let (period_start_ms, period_end_ms) = period.as_ref().map_or((0, 0), |entry| entry.span_ms);
-
-    let values = Values {
-        task: task.id.id(),
-        period: period.as_ref().map(|entry| entry.run.label()).unwrap_or_default(),
-        period_start_ms,
-        period_end_ms,
-        run: fire.id(task.id.key(), fixed_inputs.revision).to_string(),
-        due_ms: period.map_or(fire.due_ms, |entry| entry.due_ms),
-        // A later run may have succeeded first. The range from `last_success` to `due` must not run backwards.
-        last_success_ms: last_success_ms.unwrap_or(start_ms).min(fire.due_ms),
-        timezone: timezone_or_utc(definition),
-        calendar: calendar.map(|calendar| calendar.as_of(fixed_inputs.calendar_ms)),
-    };
-    map_texts(&definition.callback, |_field, escaping, text| {
+    let values = values_of_run(task, state, fire);
+    map_texts(&task.definition.callback, |_field, escaping, text| {
         render_text(text, escaping, &values)
     })
+}
+
+/// Collects the values for the placeholders of one run.
+fn values_of_run<'t>(task: &'t Task, state: &TaskState, fire: FireKey) -> Values<'t> {
+    // These inputs are pinned at the run's first attempt, so that every retry sends the same values.
+    let pinned = state.fixed(fire);
+    let last_success_ms = last_success_value_ms(task, fire, pinned.last_success_ms);
+
+    // A task without `period` gets dummy values, because validation refuses the period's placeholders for it.
+    let period = period_of_run(task, state, fire);
+    let (period_start_ms, period_end_ms) = period.as_ref().map_or((0, 0), |period| period.span_ms);
+
+    Values {
+        task: task.id.id(),
+        period: period.as_ref().map(|period| period.run.label()).unwrap_or_default(),
+        period_start_ms,
+        period_end_ms,
+        run: fire.id(task.id.key(), pinned.revision).to_string(),
+        due_ms: period.map_or(fire.due_ms, |period| period.due_ms),
+        last_success_ms,
+        timezone: timezone_or_utc(&task.definition),
+        calendar: calendar_as_of(&task.definition, pinned.calendar_ms),
+    }
+}
+
+/// The value of `{{last_success}}`: the start of the time range that the run should process, which ends at its due
+/// time. `recorded_ms` is the due time of the task's last successful run.
+fn last_success_value_ms(task: &Task, fire: FireKey, recorded_ms: Option<u64>) -> u64 {
+    // A backfill covers only the time since the previous due time, whatever has succeeded since.
+    let range_start_ms = if fire.is_backfill() {
+        previous_due_ms(task, fire.due_ms)
+    } else {
+        recorded_ms
+    };
+    let task_start_ms = task.definition.bounds.start_ms.unwrap_or(task.created_ms);
+
+    // A later run may have succeeded first, but the range must not run backwards.
+    range_start_ms.unwrap_or(task_start_ms).min(fire.due_ms)
+}
+
+/// The version of the task's business-day calendar that was in force at `at_ms`. `None` if the task names no calendar,
+/// or if the calendar's dates have not been attached to the definition.
+fn calendar_as_of(definition: &Definition, at_ms: u64) -> Option<CalendarVersion<'_>> {
+    let reference = definition.bounds.calendar.as_ref()?;
+    let calendar = reference.attached.as_ref()?;
+    Some(calendar.as_of(at_ms))
 }
 
 fn previous_due_ms(task: &Task, due_ms: u64) -> Option<u64> {
@@ -159,7 +175,43 @@ pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), Definiti
         return Err(Invalid::new(Fault::BadTemplate, message).into());
     }
 
-    let sample_values = Values {
+    let sample_values = sample_values(definition);
+    let mut count_so_far = 0;
+    let mut result = Ok(());
+
+    for_each_placeholder(callback, |field, escaping, source, parsed| {
+        count_so_far += 1;
+        let checked = match parsed {
+            Ok(placeholder) => check_placeholder(&placeholder, count_so_far, escaping, definition, &sample_values),
+            Err(message) => Err(PlaceholderError::Malformed(message)),
+        };
+
+        // Only the first error is reported.
+        if result.is_ok() {
+            result = checked.map_err(|error| error.in_field(field, source));
+        }
+    });
+    result
+}
+
+/// Visits each placeholder in the callback. `visit` gets the field's path, the escaping context, the placeholder's
+/// source text, and the result of parsing it.
+fn for_each_placeholder(
+    callback: &Callback,
+    mut visit: impl FnMut(&str, EscapeContext, &str, Result<Placeholder<'_>, String>),
+) {
+    for_each_text(callback, |field, escaping, template| {
+        for piece in pieces(template) {
+            if let Piece::Placeholder(source, parsed) = piece {
+                visit(field, escaping, source, parsed);
+            }
+        }
+    });
+}
+
+/// Values that stand in for those of a real run when placeholders are validated.
+fn sample_values(definition: &Definition) -> Values<'static> {
+    Values {
         task: "",
         run: String::new(),
         due_ms: SAMPLE_MS,
@@ -169,45 +221,33 @@ pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), Definiti
         last_success_ms: SAMPLE_MS,
         timezone: timezone_or_utc(definition),
         calendar: None,
-    };
-
-    // A callback may have only so many placeholders, and the error names the first that exceeds the limit.
-    let mut count_so_far = 0;
-    let mut result = Ok(());
-    for_each_text(callback, |field, escaping, template| {
-        for piece in pieces(template) {
-            let Piece::Placeholder(text, parsed) = piece else {
-                continue;
-            };
-            count_so_far += 1;
-
-            let checked = match parsed {
-                Ok(placeholder) => check_placeholder(&placeholder, count_so_far, escaping, definition, &sample_values),
-                Err(message) => Err(PlaceholderError::Malformed(message)),
-            };
-            // Only the first error is reported.
-            if result.is_ok() {
-                result = checked.map_err(|error| error.in_field(field, text));
-            }
-        }
-    });
-    result
+    }
 }
 
-/// Checks that the task can have this placeholder. `number` is its position in the callback, counted from 1. The
-/// placeholder is tried out on `sample_values`, which stand in for those of a real run.
+/// Checks that the task can have this placeholder, and that it can be evaluated with `sample_values`. `count_so_far` is
+/// the number of placeholders in the callback up to and including this one.
 fn check_placeholder(
     placeholder: &Placeholder<'_>,
-    number: usize,
+    count_so_far: usize,
     context: EscapeContext,
     definition: &Definition,
     sample_values: &Values<'_>,
 ) -> Result<(), PlaceholderError> {
     let sample = placeholder.value(sample_values).map_err(PlaceholderError::Malformed)?;
-    if number > PLACEHOLDERS_MAX {
+    if count_so_far > PLACEHOLDERS_MAX {
         return Err(PlaceholderError::TooMany);
     }
 
+    check_task_settings(placeholder, definition)?;
+
+    if context == EscapeContext::Header && !sample.is_ascii() {
+        return Err(PlaceholderError::NotAscii);
+    }
+    Ok(())
+}
+
+/// Checks that the task has the settings that the placeholder needs, and none that conflict with it.
+fn check_task_settings(placeholder: &Placeholder<'_>, definition: &Definition) -> Result<(), PlaceholderError> {
     let has_business_days = placeholder
         .shifts
         .iter()
@@ -219,11 +259,10 @@ fn check_placeholder(
     let has_period = definition.period.is_some();
     match placeholder.name {
         // A run processes the time since `last_success`, so overlapping runs would process some of it twice.
-        Name::LastSuccess if definition.overlap == Overlap::Allow => Err(PlaceholderError::ExcludesOverlap),
+        Name::LastSuccess if definition.overlap == Overlap::Allow => Err(PlaceholderError::ConflictsWithOverlap),
         // With `period`, each run has its own range of time already.
-        Name::LastSuccess if has_period => Err(PlaceholderError::ExcludesPeriod),
+        Name::LastSuccess if has_period => Err(PlaceholderError::ConflictsWithPeriod),
         Name::Period | Name::PeriodStart | Name::PeriodEnd if !has_period => Err(PlaceholderError::NeedsPeriod),
-        _ if context == EscapeContext::Header && !sample.is_ascii() => Err(PlaceholderError::NotAscii),
         _ => Ok(()),
     }
 }
@@ -238,9 +277,9 @@ enum PlaceholderError {
     #[error("counts business days, which needs `schedule.calendar`")]
     NeedsCalendar,
     #[error("needs one run at a time: set `overlap` to \"queue_one\" or \"skip\"")]
-    ExcludesOverlap,
+    ConflictsWithOverlap,
     #[error("cannot be combined with `period`: use period_start")]
-    ExcludesPeriod,
+    ConflictsWithPeriod,
     #[error("needs `period`")]
     NeedsPeriod,
     #[error("must be ASCII in a header")]
@@ -289,6 +328,7 @@ fn timezone_or_utc(definition: &Definition) -> LocalClock {
 fn map_texts(callback: &Callback, mut replace: impl FnMut(&str, EscapeContext, &str) -> String) -> Callback {
     let mut copy = callback.clone();
 
+    // The scheme and host cannot have placeholders.
     let (origin, path_and_query) = split_origin(&callback.url);
     copy.url = origin.to_owned() + &replace("callback.url", EscapeContext::Url, path_and_query);
 
@@ -299,7 +339,8 @@ fn map_texts(callback: &Callback, mut replace: impl FnMut(&str, EscapeContext, &
     let body = String::from_utf8_lossy(&callback.body);
     match callback.form {
         BodyForm::Json => {
-            copy.body = with_json_values(&body, |text| replace("callback.body", EscapeContext::Text, text)).into();
+            // The strings are decoded first and encoded again afterwards, so they are plain text to `replace`.
+            copy.body = map_json_strings(&body, |text| replace("callback.body", EscapeContext::Text, text)).into();
         }
         BodyForm::Text => {
             let context = EscapeContext::of_media_type(callback.content_type());
@@ -312,15 +353,12 @@ fn map_texts(callback: &Callback, mut replace: impl FnMut(&str, EscapeContext, &
 
 /// Passes each string value that contains `{{` in the valid JSON text `json` through `replace`. Keys and all other
 /// bytes are unchanged.
-fn with_json_values(mut json: &str, mut replace: impl FnMut(&str) -> String) -> String {
+fn map_json_strings(mut json: &str, mut replace: impl FnMut(&str) -> String) -> String {
     let mut output = String::with_capacity(json.len());
     while let Some(start) = json.find('"') {
-        // Let the JSON parser find the end of the string, which may contain escaped quotes.
-        let parser = serde_json::Deserializer::from_str(&json[start..]);
-        let Some(Ok(string)) = parser.into_iter::<&serde_json::value::RawValue>().next() else {
+        let Some((literal, rest)) = split_after_json_string(&json[start..]) else {
             break;
         };
-        let (literal, rest) = json[start..].split_at(string.get().len());
         let is_key = rest.trim_start().starts_with(':');
 
         output += &json[..start];
@@ -334,6 +372,28 @@ fn with_json_values(mut json: &str, mut replace: impl FnMut(&str) -> String) -> 
     }
 
     output + json
+}
+
+/// Splits `json`, which begins with a string literal, after that literal's closing quote.
+fn split_after_json_string(json: &str) -> Option<(&str, &str)> {
+    // Let the JSON parser find the end of the string, which may contain escaped quotes.
+    let parser = serde_json::Deserializer::from_str(json);
+    let literal = parser.into_iter::<&serde_json::value::RawValue>().next()?.ok()?;
+    Some(json.split_at(literal.get().len()))
+}
+
+/// Appends each UTF-8 byte of `c` as `%XX`.
+fn write_percent_encoded(output: &mut String, c: char) -> std::fmt::Result {
+    let mut buffer = [0; 4];
+    for byte in c.encode_utf8(&mut buffer).bytes() {
+        write!(output, "%{byte:02X}")?;
+    }
+    Ok(())
+}
+
+/// Whether `c` needs no escape anywhere in a URL (RFC 3986).
+fn is_url_unreserved(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "-._~".contains(c)
 }
 
 impl EscapeContext {
@@ -358,10 +418,7 @@ impl EscapeContext {
         let mut escaped = String::with_capacity(value.len());
         for c in value.chars() {
             let written = match self {
-                Self::Url if !c.is_ascii_alphanumeric() && !"-._~".contains(c) => c
-                    .encode_utf8(&mut [0; 4])
-                    .bytes()
-                    .try_for_each(|byte| write!(escaped, "%{byte:02X}")),
+                Self::Url if !is_url_unreserved(c) => write_percent_encoded(&mut escaped, c),
                 Self::Json if matches!(c, '"' | '\\') => write!(escaped, "\\{c}"),
                 Self::Markup if "&<>\"'".contains(c) => write!(escaped, "&#{};", u32::from(c)),
                 _ => escaped.write_char(c),

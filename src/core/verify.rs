@@ -50,11 +50,12 @@ pub struct Verified {
     pub replicas: BTreeMap<NodeId, Option<Integrity>>,
 }
 
-/// Returns the verdict for each checked replica, omitting those for which the checks are inconclusive.
+/// Returns the verdict for each checked replica of a Raft group, omitting those for which the checks are inconclusive.
 ///
-/// A replica is declared damaged only if an intact voter exists, so a group always keeps a replica that may lead.
+/// A damaged replica is taken out of service. So that the group keeps a replica that may lead, this verdict is given
+/// only if some voter has found its own rows consistent. Otherwise the replica is only reported as disputed.
 pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Integrity> {
-    let has_intact_voter = consistent_votes(checks, voters).next().is_some();
+    let has_intact_voter = self_consistent_voters(checks, voters).next().is_some();
     let majority = majority_result(checks, voters);
 
     let mut verdicts = BTreeMap::new();
@@ -74,7 +75,7 @@ pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> B
 }
 
 /// The results of the voters that found their own rows consistent. Only these can form a majority.
-fn consistent_votes<'c>(
+fn self_consistent_voters<'c>(
     checks: &'c BTreeMap<NodeId, Checked>,
     voters: &BTreeSet<NodeId>,
 ) -> impl Iterator<Item = &'c Checked> {
@@ -86,53 +87,68 @@ fn consistent_votes<'c>(
 
 /// The result on which more than half of all voters agree, if there is one.
 fn majority_result<'c>(checks: &'c BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> Option<&'c Checked> {
-    consistent_votes(checks, voters).find(|check| {
-        let agreeing = consistent_votes(checks, voters).filter(|other| other == check).count();
+    self_consistent_voters(checks, voters).find(|check| {
+        let agreeing = self_consistent_voters(checks, voters)
+            .filter(|other| other == check)
+            .count();
         agreeing > voters.len() / 2
     })
 }
 
-/// Judges a replica whose own rows are consistent by its digest. `None` if the checks are inconclusive.
+/// Judges a replica by comparing its digest with those of the other replicas. `None` if the checks are inconclusive.
 fn compare_with_others(
     check: &Checked,
     majority: Option<&Checked>,
     checks: &BTreeMap<NodeId, Checked>,
     voters: &BTreeSet<NodeId>,
 ) -> Option<Integrity> {
-    let index = check.index;
     if let Some(majority) = majority
-        && has_same_index_and_algorithm(check, majority)
+        && let Some(verdict) = compare_with_majority(check, majority)
     {
-        if majority.digest == check.digest {
-            return Some(Integrity::Intact);
-        }
-
-        // Between releases, a difference may be a bug of either one.
-        if majority.release == check.release {
-            let message = format!("its rows differ from those of the majority at log index {index}");
-            return Some(Integrity::Damaged(message));
-        }
+        return Some(verdict);
     }
 
-    let is_contradicted = checks.values().any(|other| {
-        other.fault.is_none() && has_same_index_and_algorithm(check, other) && other.digest != check.digest
-    });
-    if is_contradicted {
+    // No majority decides, so any disagreement is only reported.
+    if checks.values().any(|other| contradicts(other, check)) {
+        let index = check.index;
         return Some(Integrity::Disputed(format!(
             "the replicas differ at log index {index}, and there is no majority among those of the same release"
         )));
     }
 
-    // Without a majority, require results from all voters: a missing one may be the replica that disagreed earlier.
-    let has_all_voters = voters.iter().all(|voter| {
-        checks
-            .get(voter)
-            .is_some_and(|other| has_same_index_and_algorithm(check, other))
-    });
-    has_all_voters.then_some(Integrity::Intact)
+    // Nobody disagrees. That counts only if every voter was compared, because a missing one might disagree.
+    let are_all_voters_compared = voters
+        .iter()
+        .all(|voter| checks.get(voter).is_some_and(|other| are_comparable(check, other)));
+    are_all_voters_compared.then_some(Integrity::Intact)
 }
 
-fn has_same_index_and_algorithm(one: &Checked, other: &Checked) -> bool {
+/// Judges a replica by whether it has the same digest as the majority of voters. `None` if that decides nothing.
+fn compare_with_majority(check: &Checked, majority: &Checked) -> Option<Integrity> {
+    if !are_comparable(check, majority) {
+        return None;
+    }
+    if majority.digest == check.digest {
+        return Some(Integrity::Intact);
+    }
+
+    // If the replicas run different releases, the difference may be a bug in the majority's release.
+    if majority.release != check.release {
+        return None;
+    }
+
+    let index = check.index;
+    let message = format!("its rows differ from those of the majority at log index {index}");
+    Some(Integrity::Damaged(message))
+}
+
+/// Whether `other` has found its own rows consistent, and has a different digest than `check` for the same state.
+fn contradicts(other: &Checked, check: &Checked) -> bool {
+    other.fault.is_none() && are_comparable(check, other) && other.digest != check.digest
+}
+
+/// Whether two digests were computed at the same log index and with the same algorithm.
+fn are_comparable(one: &Checked, other: &Checked) -> bool {
     (one.index, one.digest.version) == (other.index, other.digest.version)
 }
 

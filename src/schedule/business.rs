@@ -4,19 +4,21 @@
 //! versions in order: a change moves the run only if neither the old nor the new time has passed. Each run therefore
 //! has at most one due time, however the calendar changes.
 
+mod change;
+
 use std::collections::BTreeSet;
 use std::iter::successors;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::calendar::{Calendar, CalendarVersion, Day, MOVE_DAYS_MAX, first_of_month};
+use crate::calendar::{BACKWARDS, Calendar, CalendarVersion, Day, FORWARDS, MOVE_DAYS_MAX, first_of_month};
 use crate::error::{CronError, Field};
 use crate::field::Parsed;
 use crate::line::Fields;
 use crate::pattern::Pattern;
 use crate::times::DAY;
-use crate::zone::{LAST_SECOND, Stretch};
+use crate::zone::{LAST_SECOND, OffsetSpan};
 use crate::{Cron, Excluded, LocalClock, Missed, Mixed, Series, steps};
 use xcron_types::calendars::RunChangeKind;
 
@@ -46,21 +48,22 @@ impl DayChoice {
     fn business_day_for(self, date: Day, calendar: CalendarVersion<'_>) -> Option<Day> {
         match self {
             Self::Same => calendar.has(date).then_some(date),
-            Self::Next => calendar.nearest(date, 1),
-            Self::Previous => calendar.nearest(date, -1),
-            Self::Nth(nth) => {
-                let (first, end) = date.month();
-                let mut business_days = (first..end).map(Day).filter(|day| calendar.has(*day));
-
-                // 1 is the month's first business day, and -1 is its last.
-                let index = usize::from(nth.unsigned_abs()).checked_sub(1)?;
-                if nth > 0 {
-                    business_days.nth(index)
-                } else {
-                    business_days.nth_back(index)
-                }
-            }
+            Self::Next => calendar.nearest(date, FORWARDS),
+            Self::Previous => calendar.nearest(date, BACKWARDS),
+            Self::Nth(nth) => nth_business_day_of_month(date, nth, calendar),
         }
+    }
+}
+
+/// The `nth` business day in the month of `date`: 1 is the first, and -1 the last.
+fn nth_business_day_of_month(date: Day, nth: i8, calendar: CalendarVersion<'_>) -> Option<Day> {
+    let mut business_days = date.days_of_month().filter(|day| calendar.has(*day));
+
+    let index = usize::from(nth.unsigned_abs()).checked_sub(1)?;
+    if nth > 0 {
+        business_days.nth(index)
+    } else {
+        business_days.nth_back(index)
     }
 }
 
@@ -101,6 +104,13 @@ struct RunDayResolver<'b> {
 struct EditTime {
     day: Day,
     second_of_day: i64,
+}
+
+/// A time interval, with both ends exclusive, in which a schedule without a calendar gives the same due times.
+struct PlainInterval {
+    schedule: Mixed,
+    after_ms: u64,
+    end_ms: u64,
 }
 
 /// Whether the calendar lets a cron expression run at some moment.
@@ -157,11 +167,12 @@ impl Business {
     /// its work budget (see `steps.rs`).
     pub(super) fn next_between(&self, after_ms: u64, end_ms: u64) -> Option<u64> {
         let last_day = Day::at(after_ms).0.max(self.calendar.days.last_listed()) + SEARCH_DAYS;
-        let mut intervals = self.plain_schedules(after_ms, end_ms.min(in_ms(last_day * DAY)));
-        intervals.find_map(|(schedule, after_ms, end_ms)| schedule.next_between(after_ms, end_ms))
+        let mut intervals = self.plain_intervals(after_ms, end_ms.min(in_ms(last_day * DAY)));
+        intervals.find_map(|interval| interval.schedule.next_between(interval.after_ms, interval.end_ms))
     }
 
-    /// Counts the due times after `due_ms` up to `now_ms`, and finds the latest, like [`Cron::missed`].
+    /// Counts the due times after `due_ms`, up to and including `now_ms`, and finds the latest. If there are none,
+    /// the latest is `due_ms` itself.
     pub(super) fn missed(&self, due_ms: u64, now_ms: u64) -> Missed {
         let mut total = Missed {
             latest_ms: due_ms,
@@ -169,8 +180,9 @@ impl Business {
         };
 
         // The calendar lets different cron expressions run on different days, so count each interval separately.
-        for (schedule, after_ms, end_ms) in self.plain_schedules(due_ms, now_ms.saturating_add(1)) {
-            let missed = schedule.missed(after_ms, end_ms - 1);
+        for interval in self.plain_intervals(due_ms, now_ms.saturating_add(1)) {
+            let last_ms = interval.end_ms - 1;
+            let missed = interval.schedule.missed(interval.after_ms, last_ms);
             if missed.skipped > 0 {
                 total.latest_ms = missed.latest_ms;
                 total.skipped += missed.skipped;
@@ -180,49 +192,48 @@ impl Business {
         total
     }
 
-    /// Translates this schedule into plain ones, which need no calendar, for the time between `after_ms` and `end_ms`.
+    /// Splits the time between `after_ms` and `end_ms` into intervals, in each of which the calendar allows a fixed set
+    /// of cron expressions. Each interval can then be searched without the calendar.
     ///
-    /// Yields each plain schedule (cron expressions in `series`, and exclusions) with the exclusive start and end of
-    /// the interval in which it applies. Skips intervals in which nothing may run, such as holidays, and ends early if
-    /// the search has used up its work budget.
-    fn plain_schedules(&self, after_ms: u64, end_ms: u64) -> impl Iterator<Item = (Mixed, u64, u64)> {
-        let mut next_start = (after_ms / 1_000).cast_signed() + 1;
+    /// Omits intervals in which nothing may run, such as holidays. Ends early if the search budget is used up.
+    fn plain_intervals(&self, after_ms: u64, end_ms: u64) -> impl Iterator<Item = PlainInterval> {
+        let mut next_second = (after_ms / 1_000).cast_signed() + 1;
 
         let intervals = std::iter::from_fn(move || {
-            let start = next_start;
-            if start > LAST_SECOND || in_ms(start) >= end_ms {
+            let start_second = next_second;
+            if start_second > LAST_SECOND || in_ms(start_second) >= end_ms {
                 return None;
             }
             steps::try_charge_search_budget(INTERVAL_COST)?;
 
-            let (schedule, end) = self.plain_schedule_at(start);
-            next_start = end;
-            Some((schedule, in_ms(start) - 1, in_ms(end).min(end_ms)))
+            let (schedule, end_second) = self.plain_schedule_at(start_second);
+            next_second = end_second;
+            Some(PlainInterval {
+                schedule,
+                after_ms: in_ms(start_second) - 1,
+                end_ms: in_ms(end_second).min(end_ms),
+            })
         });
 
-        intervals.filter(|(schedule, ..)| !schedule.series.is_empty())
+        intervals.filter(|interval| !interval.schedule.series.is_empty())
     }
 
-    /// Builds a schedule that needs no calendar, and can stand in for this one from `start` until the returned time.
-    /// Both times are Unix seconds.
-    ///
-    /// The result is a mix of this schedule's exclusions and the cron expressions that the calendar allows at `start`.
-    /// On a holiday, for example, it is empty.
+    /// Builds a schedule from the cron expressions that the calendar allows at the Unix second `start`. On a holiday,
+    /// for example, it is empty. Also returns the second at which the set of allowed expressions may next change.
     fn plain_schedule_at(&self, start: i64) -> (Mixed, i64) {
         let mut series = Vec::new();
         let mut end = LAST_SECOND + 1;
 
         for expression in &self.expressions {
-            let Permission {
-                is_allowed,
-                valid_until,
-            } = self.permission_at(expression, start);
-            if is_allowed {
+            let permission = self.permission_at(expression, start);
+            if permission.is_allowed {
+                // The date has been checked already, so the schedule needs only the times of day.
                 series.push(Series::Cron(expression.times_of_day.clone()));
             }
-            end = end.min(valid_until);
+            end = end.min(permission.valid_until);
         }
 
+        // Avoid copying the exclusions if there is nothing to exclude from.
         let excluded = if series.is_empty() {
             Vec::new()
         } else {
@@ -236,10 +247,10 @@ impl Business {
     fn permission_at(&self, expression: &Expression, unix_second: i64) -> Permission {
         let Expression { cron, times_of_day } = expression;
 
-        // The span of time in which the zone keeps its current UTC offset.
-        let offset_span = cron.zone.stretch(unix_second);
-        let (day, second_of_day) = day_and_second(unix_second + offset_span.offset);
-        let previous_day = Day(day.0 - 1);
+        let offset_span = cron.zone.offset_span_at(unix_second);
+        let local_second = unix_second + offset_span.offset;
+        let (day, second_of_day) = day_and_second(local_second);
+        let previous_day = day.plus_days(-1);
         let resolver = self.resolver_from(cron, previous_day);
 
         // If the clocks jump from 23:00 to midnight, a run for 23:30 is due at midnight, but belongs to the day before.
@@ -251,6 +262,8 @@ impl Business {
         }
 
         let is_allowed = resolver.allows_run_at(day, second_of_day);
+
+        // The result holds until the calendar may decide differently, or until the zone's UTC offset changes.
         let midnight = unix_second - second_of_day;
         let until = midnight + resolver.next_possible_change(day, second_of_day, is_allowed);
         Permission {
@@ -259,24 +272,14 @@ impl Business {
         }
     }
 
-    /// Prepares to work out the due days of the runs of `cron`, from the day `from` on.
+    /// Creates a resolver that finds the day on which each run of `cron` is due, for the days from `from` on.
     ///
-    /// A calendar edit never changes past runs, so a replaced version still decides some runs around the time of its
-    /// replacement. The oldest versions are left out if they no longer matter.
+    /// A calendar edit never changes past runs, so the resolver needs the local time of each relevant edit.
     fn resolver_from<'b>(&'b self, cron: &'b Cron, from: Day) -> RunDayResolver<'b> {
-        let earlier_versions = &self.calendar.earlier;
-        let oldest_version = earlier_versions
+        let oldest_version = self.oldest_relevant_version(from);
+        let edits = self.calendar.earlier[oldest_version..]
             .iter()
-            .position(|version| {
-                let was_replaced_after_task_creation = version.until_ms > self.created_ms;
-                let last_affected_day = Day(version.last_day);
-                was_replaced_after_task_creation && last_affected_day >= from
-            })
-            .unwrap_or(earlier_versions.len());
-
-        let edits = earlier_versions[oldest_version..]
-            .iter()
-            .map(|version| cron.local_day_and_second(version.until_ms))
+            .map(|replaced| cron.local_day_and_second(replaced.until_ms))
             .map(|(day, second_of_day)| EditTime { day, second_of_day })
             .collect();
 
@@ -287,6 +290,23 @@ impl Business {
             oldest_version,
             edits,
         }
+    }
+
+    /// The index of the oldest calendar version that can affect this task's runs from the day `from` on. The current
+    /// version comes after all replaced ones.
+    fn oldest_relevant_version(&self, from: Day) -> usize {
+        let replaced_versions = &self.calendar.earlier;
+        let oldest = replaced_versions.iter().position(|version| {
+            let was_replaced_after_task_creation = version.until_ms > self.created_ms;
+            let last_affected_day = Day(version.last_day);
+            was_replaced_after_task_creation && last_affected_day >= from
+        });
+        oldest.unwrap_or(replaced_versions.len())
+    }
+
+    /// The day on which the run of `cron` with this original date and time of day is due, if it happens at all.
+    fn due_day(&self, cron: &Cron, date: Day, second_of_day: i64) -> Option<Day> {
+        self.resolver_from(cron, date).due_day_after_edits(date, second_of_day)
     }
 
     /// Like [`Self::moved_to_ms`], but returns `due_ms` itself if a calendar change removed the run or moved it to an
@@ -310,7 +330,9 @@ impl Business {
         self.expressions.iter().filter_map(moved).max()
     }
 
-    /// The original date of the run due at `due_ms`, before the calendar moved it; the latest, if there are several.
+    /// The date that the run due at `due_ms` had before the calendar moved it to a business day. If the runs of several
+    /// dates were moved to that time, returns the latest date.
+    ///
     /// `None` unless this schedule moves runs to the next or previous business day.
     pub fn unmoved_date(&self, due_ms: u64) -> Option<Day> {
         if !matches!(self.choice, DayChoice::Next | DayChoice::Previous) {
@@ -340,7 +362,7 @@ impl Business {
             .iter()
             .find(|Expression { cron, .. }| cron.next_after(at_ms.saturating_sub(1)) == Some(at_ms))?;
         let (date, second) = cron.local_day_and_second(at_ms);
-        Some((date, self.resolver_from(cron, date).due_day_after_edits(date, second)))
+        Some((date, self.due_day(cron, date, second)))
     }
 
     /// Lists how the runs of `dates` change under the schedule `new`, considering only due times after `after_ms` and
@@ -357,81 +379,6 @@ impl Business {
                 .filter_map(move |expression| self.change_of(new, *date, expression, after_ms, end_ms))
         })
     }
-
-    /// Describes how the runs that `expression` originally has on `date` change under `new`, the same schedule with an
-    /// edited calendar. Only due times between `after_ms` and `end_ms` count.
-    ///
-    /// `None` if there is no such run, if it is unaffected, or if the search has used up its work budget.
-    fn change_of(
-        &self,
-        new: &Self,
-        date: Day,
-        expression: &Expression,
-        after_ms: u64,
-        end_ms: u64,
-    ) -> Option<DateChange> {
-        steps::try_charge_search_budget(DAY_LOOKUP_COST)?;
-
-        let Expression { cron, times_of_day } = expression;
-        let last_run_second = cron.pattern.times().last_before(DAY)?;
-        if !self.has_runs_before_moving(cron, date) {
-            return None;
-        }
-
-        // All runs of a day are reported as one change, which shows the first of their due times.
-        let first_due_on = |day| self.first_due_on(times_of_day, day, after_ms, end_ms);
-
-        // The day itself is that of the date's last run, because the earlier ones may have passed and cannot move.
-        let old_day = self
-            .resolver_from(cron, date)
-            .due_day_after_edits(date, last_run_second);
-        let old_due_ms = old_day.and_then(first_due_on);
-        let new_day = new.resolver_from(cron, date).due_day_after_edits(date, last_run_second);
-        let new_due_ms = new_day.and_then(first_due_on);
-
-        // The edited calendar may prefer a day to which the runs cannot move, for example because it has passed.
-        let old_preferred_day = self.preferred_day(date, &self.calendar);
-        let new_preferred_day = self.preferred_day(date, &new.calendar);
-        let is_move_blocked =
-            || old_preferred_day != new_preferred_day && new_preferred_day.and_then(first_due_on).is_none();
-
-        let kind = match (old_due_ms, new_due_ms) {
-            (None, None) => return None,
-            (None, Some(_)) => RunChangeKind::Added,
-            (Some(_), None) => RunChangeKind::Removed,
-            _ if old_due_ms != new_due_ms => RunChangeKind::Moved,
-            _ if is_move_blocked() => RunChangeKind::Kept,
-            _ => return None,
-        };
-        Some((date, kind, old_due_ms, new_due_ms))
-    }
-
-    /// The business day that the newest version of `calendar` selects for the runs of `date`, even if it has passed.
-    fn preferred_day(&self, date: Day, calendar: &Calendar) -> Option<Day> {
-        self.choice.business_day_for(date, calendar.as_of(u64::MAX))
-    }
-
-    /// Whether `cron` has runs on `date` before the calendar moves them. A run on the nth business day of a month has
-    /// the first of that month as its original date.
-    fn has_runs_before_moving(&self, cron: &Cron, date: Day) -> bool {
-        if matches!(self.choice, DayChoice::Nth(_)) && date != first_of_month(date) {
-            return false;
-        }
-        cron.pattern.has_day(date.0)
-    }
-
-    /// The first due time of `cron` on the local `day` that is after `after_ms`, before `end_ms` and not excluded.
-    fn first_due_on(&self, cron: &Cron, day: Day, after_ms: u64, end_ms: u64) -> Option<u64> {
-        let clock = LocalClock::of(cron);
-        let day_start_ms = clock.instant_ms(in_ms(day.0 * DAY));
-        let day_end_ms = clock.instant_ms(in_ms((day.0 + 1) * DAY));
-
-        let schedule = Mixed {
-            series: vec![Series::Cron(cron.clone())],
-            excluded: self.excluded.clone(),
-        };
-        schedule.next_between(day_start_ms.saturating_sub(1).max(after_ms), day_end_ms.min(end_ms))
-    }
 }
 
 impl RunDayResolver<'_> {
@@ -441,77 +388,81 @@ impl RunDayResolver<'_> {
 
     /// The day on which the run with this original date and time of day is due, after all calendar changes. `None` if
     /// the calendar allows no day for the run, so that it does not happen.
-    fn due_day_after_edits(&self, date: Day, second: i64) -> Option<Day> {
-        // Searches for due times have a per-thread limit on their work, towards which each lookup counts.
+    fn due_day_after_edits(&self, date: Day, second_of_day: i64) -> Option<Day> {
         let version_count = 1 + self.edits.len() as u64;
         steps::charge_search_budget(DAY_LOOKUP_COST * version_count);
 
-        // Each version selects a day by the schedule's rule, such as "the next business day".
-        let mut day_by_version = self
+        // Each version of the calendar selects a day by the schedule's rule, such as "the next business day".
+        let mut selected_days = self
             .versions()
             .map(|version| self.choice.business_day_for(date, version));
-        let mut due = day_by_version.next()?;
 
-        // Start from the oldest version, and replay the edit that created each later one. An edit neither moves a run
-        // that has happened, nor moves one into the past.
-        for (edit, new) in self.edits.iter().zip(day_by_version) {
-            let has_passed = |day: Day| (day, second) <= (edit.day, edit.second_of_day);
-            if !due.is_some_and(has_passed) && !new.is_some_and(has_passed) {
-                due = new;
+        // Start with the day that the oldest version selects, and replay each later edit.
+        let mut due = selected_days.next()?;
+        for (edit, new_due) in self.edits.iter().zip(selected_days) {
+            // An edit neither moves a run that has already happened, nor moves a run into the past.
+            let has_passed = |day: Day| (day, second_of_day) <= (edit.day, edit.second_of_day);
+            if !due.is_some_and(has_passed) && !new_due.is_some_and(has_passed) {
+                due = new_due;
             }
         }
 
         due
     }
 
-    /// The original dates of the runs that some calendar version may schedule on `day`.
+    /// The dates that the cron expression matches, and whose runs the calendar may move to `day`.
     ///
     /// For example, if runs move to the next business day, a Monday gets those of Monday, Sunday and Saturday.
     fn dates_that_may_move_to(&self, day: Day) -> impl Iterator<Item = Day> {
-        // Search against the direction in which runs move.
+        // Search against the direction in which runs move. Without a direction, `first` is the only candidate.
         let (first, direction) = match self.choice {
-            DayChoice::Same => (day, 0),
-            DayChoice::Next => (day, -1),
-            DayChoice::Previous => (day, 1),
+            DayChoice::Same => (day, None),
+            DayChoice::Next => (day, Some(BACKWARDS)),
+            DayChoice::Previous => (day, Some(FORWARDS)),
             // A run on the nth business day of a month has the first of that month as its original date.
-            DayChoice::Nth(_) => (first_of_month(day), 0),
+            DayChoice::Nth(_) => (first_of_month(day), None),
         };
 
         let candidates = successors(Some(first), move |date| {
             steps::charge_search_budget(DAY_LOOKUP_COST);
-            let next = Day(date.0 + direction);
-            if direction == 0 || (next.0 - day.0).abs() > MOVE_DAYS_MAX {
-                return None;
-            }
 
-            // No run moves across a day that is a business day in every version.
-            if self.versions().all(|version| version.has(next)) {
-                return None;
-            }
-            Some(next)
+            let next = date.plus_days(direction?);
+            let is_within_reach = next.days_since(day).abs() <= MOVE_DAYS_MAX;
+            (is_within_reach && self.is_day_off_in_some_version(next)).then_some(next)
         });
 
-        candidates.filter(|date| self.cron.pattern.has_day(date.0))
+        candidates.filter(|&Day(date)| self.cron.pattern.has_day(date))
+    }
+
+    fn is_day_off_in_some_version(&self, day: Day) -> bool {
+        self.versions().any(|version| !version.has(day))
     }
 
     /// Finds the next time at which the calendar may start or stop allowing runs, in seconds from the start of `day`.
     /// `is_allowed` says whether it allows them at `second_of_day`.
     fn next_possible_change(&self, day: Day, second_of_day: i64, is_allowed: bool) -> i64 {
-        // An edit splits a day's runs in two. If Monday is declared a holiday at noon, only its afternoon runs move to
-        // Tuesday, so the result can change at noon on both days. Stop at each edit's time of day, whatever its date.
+        // After a calendar edit, the result can change in the middle of a day.
         if !self.edits.is_empty() {
-            let split_times = self.edits.iter().map(|edit| edit.second_of_day + 1);
-            return split_times.filter(|time| *time > second_of_day).min().unwrap_or(DAY);
+            return self.next_split_by_edit(second_of_day).unwrap_or(DAY);
         }
 
-        // Without edits, the result holds for whole days.
+        // Without edits, the result holds at least until midnight.
         if is_allowed {
             return DAY;
         }
 
         // There is no run today, so skip ahead to the next day with one.
-        let days_to_next_run = (1..LOOKAHEAD_DAYS).find(|ahead| self.allows_run_at(Day(day.0 + ahead), 0));
+        let days_to_next_run = (1..LOOKAHEAD_DAYS).find(|ahead| self.allows_run_at(day.plus_days(*ahead), 0));
         DAY * days_to_next_run.unwrap_or(LOOKAHEAD_DAYS)
+    }
+
+    /// The next time of day after `second_of_day` from which runs follow a newer version of the calendar.
+    ///
+    /// If Monday is declared a holiday at noon, only its afternoon runs move to Tuesday. The edit therefore splits both
+    /// days at noon, which is why its date is ignored here.
+    fn next_split_by_edit(&self, second_of_day: i64) -> Option<i64> {
+        let seconds_after_edits = self.edits.iter().map(|edit| edit.second_of_day + 1);
+        seconds_after_edits.filter(|second| *second > second_of_day).min()
     }
 
     fn allows_run_at(&self, day: Day, second: i64) -> bool {
@@ -548,8 +499,9 @@ impl Cron {
     }
 
     /// Whether the expression is due at `unix_second` only because the clocks have just jumped over one of its times.
-    fn is_due_only_for_skipped_time(&self, offset_span: &Stretch, unix_second: i64) -> bool {
-        self.is_due_for_gap(offset_span, unix_second) && !self.pattern.matches(unix_second + offset_span.offset)
+    fn is_due_only_for_skipped_time(&self, offset_span: &OffsetSpan, unix_second: i64) -> bool {
+        self.is_due_for_skipped_time(offset_span, unix_second)
+            && !self.pattern.matches(unix_second + offset_span.offset)
     }
 
     fn local_day_and_second(&self, at_ms: u64) -> (Day, i64) {

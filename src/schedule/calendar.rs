@@ -27,6 +27,18 @@ const KEPT_DAYS: i64 = 2 * RECENT_DAYS;
 /// largest difference between time zones.
 const NEAR_DAYS: i64 = 33;
 
+/// The directions of a search through the days, as the step from one day to the next.
+pub(super) const FORWARDS: i64 = 1;
+pub(super) const BACKWARDS: i64 = -1;
+
+/// The most replaced versions that a calendar keeps. This is more than the limit for clients, `CALENDAR_VERSIONS_MAX`,
+/// which only the directory group checks. Other Raft groups apply the same edits to their copies at different times,
+/// and so may need a few more versions.
+const EARLIER_VERSIONS_KEPT: usize = 2 * CALENDAR_VERSIONS_MAX;
+
+/// The number of days in a bit mask of days.
+const MASK_DAYS: i64 = 64;
+
 /// The [`Earlier::last_day`] of a version that affects no run: a day in 1970.
 const AFFECTS_NO_RUN: i64 = 0;
 
@@ -57,8 +69,23 @@ impl Day {
         (self.0 + 4).rem_euclid(7)
     }
 
+    pub(super) fn plus_days(self, days: i64) -> Self {
+        Self(self.0 + days)
+    }
+
+    /// The number of days from `other` to this date. Negative if this date is earlier.
+    pub(super) fn days_since(self, other: Self) -> i64 {
+        self.0 - other.0
+    }
+
+    /// All days of this date's month, in order.
+    pub(super) fn days_of_month(self) -> impl DoubleEndedIterator<Item = Self> {
+        let (first, end) = self.month();
+        (first..end).map(Self)
+    }
+
     /// The first day of this date's month, and the first day of the next month.
-    pub(super) fn month(self) -> (i64, i64) {
+    fn month(self) -> (i64, i64) {
         let date = self.date().0;
         let first = self.0 + 1 - i64::from(date.day());
         (first, first + i64::from(date.days_in_month()))
@@ -101,26 +128,44 @@ impl BusinessDays {
         }
     }
 
-    /// A bit for each business day among the 64 days from `first` on, the earliest in bit 0.
-    fn bits(&self, first: i64) -> u64 {
-        /// Multiplying a week's seven bits by this number repeats them eleven times.
-        const WEEKS: u128 = ((1 << 77) - 1) / 0x7f;
-
-        // `weekend` has seven bits, from Sunday (weekday 0) on. Repeat them, and shift the weekday of `first` to bit 0.
-        let weekends = (u128::from(self.weekend & 0x7f) * WEEKS) >> Day(first).weekday();
-        let weekends = u64::try_from(weekends & u128::from(u64::MAX)).expect("masked to 64 bits");
-
-        // Holidays and workdays count only as far as the calendar is valid.
-        let last = self.valid_until.map_or(i64::MAX, |last| last.0).min(first + 63);
-        let mask_of = |days: &[Day]| {
-            let days = &days[..days.partition_point(|day| day.0 <= last)];
-            let days = &days[days.partition_point(|day| day.0 < first)..];
-            days.iter().fold(0_u64, |bits, day| bits | 1 << (day.0 - first))
-        };
-
-        let working_weekends = weekends & mask_of(&self.workdays);
-        let days_off = weekends | mask_of(&self.holidays);
+    /// A bit mask of the business days among the 64 days from `first` on. Bit 0 is `first`.
+    fn business_day_mask(&self, first: Day) -> u64 {
+        let weekends = self.weekend_mask(first);
+        let working_weekends = weekends & self.mask_of_dates(&self.workdays, first);
+        let days_off = weekends | self.mask_of_dates(&self.holidays, first);
         working_weekends | !days_off
+    }
+
+    /// A bit mask of the weekend days among the 64 days from `first` on. Bit 0 is `first`.
+    fn weekend_mask(&self, first: Day) -> u64 {
+        /// Bits 0, 7, 14 and so on up to 70. Multiplying seven bits by this number repeats them eleven times.
+        const EVERY_SEVENTH_BIT: u128 = ((1 << 77) - 1) / 0x7f;
+
+        // Eleven weeks from a Sunday on leave at least 64 days after dropping those before the weekday of `first`.
+        let one_week = u128::from(self.weekend & 0x7f);
+        let eleven_weeks = one_week * EVERY_SEVENTH_BIT;
+        let from_first = eleven_weeks >> first.weekday();
+        u64::try_from(from_first & u128::from(u64::MAX)).expect("masked to 64 bits")
+    }
+
+    /// A bit mask of the `sorted_dates` that are among the 64 days from `first` on. Bit 0 is `first`. Dates after the
+    /// calendar has expired are left out.
+    fn mask_of_dates(&self, sorted_dates: &[Day], first: Day) -> u64 {
+        let last_in_mask = first.plus_days(MASK_DAYS - 1);
+        let last = self
+            .valid_until
+            .map_or(last_in_mask, |last_valid| last_valid.min(last_in_mask));
+
+        let up_to_last = &sorted_dates[..sorted_dates.partition_point(|day| *day <= last)];
+        let in_range = &up_to_last[up_to_last.partition_point(|day| *day < first)..];
+        in_range
+            .iter()
+            .fold(0_u64, |mask, day| mask | 1 << day.days_since(first))
+    }
+
+    /// Whether any of `days` is a business day in only one of the two calendars.
+    fn differs_within(&self, other: &Self, mut days: RangeInclusive<i64>) -> bool {
+        days.any(|day| self.has(Day(day)) != other.has(Day(day)))
     }
 
     pub fn is_weekend(&self, day: Day) -> bool {
@@ -132,37 +177,40 @@ impl BusinessDays {
         self.holidays.last().max(self.workdays.last()).map_or(0, |day| day.0)
     }
 
-    /// The dates whose runs may be affected from `today` on if the calendar changes to `new`, whichever way a task
-    /// picks its business day.
+    /// The dates whose runs may get another due time, from `today` on, if the calendar changes to `new`.
     ///
-    /// These are the changed dates, the days off around them whose runs may move differently, and the first of their
-    /// months.
+    /// A run on a day off can move to the next or previous business day, so a change also affects the adjacent days
+    /// off. For example, a new holiday on Monday affects the runs of Saturday and Sunday.
     pub fn affected_by(&self, new: &Self, today: Day) -> BTreeSet<Day> {
-        let end = self.last_listed().max(new.last_listed()).max(today.0) + MOVE_DAYS_MAX;
+        // A run can move by up to `MOVE_DAYS_MAX` days, so look that much further in both directions.
+        let Day(today) = today;
+        let first_day = today - MOVE_DAYS_MAX;
+        let last_day = self.last_listed().max(new.last_listed()).max(today) + MOVE_DAYS_MAX;
+
         let mut affected = BTreeSet::new();
+        let mut segment = Vec::new();
+        let mut segment_has_change = false;
 
-        // A stretch is a series of days within which runs can move. If one of its days changes, all are affected.
-        let mut stretch = Vec::new();
-        let mut stretch_differs = false;
-
-        for day in (today.0 - MOVE_DAYS_MAX..=end).map(Day) {
-            stretch.push(day);
+        for day in (first_day..=last_day).map(Day) {
+            segment.push(day);
 
             let was_business_day = self.has(day);
             let is_business_day = new.has(day);
             if was_business_day != is_business_day {
-                stretch_differs = true;
-                // A run on the nth business day of a month is identified by the first of that month.
+                segment_has_change = true;
+                // The month's nth business day may change too. Runs on that day are listed under the 1st of the month.
                 affected.insert(first_of_month(day));
             }
 
-            // No run moves across a day that is a business day in both versions, so such a day ends the stretch.
-            if (was_business_day && is_business_day) || day.0 == end {
-                if stretch_differs {
-                    affected.extend(stretch.iter().copied());
+            // No run moves across a day that is a business day in both versions. Such days cut the calendar into
+            // segments, and a change affects all days of its segment.
+            let ends_segment = (was_business_day && is_business_day) || day == Day(last_day);
+            if ends_segment {
+                if segment_has_change {
+                    affected.extend(segment.iter().copied());
                 }
-                stretch.clear();
-                stretch_differs = false;
+                segment.clear();
+                segment_has_change = false;
             }
         }
 
@@ -224,14 +272,12 @@ impl Calendar {
         // Versions are looked up by time, so each must start after the previous one, even if the clock has gone back.
         let since_ms = at_ms.max(self.since_ms + 1);
 
+        // Keep the recently replaced versions, and add the one that is being replaced now.
         let recent = self.earlier.iter().filter(|earlier| earlier.is_recent(since_ms));
         let mut earlier: Vec<Earlier> = recent.cloned().collect();
         earlier.extend(self.snapshot_if_affected_by(&days, since_ms));
 
-        // Keep more versions than `CALENDAR_VERSIONS_MAX`. That limit is checked on the directory (the Raft group that
-        // stores cluster settings). Other groups apply the same changes to their copies at different times, and so may
-        // need a few more versions.
-        let excess = earlier.len().saturating_sub(2 * CALENDAR_VERSIONS_MAX);
+        let excess = earlier.len().saturating_sub(EARLIER_VERSIONS_KEPT);
         earlier.drain(..excess);
 
         Self {
@@ -242,37 +288,40 @@ impl Calendar {
         }
     }
 
-    /// Saves the calendar's current business days before an edit replaces them with `new` at `edit_ms`, so that earlier
-    /// runs keep their due times and dates. `None` if the edit changes only dates far from that time.
+    /// Copies the business days around `edit_ms`, the time at which an edit replaces them with `new`. With the copy,
+    /// runs from before the edit keep their due times and the dates in their callbacks.
+    ///
+    /// `None` if no copy is needed, because the edit changes only distant dates.
     fn snapshot_if_affected_by(&self, new: &BusinessDays, edit_ms: u64) -> Option<Earlier> {
-        let edit_day = Day::at(edit_ms).0;
-        let is_changed = |day: i64| self.days.has(Day(day)) != new.has(Day(day));
+        let Day(edit_day) = Day::at(edit_ms);
 
-        // A run on a day off moves to a nearby business day. A date placeholder in a callback, such as "ten business
-        // days ago", can reach further.
-        let mut move_range = self.days_that_runs_can_move_within(new, edit_day);
-        let mut placeholder_range = edit_day - RECENT_DAYS..=edit_day + RECENT_DAYS;
-        let last_movable_day = *move_range.end();
+        // A due time depends on the nearby days to which a run can move. A date in a callback, such as "ten business
+        // days ago", can depend on days that are further away.
+        let days_for_due_times = self.days_that_runs_can_move_within(new, edit_day);
+        let days_for_callbacks = edit_day - RECENT_DAYS..=edit_day + RECENT_DAYS;
+        let last_day_for_due_times = *days_for_due_times.end();
 
-        let last_day_with_affected_runs = if move_range.any(is_changed) {
-            last_movable_day
-        } else if placeholder_range.any(is_changed) {
-            // Only placeholders need the snapshot. This day is long past, so searches for due times can skip it.
-            AFFECTS_NO_RUN
-        } else {
+        let changes_due_times = self.days.differs_within(new, days_for_due_times);
+        if !changes_due_times && !self.days.differs_within(new, days_for_callbacks) {
             return None;
-        };
+        }
 
+        // Searches for due times consult the copy only up to this day.
+        let last_day = if changes_due_times {
+            last_day_for_due_times
+        } else {
+            AFFECTS_NO_RUN
+        };
         Some(Earlier {
             until_ms: edit_ms,
-            last_day: last_day_with_affected_runs,
+            last_day,
             days: self.business_day_bitmap_around(edit_day),
         })
     }
 
     /// The days within which the runs around `today` can move, under either the current business days or `new`.
     fn days_that_runs_can_move_within(&self, new: &BusinessDays, today: i64) -> RangeInclusive<i64> {
-        self.common_business_day(new, today, -1)..=self.common_business_day(new, today, 1)
+        self.common_business_day(new, today, BACKWARDS)..=self.common_business_day(new, today, FORWARDS)
     }
 
     /// One bit for each day within [`KEPT_DAYS`] of `today`, which is set for a business day.
@@ -337,10 +386,10 @@ impl CalendarVersion<'_> {
         kept.unwrap_or_else(|| self.present.has(day))
     }
 
-    /// The first business day from `day` on, forwards (1) or backwards (-1).
+    /// The first business day from `day` on, searching [`FORWARDS`] or [`BACKWARDS`].
     pub(super) fn nearest(self, day: Day, direction: i64) -> Option<Day> {
         (0..=MOVE_DAYS_MAX)
-            .map(|distance| Day(day.0 + direction * distance))
+            .map(|distance| day.plus_days(direction * distance))
             .find(|day| self.has(*day))
     }
 
@@ -348,46 +397,50 @@ impl CalendarVersion<'_> {
     ///
     /// To bound the search, at most `MOVE_DAYS_MAX` (366) consecutive days off are skipped. In a gap of 370 days off,
     /// for example, the first 4 count as if they were business days.
-    pub fn shifted(self, day: Day, count: i64) -> Day {
+    pub fn shifted(self, mut day: Day, count: i64) -> Day {
         let direction = count.signum();
-        let mut day = day.0;
-        let mut days_left = count.abs();
+        let mut remaining = count.abs();
 
-        while days_left > 0 {
-            let search_limit = MOVE_DAYS_MAX + days_left;
-            let days_off = self.consecutive_days_off(day + direction, direction, search_limit);
+        // Each iteration crosses one gap of days off, which may be empty, and lands on the business day after it.
+        while remaining > 0 {
+            let gap_start = day.plus_days(direction);
+            let gap_days = self.consecutive_days_off(gap_start, direction, MOVE_DAYS_MAX + remaining);
 
-            let excess_days = (days_off - MOVE_DAYS_MAX).max(0);
-            if excess_days >= days_left {
-                return Day(day + direction * days_left);
+            // In an overlong gap, the first days count as business days, and the result may be one of them.
+            let counted_gap_days = (gap_days - MOVE_DAYS_MAX).max(0);
+            if counted_gap_days >= remaining {
+                return day.plus_days(direction * remaining);
             }
 
-            // Jump to the business day after the gap, which counts too.
-            day += direction * (days_off + 1);
-            days_left -= excess_days + 1;
+            day = day.plus_days(direction * (gap_days + 1));
+            remaining -= counted_gap_days + 1;
         }
 
-        Day(day)
+        day
     }
 
-    /// Counts consecutive non-business days from `from`, forwards (1) or backwards (-1). Examines 64 days at a time,
-    /// and may stop once the count reaches `enough`.
-    fn consecutive_days_off(self, from: i64, direction: i64, enough: i64) -> i64 {
-        if self.has(Day(from)) {
+    /// Counts the consecutive days off from `from` on, going [`FORWARDS`] or [`BACKWARDS`]. May stop early once the
+    /// count reaches `limit`.
+    fn consecutive_days_off(self, from: Day, direction: i64, limit: i64) -> i64 {
+        if self.has(from) {
             return 0;
         }
 
+        // Examine 64 days at a time, as a mask in which a day off is a 0 and the earliest day is the lowest bit.
         let mut days_off = 0;
-        while days_off < enough {
-            // Each bit is one day, the earliest in bit 0, and a business day is a 1.
-            let days_off_in_block = if direction > 0 {
-                self.bits(from + days_off).trailing_zeros()
+        while days_off < limit {
+            let zeros = if direction > 0 {
+                let first_in_mask = from.plus_days(days_off);
+                self.business_day_mask(first_in_mask).trailing_zeros()
             } else {
-                self.bits(from - days_off - 63).leading_zeros()
+                let last_in_mask = from.plus_days(-days_off);
+                let first_in_mask = last_in_mask.plus_days(1 - MASK_DAYS);
+                self.business_day_mask(first_in_mask).leading_zeros()
             };
+            days_off += i64::from(zeros);
 
-            days_off += i64::from(days_off_in_block);
-            if days_off_in_block < 64 {
+            let has_found_business_day = zeros < u64::BITS;
+            if has_found_business_day {
                 break;
             }
         }
@@ -395,13 +448,13 @@ impl CalendarVersion<'_> {
         days_off
     }
 
-    /// Like [`BusinessDays::bits`], for this version.
-    fn bits(self, first: i64) -> u64 {
-        let is_near = |earlier: &Earlier| (first - Day::at(earlier.until_ms).0).abs() <= KEPT_DAYS + 64;
+    /// Like [`BusinessDays::business_day_mask`], for this version.
+    fn business_day_mask(self, first: Day) -> u64 {
+        let is_near = |earlier: &Earlier| first.days_since(Day::at(earlier.until_ms)).abs() <= KEPT_DAYS + MASK_DAYS;
         if self.earlier.is_some_and(is_near) {
-            (0..64).fold(0, |bits, bit| bits | u64::from(self.has(Day(first + bit))) << bit)
+            (0..MASK_DAYS).fold(0, |mask, bit| mask | u64::from(self.has(first.plus_days(bit))) << bit)
         } else {
-            self.present.bits(first)
+            self.present.business_day_mask(first)
         }
     }
 }

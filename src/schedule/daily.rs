@@ -86,10 +86,10 @@ impl Cron {
     pub(super) fn put_dues(&self, midnight: i64, dues: &mut Seconds) -> usize {
         let (mut at, end, mut work) = (midnight, midnight + DAY, 0);
         while at < end {
-            let stretch = self.zone.stretch(at);
+            let stretch = self.zone.offset_span_at(at);
             let (start, until) = (self.start_of_first_pass(at), stretch.end.min(end));
             work += self.put_stretch(start..until, stretch.offset, midnight, dues, true);
-            if self.is_due_for_gap(&stretch, at) {
+            if self.is_due_for_skipped_time(&stretch, at) {
                 dues.put(at - midnight, true);
             }
             at = stretch.end;
@@ -101,7 +101,7 @@ impl Cron {
     fn remove_shown(&self, midnight: i64, dues: &mut Seconds) -> usize {
         let (mut at, end, mut work) = (midnight, midnight + DAY, 0);
         while at < end {
-            let stretch = self.zone.stretch(at);
+            let stretch = self.zone.offset_span_at(at);
             work += self.put_stretch(at..stretch.end.min(end), stretch.offset, midnight, dues, false);
             at = stretch.end;
         }
@@ -113,7 +113,7 @@ impl Cron {
         if self.pattern.times().per_day() < DAY.unsigned_abs() {
             return None;
         }
-        let stretch = self.zone.stretch(second);
+        let stretch = self.zone.offset_span_at(second);
         let day = (second + stretch.offset).div_euclid(DAY);
         let end = ((day + 1) * DAY - stretch.offset).min(stretch.end);
         self.pattern.has_day(day).then_some(end)

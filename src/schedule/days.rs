@@ -4,6 +4,7 @@
 use jiff::Timestamp;
 use jiff::tz::Offset;
 
+use crate::calendar::Day;
 use crate::field::Bits;
 use crate::line::DayRule;
 use crate::times::DAY;
@@ -20,8 +21,8 @@ pub(super) struct Month {
     number: i8,
 }
 
-/// The months that overlap `day..=last_day`, up to the end of the year 9999. Days are counted from 1970-01-01, and each
-/// has [`DAY`] seconds.
+/// The calendar months that overlap `day..=last_day`, where days are counted from 1970-01-01. The list ends early at
+/// the end of the year 9999, because later dates cannot be represented.
 pub(super) fn months(mut day: i64, last_day: i64) -> Vec<Month> {
     let mut months = Vec::new();
 
@@ -29,8 +30,9 @@ pub(super) fn months(mut day: i64, last_day: i64) -> Vec<Month> {
         && let Ok(midnight) = Timestamp::from_second(day * DAY)
     {
         let date = Offset::UTC.to_datetime(midnight).date();
+        let days_since_first = i64::from(date.day()) - 1;
         let month = Month {
-            first_day: day + 1 - i64::from(date.day()),
+            first_day: day - days_since_first,
             days: date.days_in_month().into(),
             number: date.month(),
         };
@@ -54,10 +56,12 @@ impl Cron {
                 continue;
             }
 
-            // Shift the month's mask so that bit 0 stands for `day`.
-            days |= match month.first_day - day {
-                ahead @ 0..64 => self.days_of(month) << ahead,
-                ahead @ -63..0 => self.days_of(month) >> -ahead,
+            // Shift the month's mask so that bit 0 stands for `day` rather than for the first of the month.
+            let days_until_month = month.first_day - day;
+            days |= match days_until_month {
+                0..64 => self.matching_days_in(month) << days_until_month,
+                // The month began before `day`.
+                -63..0 => self.matching_days_in(month) >> -days_until_month,
                 _ => 0,
             };
         }
@@ -66,22 +70,19 @@ impl Cron {
     }
 
     /// A bit mask of the days in `month` that the expression matches. Bit 0 is the first of the month.
-    fn days_of(&self, month: &Month) -> Bits {
+    fn matching_days_in(&self, month: &Month) -> Bits {
         let dates = self.fields.day_of_month;
         let weekdays = self.fields.day_of_week;
 
-        // A sign such as `L` (last) has no fixed mask, so test each day.
-        if dates.sign.is_some() || weekdays.sign.is_some() {
-            steps::charge_search_budget(MONTH_SCAN_STEPS);
-            let matching = (0..month.days).filter(|day| self.pattern.has_day(month.first_day + day));
-            return matching.fold(0, |days, day| days | 1 << day);
+        // Special syntax, such as `L` for the last day, matches different days in each month.
+        let has_special_syntax = dates.sign.is_some() || weekdays.sign.is_some();
+        if has_special_syntax {
+            return self.test_each_day_of(month);
         }
 
-        // Rotate the week so that it starts on the first of the month, and repeat it. 1970-01-01 was a Thursday.
-        let first_weekday = (month.first_day + 4).rem_euclid(7);
-        let week = (weekdays.bits >> first_weekday | weekdays.bits << (7 - first_weekday)) & 0x7f;
-        let by_weekday = repeat_for_five_weeks(week);
+        // In the day-of-month field, the first of the month is bit 1.
         let by_date = dates.bits >> 1;
+        let by_weekday = days_with_weekdays(weekdays.bits, Day(month.first_day));
 
         let days = match self.fields.day_rule() {
             DayRule::Both => by_date & by_weekday,
@@ -90,6 +91,25 @@ impl Cron {
         let whole_month = (1 << month.days) - 1;
         days & whole_month
     }
+
+    /// Builds the bit mask of the matching days in `month` the slow way, one day at a time.
+    fn test_each_day_of(&self, month: &Month) -> Bits {
+        steps::charge_search_budget(MONTH_SCAN_STEPS);
+
+        let matching = (0..month.days).filter(|day| self.pattern.has_day(month.first_day + day));
+        matching.fold(0, |days, day| days | 1 << day)
+    }
+}
+
+/// A bit mask of the days in the five weeks from `first` on that fall on one of `weekdays`. Bit 0 is Sunday in
+/// `weekdays`, and `first` in the result.
+fn days_with_weekdays(weekdays: Bits, first: Day) -> Bits {
+    const ONE_WEEK: Bits = 0b111_1111;
+
+    // Rotate the seven bits so that the week begins on the weekday of `first`.
+    let rotation = first.weekday();
+    let first_week = (weekdays >> rotation | weekdays << (7 - rotation)) & ONE_WEEK;
+    repeat_for_five_weeks(first_week)
 }
 
 /// Repeats a week's seven bits five times, which covers any month.

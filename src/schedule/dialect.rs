@@ -14,14 +14,14 @@ use xcron_types::text::plain;
 /// The longest interval of `rate(...)` and `@every`: about 80 years.
 const INTERVAL_MS_MAX: u64 = CRON_MS_MAX / 100;
 
-const OTHERS: [(Dialect, &str); 3] = [
+const OTHER_DIALECTS: [(Dialect, &str); 3] = [
     (Dialect::Quartz, "Quartz"),
     (Dialect::Spring, "Spring"),
     (Dialect::Aws, "AWS"),
 ];
 
-/// Like [`line::parse`], but if the Linux dialect rejects an expression that other dialects accept, the error says what
-/// it means in those. The error suggests no edit, because an edit could change that meaning.
+/// Parses a cron expression. If it is invalid in the Linux dialect but valid in others, such as Quartz, the error
+/// explains when it would run in those.
 pub(super) fn parse(expression: &str, dialect: Dialect, seed: Seed) -> Result<Line, CronError> {
     let error = match line::parse(expression, dialect, seed) {
         Err(error) if dialect == Dialect::Linux => error,
@@ -31,11 +31,12 @@ pub(super) fn parse(expression: &str, dialect: Dialect, seed: Seed) -> Result<Li
     let cause = match &error {
         CronError::Field { field, item, .. } => format!("{field}: {item:?}"),
         CronError::FieldCount { found } => format!("it has {found} fields"),
+        // Only the errors above suggest that the expression was written for another dialect.
         _ => return Err(error),
     };
 
     let mut readings = Vec::new();
-    for (dialect, name) in OTHERS {
+    for (dialect, name) in OTHER_DIALECTS {
         if let Some(meaning) = meaning(expression, dialect) {
             readings.push(format!("In {name} (\"{dialect}\") it runs {meaning}."));
         }
@@ -77,19 +78,23 @@ pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) ->
         notes.push(note.with(item).into());
     }
 
-    if dialect != Dialect::Linux || fields.len() < 5 {
-        return notes;
+    // A shorthand such as `@daily` has no fields to misread.
+    if dialect == Dialect::Linux && fields.len() >= 5 {
+        notes.extend(random_range_warning(&fields, language));
+        notes.extend(kubernetes_warning(expression, &fields, language));
+        notes.extend(spring_warning(expression, &fields, language));
     }
-
-    let date_fields = &fields[fields.len() - 3..];
-    if let Some(&item) = date_fields.iter().find(|item| item.len() > 1 && item.contains('~')) {
-        let note = language.t("{} picks one value for this task. For all of them, write {}.");
-        notes.push(note.with(item).with(item.replace('~', "-")).into());
-    }
-
-    notes.extend(kubernetes_warning(expression, &fields, language));
-    notes.extend(spring_warning(expression, &fields, language));
     notes
+}
+
+/// Warns of a range such as `MON~FRI` in the last three `fields`, which select the date. It picks one value at random,
+/// but is easily mistaken for `MON-FRI`.
+fn random_range_warning(fields: &[&str], language: Language) -> Option<String> {
+    let date_fields = &fields[fields.len() - 3..];
+    let item = *date_fields.iter().find(|item| item.len() > 1 && item.contains('~'))?;
+
+    let note = language.t("{} picks one value for this task. For all of them, write {}.");
+    Some(note.with(item).with(item.replace('~', "-")).into())
 }
 
 /// The first item that has a step after a name, such as `MON/2`.
@@ -110,8 +115,8 @@ fn kubernetes_warning(expression: &str, fields: &[&str], language: Language) -> 
         return None;
     }
 
-    // Kubernetes (robfig/cron) requires both day fields to match if any of their items is a star without a step.
-    // Linux cron requires that if either field's first character is a star.
+    // Linux cron requires both day fields to match if either begins with a star, as `*/2` does. Kubernetes requires
+    // that if either lists an item that matches every day, as `1,*` does. Otherwise one matching field is enough.
     let linux = line::parse(expression, Dialect::Linux, Seed::default()).ok()?.fields;
     let mut items = dates.split(',').chain(weekdays.split(','));
     let kubernetes_needs_both = items.any(|item| matches!(item, "*" | "?" | "*/1"));
@@ -126,8 +131,11 @@ fn kubernetes_warning(expression: &str, fields: &[&str], language: Language) -> 
 
 /// Warns if Spring runs a six-field expression on other days than the Linux dialect does.
 fn spring_warning(expression: &str, fields: &[&str], language: Language) -> Option<String> {
-    // Most expressions do not restrict the day of the week, so check that before parsing again.
-    if fields.len() != 6 || fields[5] == "*" {
+    // Spring expressions have six fields, and the dialects differ only if the day of the week is restricted.
+    let [_, _, _, _, _, weekdays] = *fields else {
+        return None;
+    };
+    if weekdays == "*" {
         return None;
     }
 
@@ -190,18 +198,18 @@ impl Series {
     ) -> Result<Self, CronError> {
         // Accept the full-width characters and Unicode spaces that input methods insert.
         let text = plain(expression);
-        let (own_zone, text) = split_timezone(text.trim_ascii());
-        let zone = own_zone.unwrap_or(timezone);
+
+        // A prefix such as `CRON_TZ=UTC` overrides `timezone`.
+        let (prefix_zone, text) = split_timezone(text.trim_ascii());
+        let zone = prefix_zone.unwrap_or(timezone);
+
         let invalid = |problem| CronError::Interval {
             text: text.to_owned(),
             problem,
         };
 
         if let Some(interval) = argument_of("rate", text).or(text.strip_prefix("@every ")) {
-            let interval_ms = read_duration(interval.trim()).map_err(invalid)?;
-            if !(INTERVAL_MS_MIN..=INTERVAL_MS_MAX).contains(&interval_ms) || !interval_ms.is_multiple_of(1_000) {
-                return Err(invalid("must be whole seconds, from 1 second to 80 years"));
-            }
+            let interval_ms = parse_interval_ms(interval).map_err(invalid)?;
 
             // An interval does not use the time zone, but an unknown zone is still an error.
             LocalClock::new(zone)?;
@@ -218,13 +226,25 @@ impl Series {
                 Written::Absolute(at_ms) => at_ms,
                 Written::Local(local_ms) => clock.instant_ms(local_ms),
             };
+
+            // Due times are whole seconds. Round up, so that the run is never early.
             return Ok(Self::Once {
                 at_ms: at_ms.next_multiple_of(1_000),
             });
         }
 
+        // The cron parser normalises the text and finds its time zone itself, so it gets the original arguments.
         Cron::in_dialect(expression, timezone, dialect, seed).map(Self::Cron)
     }
+}
+
+/// Parses the interval of `rate(...)` or `@every`, such as `5 minutes`, into milliseconds.
+fn parse_interval_ms(text: &str) -> Result<u64, &'static str> {
+    let interval_ms = read_duration(text.trim())?;
+    if !(INTERVAL_MS_MIN..=INTERVAL_MS_MAX).contains(&interval_ms) || !interval_ms.is_multiple_of(1_000) {
+        return Err("must be whole seconds, from 1 second to 80 years");
+    }
+    Ok(interval_ms)
 }
 
 impl Cron {

@@ -49,7 +49,7 @@ use line::{Fields, Line};
 use pattern::Pattern;
 use times::DAY;
 use xcron_types::task::Dialect;
-use zone::{Change, LAST_SECOND, Stretch, Zone};
+use zone::{Change, LAST_SECOND, OffsetSpan, Zone};
 
 /// More than the difference between any two offsets, in seconds. A local time that has passed cannot occur again after this span.
 const OFFSETS_APART_MAX: i64 = 3 * DAY;
@@ -128,8 +128,8 @@ impl Cron {
     /// The first due time at or after the second `from`.
     fn first_from(&self, mut from: i64) -> Option<i64> {
         while from <= LAST_SECOND {
-            let stretch = self.zone.stretch(from);
-            if self.is_due_for_gap(&stretch, from) {
+            let stretch = self.zone.offset_span_at(from);
+            if self.is_due_for_skipped_time(&stretch, from) {
                 return Some(from);
             }
             let start = self.start_of_first_pass(from);
@@ -150,7 +150,7 @@ impl Cron {
     }
 
     /// Whether `from` is the end of a gap in local time that contains a due time of a fixed-time task. That due time fires then.
-    fn is_due_for_gap(&self, stretch: &Stretch, from: i64) -> bool {
+    fn is_due_for_skipped_time(&self, stretch: &OffsetSpan, from: i64) -> bool {
         let Some(change) = self.relevant_change(from) else {
             return false;
         };

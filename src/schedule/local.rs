@@ -58,7 +58,7 @@ impl LocalClock {
             AmbiguousOffset::Unambiguous { offset } | AmbiguousOffset::Fold { before: offset, .. } => {
                 local_ms.cast_signed() - i64::from(offset.seconds()) * 1_000
             }
-            AmbiguousOffset::Gap { after, .. } => self.0.stretch(local - i64::from(after.seconds())).end * 1_000,
+            AmbiguousOffset::Gap { after, .. } => self.0.offset_span_at(local - i64::from(after.seconds())).end * 1_000,
         };
         at_ms.max(0).unsigned_abs()
     }
@@ -67,7 +67,7 @@ impl LocalClock {
     pub fn changes_regularly(&self) -> bool {
         // Look for a clock change after 2050-01-01. One-off changes are never announced that far ahead, so it must come
         // from a standing rule.
-        self.0.stretch(2_524_608_000).end <= LAST_SECOND
+        self.0.offset_span_at(2_524_608_000).end <= LAST_SECOND
     }
 
     pub fn day(&self, at_ms: u64) -> Day {
@@ -82,8 +82,7 @@ impl LocalClock {
         calendar: Option<CalendarVersion<'_>>,
         format: Option<&str>,
     ) -> Result<String, String> {
-        // A call with a calendar may have to search it for business days. The caller can limit such searches with a
-        // per-thread work budget, so fail early if that is used up.
+        // Counting business days can be expensive, so do not start if the caller's work budget is already used up.
         if calendar.is_some() {
             steps::try_charge_search_budget(1).ok_or("the budget for searches is used up")?;
         }
@@ -93,13 +92,18 @@ impl LocalClock {
             at = Self::shifted(&at, *shift, calendar).map_err(|error| error.to_string())?;
         }
 
-        let Self(zone) = self;
-        let format = match format {
-            Some(format) => format,
-            None if zone.name() == "UTC" => "%Y-%m-%dT%H:%M:%S%.fZ",
-            None => "%Y-%m-%dT%H:%M:%S%.f%:z",
-        };
+        let format = format.unwrap_or_else(|| self.rfc3339_format());
         strtime::format(format, &at).map_err(|error| error.to_string())
+    }
+
+    /// The strftime format for RFC 3339, which ends in `Z` for UTC and in the offset for any other zone.
+    fn rfc3339_format(&self) -> &'static str {
+        let Self(zone) = self;
+        if zone.name() == "UTC" {
+            "%Y-%m-%dT%H:%M:%S%.fZ"
+        } else {
+            "%Y-%m-%dT%H:%M:%S%.f%:z"
+        }
     }
 
     /// Moves `at` by `shift`. Without a calendar, every day is a business day.
@@ -109,9 +113,10 @@ impl LocalClock {
             (Shift::Months(count), _) => Span::new().try_months(count)?,
             (Shift::Days(count), _) | (Shift::BusinessDays(count), None) => Span::new().try_days(count)?,
             (Shift::BusinessDays(count), Some(calendar)) => {
-                let day = Day::of(at.date());
-                let days = calendar.shifted(day, count).0 - day.0;
-                // Finding that day has searched the calendar, which counts towards this thread's limit on such work.
+                let start = Day::of(at.date());
+                let days = calendar.shifted(start, count).days_since(start);
+
+                // The cost of that search is known only now, because it depends on the distance.
                 steps::charge_search_budget(calendar_search_cost(days));
                 Span::new().try_days(days)?
             }

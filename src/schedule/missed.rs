@@ -31,7 +31,7 @@ impl Cron {
             skipped: 0,
         };
         while from <= last {
-            let stretch = self.zone.stretch(from);
+            let stretch = self.zone.offset_span_at(from);
             let end = stretch.end.min(last + 1);
             if steps::try_charge_search_budget(STRETCH_STEPS + ((end - from) / DAY).unsigned_abs() * DAY_STEPS)
                 .is_none()
@@ -41,7 +41,7 @@ impl Cron {
             let start = self.start_of_first_pass(from);
             let (mut count, mut latest) = self.pattern.count(start + stretch.offset, end + stretch.offset);
             latest = latest.map(|local| local - stretch.offset);
-            if self.is_due_for_gap(&stretch, from) && !self.pattern.matches(from + stretch.offset) {
+            if self.is_due_for_skipped_time(&stretch, from) && !self.pattern.matches(from + stretch.offset) {
                 count += 1;
                 latest = latest.or(Some(from));
             }

@@ -15,7 +15,7 @@ impl Cron {
     /// A sentence for each of the next changes from `now_ms` on that skips or repeats a scheduled time, or lies within `shown_ms`.
     pub fn clock_notes(&self, now_ms: u64, shown_ms: &RangeInclusive<u64>, language: Language) -> Vec<String> {
         let following = |at: i64| {
-            let end = Some(self.zone.stretch(at).end).filter(|end| *end <= LAST_SECOND)?;
+            let end = Some(self.zone.offset_span_at(at).end).filter(|end| *end <= LAST_SECOND)?;
             self.zone.change_before(end)
         };
         let first = i64::try_from(now_ms / 1_000).ok().and_then(following);

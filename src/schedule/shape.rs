@@ -2,9 +2,9 @@
 //! is in a due shape and in no excluded shape.
 //!
 //! Time has four *levels*: the days of a window, the hours of a day, the minutes of an hour, and the seconds of a
-//! minute. The *units* of a level are the bits of a word. Fully excluded units are removed at once. Units that the same
-//! shapes cover in the same way have the same content, so only the first of them is searched. Seconds are counted from
-//! the start of the window.
+//! minute. A *grid* is one such row of *units*, which are the bits of a word. Fully excluded units are removed at once.
+//! Units that the same shapes cover in the same way have the same content, so only the first of them is searched.
+//! Seconds are counted from the start of the window.
 
 use crate::field::Bits;
 use crate::steps;
@@ -15,6 +15,7 @@ use crate::times::{DAY, HOUR, MINUTE};
 pub(super) const WINDOW_DAYS: i64 = 63;
 
 const LEVELS: usize = 4;
+const DAYS_LEVEL: usize = 0;
 const SECONDS_LEVEL: usize = LEVELS - 1;
 /// The length of one unit at each level of the search: day, hour, minute and second.
 const SECONDS_PER_UNIT: [i64; LEVELS] = [DAY, HOUR, MINUTE, 1];
@@ -48,66 +49,116 @@ enum Shape {
     },
 }
 
-impl Shape {
-    /// Views this set of seconds at a coarser `level`: in units of days (0), hours, minutes or seconds (3), counted
-    /// from time `start`.
-    ///
-    /// Returns two masks with one bit for each unit: the units that contain any second of the set, and those known to
-    /// lie completely within it. For example, the span from 01:30 to 03:00 touches hours 1 and 2, and covers hour 2.
-    fn touched_and_covered_units(&self, level: usize, start: i64) -> (Bits, Bits) {
-        let unit_seconds = SECONDS_PER_UNIT[level];
+/// A day divided into hours, an hour into minutes, a minute into seconds, or the whole window into days. A set of these
+/// units is a bit mask, with the first unit in bit 0.
+#[derive(Clone, Copy)]
+struct Grid {
+    /// The kind of unit, from [`DAYS_LEVEL`] to [`SECONDS_LEVEL`].
+    level: usize,
+    /// The second at which the first unit begins.
+    start: i64,
+}
 
+/// How a set of seconds overlaps the units of a [`Grid`].
+struct Coverage {
+    /// The units that contain at least one second of the set.
+    touched: Bits,
+    /// The units that are known to lie completely within the set.
+    covered: Bits,
+}
+
+impl Grid {
+    const DAYS_OF_WINDOW: Self = Self {
+        level: DAYS_LEVEL,
+        start: 0,
+    };
+
+    fn unit_seconds(self) -> i64 {
+        SECONDS_PER_UNIT[self.level]
+    }
+
+    fn total_seconds(self) -> i64 {
+        self.unit_seconds() * UNIT_COUNT[self.level]
+    }
+
+    /// Divides one unit into the next smaller ones, such as hour 9 into its minutes.
+    fn subdivide(self, unit: i64) -> Self {
+        Self {
+            level: self.level + 1,
+            start: self.start + unit * self.unit_seconds(),
+        }
+    }
+
+    /// A bit mask of the units that contain one of the seconds `phase + n * interval`.
+    fn units_touched_by_interval(self, interval: i64, phase: i64) -> Bits {
+        let all_units = ALL_UNITS[self.level];
+        if interval <= self.unit_seconds() {
+            return all_units;
+        }
+
+        let first_offset = (phase - self.start).rem_euclid(interval);
+        if self.level == SECONDS_LEVEL {
+            // Fast path: each bit is one second, so the bits are evenly spaced.
+            return every_nth_bit_from(first_offset, interval) & all_units;
+        }
+
+        let mut touched = 0;
+        let mut offset = first_offset;
+        while offset < self.total_seconds() {
+            touched |= 1 << (offset / self.unit_seconds());
+            offset += interval;
+        }
+        touched
+    }
+
+    /// Finds the units that the seconds `from..end` touch, and those that they cover completely. For example, the span
+    /// from 01:30 to 03:00 touches hours 1 and 2, and covers hour 2.
+    fn coverage_by_span(self, from: i64, end: i64) -> Coverage {
+        let from = (from - self.start).clamp(0, self.total_seconds());
+        let end = (end - self.start).clamp(0, self.total_seconds());
+
+        let unit_seconds = self.unit_seconds();
+        let units_ended_by = |second: i64| lowest_bits(second / unit_seconds);
+        let units_begun_before = |second: i64| lowest_bits((second + unit_seconds - 1) / unit_seconds);
+
+        Coverage {
+            touched: units_begun_before(end) & !units_ended_by(from),
+            covered: units_ended_by(end) & !units_begun_before(from),
+        }
+    }
+}
+
+impl Shape {
+    /// Finds the units of `grid`, such as the hours of one day, that this set of seconds touches, and those that it
+    /// covers completely.
+    fn coverage_of(&self, grid: Grid) -> Coverage {
         match *self {
-            // `start` is always the start of the next larger unit, so the masks of cron fields are already aligned.
             Self::Fields {
                 bits,
                 finest_restricted_level,
             } => {
-                // A selected hour, for example, is covered only if all minutes and seconds are selected too.
-                let covered = if level >= finest_restricted_level {
-                    bits[level]
-                } else {
-                    0
-                };
-                (bits[level], covered)
-            }
-            // An interval no longer than a unit is due in every unit. Coverage matters only for exclusions, which are
-            // never intervals, so both arms leave it empty.
-            Self::Every { interval, .. } if interval <= unit_seconds => (ALL_UNITS[level], 0),
-            Self::Every { interval, phase, .. } => {
-                let mut due_offset = (phase - start).rem_euclid(interval);
-                if level == SECONDS_LEVEL {
-                    return (every_nth_bit_from(due_offset, interval) & ALL_UNITS[level], 0);
-                }
+                let touched = bits[grid.level];
 
-                let mut touched = 0;
-                while due_offset < unit_seconds * UNIT_COUNT[level] {
-                    touched |= 1 << (due_offset / unit_seconds);
-                    due_offset += interval;
-                }
-                (touched, 0)
+                // A cron expression covers a matching hour, for example, only if it matches every minute and second.
+                let matches_all_smaller_units = grid.level >= finest_restricted_level;
+                let covered = if matches_all_smaller_units { touched } else { 0 };
+                Coverage { touched, covered }
             }
-            Self::Span { from, end } => {
-                let total_seconds = unit_seconds * UNIT_COUNT[level];
-                let from = (from - start).clamp(0, total_seconds);
-                let end = (end - start).clamp(0, total_seconds);
-
-                let units_ended_by = |second: i64| lowest_bits(second / unit_seconds);
-                let units_begun_before = |second: i64| lowest_bits((second + unit_seconds - 1) / unit_seconds);
-
-                let touched = units_begun_before(end) & !units_ended_by(from);
-                let covered = units_ended_by(end) & !units_begun_before(from);
-                (touched, covered)
-            }
+            Self::Every { interval, phase, .. } => Coverage {
+                touched: grid.units_touched_by_interval(interval, phase),
+                // This matters only for exclusions, and an exclusion is never an interval.
+                covered: 0,
+            },
+            Self::Span { from, end } => grid.coverage_by_span(from, end),
         }
     }
 
-    /// A bit mask of the units of `level` (days, hours, minutes or seconds), from `unit` on, in which this shape has
-    /// the same seconds as in `unit`. The shape must have a second in `unit`.
-    fn units_with_same_seconds(&self, level: usize, unit: i64) -> Bits {
+    /// A bit mask of the units of `grid`, from `unit` on, in which this shape has the same seconds as in `unit`. The
+    /// shape must have a second in `unit`.
+    fn units_with_same_seconds(&self, grid: Grid, unit: i64) -> Bits {
         match self {
-            Self::Fields { bits, .. } => bits[level],
-            Self::Every { periods, .. } => every_nth_bit_from(unit, periods[level]),
+            Self::Fields { bits, .. } => bits[grid.level],
+            Self::Every { periods, .. } => every_nth_bit_from(unit, periods[grid.level]),
             Self::Span { .. } => 1 << unit,
         }
     }
@@ -140,14 +191,20 @@ pub(super) struct Shapes {
     entries: Vec<(Shape, Role)>,
 }
 
-/// A shape (the instants of one schedule or exclusion) that overlaps the range of days, the day, the hour or the minute
-/// being searched.
+/// A recursive search for due seconds, which descends from days to hours, minutes and seconds.
+struct Search<'s> {
+    shapes: &'s [(Shape, Role)],
+    wanted: Wanted,
+    /// One frame for each recursive call. A frame lists the shapes that have a second in that call's grid.
+    stack: Vec<ActiveShape>,
+}
+
+/// A shape that has a second in the grid being searched.
 #[derive(Clone, Copy)]
 struct ActiveShape {
     /// The shape's position in [`Shapes::entries`].
     index: usize,
-    /// The next smaller units, such as the hours of that day, in which the shape has a second. Empty until the search
-    /// has reached that level.
+    /// The units of the grid in which the shape has a second. Empty until the search of that grid has begun.
     touched_units: Bits,
 }
 
@@ -183,31 +240,34 @@ impl Shapes {
         self.add_shifted(role, bits, SECONDS_LEVEL, ahead);
     }
 
-    /// Adds the times of a cron expression as due or excluded (`role`), after moving them earlier by `ahead`, to
-    /// convert them to the time zone of the search.
+    /// Adds the times of a cron expression, moved earlier by `amount`. This converts them to another time zone.
     ///
-    /// `bits` has a mask for each level: the days from the start of the search (level 0), hours, minutes and seconds
-    /// (level 3). `ahead` is in units of `level`, and is never negative.
+    /// `bits` holds the masks of the matching days, hours, minutes and seconds, and `level` is an index into it.
+    /// `amount` is in the units of that mask, and is never negative.
     ///
-    /// Each call shifts one level, as in long subtraction. For example, 09:10 and 09:40 minus 30 minutes are 08:40,
-    /// which borrows an hour, and 09:10, which does not. Their hours now differ, so they are added separately.
-    fn add_shifted(&mut self, role: Role, mut bits: [Bits; LEVELS], level: usize, ahead: i64) {
-        // Only whole days remain to be shifted, and they have nothing to borrow from.
-        if level == 0 || ahead == 0 {
-            bits[0] = (bits[0] >> ahead) & ALL_UNITS[0];
+    /// This works like long subtraction: each call subtracts from one mask, and passes the rest on to the next larger
+    /// unit. For example, subtracting 30 minutes from 09:10 borrows an hour, but subtracting them from 09:40 does not.
+    fn add_shifted(&mut self, role: Role, mut bits: [Bits; LEVELS], level: usize, amount: i64) {
+        // The recursion ends when only whole days, or nothing, remain to be subtracted.
+        if level == DAYS_LEVEL || amount == 0 {
+            bits[DAYS_LEVEL] = (bits[DAYS_LEVEL] >> amount) & ALL_UNITS[DAYS_LEVEL];
             self.add_unshifted(role, bits);
             return;
         }
 
-        let shift_here = ahead % UNIT_COUNT[level];
-        let shift_above = ahead / UNIT_COUNT[level];
-        let without_borrow = bits[level] >> shift_here;
-        let with_borrow = (bits[level] << (UNIT_COUNT[level] - shift_here)) & ALL_UNITS[level];
+        // For example, 90 minutes are 30 at this level and 1 at the level of hours.
+        let amount_here = amount % UNIT_COUNT[level];
+        let amount_above = amount / UNIT_COUNT[level];
 
-        for (units, borrow) in [(without_borrow, 0), (with_borrow, 1)] {
-            if units != 0 {
-                bits[level] = units;
-                self.add_shifted(role, bits, level - 1, shift_above + borrow);
+        // Bit n stands for the value n, so a right shift subtracts. Values that would become negative wrap around.
+        let not_wrapped = bits[level] >> amount_here;
+        let wrapped = (bits[level] << (UNIT_COUNT[level] - amount_here)) & ALL_UNITS[level];
+
+        // Only the wrapped values borrow from the larger unit, so the two groups continue separately.
+        for (values, borrow) in [(not_wrapped, 0), (wrapped, 1)] {
+            if values != 0 {
+                bits[level] = values;
+                self.add_shifted(role, bits, level - 1, amount_above + borrow);
             }
         }
     }
@@ -230,101 +290,96 @@ impl Shapes {
 
     /// Finds the due seconds. `None` if nothing is due, or if the budget of search steps is used up.
     pub(super) fn find(&self, wanted: Wanted) -> Option<DueSummary> {
-        let mut stack = (0..self.entries.len()).map(ActiveShape::new).collect();
-        self.search(&mut stack, 0, 0, 0, wanted)
+        let mut search = Search {
+            shapes: &self.entries,
+            wanted,
+            stack: (0..self.entries.len()).map(ActiveShape::new).collect(),
+        };
+        search.due_seconds_in(Grid::DAYS_OF_WINDOW, 0)
     }
+}
 
-    /// Counts the due seconds, and finds the first and the last, by descending from days to hours, minutes and seconds.
-    /// With `Wanted::First`, stops at the first.
+impl Search<'_> {
+    /// Counts the due seconds in `grid`, such as the hours of one day, and finds the first and the last, relative to
+    /// the grid's start. `self.stack[frame_start..]` lists the due and excluded sets of seconds that overlap the grid.
     ///
-    /// One call searches the units of one `level`, such as the hours of the day that begins at time `start`. Masks have
-    /// one bit for each unit. `stack[frame_start..]` lists the shapes (sets of due or excluded seconds) that overlap
-    /// those units.
-    ///
-    /// The result counts seconds from `start`, and is `None` if nothing is due. If the thread's work budget runs out,
-    /// the result may be `None` or incomplete; `steps::within`, which sets the budget, then discards it.
-    fn search(
-        &self,
-        stack: &mut Vec<ActiveShape>,
-        frame_start: usize,
-        level: usize,
-        start: i64,
-        wanted: Wanted,
-    ) -> Option<DueSummary> {
-        let frame_end = stack.len();
+    /// `None` if nothing is due. If the search budget runs out, the result may be wrong, and [`steps::within`] discards
+    /// it.
+    fn due_seconds_in(&mut self, grid: Grid, frame_start: usize) -> Option<DueSummary> {
+        let frame_end = self.stack.len();
         let shape_count = (frame_end - frame_start) as u64;
         steps::try_charge_search_budget(shape_count)?;
 
-        let mut candidates = self.record_touched_and_find_candidates(&mut stack[frame_start..], level, start);
-        if level == SECONDS_LEVEL {
-            return DueSummary::of_seconds(candidates);
+        let mut candidate_units = self.mark_touched_units(grid, frame_start);
+        if grid.level == SECONDS_LEVEL {
+            return DueSummary::of_seconds(candidate_units);
         }
 
         let mut total: Option<DueSummary> = None;
-        while candidates != 0 && (total.is_none() || wanted == Wanted::All) {
+        while candidate_units != 0 {
             steps::try_charge_search_budget(shape_count)?;
 
-            let unit = i64::from(candidates.trailing_zeros());
-            let alike = candidates & self.push_shapes_and_find_alike_units(stack, frame_start, level, unit);
+            // Search inside the earliest candidate.
+            let unit = i64::from(candidate_units.trailing_zeros());
+            let identical_units = candidate_units & self.push_frame_for_unit(grid, frame_start, unit);
+            let due_in_unit = self.due_seconds_in(grid.subdivide(unit), frame_end);
+            self.stack.truncate(frame_end);
 
-            // One search of the earliest candidate gives the result for all units that look the same inside.
-            let unit_start = start + unit * SECONDS_PER_UNIT[level];
-            if let Some(in_unit) = self.search(stack, frame_end, level + 1, unit_start, wanted) {
-                let in_alike = DueSummary::repeated_in_units(alike, SECONDS_PER_UNIT[level], in_unit)?;
-                total = Some(total.map_or(in_alike, |total| total.merged_with(in_alike)));
+            // The result also holds for all units with identical content, so they need no search of their own.
+            candidate_units &= !identical_units;
+            if let Some(due_in_unit) = due_in_unit {
+                let due = DueSummary::repeated_in_units(identical_units, grid.unit_seconds(), due_in_unit)?;
+                total = Some(total.map_or(due, |total| total.merged_with(due)));
+
+                if self.wanted == Wanted::First {
+                    break;
+                }
             }
-
-            stack.truncate(frame_end);
-            candidates &= !alike;
         }
 
         total
     }
 
-    /// Prepares the search of one `unit` of time, such as hour 9 of a day: of the shapes (sets of seconds) in
-    /// `stack[frame_start..]`, pushes those that have a second in that unit.
+    /// Prepares to search inside one `unit` of `grid`, such as hour 9 of a day. Of the shapes (sets of seconds) in
+    /// `self.stack[frame_start..]`, pushes again those that have a second in that unit.
     ///
-    /// Returns a mask of the units, from `unit` on, in which every shape has the same seconds as in `unit`. For "every
-    /// 15 minutes from 9:00 to 11:45", those are hours 9, 10 and 11. The bits below `unit` have no meaning.
-    fn push_shapes_and_find_alike_units(
-        &self,
-        stack: &mut Vec<ActiveShape>,
-        frame_start: usize,
-        level: usize,
-        unit: i64,
-    ) -> Bits {
-        let frame_end = stack.len();
-        let mut alike = Bits::MAX;
+    /// Returns a bit mask of the units whose content is identical to that of `unit`, so that the caller can reuse its
+    /// result. For "every 15 minutes from 9:00 to 11:45", these are hours 9, 10 and 11. Ignore the bits below `unit`.
+    fn push_frame_for_unit(&mut self, grid: Grid, frame_start: usize, unit: i64) -> Bits {
+        let frame_end = self.stack.len();
+        let mut identical_units = Bits::MAX;
+
         for position in frame_start..frame_end {
-            let ActiveShape { index, touched_units } = stack[position];
-            if touched_units >> unit & 1 == 1 {
-                let (shape, _role) = &self.entries[index];
-                alike &= shape.units_with_same_seconds(level, unit);
-                stack.push(ActiveShape::new(index));
+            let ActiveShape { index, touched_units } = self.stack[position];
+            let touches_unit = touched_units >> unit & 1 == 1;
+            if touches_unit {
+                let (shape, _role) = &self.shapes[index];
+                identical_units &= shape.units_with_same_seconds(grid, unit);
+                self.stack.push(ActiveShape::new(index));
             } else {
                 // The shape is absent from `unit`, so any unit in which it is present differs.
-                alike &= !touched_units;
+                identical_units &= !touched_units;
             }
         }
 
-        alike
+        identical_units
     }
 
-    /// Returns a mask of the units of time that may contain a due second. `level` selects the unit: days (0), hours,
-    /// minutes or seconds (3). Bit 0 is the unit that begins at time `start`.
+    /// Records for each shape (set of seconds) in `self.stack[frame_start..]` in which units of `grid`, such as the
+    /// hours of one day, it has a second.
     ///
-    /// Each of `shapes` is a set of seconds that are either due or excluded. Also records in each one which units it
-    /// touches (has at least one second in).
-    fn record_touched_and_find_candidates(&self, shapes: &mut [ActiveShape], level: usize, start: i64) -> Bits {
+    /// Returns a bit mask of the units that are worth searching: some second is due, and no exclusion covers the unit.
+    fn mark_touched_units(&mut self, grid: Grid, frame_start: usize) -> Bits {
         let mut partly_due = 0;
         let mut fully_excluded = 0;
-        for active in shapes {
-            let (shape, role) = &self.entries[active.index];
-            let (touched, covered) = shape.touched_and_covered_units(level, start);
-            active.touched_units = touched;
+
+        for active in &mut self.stack[frame_start..] {
+            let (shape, role) = &self.shapes[active.index];
+            let coverage = shape.coverage_of(grid);
+            active.touched_units = coverage.touched;
             match role {
-                Role::Due => partly_due |= touched,
-                Role::Excluded => fully_excluded |= covered,
+                Role::Due => partly_due |= coverage.touched,
+                Role::Excluded => fully_excluded |= coverage.covered,
             }
         }
 

@@ -5,7 +5,7 @@ use crate::days::{Month, months};
 use crate::series::Series;
 use crate::shape::{DueSummary, Role, Shapes, WINDOW_DAYS, Wanted};
 use crate::times::DAY;
-use crate::zone::{LAST_SECOND, Stretch};
+use crate::zone::{LAST_SECOND, OffsetSpan};
 use crate::{Cron, OFFSETS_APART_MAX, steps};
 
 /// The cost of setting up a search window, in steps (the units of the budget that limits a due-time search).
@@ -25,28 +25,26 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Prepares a search for due times from the Unix second `from` until `end`, or for `WINDOW_DAYS` days if that is
-    /// shorter. The caller then adds the sets of due and excluded seconds (`shapes`).
+    /// Creates an empty search window for the Unix seconds `from..end`, shortened to at most `WINDOW_DAYS` days.
     ///
-    /// Days begin at midnight in the time zone of `cron`, or else in UTC, so that expressions in that zone need no
-    /// shifting.
-    pub(super) fn new(from: i64, end: i64, cron: Option<&Cron>) -> Self {
-        // Searches have a per-thread limit on their work, towards which this setup counts.
+    /// The window's days begin at midnight in the time zone of `zone_source`, or else in UTC. Cron expressions in that
+    /// zone then need no conversion.
+    pub(super) fn new(from: i64, end: i64, zone_source: Option<&Cron>) -> Self {
         steps::charge_search_budget(WINDOW_STEPS);
 
-        let offset = cron.map_or(0, |cron| cron.zone.offset(from));
-        let day = (from + offset).div_euclid(DAY);
-        let origin = day * DAY - offset;
+        let utc_offset = zone_source.map_or(0, |cron| cron.zone.offset(from));
+        let first_day = (from + utc_offset).div_euclid(DAY);
+        let first_midnight = first_day * DAY - utc_offset;
 
-        // List the calendar months that the window overlaps, for matching the date fields of cron expressions. Add a
-        // margin, because expressions in other time zones may be on another date.
+        // Date fields are matched month by month. Add a margin, because another time zone may be on another date.
         let margin_days = OFFSETS_APART_MAX / DAY;
+        let overlapping_months = months(first_day - margin_days, first_day + WINDOW_DAYS + margin_days);
 
         Self {
-            origin,
+            origin: first_midnight,
             from,
-            end: end.min(origin + WINDOW_DAYS * DAY).min(LAST_SECOND + 1),
-            months: months(day - margin_days, day + WINDOW_DAYS + margin_days),
+            end: end.min(first_midnight + WINDOW_DAYS * DAY).min(LAST_SECOND + 1),
+            months: overlapping_months,
             shapes: Shapes::default(),
         }
     }
@@ -64,9 +62,8 @@ impl Window {
     }
 
     pub(super) fn exclude_line(&mut self, cron: &Cron) {
-        let fixed_offset_span = self.span_between_clock_changes(cron);
-        self.end = self.end.min(fixed_offset_span.end);
-        self.add_matching_seconds(Role::Excluded, cron, fixed_offset_span);
+        let offset_span = self.truncate_at_next_clock_change(cron);
+        self.add_matching_seconds(Role::Excluded, cron, offset_span);
     }
 
     pub(super) fn exclude_span(&mut self, from_ms: u64, end_ms: u64) {
@@ -89,35 +86,41 @@ impl Window {
         (due, self.end)
     }
 
-    /// Adds the due times that a cron expression has in the searched time range, `self.from..self.end`. The range is
-    /// cut at the next clock change, so only a change at or before its start needs care.
+    /// Adds the due times of a cron expression to this search window.
+    ///
+    /// Shortens the window so that it has no clock change, such as the start of daylight saving time, after its first
+    /// second. The next window continues from there.
     fn add_due_times(&mut self, cron: &Cron) {
         let from = self.from;
-        let fixed_offset_span = self.span_between_clock_changes(cron);
-        self.end = self.end.min(fixed_offset_span.end);
+        let offset_span = self.truncate_at_next_clock_change(cron);
 
-        // A time that the clocks have skipped is due as soon as they have jumped.
-        if cron.is_due_for_gap(&fixed_offset_span, from) {
+        // If the clocks have just jumped from 02:00 to 03:00, a run for 02:30 is due at once.
+        if cron.is_due_for_skipped_time(&offset_span, from) {
             self.add_span(Role::Due, from, from + 1);
         }
 
-        // After the clocks go back, a fixed time of day must not run twice. So add nothing while local times repeat,
-        // and leave the rest to the next search.
+        // If the clocks have gone back from 03:00 to 02:00, a run for 02:30 must not happen again. Add nothing, and
+        // end the window where the repeated hour ends.
         if let Some(repetition_end) = end_of_repeated_local_time(cron, from) {
             self.end = self.end.min(repetition_end);
-        } else {
-            self.add_matching_seconds(Role::Due, cron, fixed_offset_span);
+            return;
         }
+
+        self.add_matching_seconds(Role::Due, cron, offset_span);
     }
 
-    /// Returns the span around the window's start in which the expression's time zone keeps the same UTC offset.
-    fn span_between_clock_changes(&self, cron: &Cron) -> Stretch {
+    /// Ends the window no later than the next clock change in the time zone of `cron`. Returns the zone's UTC offset
+    /// until then.
+    fn truncate_at_next_clock_change(&mut self, cron: &Cron) -> OffsetSpan {
         steps::charge_search_budget(LINE_STEPS);
-        cron.zone.stretch(self.from)
+
+        let offset_span = cron.zone.offset_span_at(self.from);
+        self.end = self.end.min(offset_span.end);
+        offset_span
     }
 
-    fn add_matching_seconds(&mut self, role: Role, cron: &Cron, fixed_offset_span: Stretch) {
-        let local_origin = self.origin + fixed_offset_span.offset;
+    fn add_matching_seconds(&mut self, role: Role, cron: &Cron, offset_span: OffsetSpan) {
+        let local_origin = self.origin + offset_span.offset;
         let times = cron.pattern.times();
         let days = cron.days_from(local_origin.div_euclid(DAY), &self.months);
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::error::CronError;
 use crate::field::number;
 
-const FIRST: usize = 1970;
-const LAST: usize = 2199;
+const FIRST_YEAR: usize = 1970;
+const LAST_YEAR: usize = 2199;
 
 /// The years that a cron expression matches. Sorted, and never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,12 +45,13 @@ fn item_years(item: &str) -> Option<impl Iterator<Item = usize>> {
 
     let (low, high) = match range.split_once('-') {
         Some((low, high)) => (number(low)?, number(high)?),
-        None if range == "*" => (FIRST, LAST),
-        None if step.is_some() => (number(range)?, LAST),
+        None if range == "*" => (FIRST_YEAR, LAST_YEAR),
+        // `2030/2` means every second year from 2030 on.
+        None if step.is_some() => (number(range)?, LAST_YEAR),
         None => (number(range)?, number(range)?),
     };
 
-    if step == Some(0) || low < FIRST || low > high || high > LAST {
+    if step == Some(0) || low < FIRST_YEAR || low > high || high > LAST_YEAR {
         return None;
     }
     Some((low..=high).step_by(step.unwrap_or(1)))

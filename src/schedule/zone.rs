@@ -18,9 +18,9 @@ pub(super) const LAST_SECOND: i64 = (CRON_MS_MAX / 1_000) as i64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Zone(pub(super) TimeZone);
 
-/// A period with one offset.
+/// A period in which a time zone keeps the same UTC offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stretch {
+pub(super) struct OffsetSpan {
     /// Local time minus UTC, in seconds.
     pub(super) offset: i64,
     /// The first second after the period; at most [`LAST_SECOND`] + 1.
@@ -57,10 +57,10 @@ impl Zone {
     }
 
     /// The period that contains the second `at`.
-    pub(super) fn stretch(&self, at: i64) -> Stretch {
+    pub(super) fn offset_span_at(&self, at: i64) -> OffsetSpan {
         let change = self.0.following(timestamp(at)).next();
         let end = change.map_or(LAST_SECOND + 1, |change| change.timestamp().as_second());
-        Stretch {
+        OffsetSpan {
             offset: self.offset(at),
             end,
         }

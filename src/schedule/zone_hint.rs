@@ -8,10 +8,10 @@ use windows_timezones::WindowsTimezone;
 use xcron_types::text::plain;
 
 /// Minimum Jaro similarity at which an unknown name is treated as a typo of a zone's name.
-const SIMILAR: f64 = 0.9;
+const SIMILARITY_MIN: f64 = 0.9;
 
 /// Common places and abbreviations that are not IANA names, with the zone to suggest.
-const KNOWN: [(&[&str], &str); 8] = [
+const ALIASES: [(&[&str], &str); 8] = [
     (
         &[
             "beijing",
@@ -47,21 +47,27 @@ fn suggestion(name: &str) -> Option<String> {
     }
 
     let city = city_of(name);
-    if let Some((_, zone)) = KNOWN.iter().find(|(names, _)| names.contains(&city.as_str())) {
+    if let Some((_, zone)) = ALIASES.iter().find(|(names, _)| names.contains(&city.as_str())) {
         return Some((*zone).to_owned());
     }
+
+    // A name with digits is probably a UTC offset, such as `GMT+8`.
     if name.contains(|c: char| c.is_ascii_digit()) {
-        return for_offset(&city);
+        return suggestion_for_offset(&city);
     }
 
-    // Assume a typing error, and pick the zone with the most similar city.
+    zone_with_similar_city(&city)
+}
+
+/// The zone whose city is most similar to `city`, if they are close enough for the difference to be a typo.
+fn zone_with_similar_city(city: &str) -> Option<String> {
     let database = TimeZoneDatabase::bundled();
     let (_, closest) = database
         .available()
         .map(|zone| zone.to_string())
-        .map(|zone| (strsim::jaro(&city, &city_of(&zone)), zone))
-        .filter(|(similarity, _)| *similarity >= SIMILAR)
-        .max_by(|a, b| a.0.total_cmp(&b.0))?;
+        .map(|zone| (strsim::jaro(city, &city_of(&zone)), zone))
+        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
+        .max_by(|(one, _), (other, _)| one.total_cmp(other))?;
     Some(closest)
 }
 
@@ -71,24 +77,11 @@ fn city_of(name: &str) -> String {
     city.replace(' ', "_").to_lowercase()
 }
 
-/// Suggests a zone for a UTC offset such as `gmt+8`, `utc+08:00` or `+0800`.
-fn for_offset(name: &str) -> Option<String> {
-    let offset = name
-        .trim_start_matches("gmt")
-        .trim_start_matches("utc")
-        .replace(':', "");
-    if !offset.starts_with(['+', '-']) {
-        return None;
-    }
+/// Suggests a zone for a UTC offset such as `gmt+8`, `utc+08:00` or `+0800`. The result is text for an error message.
+fn suggestion_for_offset(name: &str) -> Option<String> {
+    let (hours, minutes) = parse_offset(name)?;
 
-    let number: i32 = offset.parse().ok()?;
-    let has_minutes = offset.len() > 3;
-    let (hours, minutes) = if has_minutes {
-        (number / 100, number % 100)
-    } else {
-        (number, 0)
-    };
-
+    // The `Etc/GMT` zones exist only for whole hours. For the most common offsets, suggest a city too.
     let city_suggestion = match (hours, minutes) {
         (5, 30) => return Some("Asia/Kolkata".to_owned()),
         (8, 0) => "Asia/Shanghai, or ",
@@ -100,6 +93,26 @@ fn for_offset(name: &str) -> Option<String> {
         "{city_suggestion}Etc/GMT{:+} (its sign is reversed, and it has no daylight saving time)",
         -hours
     ))
+}
+
+/// Parses a UTC offset such as `gmt+8` or `-03:30` into hours and minutes, which both have the offset's sign.
+fn parse_offset(name: &str) -> Option<(i32, i32)> {
+    let offset = name
+        .trim_start_matches("gmt")
+        .trim_start_matches("utc")
+        .replace(':', "");
+    if !offset.starts_with(['+', '-']) {
+        return None;
+    }
+
+    // Without the colon, `+05:30` is the number 530.
+    let number: i32 = offset.parse().ok()?;
+    let has_minutes = offset.len() > "+hh".len();
+    if has_minutes {
+        Some((number / 100, number % 100))
+    } else {
+        Some((number, 0))
+    }
 }
 
 #[cfg(test)]

@@ -101,8 +101,7 @@ impl From<StoredTicket> for JobTicket {
     fn from(stored: StoredTicket) -> Self {
         let (key, revision_and_edits, fire, attempt, expected_ms, skipped, next_due_ms, terms, expire_ms) = stored;
 
-        // The stored format cannot gain fields, so one `u64` holds two `u32`s: the task's revision, and the number of
-        // edits that have raised it without changing the run's id.
+        // The stored format cannot gain fields, so `edits` is packed into the upper half of the revision's `u64`.
         let (revision, edits) = widened::split(revision_and_edits);
         Self {
             key,

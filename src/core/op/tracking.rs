@@ -156,10 +156,10 @@ pub(crate) enum NextDue {
 }
 
 impl TrackingOp {
-    /// The task whose unfinished runs ("fires") this operation may end, delay or unblock. The caller updates that
-    /// task's failures, history and indexes afterwards.
+    /// The task whose unfinished runs this operation may end, delay or unblock. After applying the operation, the
+    /// caller records any new outcomes of that task.
     ///
-    /// `None` if no such update is needed. For example, `Resolve` concerns a run that has ended already.
+    /// `None` if the operation cannot have that effect. For example, `Resolve` concerns a run that has already ended.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
             Self::Park(run) | Self::Wake { run, .. } => Some(run.key),

@@ -57,18 +57,21 @@ fn check(plan: &Plan, candidates: &[Candidate], groups: GroupCount, replicas: u8
     }
     let parts = usize::from(groups.get());
     let held = counts(groups.iter().flat_map(|group| plan.replicas(group).to_vec()));
-    assert!(held.values().all(|held| *held <= most(parts * width, zones.len())));
+    assert!(
+        held.values()
+            .all(|held| *held <= max_share_per_node(parts * width, zones.len()))
+    );
     let led = counts(groups.iter().map(|group| plan.replicas(group)[0]));
-    assert!(led.values().all(|led| *led <= most(parts, zones.len())));
+    assert!(led.values().all(|led| *led <= max_share_per_node(parts, zones.len())));
     if zones
         .values()
         .all(|zone| zone == zones.values().next().expect("a node"))
     {
         let share = |counts: &BTreeMap<NodeId, usize>, node| counts.get(node).copied().unwrap_or(0);
         let least_held = zones.keys().map(|node| share(&held, node)).min();
-        assert!(least_held >= Some(least(parts * width, zones.len())));
+        assert!(least_held >= Some(min_share_per_node(parts * width, zones.len())));
         let least_led = zones.keys().map(|node| share(&led, node)).min();
-        assert!(least_led >= Some(least(parts, zones.len())));
+        assert!(least_led >= Some(min_share_per_node(parts, zones.len())));
     }
     crowding
 }
@@ -252,7 +255,7 @@ proptest! {
         let crowding = check(&plan(&candidates, groups(count), replicas), &candidates, groups(count), replicas);
         let nodes = Nodes::new(&candidates);
         let width = usize::from(replicas).min(zones.len());
-        let caps = vec![most(usize::from(count) * width, zones.len()); zones.len()];
+        let caps = vec![max_share_per_node(usize::from(count) * width, zones.len()); zones.len()];
         prop_assert_eq!(crowding, nodes.least_crowding(&caps, usize::from(count), width));
     }
 

@@ -8,53 +8,82 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::plan::candidates::Candidate;
-use crate::plan::shares::most;
+use crate::plan::shares::max_share_per_node;
 use xcron_types::id::NodeId;
 
 /// Minimum number of named zones for surviving the loss of one. With fewer, one zone always holds a majority of a
 /// group's replicas.
 pub const ZONES_MIN: usize = 3;
 
-/// The maximum number of replicas for each node, in order of node id, such that no zone has to hold a majority of any
-/// Raft group's replicas. `None` if even shares already achieve this, or if no shares can.
+/// Limits how many replicas each node may hold, so that no zone needs a majority of any Raft group's replicas. There
+/// are `groups` groups with `replicas` replicas each. The result is in order of node id.
+///
+/// `None` if an even distribution already achieves this, or if no distribution can.
 pub(super) fn caps(candidates: &[Candidate], groups: usize, replicas: usize) -> Option<Vec<usize>> {
-    let zone_of: BTreeMap<NodeId, &str> = candidates
+    let zone_of_node: BTreeMap<NodeId, &str> = candidates
         .iter()
         .map(|candidate| (candidate.node, candidate.zone.as_str()))
         .collect();
-    let mut zone_sizes = BTreeMap::<&str, usize>::new();
-    for zone in zone_of.values() {
-        *zone_sizes.entry(zone).or_default() += 1;
+    let node_count = zone_of_node.len();
+
+    let mut nodes_per_zone = BTreeMap::<&str, usize>::new();
+    for zone in zone_of_node.values() {
+        *nodes_per_zone.entry(zone).or_default() += 1;
     }
 
-    // One zone may hold only a minority of a group's replicas, such as 1 of 3. A zone is oversized if its share of the
-    // nodes is larger than that.
-    let replicas_per_zone_max = replicas / 2;
-    let named_zones = zone_sizes.keys().filter(|zone| !zone.is_empty()).count();
-    let placeable_replicas: usize = zone_sizes.values().map(|size| replicas_per_zone_max.min(*size)).sum();
-    let has_oversized_zone = zone_sizes
-        .values()
-        .any(|size| size * replicas > replicas_per_zone_max * zone_of.len());
-    if named_zones < ZONES_MIN || placeable_replicas < replicas || !has_oversized_zone {
+    if are_caps_useless(&nodes_per_zone, node_count, replicas) {
         return None;
     }
 
+    let node_cap_by_zone = node_caps_by_zone(nodes_per_zone, node_count, groups, replicas);
+    Some(zone_of_node.values().map(|zone| node_cap_by_zone[zone]).collect())
+}
+
+/// The most replicas of one group that a zone may hold, such as 1 of 3.
+fn replicas_per_zone_max(replicas: usize) -> usize {
+    replicas / 2
+}
+
+/// Whether limiting the replicas per node is either unable or unnecessary to keep every zone below a majority of a
+/// group's `replicas`.
+fn are_caps_useless(nodes_per_zone: &BTreeMap<&str, usize>, node_count: usize, replicas: usize) -> bool {
+    let per_zone_max = replicas_per_zone_max(replicas);
+
+    // Limits cannot help if there are too few zones, or if a group does not fit with one replica per node.
+    let named_zones = nodes_per_zone.keys().filter(|zone| !zone.is_empty()).count();
+    let placeable_replicas: usize = nodes_per_zone.values().map(|nodes| per_zone_max.min(*nodes)).sum();
+
+    // Limits are needed only if an even distribution gives some zone too much, which is the case if
+    // `nodes / node_count > per_zone_max / replicas`.
+    let has_oversized_zone = nodes_per_zone
+        .values()
+        .any(|nodes| nodes * replicas > per_zone_max * node_count);
+
+    named_zones < ZONES_MIN || placeable_replicas < replicas || !has_oversized_zone
+}
+
+/// Divides the replicas of all `groups` among the zones, in proportion to their nodes as far as the limit per zone
+/// allows. Returns for each zone how many replicas one of its nodes may hold.
+fn node_caps_by_zone(
+    nodes_per_zone: BTreeMap<&str, usize>,
+    node_count: usize,
+    groups: usize,
+    replicas: usize,
+) -> BTreeMap<&str, usize> {
     // Handle the largest zones first, because the smaller zones must absorb the replicas that those may not take.
-    let mut zone_sizes = Vec::from_iter(zone_sizes);
-    zone_sizes.sort_by_key(|(_, size)| Reverse(*size));
+    let mut zones = Vec::from_iter(nodes_per_zone);
+    zones.sort_by_key(|(_, nodes)| Reverse(*nodes));
 
     let mut replicas_left = groups * replicas;
-    let mut nodes_left = zone_of.len();
+    let mut nodes_left = node_count;
     let mut caps = BTreeMap::new();
-    for (zone, size) in zone_sizes {
-        let even_share = (replicas_left * size).div_ceil(nodes_left);
-        let share = even_share.min(groups * replicas_per_zone_max);
+    for (zone, nodes) in zones {
+        let proportional_share = (replicas_left * nodes).div_ceil(nodes_left);
+        let zone_share = proportional_share.min(groups * replicas_per_zone_max(replicas));
 
-        // Each node of the zone may hold slightly more than an equal part of the zone's share.
-        caps.insert(zone, most(share, size));
-        replicas_left -= share;
-        nodes_left -= size;
+        caps.insert(zone, max_share_per_node(zone_share, nodes));
+        replicas_left -= zone_share;
+        nodes_left -= nodes;
     }
-
-    Some(zone_of.values().map(|zone| caps[zone]).collect())
+    caps
 }

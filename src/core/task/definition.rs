@@ -59,7 +59,7 @@ impl Definition {
     }
 
     pub(crate) fn has_overridden_exclusion(&self) -> bool {
-        self.schedule.overrides_exclusion(&self.bounds)
+        self.schedule.has_exclusion_in_overridden_timezone(&self.bounds)
     }
 
     /// Gives such exclusions the zone of the expression.
@@ -143,7 +143,7 @@ impl Schedule {
     }
 
     /// Whether an exclusion has the `timezone` of a cron expression that overrides it with `CRON_TZ=`.
-    fn overrides_exclusion(&self, bounds: &Bounds) -> bool {
+    fn has_exclusion_in_overridden_timezone(&self, bounds: &Bounds) -> bool {
         let mut zones = bounds.exclude.iter().filter_map(Exclusion::line).map(|(_, zone)| zone);
         zones.any(|zone| self.overridden_timezone() == Some(zone))
     }

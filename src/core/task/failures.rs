@@ -45,9 +45,11 @@ impl TaskState {
 
     /// Closes the failure of `run`, and records the resolution so that a later failure of the same run is closed too.
     pub(crate) fn resolve(&mut self, run: RunRef, by: ResolvedBy, at_ms: u64, note: &str) {
-        // An entry that counts several failures stays open unless a person resolves it.
-        self.failed
-            .retain(|failed| failed.run() != run || (failed.is_count() && by != ResolvedBy::Person));
+        // Failures that were too old or too many to keep are merged into one entry. Only a person can close that entry.
+        self.failed.retain(|failure| {
+            let is_other_run = failure.run() != run;
+            is_other_run || (failure.is_count() && by != ResolvedBy::Person)
+        });
 
         self.tracking.edit(|tracked| {
             if tracked.resolution(run).is_none() {
@@ -57,6 +59,8 @@ impl TaskState {
                     at_ms,
                     note: note.to_owned(),
                 });
+
+                // Keep only the newest resolutions.
                 let excess = tracked.resolutions.len().saturating_sub(FAILED_KEPT);
                 tracked.resolutions.drain(..excess);
             }

@@ -20,26 +20,30 @@ impl TaskState {
         known_ms.max(self.outcomes.iter().filter_map(Outcome::success_ms).max())
     }
 
-    /// The values from which a run's template variables, such as `{{last_success}}`, are computed. They are pinned at
-    /// the run's first attempt. Before that, returns the values that an attempt would pin now.
+    /// The inputs for a run's placeholders, such as `{{last_success}}`. They are pinned at the run's first attempt, so
+    /// that retries send the same values. Before that attempt, returns the current inputs.
     pub fn fixed(&self, fire: FireKey) -> Fixed {
-        if let Some(templated) = &self.templated.0
-            && let Some((_, pinned)) = templated.runs.iter().find(|(key, _)| *key == key_across_retries(fire))
-        {
-            return *pinned;
+        if let Some(pinned) = self.templated.pinned(key_across_retries(fire)) {
+            return pinned;
         }
 
-        // A backfill uses the calendar as it was when the client asked for it, and any other run that of its due time.
-        let backfill_queued_ms = self.live.iter().find_map(|live| match live.phase {
-            Phase::Queued { at_ms } if live.fire == fire && fire.trigger == Trigger::Backfill => Some(at_ms),
-            _ => None,
-        });
+        // Business days come from the calendar as it was at the due time. A backfill's due time is in the past, so it
+        // uses the calendar as it was when the backfill was queued.
+        let calendar_ms = self.backfill_queued_ms(fire).unwrap_or(fire.due_ms);
 
         Fixed {
             revision: self.revision_in_run_id(fire),
             last_success_ms: self.last_success_ms(),
-            calendar_ms: backfill_queued_ms.unwrap_or(fire.due_ms),
+            calendar_ms,
         }
+    }
+
+    /// When the run `fire` was queued. `None` unless it is a backfill that is still in the queue.
+    fn backfill_queued_ms(&self, fire: FireKey) -> Option<u64> {
+        self.live.iter().find_map(|live| match live.phase {
+            Phase::Queued { at_ms } if live.fire == fire && fire.trigger == Trigger::Backfill => Some(at_ms),
+            _ => None,
+        })
     }
 
     /// The revision from which the id of `fire` is derived if its first attempt is made now. Edits that keep run ids do
@@ -60,8 +64,8 @@ impl TaskState {
             return;
         }
 
-        // If placeholders were only just turned on, the last success is known only from the recent history. Store it
-        // before it drops out of that.
+        // If the task has only just started to use placeholders, its last success is recorded only among the recent
+        // outcomes. Save it before that outcome is dropped.
         self.templated.note_success(self.last_success_ms());
 
         let inputs = self.inputs_of_attempt(fire, revision);

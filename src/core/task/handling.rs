@@ -91,10 +91,13 @@ impl SuccessIf {
         let text = String::from_utf8_lossy(body);
         let json: &RawValue = serde_json::from_str(&text).map_err(|_| BodyFault::NotJson)?;
 
+        // A JSON Pointer such as `/result/code` begins with a slash, so skip the empty text before it.
         let mut selected = json;
-        for step in self.pointer.split('/').skip(1) {
-            selected = member(selected, step).ok_or(BodyFault::NoValue)?;
+        for segment in self.pointer.split('/').skip(1) {
+            selected = child(selected, segment).ok_or(BodyFault::NoValue)?;
         }
+
+        // A value that cannot be decoded, such as a huge number, is none of the accepted ones.
         let actual: Value = serde_json::from_str(selected.get()).map_err(|_| BodyFault::OtherValue)?;
 
         if self.values.iter().any(|accepted| is_same_value(accepted, &actual)) {
@@ -107,7 +110,7 @@ impl SuccessIf {
 
 /// Follows one segment of a JSON Pointer. Sibling values are not decoded, so a lone surrogate or a huge number in them
 /// does no harm.
-fn member<'j>(json: &'j RawValue, step: &str) -> Option<&'j RawValue> {
+fn child<'j>(json: &'j RawValue, step: &str) -> Option<&'j RawValue> {
     if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json.get()) {
         // RFC 6901 allows no sign or leading zero in an index.
         let index = step.parse().ok().filter(|index: &usize| index.to_string() == step)?;

@@ -6,9 +6,22 @@ use crate::task::{Life, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
 use xcron_types::limits::{HISTORY_FIRES_MIN, HISTORY_MS};
 use xcron_types::tasks::Health;
 
+impl Outcome {
+    /// Whether this outcome says how the task's own work ended.
+    fn can_decide_final_health(&self) -> bool {
+        // A call to the task's `on_result` URL has an outcome too, but only reports on another run.
+        let is_notification = self.fire.trigger == Trigger::Result;
+
+        // A 410 Gone response ends the task and cancels its other runs. The run that got the response is what counts.
+        let is_cancelled_by_gone = self.verdict == Verdict::Cancelled && self.reason == Reason::Gone;
+
+        !is_notification && !is_cancelled_by_gone
+    }
+}
+
 impl TaskState {
-    /// The task's health status. If several apply, the precedence is running, paused, failing, retrying. A task that
-    /// fails every time therefore stays failing while its next run is retried.
+    /// The task's health status. If several apply, the precedence is running, paused, failing, retrying. For example, a
+    /// recurring task whose last run failed shows as failing even while its current run is being retried.
     pub fn health(&self) -> Health {
         let is_finished_or_deleted = self.life != Life::Pending;
 
@@ -29,20 +42,16 @@ impl TaskState {
 
     /// The health of a task that has finished or was deleted, which follows from how its last run ended.
     fn final_health(&self) -> Health {
-        // Ignore runs that were cancelled because the receiver responded 410 Gone, which ends the task. They are
-        // recorded after the run that determines the health.
-        let is_cut_off = |run: &Outcome| run.verdict == Verdict::Cancelled && run.reason == Reason::Gone;
+        let last_run = self
+            .outcomes
+            .iter()
+            .rev()
+            .find(|outcome| outcome.can_decide_final_health());
 
-        // A call to the task's `on_result` URL has an outcome too, but only reports on a run.
-        let is_notification = |run: &Outcome| run.fire.trigger == Trigger::Result;
-
-        let mut runs = self.outcomes.iter().rev();
-        let last = runs.find(|run| !is_notification(run) && !is_cut_off(run));
-
-        match last.map(|run| run.verdict) {
+        match last_run.map(|run| run.verdict) {
             Some(Verdict::Delivered) => Health::Succeeded,
             Some(Verdict::Failed) => Health::Failed,
-            // The last run's outcome has moved to the history pages, so use the counters instead.
+            // The last run's outcome may have been archived, so fall back on the task's counters.
             None if self.consecutive_failures() > 0 => Health::Failed,
             None if self.counts.delivered > 0 => Health::Succeeded,
             Some(Verdict::Skipped | Verdict::Cancelled) | None => Health::Skipped,

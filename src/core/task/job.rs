@@ -90,6 +90,20 @@ impl LongJob {
     }
 }
 
+impl Jobs {
+    /// The index of the oldest ended job that can be forgotten, to make room for the job of `ending_run`.
+    ///
+    /// A run that is being tried again needs its latest ended job. Without it, a late report from that job would be
+    /// mistaken for one from the run's new job, and would end it.
+    fn oldest_evictable(&self, ending_run: FireKey, unfinished: &[LiveFire]) -> Option<usize> {
+        (0..self.ended.len()).find(|&index| {
+            let run = self.ended[index].fire;
+            let has_later_job = self.ended[index + 1..].iter().any(|later| later.fire == run) || run == ending_run;
+            has_later_job || !unfinished.iter().any(|live| live.fire == run)
+        })
+    }
+}
+
 impl TaskJobs {
     /// The running jobs, in the order in which they were accepted.
     pub fn running(&self) -> &[LongJob] {
@@ -115,20 +129,16 @@ impl TaskJobs {
         self.0.get_or_insert_default().running.push(job);
     }
 
-    /// Moves the job of `ended.fire` from the running jobs to the size-limited list of ended ones, and returns it.
-    /// `None` if no such job is running. `live` has the task's other unfinished runs.
+    /// Moves the job of the run `ended.fire` from the running jobs to the recently ended ones, and returns it. `None`
+    /// if no such job is running.
+    ///
+    /// If the list of ended jobs is full, evicts the oldest that the task's other unfinished runs (`live`) do not need.
     pub fn end(&mut self, ended: EndedJob, live: &[LiveFire]) -> Option<LongJob> {
         let jobs = self.0.as_mut()?;
         let index = jobs.running.iter().position(|job| job.fire == ended.fire)?;
 
-        // Never evict the last job of a run that is being rerun. Otherwise a late report from that job would end the
-        // new one.
-        let is_needed = |index: usize, old: &EndedJob| {
-            let is_last_of_its_run = jobs.ended[index + 1..].iter().all(|later| later.fire != old.fire);
-            is_last_of_its_run && old.fire != ended.fire && live.iter().any(|unfinished| unfinished.fire == old.fire)
-        };
         if jobs.ended.len() >= JOBS_ENDED_KEPT
-            && let Some(oldest) = (0..jobs.ended.len()).find(|&index| !is_needed(index, &jobs.ended[index]))
+            && let Some(oldest) = jobs.oldest_evictable(ended.fire, live)
         {
             jobs.ended.remove(oldest);
         }

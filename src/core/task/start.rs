@@ -48,14 +48,7 @@ impl TaskState {
     fn run_admission(&self, live: &LiveFire) -> Admission {
         let is_scheduled = live.fire.trigger == Trigger::Schedule;
 
-        // A pause cannot stop a run that is under way. Pauses from release 0.2.0 also let queued runs through, so newer
-        // ones set a stored flag to stop those.
-        let is_under_way = live.is_claimed() || live.is_running();
-        let is_queued = matches!(live.phase, Phase::Queued { .. });
-        let pause_stops_queued_runs = self.tracking.blocks_queued_runs;
-        let obeys_pause = is_scheduled && !is_under_way && (pause_stops_queued_runs || !is_queued);
-
-        if obeys_pause && self.pause.is_some() {
+        if is_scheduled && self.is_stopped_by_pause(live) {
             Admission::Paused
         } else if self.is_behind_job(live) {
             Admission::BehindJob
@@ -64,6 +57,18 @@ impl TaskState {
         } else {
             Admission::Start
         }
+    }
+
+    /// Whether the task is paused, and the pause keeps this scheduled run from starting.
+    fn is_stopped_by_pause(&self, live: &LiveFire) -> bool {
+        let has_started = live.is_claimed() || live.is_running();
+        if self.pause.is_none() || has_started {
+            return false;
+        }
+
+        // Release 0.2.0 let a run that was already queued start during a pause. State without the flag keeps that rule.
+        let is_queued = matches!(live.phase, Phase::Queued { .. });
+        !is_queued || self.tracking.blocks_queued_runs
     }
 
     fn due_time_admission(&self) -> Admission {

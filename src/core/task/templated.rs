@@ -30,6 +30,13 @@ pub struct Fixed {
 }
 
 impl Templated {
+    /// The inputs that [`Self::pin`] has stored for `run`, if any.
+    pub(super) fn pinned(&self, run: RunKey) -> Option<Fixed> {
+        let pinned_runs = &self.0.as_ref()?.runs;
+        let (_, inputs) = pinned_runs.iter().find(|(key, _)| *key == run)?;
+        Some(*inputs)
+    }
+
     /// Stores the `inputs` of `run`, and forgets those of all runs that are not in `runs_to_keep`.
     pub(super) fn pin(&mut self, run: RunKey, inputs: Fixed, runs_to_keep: &[RunKey]) {
         let pinned_runs = &mut self.0.get_or_insert_default().runs;

@@ -6,6 +6,9 @@ use xcron_types::limits::{BUSINESS_DAYS_MAX, PLACEHOLDER_BYTES_MAX};
 const UNKNOWN: &str = "is unknown: use task, run, due, last_success, period, period_start or period_end, as in {{due-1d:%Y-%m-%d}}; write {{{{ for a literal {{";
 const BAD_OFFSET: &str = "has an invalid offset: write + or -, a number below 1000, and s, m, h, d, w, mo, y or bd";
 
+/// The largest number in an offset such as `-1d`.
+const OFFSET_COUNT_MAX: i64 = 999;
+
 pub(super) enum Piece<'t> {
     Text(&'t str),
     /// A placeholder's source text and its parsed form. An error is a phrase that follows "the placeholder ..." in a
@@ -56,14 +59,14 @@ pub(super) fn pieces(mut text: &str) -> impl Iterator<Item = Piece<'_>> {
     })
 }
 
-/// The piece with which `text` begins, and the number of bytes that it takes.
+/// Parses the literal text or the placeholder at the start of `text`. Returns it with the number of bytes consumed.
 fn first_piece(text: &str) -> (Piece<'_>, usize) {
-    // Four braces are the escape for two.
+    // `{{{{` is the escape for a literal `{{`.
     if text.starts_with("{{{{") {
         return (Piece::Text("{{"), 4);
     }
 
-    // Of three braces, the first is literal text, such as the start of a JSON object.
+    // In `{{{`, the first brace is literal text, and the other two open a placeholder.
     if text.starts_with("{{{") {
         return (Piece::Text("{"), 1);
     }
@@ -73,8 +76,12 @@ fn first_piece(text: &str) -> (Piece<'_>, usize) {
         return (Piece::Text(&text[..literal_len]), literal_len);
     }
 
+    // The text begins with `{{`, so it is a placeholder.
     let (source, parsed) = match text.find("}}") {
-        Some(end) => (&text[..end + 2], Placeholder::parse(&text[2..end])),
+        Some(end) => {
+            let between_braces = &text["{{".len()..end];
+            (&text[..end + "}}".len()], Placeholder::parse(between_braces))
+        }
         None => (text, Err("has no closing }}".to_owned())),
     };
     (Piece::Placeholder(source, parsed), source.len())
@@ -95,12 +102,12 @@ impl<'t> Placeholder<'t> {
         let name_len = head.find(['+', '-']).unwrap_or(head.len());
         let (name, offsets) = head.split_at(name_len);
 
-        // Only instants can have offsets and a format.
-        let is_bare = name == text;
+        // `task`, `run` and `period` are not times, so they cannot have offsets or a format.
+        let is_name_only = name == text;
         let name = match name.trim() {
-            "task" if is_bare => Name::Task,
-            "run" if is_bare => Name::Run,
-            "period" if is_bare => Name::Period,
+            "task" if is_name_only => Name::Task,
+            "run" if is_name_only => Name::Run,
+            "period" if is_name_only => Name::Period,
             "due" => Name::Due,
             "period_start" => Name::PeriodStart,
             "period_end" => Name::PeriodEnd,
@@ -115,26 +122,33 @@ impl<'t> Placeholder<'t> {
         Ok(Self { name, shifts, format })
     }
 
-    /// The unescaped text that replaces this placeholder in one run. An error continues a sentence that begins with the
-    /// placeholder.
+    /// The unescaped text that replaces this placeholder in one run. An error is a phrase for a message to the user,
+    /// such as "must not produce a control character".
     pub(super) fn value(&self, values: &Values<'_>) -> Result<String, String> {
-        let at_ms = match self.name {
-            Name::Task => return Ok(values.task.to_owned()),
-            Name::Run => return Ok(values.run.clone()),
-            Name::Due => values.due_ms,
-            Name::Period => return Ok(values.period.clone()),
-            Name::PeriodStart => values.period_start_ms,
-            Name::PeriodEnd => values.period_end_ms,
-            Name::LastSuccess => values.last_success_ms,
-        };
-
-        // For `{{due-1d:%Y-%m-%d}}`, this shifts the time back by a day, and formats it as a local date.
-        let formatted = values.timezone.write(at_ms, &self.shifts, values.calendar, self.format);
-        match formatted {
-            Ok(value) if value.len() > PLACEHOLDER_BYTES_MAX => Err(too_long()),
-            Ok(value) if value.contains(char::is_control) => Err("must not produce a control character".to_owned()),
-            other => other.map_err(|error| format!("cannot be formatted: {error}")),
+        match self.name {
+            Name::Task => Ok(values.task.to_owned()),
+            Name::Run => Ok(values.run.clone()),
+            Name::Period => Ok(values.period.clone()),
+            Name::Due => self.format_time(values.due_ms, values),
+            Name::PeriodStart => self.format_time(values.period_start_ms, values),
+            Name::PeriodEnd => self.format_time(values.period_end_ms, values),
+            Name::LastSuccess => self.format_time(values.last_success_ms, values),
         }
+    }
+
+    /// Applies this placeholder's offsets and format to `at_ms`. For `{{due-1d:%Y-%m-%d}}`, the result is the local
+    /// date of the day before.
+    fn format_time(&self, at_ms: u64, values: &Values<'_>) -> Result<String, String> {
+        let formatted = values.timezone.write(at_ms, &self.shifts, values.calendar, self.format);
+        let text = formatted.map_err(|error| format!("cannot be formatted: {error}"))?;
+
+        if text.len() > PLACEHOLDER_BYTES_MAX {
+            return Err(too_long());
+        }
+        if text.contains(char::is_control) {
+            return Err("must not produce a control character".to_owned());
+        }
+        Ok(text)
     }
 }
 
@@ -147,10 +161,9 @@ fn parse_shifts(mut offsets: &str) -> Result<Vec<Shift>, String> {
     let mut shifts = Vec::new();
     let mut business_days = 0;
     while !offsets.is_empty() {
-        // An offset reaches from its own sign to the next one.
-        let end = offsets[1..].find(['+', '-']).map_or(offsets.len(), |at| at + 1);
-        let shift = parse_shift(offsets[..end].trim()).ok_or(BAD_OFFSET)?;
-        offsets = &offsets[end..];
+        let (offset, rest) = split_first_offset(offsets);
+        let shift = parse_shift(offset.trim()).ok_or(BAD_OFFSET)?;
+        offsets = rest;
 
         if let Shift::BusinessDays(count) = shift {
             business_days += count.abs();
@@ -158,16 +171,31 @@ fn parse_shifts(mut offsets: &str) -> Result<Vec<Shift>, String> {
         shifts.push(shift);
     }
 
+    // Business days have to be counted in the calendar, so their total is limited to bound that work.
     if business_days > i64::from(BUSINESS_DAYS_MAX) {
         return Err(format!("counts more than {BUSINESS_DAYS_MAX} business days"));
     }
     Ok(shifts)
 }
 
-/// Parses one offset, such as `-1d` or `+2bd`. `None` if the unit is unknown, or the number is invalid or beyond 999.
+/// Splits `-1d+2h` into `-1d` and `+2h`. `offsets` must begin with a sign.
+fn split_first_offset(offsets: &str) -> (&str, &str) {
+    let after_sign = &offsets[1..];
+    match after_sign.find(['+', '-']) {
+        Some(next_sign) => offsets.split_at(1 + next_sign),
+        None => (offsets, ""),
+    }
+}
+
+/// Parses one offset, such as `-1d` or `+2bd`. `None` if the unit is unknown, or the number is invalid or too large.
 fn parse_shift(text: &str) -> Option<Shift> {
-    let (count, unit) = text.split_at(text.find(char::is_alphabetic)?);
-    let count = count.parse::<i64>().ok().filter(|count| (-999..=999).contains(count))?;
+    let unit_start = text.find(char::is_alphabetic)?;
+    let (count, unit) = text.split_at(unit_start);
+
+    let count: i64 = count.parse().ok()?;
+    if !(-OFFSET_COUNT_MAX..=OFFSET_COUNT_MAX).contains(&count) {
+        return None;
+    }
 
     Some(match unit {
         "s" => Shift::Seconds(count),

@@ -44,8 +44,8 @@ impl Definition {
 }
 
 impl Schedule {
-    /// The newest feature that this schedule and its options (`bounds`) use. A node's release must have that feature to
-    /// read them.
+    /// The newest feature that this schedule and its options (`bounds`) use. Nodes whose release lacks that feature
+    /// cannot read them.
     pub(crate) fn feature(&self, bounds: &Bounds) -> Feature {
         let Bounds {
             exclude,
@@ -65,15 +65,14 @@ impl Schedule {
             Self::Manual => Feature::Schedules,
         };
 
-        // `Feature::Schedules` covers the additions to the classic Linux cron syntax of the first release. A line is a
-        // cron expression with its time zone.
+        // The first release knew only the classic Linux cron syntax.
         let mut cron_expressions = self.lines().chain(exclude.iter().filter_map(Exclusion::line));
         let has_newer_syntax =
-            *dialect != Dialect::Linux || !cron_expressions.all(|(expression, _)| is_classic(expression));
+            *dialect != Dialect::Linux || !cron_expressions.all(|(expression, _timezone)| is_classic(expression));
 
-        // A time zone for the whole schedule is newer too. So is this mix: `timezone` is Europe/Berlin and applies to
-        // an exclusion, while the main expression overrides it with `CRON_TZ=UTC`.
-        let has_newer_timezone = timezone.is_some() || self.overrides_exclusion(bounds);
+        // It also had no time zone for the whole schedule, and no exclusions that keep the `timezone` field while the
+        // main expression overrides it with a `CRON_TZ=` prefix.
+        let has_newer_timezone = timezone.is_some() || self.has_exclusion_in_overridden_timezone(bounds);
 
         Feature::newest([
             kind,
@@ -103,7 +102,7 @@ impl Callback {
             sign_with: _,
         } = self;
 
-        // Release 0.1.0 would treat `***` in a URL as the literal value rather than as the stored secret.
+        // In a URL, `***` stands for a stored secret. Release 0.1.0 would take it literally.
         let has_secrets = !secret_headers.is_empty() || self.urls().any(|(_, url)| secret::has_hidden(url));
 
         // `handling` has the optional settings, such as response capture, long jobs and placeholders.
