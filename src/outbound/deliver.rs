@@ -478,7 +478,7 @@ impl Deliver for HttpDeliver {
 
     fn is_ready(&self, url: &Arc<str>) -> Ready {
         let (sender, url) = (Arc::clone(&self.0), Arc::clone(url));
-        Box::pin(async move { sender.clients.is_ready(&url, xcron_types::id::DEFAULT).await })
+        Box::pin(async move { sender.clients.is_host_resolved(&url, xcron_types::id::DEFAULT).await })
     }
 
     fn is_ready_for(&self, task: &TaskId, url: &Arc<str>) -> Ready {
@@ -486,7 +486,7 @@ impl Deliver for HttpDeliver {
             return Box::pin(std::future::ready(true));
         }
         let (sender, task, url) = (Arc::clone(&self.0), task.clone(), Arc::clone(url));
-        Box::pin(async move { sender.clients.is_ready(&url, task.namespace()).await })
+        Box::pin(async move { sender.clients.is_host_resolved(&url, task.namespace()).await })
     }
 
     fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering {

@@ -71,8 +71,8 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
 
     preconnector.sleep_until_due_in(expected.ahead_max).await;
 
-    // `is_ready` is called to fill the DNS cache, so that the lookup does not inflate the measured connect time.
-    clients.is_ready(&expected.url, namespace).await;
+    // This call fills the DNS cache, so that the lookup does not inflate the measured connect time.
+    clients.is_host_resolved(&expected.url, namespace).await;
     let TargetCheck {
         connect_time,
         is_untested,
@@ -306,7 +306,7 @@ impl Preconnector<'_> {
 
         // A placeholder makes one attempt wait for the planned connection, instead of opening its own. Dropping the
         // placeholder releases that attempt.
-        for placeholder in self.endpoint.announce_missing_connections(count, needed_at) {
+        for placeholder in self.endpoint.reserve_missing_connections(count, needed_at) {
             let Some(reservation) = self.clients.pool().reserve_connection() else {
                 break;
             };
@@ -352,7 +352,7 @@ impl Preconnector<'_> {
     /// Pools a test connection if the target has no other and tolerates an idle one. Otherwise closes it.
     fn pool_or_close_test_connection(&self, connection: Connection) {
         let needed_at = self.attempts_due_at + DISPATCH_DELAY_MAX;
-        let mut pending = self.endpoint.announce_missing_connections(1, needed_at).pop();
+        let mut pending = self.endpoint.reserve_missing_connections(1, needed_at).pop();
         if self.endpoint.tolerated_idle_connections() == 0 {
             pending = None;
         }

@@ -16,9 +16,9 @@ use crate::deliver::endpoint::Endpoint;
 use crate::deliver::failure::Failure;
 use crate::deliver::headers::AGENT;
 use crate::deliver::names::{Lookup, Names, PeerNames, TargetNames};
-use crate::deliver::pool::Pool;
+use crate::deliver::pool::{EndpointKey, Pool};
 use crate::deliver::site::Site;
-use crate::deliver::tls::{Identity, tls};
+use crate::deliver::tls::{Identity, client_config};
 use crate::deliver::tunnel::Proxy;
 use crate::deliver::{DeliverBuildError, DeliverOptions};
 use crate::target_rules::TargetRules;
@@ -31,7 +31,7 @@ use xcron_types::limits::{ANSWER_HEADERS_MAX, CAPTURED_ADDRESSES_MAX};
 #[derive(Debug)]
 pub(super) struct Clients {
     /// Tells its connections from those of others to the same target.
-    number: u64,
+    tls_config_id: u64,
     parts: Parts,
     /// It never uses a connection twice.
     pub(super) services: Client,
@@ -65,7 +65,7 @@ impl Clients {
                 rules: Arc::new(options.targets.clone()),
             },
             proxy: proxy.map(Arc::new),
-            tls: tls([options.extra_roots_pem.as_deref(), None], None)?,
+            tls: client_config([options.extra_roots_pem.as_deref(), None], None)?,
             time,
         };
         let parts = Parts {
@@ -84,7 +84,7 @@ impl Clients {
         identity: Option<Identity>,
     ) -> Result<Self, DeliverBuildError> {
         let mut parts = self.parts.clone();
-        parts.connector.tls = tls([parts.options.extra_roots_pem.as_deref(), roots_pem], identity)?;
+        parts.connector.tls = client_config([parts.options.extra_roots_pem.as_deref(), roots_pem], identity)?;
         Self::build(parts)
     }
 
@@ -100,7 +100,7 @@ impl Clients {
 
     fn build(parts: Parts) -> Result<Self, DeliverBuildError> {
         Ok(Self {
-            number: parts.pool.number(),
+            tls_config_id: parts.pool.allocate_tls_config_id(),
             services: service_client(&parts.connector).map_err(DeliverBuildError::Client)?,
             parts,
         })
@@ -142,9 +142,11 @@ impl Clients {
 
     /// Each namespace has its own state for a target, so that one team's slow requests cannot use up another team's limit.
     pub(super) fn endpoint(&self, namespace: &str, site: &Site) -> Arc<Endpoint> {
-        self.parts
-            .pool
-            .endpoint((self.number, site.name.clone(), namespace.into()))
+        self.parts.pool.endpoint(EndpointKey {
+            tls_config_id: self.tls_config_id,
+            origin: site.name.clone(),
+            namespace: namespace.into(),
+        })
     }
 
     /// Opens a connection, and measures it. `reached` is called before the TLS handshake.
@@ -179,7 +181,7 @@ impl Clients {
     }
 
     /// Whether the host of this URL has an address, or is known to have none.
-    pub(super) async fn is_ready(&self, url: &str, namespace: &str) -> bool {
+    pub(super) async fn is_host_resolved(&self, url: &str, namespace: &str) -> bool {
         match name_in(url) {
             Some(name) => self.names().is_settled(&name, namespace).await,
             None => true,

@@ -159,7 +159,7 @@ impl Connection {
     fn poll_head(&mut self, context: &mut Context<'_>) -> Poll<Result<Response<()>, Failure>> {
         loop {
             ready!(self.poll_read(context))?;
-            if let Some(head) = self.decoder.head(&mut self.input)? {
+            if let Some(head) = self.decoder.decode_head(&mut self.input)? {
                 return Poll::Ready(Ok(head));
             }
         }
@@ -209,7 +209,7 @@ impl Body for Connection {
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Failure>>> {
         let this = self.get_mut();
         loop {
-            let data = this.decoder.body(&mut this.input).map_err(Failure::from)?;
+            let data = this.decoder.decode_body(&mut this.input).map_err(Failure::from)?;
             if data.is_some() || this.decoder.is_done() {
                 return Poll::Ready(data.map(|data| Ok(Frame::data(data))));
             }

@@ -12,15 +12,14 @@ use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
 
 use crate::deliver::HeldAttempts;
+use crate::deliver::endpoint::state::{State, Waiter};
 use crate::deliver::limiter::{InFlightLimits, Limiter, Outcome, PROBE_INTERVAL, Precedence, RequestClass, Ticket};
 use crate::deliver::link::Link;
 
+mod state;
+
 /// A target that has responded within this time is taken to be reachable.
 const REACHED_WITHIN: Duration = Duration::from_secs(5);
-/// Minimum time for which connection reuse stays disabled after a reused connection broke. Afterwards, a connection
-/// that survives idling enables reuse again, so that one receiver restart does not cost a handshake on every later
-/// request.
-const REUSE_DISABLED_MIN: Duration = Duration::from_secs(10);
 
 pub(super) struct Endpoint {
     state: Mutex<State>,
@@ -31,39 +30,15 @@ pub(super) struct Endpoint {
     clock: Arc<dyn Clock>,
 }
 
-#[derive(Default)]
-struct State {
-    limiter: Limiter,
-    waiting: VecDeque<Waiter>,
-    /// Idle connections. The most recently used is taken first, so that surplus ones expire.
-    idle: Vec<Link>,
-    /// Connections opened in advance. The oldest is taken first, because a single-threaded server is blocked on it.
-    preconnected: VecDeque<Link>,
-    /// Number of connections currently being opened in advance.
-    preconnecting: usize,
-    /// The largest number of connections that the target has kept open while serving a new one.
-    tolerated_idle_connections: usize,
-    /// Set when the target keeps a new connection open after responding, which makes it worth testing a second one.
-    is_parallelism_test_due: bool,
-    reuse: Reuse,
-    /// Time that the latest connection took to complete its TCP handshake, and its total setup time.
-    connect_times: Option<(Duration, Duration)>,
-    reached_at: Option<Duration>,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Reuse {
-    #[default]
-    Untried,
-    Works,
-    DisabledSince(Duration),
-}
-
-struct Waiter {
-    flow: Target,
-    request_class: RequestClass,
-    needs_new_connection: bool,
-    slot_sender: oneshot::Sender<RequestSlot>,
+/// What to do with one attempt in the target's queue.
+enum QueueDecision {
+    Grant(RequestSlot),
+    /// The attempt stays queued, and will get a connection that is being opened in advance.
+    AwaitPendingConnection,
+    /// The attempt stays queued, but a later one may still proceed.
+    Skip,
+    /// The concurrency limit is reached, so this attempt and all later ones stay queued.
+    LimitReached,
 }
 
 /// An attempt's permission to leave the target's queue: to send on an open connection, to connect, or to probe.
@@ -254,7 +229,8 @@ impl Endpoint {
         Some(self.admit(&mut state, request_class, Some(link), now))
     }
 
-    /// Counts a request as in flight. The slot lets it send on `link`, or open a connection if there is none.
+    /// Counts a request against the target's concurrency limit. Returns permission to send on the open connection
+    /// `link`, or to open a new connection if `link` is `None`.
     fn admit(
         self: &Arc<Self>,
         state: &mut State,
@@ -270,8 +246,7 @@ impl Endpoint {
         let Some(link) = link else {
             return RequestSlot::Connect(permit);
         };
-        // The connection is already open. With TLS, it also proves that the target has accepted one more connection,
-        // which may raise the limit.
+
         state.limiter.mark_connected(&mut permit.ticket, self.has_tls);
         RequestSlot::Send(link, permit)
     }
@@ -293,18 +268,17 @@ impl Endpoint {
         });
 
         loop {
-            // A waiter may also be asked to probe whether the target has a free worker. No event signals that such a
-            // probe is due, so poll.
+            // The queue is served whenever a request ends. Serve it periodically too, because a slot may also be a
+            // probe (a test connection that looks for spare capacity), and probes become due by time alone.
             self.serve_waiters(self.state.lock());
             if let Ok(slot) = timeout(PROBE_INTERVAL, &mut slot_receiver).await {
+                // The queue drops a sender unused only after its receiver is gone.
                 return slot.expect("only a waiter that has left is dropped");
             }
         }
     }
 
-    /// Hands out connections, permits and probes to waiting attempts, in queue order.
-    ///
-    /// A waiter's `request_class` is its weight and priority under the target's concurrency limit.
+    /// Walks the queue in order, and wakes each waiting attempt that can proceed now. Releases the lock on `state`.
     fn serve_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         if state.waiting.is_empty() {
             return;
@@ -312,51 +286,72 @@ impl Endpoint {
 
         let now = self.clock.monotonic();
         let mut grants = Vec::new();
-        // The number of waiters that will get one of the connections being opened in advance.
-        let mut promised = 0;
+        let mut claimed_pending_connections = 0;
         let mut index = 0;
 
         while let Some(waiter) = state.waiting.get(index) {
-            let Waiter {
-                request_class,
-                needs_new_connection,
-                ..
-            } = *waiter;
-            if waiter.slot_sender.is_closed() {
+            let was_cancelled = waiter.slot_sender.is_closed();
+            if was_cancelled {
                 state.waiting.remove(index);
                 continue;
             }
 
-            let slot = if !state.limiter.has_room(request_class) {
-                // The limit is reached. If a test connection finds a free worker at the target, the limit can rise.
-                let Some(probe) = self.begin_probe(&mut state, request_class, now) else {
-                    break;
-                };
-                RequestSlot::ProbeForFreeWorker(probe)
-            } else if !needs_new_connection && let Some(link) = state.take_open_connection(now) {
-                self.admit(&mut state, request_class, Some(link), now)
-            } else if !needs_new_connection && promised < state.preconnecting {
-                // This waiter stays queued until a connection that is being opened in advance is ready.
-                promised += 1;
-                index += 1;
-                continue;
-            } else if state.limiter.has_room_beside(request_class, promised as u64) {
-                // This waiter opens its own connection.
-                self.admit(&mut state, request_class, None, now)
-            } else {
-                // The remaining capacity is reserved for the promised connections, which would otherwise sit unused.
-                index += 1;
-                continue;
-            };
-
-            let waiter = state.waiting.remove(index).expect("the loop has just read this waiter");
-            grants.push((waiter, slot));
+            match self.try_admit_waiter(&mut state, index, claimed_pending_connections, now) {
+                QueueDecision::Grant(slot) => {
+                    let waiter = state.waiting.remove(index).expect("the loop has just read this waiter");
+                    grants.push((waiter, slot));
+                }
+                QueueDecision::AwaitPendingConnection => {
+                    claimed_pending_connections += 1;
+                    index += 1;
+                }
+                QueueDecision::Skip => index += 1,
+                QueueDecision::LimitReached => break,
+            }
         }
 
         // Unlock first: dropping a slot whose waiter has gone takes the same lock.
         drop(state);
         for (waiter, slot) in grants {
             drop(waiter.slot_sender.send(slot));
+        }
+    }
+
+    /// Tries to get a slot for the attempt at `index` in the queue.
+    ///
+    /// `claimed` is the number of earlier attempts that are waiting for a connection that is being opened in advance.
+    fn try_admit_waiter(
+        self: &Arc<Self>,
+        state: &mut State,
+        index: usize,
+        claimed: usize,
+        now: Duration,
+    ) -> QueueDecision {
+        let request_class = state.waiting[index].request_class;
+        let may_use_pool = !state.waiting[index].needs_new_connection;
+
+        if !state.limiter.has_room(request_class) {
+            // The limit can rise if a test connection finds a free worker at the target.
+            return match self.begin_probe(state, request_class, now) {
+                Some(probe) => QueueDecision::Grant(RequestSlot::ProbeForFreeWorker(probe)),
+                None => QueueDecision::LimitReached,
+            };
+        }
+
+        if may_use_pool {
+            if let Some(link) = state.take_open_connection(now) {
+                return QueueDecision::Grant(self.admit(state, request_class, Some(link), now));
+            }
+            if claimed < state.preconnecting {
+                return QueueDecision::AwaitPendingConnection;
+            }
+        }
+
+        // Open a new connection only if that leaves capacity for the earlier attempts that are still waiting.
+        if state.limiter.has_room_beside(request_class, claimed as u64) {
+            QueueDecision::Grant(self.admit(state, request_class, None, now))
+        } else {
+            QueueDecision::Skip
         }
     }
 
@@ -389,7 +384,7 @@ impl Endpoint {
         state.reached_at = Some(now);
         self.track_keep_alive(&mut state, &mut link, can_stay_open);
 
-        // While reuse is disabled, keep one idle connection, to see whether it survives.
+        // Reuse is disabled after a pooled connection broke. Keep just one then, to test whether it stays open.
         let idle_max = if state.is_reuse_disabled() { 1 } else { self.idle_max };
         if can_stay_open && state.idle.len() < idle_max {
             link.start_idle_timeout(now);
@@ -401,28 +396,19 @@ impl Endpoint {
         link.connection.close();
     }
 
-    /// Learns from a response on `link` whether the target supports keep-alive, and on how many connections at once.
+    /// Updates what is known about the target's keep-alive support, after a response on `link`.
     fn track_keep_alive(&self, state: &mut State, link: &mut Link, can_stay_open: bool) {
         // Each keep-alive connection holds a clone of `keep_alive_token`, and the endpoint holds the original.
-        let open_connections = Arc::strong_count(&self.keep_alive_token) - 1;
+        let keep_alive_connections = Arc::strong_count(&self.keep_alive_token) - 1;
 
         if link.was_kept_alive() {
-            // The target has served a further request on the same connection.
-            state.limiter.raise_slow_start_limit_for(open_connections as u64);
-            if state.reuse == Reuse::Untried {
-                state.reuse = Reuse::Works;
-            }
+            state.note_successful_reuse(keep_alive_connections);
         } else if can_stay_open {
-            // A server with few workers can be blocked by idle connections. This one has served a new connection while
-            // the others stayed open, so it tolerates that many. After a reused connection broke, that is not trusted.
-            let is_trusted = !state.is_reuse_disabled();
-            if is_trusted {
-                state.tolerated_idle_connections = state.tolerated_idle_connections.max(open_connections);
-            }
+            // This was the connection's first response. From now on, it counts as a keep-alive connection.
+            state.note_new_keep_alive_connection(keep_alive_connections);
             link.keep_alive_token = Some(self.keep_alive_token.clone());
-            state.is_parallelism_test_due = is_trusted;
         } else if link.may_be_pooled() {
-            // The pool had room for the connection, but the target has left it unusable.
+            // This node wanted to keep the connection, but the target has left it unusable.
             state.note_no_keep_alive();
         }
     }
@@ -445,13 +431,10 @@ impl Endpoint {
         }
     }
 
-    /// Returns one placeholder for each connection that must be opened for the target to have `count` at `due`.
-    /// While a placeholder exists, an attempt waits for its connection.
-    pub(super) fn announce_missing_connections(
-        self: &Arc<Self>,
-        count: usize,
-        due: Duration,
-    ) -> Vec<PendingConnection> {
+    /// Returns a placeholder for each further connection that is needed to have `count` open at the time `due`.
+    ///
+    /// The caller opens the connections. Until then, attempts wait for them instead of opening their own.
+    pub(super) fn reserve_missing_connections(self: &Arc<Self>, count: usize, due: Duration) -> Vec<PendingConnection> {
         let mut state = self.state.lock();
         state.preconnected.retain_mut(|link| link.connection.is_usable());
 
@@ -471,15 +454,9 @@ impl Endpoint {
         let mut state = self.state.lock();
         let is_expired = |link: &Link| link.is_expired_at(now);
 
-        // A connection that has survived its idle time shows that the target supports keep-alive. If reuse was disabled
-        // because an earlier connection broke, it can then be tried again.
         let mut expired_idle: Vec<Link> = state.idle.extract_if(.., |link| is_expired(link)).collect();
         for link in &mut expired_idle {
-            if link.connection.is_usable() {
-                state.reenable_reuse_if_due(now);
-            } else if state.reuse == Reuse::Untried {
-                state.note_no_keep_alive();
-            }
+            state.learn_from_expired_connection(link, now);
         }
 
         let (expired_preconnected, preconnected): (VecDeque<_>, _) = state.preconnected.drain(..).partition(is_expired);
@@ -488,62 +465,6 @@ impl Endpoint {
 
         for link in expired_idle.into_iter().chain(expired_preconnected) {
             link.connection.close();
-        }
-    }
-}
-
-impl State {
-    /// Takes a usable open connection, preferring those opened in advance. Closes the unusable ones that it meets.
-    fn take_open_connection(&mut self, now: Duration) -> Option<Link> {
-        loop {
-            let mut link = match self.preconnected.pop_front() {
-                Some(link) => link,
-                None if self.is_reuse_disabled() => return None,
-                None => self.idle.pop()?,
-            };
-            link.is_reuse_unproven = link.was_kept_alive() && self.reuse == Reuse::Untried;
-
-            let is_fresh = !link.is_expired_at(now);
-            if is_fresh && link.connection.is_usable() {
-                return Some(link);
-            }
-
-            // The target has closed the very first connection that was to be reused.
-            if is_fresh && link.is_reuse_unproven {
-                self.disable_reuse(now);
-            }
-            link.connection.close();
-        }
-    }
-
-    /// Queues a waiter behind all those of the same or a higher precedence.
-    fn enqueue(&mut self, waiter: Waiter) {
-        let precedence = waiter.request_class.precedence;
-        let index = self
-            .waiting
-            .partition_point(|other| other.request_class.precedence >= precedence);
-        self.waiting.insert(index, waiter);
-    }
-
-    /// Records that the target has closed a connection that this node wanted to keep.
-    fn note_no_keep_alive(&mut self) {
-        self.tolerated_idle_connections = 0;
-        self.is_parallelism_test_due = false;
-    }
-
-    fn is_reuse_disabled(&self) -> bool {
-        matches!(self.reuse, Reuse::DisabledSince(_))
-    }
-
-    fn disable_reuse(&mut self, now: Duration) {
-        self.reuse = Reuse::DisabledSince(now);
-        self.tolerated_idle_connections = 0;
-        self.idle.clear();
-    }
-
-    fn reenable_reuse_if_due(&mut self, now: Duration) {
-        if matches!(self.reuse, Reuse::DisabledSince(since) if now >= since + REUSE_DISABLED_MIN) {
-            self.reuse = Reuse::Untried;
         }
     }
 }

@@ -48,13 +48,13 @@ impl Failure {
     /// Classifies an error. `is_sent` means that part of the request may already have been sent.
     pub(super) fn of(error: &AnyError, is_sent: bool) -> Self {
         let fault = if is_sent {
-            Fault::Failed(after_sending(error))
+            Fault::Failed(classify_error_after_sending(error))
         } else if let Some(known) = causes_of_type::<Self>(error).next() {
             return known.clone();
         } else if let Some(limit) = local_limit(error) {
             Fault::Lacks(limit)
         } else {
-            Fault::Failed(before_sending(error))
+            Fault::Failed(classify_error_before_sending(error))
         };
 
         let text = chain(error);
@@ -146,10 +146,10 @@ fn local_limit(error: &AnyError) -> Option<LocalLimit> {
 }
 
 /// Classifies an error from before the first byte of the request was sent, trying the most specific causes first.
-fn before_sending(error: &AnyError) -> NoAnswer {
+fn classify_error_before_sending(error: &AnyError) -> NoAnswer {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, HostUnreachable, UnexpectedEof};
 
-    if causes_of_type(error).any(reqwest::Error::is_builder) {
+    if causes_of_type::<reqwest::Error>(error).any(reqwest::Error::is_builder) {
         // The request could not be built, for example because its host is valid in a URL but not in an HTTP request.
         return NoAnswer::BadUrl;
     }
@@ -162,11 +162,12 @@ fn before_sending(error: &AnyError) -> NoAnswer {
     if is_timeout(error) {
         return NoAnswer::ConnectTimeout;
     }
-    if let Some(tls) = causes_of_type(error).next() {
-        return NoAnswer::Caused(tls_cause(tls));
+    if let Some(tls_error) = causes_of_type::<rustls::Error>(error).next() {
+        return NoAnswer::Caused(tls_cause(tls_error));
     }
 
-    match causes_of_type::<io::Error>(error).last().map(io::Error::kind) {
+    let innermost_io_error = causes_of_type::<io::Error>(error).last();
+    match innermost_io_error.map(io::Error::kind) {
         Some(ConnectionRefused) => NoAnswer::Refused,
         Some(HostUnreachable) => NoAnswer::Unreachable,
         Some(ConnectionReset | ConnectionAborted) => NoAnswer::Reset,
@@ -177,7 +178,7 @@ fn before_sending(error: &AnyError) -> NoAnswer {
 }
 
 /// Classifies an error from after the target may have received part of the request.
-fn after_sending(error: &AnyError) -> NoAnswer {
+fn classify_error_after_sending(error: &AnyError) -> NoAnswer {
     if is_timeout(error) {
         return NoAnswer::Timeout;
     }
@@ -190,7 +191,7 @@ fn after_sending(error: &AnyError) -> NoAnswer {
 
     if is_closed(error) {
         NoAnswer::Reset
-    } else if causes_of_type(error).any(hyper::Error::is_parse) {
+    } else if causes_of_type::<hyper::Error>(error).any(hyper::Error::is_parse) {
         NoAnswer::BadAnswer
     } else {
         NoAnswer::Other
@@ -210,6 +211,7 @@ fn tls_cause(error: &rustls::Error) -> Cause {
             Certificate::NotValidForName | Certificate::NotValidForNameContext { .. } => Cause::CertificateName,
             _ => Cause::CertificateInvalid,
         },
+        // The server sends these alerts when it rejects, or misses, this node's certificate.
         rustls::Error::AlertReceived(
             Alert::CertificateRequired
             | Alert::BadCertificate
@@ -219,6 +221,7 @@ fn tls_cause(error: &rustls::Error) -> Cause {
             | Alert::CertificateUnknown
             | Alert::UnsupportedCertificate,
         ) => Cause::ClientCertificate,
+        // The server speaks another protocol, such as plain HTTP.
         rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
             Cause::NotTls
         }

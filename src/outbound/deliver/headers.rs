@@ -30,7 +30,7 @@ thread_local! {
     static LAST_DUE: RefCell<Option<(u64, String)>> = const { RefCell::new(None) };
 }
 
-/// The headers of the task. None has the name of one of [`own_headers`].
+/// The headers of the task. None has the name of one of [`write_webhook_headers`].
 pub(super) fn task_headers(listed: &Listed) -> Arc<HeaderMap> {
     LAST_HEADERS.with_borrow_mut(|last| Arc::clone(remembered(last, listed, || Arc::new(parsed(listed)))))
 }
@@ -55,7 +55,7 @@ fn remembered<'a, K: Clone + PartialEq, T>(
 }
 
 /// Gives `put` the name and the value of each header that xcron sets for this attempt. Each value is valid in a header.
-pub(super) fn own_headers(
+pub(super) fn write_webhook_headers(
     attempt: &Attempt,
     extras: &Extras,
     secret: &ClusterSecret,

@@ -147,6 +147,22 @@ impl Round {
             self.samples += 1;
         }
     }
+
+    /// Summarises a round that ends `now`. Its duration is expressed relative to the timeout of `request_class`.
+    /// Returns `None` if no response time was sampled.
+    fn summarise(&self, request_class: RequestClass, now: Duration) -> Option<RoundSummary> {
+        let quickest_response = self.quickest?;
+        let elapsed = now.saturating_sub(self.began);
+        Some(RoundSummary {
+            peak_load: self.peak_load,
+            answered_load: self.answered_load,
+            timed_out_load: self.timed_out_load,
+            quickest_response,
+            samples: self.samples,
+            // At least 1, because throughput is computed by dividing by it.
+            duration: request_class.permille_of_timeout(elapsed).max(1),
+        })
+    }
 }
 
 /// The measurements of a round that has ended. Times are in thousandths of the timeout.
@@ -214,8 +230,8 @@ pub(super) struct Limiter {
     /// Whether requests have queued at the target since this limiter was last idle. If so, `load_limit` follows the
     /// target's throughput.
     is_target_queueing: bool,
-    /// The samples of the latest rounds, as long as each of them looked like a queue.
-    slow_samples: u64,
+    /// The number of responses sampled in the latest rounds, as long as each of those rounds looked like a queue.
+    consecutive_delayed_responses: u64,
     last_finished_at: Duration,
     previous_round: RoundSummary,
     /// How many requests have ever got a connection, and how many of those have finished.
@@ -296,7 +312,7 @@ impl Limiter {
         self.reset_outdated_limits(now);
 
         self.is_target_queueing = false;
-        self.slow_samples = 0;
+        self.consecutive_delayed_responses = 0;
         self.admitted_since_idle = 0;
         self.quickest_on_new_connection = Duration::MAX;
         self.next_probe = self.next_probe.max(now + PROBE_INTERVAL);
@@ -359,11 +375,7 @@ impl Limiter {
         self.next_probe = now + PROBE_INTERVAL;
     }
 
-    /// Stops counting a request as in flight, and adjusts the limits according to its outcome and response time.
-    ///
-    /// There are two limits. The slow-start limit caps the number of requests by how many the target was seen to take
-    /// at once. The load limit caps their summed weight, so that none times out in a queue at the target. It is
-    /// adjusted after each measurement round, which ends when as much load has finished as was in flight at its peak.
+    /// Stops counting a request as in flight, and adjusts the concurrency limits according to its outcome.
     pub(super) fn finish(&mut self, ticket: Ticket, outcome: Outcome, now: Duration) {
         let request_class = ticket.request_class;
         let was_connected = ticket.connection_order.is_some();
@@ -379,30 +391,38 @@ impl Limiter {
         self.load -= request_class.weight;
 
         let took = now.saturating_sub(ticket.admitted_at);
-        let response_permille = request_class.permille_of_timeout(took);
+        let permille_of_timeout = request_class.permille_of_timeout(took);
         match outcome {
             Outcome::Response { is_new_connection } => {
                 self.round.answered_load += request_class.weight;
                 // The first requests of a burst show how fast the target responds without a queue.
                 if ticket.is_at_burst_start {
-                    self.unqueued_permille = response_permille;
+                    self.unqueued_permille = permille_of_timeout;
                 }
                 if is_new_connection {
                     self.adjust_slow_start_limit(ticket, took);
                 }
+                self.record_response_time(ticket, permille_of_timeout, now);
             }
-            Outcome::Timeout => self.round.timed_out_load += request_class.weight,
+            Outcome::Timeout => {
+                self.round.timed_out_load += request_class.weight;
+                self.record_response_time(ticket, permille_of_timeout, now);
+            }
             // The TCP handshake got no reply, so the target's listen queue may be full.
-            Outcome::Dropped => return self.lower_slow_start_limit(),
-            Outcome::Unknown => return,
+            Outcome::Dropped => self.lower_slow_start_limit(),
+            Outcome::Unknown => {}
         }
+    }
 
+    /// Adds a request's response time, in thousandths of its timeout, to the current round of measurements. If that
+    /// completes the round, adjusts the load limit and starts the next round.
+    fn record_response_time(&mut self, ticket: Ticket, response_permille: u64, now: Duration) {
         self.halve_load_if_queued_too_long(ticket, response_permille);
         self.round
             .sample_if_near_peak(ticket.load_at_admission, response_permille);
 
         if self.round.is_over() {
-            self.adjust_load_limit(request_class, now);
+            self.adjust_load_limit(ticket.request_class, now);
             self.begin_round(now);
         }
     }
@@ -458,23 +478,11 @@ impl Limiter {
         self.slow_start_limit = (self.slow_start_limit - 1).max(SLOW_START_MIN);
     }
 
-    /// Sets the load limit from the measurements of the round that has just ended.
-    ///
-    /// `request_class` belongs to the request that ended the round. Times are measured in thousandths of the timeout,
-    /// so that tasks with different timeouts can be compared.
+    /// Sets how much load may be in flight, from the round of measurements that has just ended. `request_class` belongs
+    /// to the round's last request.
     fn adjust_load_limit(&mut self, request_class: RequestClass, now: Duration) {
-        let Some(quickest_response) = self.round.quickest else {
+        let Some(round) = self.round.summarise(request_class, now) else {
             return;
-        };
-        let elapsed = now.saturating_sub(self.round.began);
-        let round = RoundSummary {
-            peak_load: self.round.peak_load,
-            answered_load: self.round.answered_load,
-            timed_out_load: self.round.timed_out_load,
-            quickest_response,
-            samples: self.round.samples,
-            // At least 1, because throughput is computed by dividing by it.
-            duration: request_class.permille_of_timeout(elapsed).max(1),
         };
 
         self.detect_queue_at_target(&round);
@@ -486,11 +494,12 @@ impl Limiter {
             .max(request_class.weight);
     }
 
-    /// Decides whether the delays in the latest `round` of measurements come from a queue at the target or from a slow
-    /// handler. Also updates `unqueued_permille`, the estimated response time without a queue, in thousandths of the
-    /// timeout.
+    /// Updates `is_target_queueing` from the latest `round` of measurements.
+    ///
+    /// A queue shows as responses that are slower than the baseline, `unqueued_permille`. The baseline is the estimated
+    /// response time without a queue, in thousandths of the timeout. It is updated here too.
     fn detect_queue_at_target(&mut self, round: &RoundSummary) {
-        // Sending less would not speed up a slow handler, so accept its time as normal.
+        // If the target's handler is slow by itself, sending less would not help. Its time becomes the new baseline.
         if round.shows_slow_handler(&self.previous_round) {
             self.unqueued_permille = round.typical_response_time();
             self.is_target_queueing = false;
@@ -498,24 +507,23 @@ impl Limiter {
 
         // Only several delayed responses in a row are evidence of a queue.
         if round.delayed_every_request(self.unqueued_permille) {
-            self.slow_samples += round.samples;
+            self.consecutive_delayed_responses += round.samples;
         } else {
-            self.slow_samples = 0;
+            self.consecutive_delayed_responses = 0;
         }
-        self.is_target_queueing |= self.slow_samples >= QUEUE_SAMPLES_MIN;
+        self.is_target_queueing |= self.consecutive_delayed_responses >= QUEUE_SAMPLES_MIN;
 
-        // Lower the estimate if the target has become faster. One quick response is not enough: the typical one must
+        // Lower the baseline if the target has become faster. One quick response is not enough: the typical one must
         // have been quick too.
         let observed_time = round.quickest_response.max(round.typical_response_time());
         self.unqueued_permille = self.unqueued_permille.min(observed_time);
     }
 
-    /// Chooses how much load may be in flight, so that requests finish well within their timeout. Load is the summed
-    /// weight of the requests, and one with a long timeout weighs less, because it tolerates a longer queue.
-    ///
-    /// `round` has the latest measurements. Times are fractions of the timeout: for example,
-    /// `projected_load_within(WHOLE_TIMEOUT / 2)` is the load that the target would finish in half a timeout.
+    /// Chooses the next limit on load (the summed weight of the requests in flight) from the latest `round` of
+    /// measurements, so that requests finish well within their timeout.
     fn next_load_limit(&self, round: &RoundSummary, request_weight: u64) -> u64 {
+        // If even the quickest response used a third of its timeout, at least halve the load. Also allow no more than
+        // the target can finish in half a timeout.
         let is_queue_too_long = self.is_target_queueing && round.quickest_response > WHOLE_TIMEOUT / 3;
         if is_queue_too_long {
             let halved = self.load_limit.min(round.peak_load / 2);
@@ -533,18 +541,24 @@ impl Limiter {
             return self.load_limit;
         }
 
-        // The queue is tolerable. Follow the target's throughput, and keep growing slightly.
+        self.load_limit_for_healthy_target(round, request_weight)
+    }
+
+    /// Chooses the next load limit for a target that has kept up during `round`. The limit is the load that the target
+    /// would finish within a fraction of the timeout. The more spare capacity it has shown, the larger the fraction.
+    fn load_limit_for_healthy_target(&self, round: &RoundSummary, request_weight: u64) -> u64 {
+        // The target has a short queue. Allow a little more than it just had, to discover any spare capacity.
         if self.is_target_queueing {
             let slightly_more = self.load_limit.min(round.peak_load) * 17 / 16;
             return round.projected_load_within(WHOLE_TIMEOUT / 4).max(slightly_more);
         }
 
-        // Grow boldly for a fast target. Even if its throughput rises no further, requests take 80% of their timeout.
+        // The target is fast. Even if its throughput rises no further, requests will use only 80% of their timeout.
         if round.was_fast_and_parallel(request_weight) {
             return round.projected_load_within(WHOLE_TIMEOUT * 4 / 5);
         }
 
-        // Otherwise grow more carefully, but by at least half.
+        // Otherwise aim for a third of the timeout, but allow at least 50% more than the round's peak.
         round
             .projected_load_within(WHOLE_TIMEOUT / 3)
             .max(round.peak_load * 3 / 2)

@@ -84,12 +84,12 @@ impl LookupError {
 }
 
 /// The future of [`Lookup::lookup`].
-pub(super) type Asked = Pin<Box<dyn Future<Output = Result<Found, LookupError>> + Send>>;
+pub(super) type LookupFuture = Pin<Box<dyn Future<Output = Result<Found, LookupError>> + Send>>;
 
 /// Looks up the addresses of a name. Tests have their own implementation.
 pub(super) trait Lookup: Debug + Send + Sync {
     /// `name` is the host as written in a URL. Dropping the future ends the lookup.
-    fn lookup(&self, name: &str) -> Asked;
+    fn lookup(&self, name: &str) -> LookupFuture;
 
     /// Changes with the settings of the resolver. Answers from before have expired then.
     fn version(&self) -> u64 {

@@ -21,7 +21,7 @@ use xcron_core::reason::NoAnswer;
 use xcron_types::limits::CHANNEL_REPLY_BYTES_MAX;
 
 impl HttpDeliver {
-    /// Posts JSON on a new connection, within the callback timeout.
+    /// Posts JSON to an alert channel on a new connection, within the callback timeout. Any HTTP status counts as `Ok`.
     pub(crate) async fn post(&self, url: Url, mut headers: HeaderMap, json: Vec<u8>) -> Result<ServiceReply, NotSent> {
         self.ensure_target_allowed(&url)?;
 
@@ -43,13 +43,14 @@ impl HttpDeliver {
                 retry_after_ms: response.retry_after_ms,
                 body: response.body.bytes,
             }),
+            // The service may have received the message, although it did not respond.
             Err(error) if error.is_sent => Err(NotSent::unconfirmed(error.failure.in_words())),
-            Err(error) => Err(not_sent(error.failure)),
+            Err(error) => Err(to_channel_error(error.failure)),
         }
     }
 
-    /// Sends a GET on a new connection, and expects a 2xx within the callback timeout. Errors omit the URL's path and
-    /// query.
+    /// Sends a GET on a new connection, and expects a 2xx within the callback timeout. The error text omits the
+    /// URL's path and query, which may contain secrets.
     pub async fn ping(&self, url: Url) -> Result<(), String> {
         self.ensure_target_allowed(&url).map_err(|refusal| refusal.cause)?;
         let request = ServiceRequest {
@@ -62,7 +63,7 @@ impl HttpDeliver {
         match request.send(&self.0.clients).await {
             Ok(response) if response.status.is_success() => Ok(()),
             Ok(response) => Err(format!("the response was {}", response.status)),
-            Err(error) => Err(not_sent(error.failure).cause),
+            Err(error) => Err(to_channel_error(error.failure).cause),
         }
     }
 
@@ -75,7 +76,7 @@ impl HttpDeliver {
 
         let time = pin!(sleep(connector.time));
         let opened = connector.open(host, port, time);
-        let (stream, early) = opened.await.map_err(not_sent)?;
+        let (stream, early) = opened.await.map_err(to_channel_error)?;
         Ok((stream.into_inner(), early))
     }
 
@@ -90,13 +91,14 @@ impl HttpDeliver {
 
     fn ensure_target_allowed(&self, url: &Url) -> Result<(), NotSent> {
         if !self.0.clients.permits(url) {
-            return Err(not_sent(Failure::new(NoAnswer::NotAllowed, "")));
+            return Err(to_channel_error(Failure::new(NoAnswer::NotAllowed, "")));
         }
         Ok(())
     }
 }
 
-fn not_sent(failure: Failure) -> NotSent {
+/// Converts a failed request into an alert channel's error. Only a forbidden address is a permanent error.
+fn to_channel_error(failure: Failure) -> NotSent {
     match failure.fault {
         Fault::Failed(NoAnswer::NotAllowed) => NotSent::permanent(
             "the node's rules for targets do not allow this address or port: see fire.allow_targets and fire.deny_targets",

@@ -19,16 +19,22 @@ use crate::deliver::HeldAttempts;
 use crate::deliver::endpoint::Endpoint;
 use crate::deliver::link::Reservation;
 
-const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+const CLEANUP_INTERVAL: Duration = Duration::from_millis(250);
 /// Unused endpoints are evicted whenever the number of endpoints reaches a multiple of this.
 const EVICTION_STEP: usize = WATCHED_FLOWS_MAX;
 
-/// Identifies an endpoint by TLS configuration id, origin (scheme, host and port) and namespace.
-type Key = (u64, Arc<str>, Box<str>);
+/// Identifies an endpoint. Only requests with the same key share connections and a concurrency limit.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct EndpointKey {
+    pub(super) tls_config_id: u64,
+    /// The target's scheme, host and port.
+    pub(super) origin: Arc<str>,
+    pub(super) namespace: Box<str>,
+}
 
 pub(super) struct Pool {
-    endpoints: Mutex<FastMap<Key, Arc<Endpoint>>>,
-    is_sweeping: AtomicBool,
+    endpoints: Mutex<FastMap<EndpointKey, Arc<Endpoint>>>,
+    is_cleanup_running: AtomicBool,
     /// One permit for each connection that the pool may keep.
     connection_permits: Arc<Semaphore>,
     idle_per_target: usize,
@@ -54,7 +60,7 @@ impl Pool {
     ) -> Arc<Self> {
         Arc::new(Self {
             endpoints: Mutex::default(),
-            is_sweeping: AtomicBool::new(false),
+            is_cleanup_running: AtomicBool::new(false),
             connection_permits: Arc::new(Semaphore::new(connections_max.min(Semaphore::MAX_PERMITS))),
             idle_per_target,
             next_tls_config_id: AtomicU64::new(0),
@@ -63,29 +69,30 @@ impl Pool {
         })
     }
 
-    /// Allocates a unique TLS configuration id for use in a [`Key`].
-    pub(super) fn number(&self) -> u64 {
+    /// Allocates a unique TLS configuration id for use in an [`EndpointKey`].
+    pub(super) fn allocate_tls_config_id(&self) -> u64 {
         self.next_tls_config_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Returns the endpoint for `key`, creating it if necessary. Also starts the task that closes expired connections.
-    pub(super) fn endpoint(self: &Arc<Self>, key: Key) -> Arc<Endpoint> {
+    /// Returns the endpoint for `key`, creating it if necessary. Also starts the background task that closes expired
+    /// connections, unless it is running.
+    pub(super) fn endpoint(self: &Arc<Self>, key: EndpointKey) -> Arc<Endpoint> {
         let mut endpoints = self.endpoints.lock();
-        if !self.is_sweeping.swap(true, Ordering::Relaxed) {
-            tokio::spawn(sweep(Arc::downgrade(self)));
+        if !self.is_cleanup_running.swap(true, Ordering::Relaxed) {
+            tokio::spawn(close_expired_periodically(Arc::downgrade(self)));
         }
 
         if let Some(endpoint) = endpoints.get(&key) {
             return endpoint.clone();
         }
 
-        // Endpoints in use survive an eviction, so with a plain threshold every insertion could scan the whole table.
+        // Evict only at certain sizes, because an eviction scans the whole table. A size threshold would trigger it on
+        // every insertion if most endpoints are in use and cannot be evicted.
         if endpoints.len().is_multiple_of(EVICTION_STEP) {
             evict_unused(&mut endpoints);
         }
 
-        let (_, origin, _) = &key;
-        let has_tls = origin.starts_with("https:");
+        let has_tls = key.origin.starts_with("https:");
         let endpoint = Arc::new(Endpoint::new(has_tls, self.idle_per_target, self.clock.clone()));
         endpoints.insert(key, endpoint.clone());
         endpoint
@@ -114,7 +121,7 @@ impl Pool {
 
 /// Removes unused endpoints, except for those with the highest concurrency limits. Those limits took longest to learn,
 /// and should survive a flood of one-off calls.
-fn evict_unused(endpoints: &mut FastMap<Key, Arc<Endpoint>>) {
+fn evict_unused(endpoints: &mut FastMap<EndpointKey, Arc<Endpoint>>) {
     let mut limits: Vec<usize> = endpoints.values().map(|endpoint| endpoint.limit()).collect();
     limits.sort_unstable();
 
@@ -127,26 +134,26 @@ fn is_in_use(endpoint: &Arc<Endpoint>) -> bool {
     Arc::strong_count(endpoint) > 1 || endpoint.has_connections()
 }
 
-/// Periodically closes expired connections. Returns when no endpoint is in use.
-async fn sweep(pool: Weak<Pool>) {
+/// Closes the pool's expired connections at intervals. Returns when the pool is dropped or no endpoint is in use.
+async fn close_expired_periodically(pool: Weak<Pool>) {
     loop {
-        tokio::time::sleep(SWEEP_INTERVAL).await;
+        tokio::time::sleep(CLEANUP_INTERVAL).await;
         let Some(pool) = pool.upgrade() else { return };
 
         let endpoints = pool.endpoints.lock();
-        let busy: Vec<_> = endpoints
+        let endpoints_in_use: Vec<_> = endpoints
             .values()
             .filter(|endpoint| is_in_use(endpoint))
             .cloned()
             .collect();
-        if busy.is_empty() {
-            // Clear the flag under the lock, so that the next user of the pool is sure to start a new sweep.
-            pool.is_sweeping.store(false, Ordering::Relaxed);
+        if endpoints_in_use.is_empty() {
+            // Clear the flag under the lock, so that the next user of the pool is sure to start this task again.
+            pool.is_cleanup_running.store(false, Ordering::Relaxed);
             return;
         }
         drop(endpoints);
 
-        for endpoint in busy {
+        for endpoint in endpoints_in_use {
             endpoint.close_expired();
         }
     }

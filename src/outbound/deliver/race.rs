@@ -4,7 +4,7 @@
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::time::{Sleep, sleep};
@@ -35,18 +35,11 @@ pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
             running.push((address, Box::pin(connect(address))));
         }
         if running.is_empty() {
-            return Err(summary(&failed));
+            return Err(combine_failures(&failed));
         }
 
-        let first_result = poll_fn(|context| {
-            for (index, (_, connecting)) in running.iter_mut().enumerate() {
-                if let Poll::Ready(result) = Pin::as_mut(connecting).poll(context) {
-                    return Poll::Ready((index, result));
-                }
-            }
-            Poll::Pending
-        });
-
+        // Wait until a connection attempt ends, the deadline expires, or it is time to try the next address as well.
+        let first_result = poll_fn(|context| poll_first_finished(&mut running, context));
         tokio::select! {
             biased;
             (index, result) = first_result => {
@@ -58,11 +51,24 @@ pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
             }
             () = deadline.as_mut() => {
                 failed.extend(running.into_iter().map(timed_out));
-                return Err(summary(&failed));
+                return Err(combine_failures(&failed));
             }
             () = sleep(Duration::from_millis(NEXT_ADDRESS_MS)), if untried.len() > 0 => {}
         }
     }
+}
+
+/// Polls the `running` connection attempts in order. Returns the index and result of the first one that has finished.
+fn poll_first_finished<F: Future>(
+    running: &mut [(SocketAddr, Pin<Box<F>>)],
+    context: &mut Context<'_>,
+) -> Poll<(usize, F::Output)> {
+    for (index, (_, connecting)) in running.iter_mut().enumerate() {
+        if let Poll::Ready(result) = Pin::as_mut(connecting).poll(context) {
+            return Poll::Ready((index, result));
+        }
+    }
+    Poll::Pending
 }
 
 /// Orders addresses so that IPv4 and IPv6 alternate, starting with the family of the first address.
@@ -80,20 +86,23 @@ fn interleaved(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
 }
 
 /// Combines the failures of all addresses into one, with the most informative fault and every address's message.
-fn summary(failed: &[(SocketAddr, Failure)]) -> Failure {
+fn combine_failures(failed: &[(SocketAddr, Failure)]) -> Failure {
+    // The fault with the lowest rank is reported.
     let rank = |fault: &Fault| match fault {
-        // A local shortage ranks first, because this address might otherwise have worked.
+        // This node ran out of file descriptors or memory, so the address might otherwise have worked.
         Fault::Lacks(LocalLimit::Files | LocalLimit::Memory) => 0,
         Fault::Failed(NoAnswer::Refused) => 1,
+        // A timeout says less than any other error from the target.
         Fault::Failed(NoAnswer::ConnectTimeout) => 3,
         Fault::Failed(_) => 2,
-        // Ranks last, because a missing IPv6 route does not matter if another address could be tried.
+        // A local problem such as a missing IPv6 route does not matter if another address could be tried.
         Fault::Lacks(_) => 4,
     };
 
     let fault = failed.iter().map(|(_, failure)| failure.fault).min_by_key(rank);
     let texts = failed.iter().map(|(address, failure)| format!("{address}: {failure}"));
     Failure {
+        // The list is empty only if the host has no address.
         fault: fault.unwrap_or(Fault::Failed(NoAnswer::Dns)),
         text: texts.collect::<Vec<_>>().join("; "),
     }

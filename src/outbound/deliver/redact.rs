@@ -13,7 +13,7 @@ use url::form_urlencoded;
 
 use xcron_core::task::{Callback, HIDDEN, secret};
 
-use self::unescape::{unescaped, without_open_escape};
+use self::unescape::{MappedText, unescaped, without_open_escape};
 
 mod unescape;
 
@@ -61,30 +61,34 @@ fn secrets_of_job(callback: &Callback, credentials: &[(String, String)]) -> Secr
 pub(super) struct Secrets(BTreeSet<Vec<u8>>);
 
 impl Secrets {
-    /// Adds a header's value, and the credentials within it.
+    /// Adds a header's value as a secret. Also adds the credentials within it, because a target may echo only those.
     pub(super) fn add_header(&mut self, name: &str, value: &str) {
         let value = value.trim();
         self.add(value);
 
         if name == "cookie" {
-            for (_, value) in value.split(';').filter_map(|cookie| cookie.split_once('=')) {
-                self.add_unless_short(value.trim().trim_matches('"'));
-            }
-            return;
+            self.add_cookie_values(value);
+        } else if let Some((scheme, token)) = value.split_once(' ') {
+            self.add_auth_token(scheme, token.trim());
         }
+    }
 
-        // A target may echo the token of `Bearer TOKEN` without its scheme.
-        let Some((scheme, token)) = value.split_once(' ') else {
-            return;
-        };
-        let token = token.trim();
+    /// Adds each value of a `Cookie` header, such as `lang=en; sid="abc123"`.
+    fn add_cookie_values(&mut self, header: &str) {
+        for (_name, value) in header.split(';').filter_map(|cookie| cookie.split_once('=')) {
+            self.add_unless_short(value.trim().trim_matches('"'));
+        }
+    }
+
+    /// Adds the token of a header such as `Bearer TOKEN`. For Basic authentication, also adds the decoded password.
+    fn add_auth_token(&mut self, scheme: &str, token: &str) {
         self.add_unless_short(token);
 
         if scheme.eq_ignore_ascii_case("basic")
             && let Ok(login) = STANDARD.decode(token)
             && let Some((user, password)) = String::from_utf8_lossy(&login).split_once(':')
         {
-            // Some services take an API key as the user name.
+            // Some services take an API key as the user name, with an empty password.
             self.add_unless_short(if password.is_empty() { user } else { password });
         }
     }
@@ -119,7 +123,7 @@ impl Secrets {
         }
         self.0.insert(secret.into());
 
-        let (plain, _) = unescaped(secret.as_bytes());
+        let plain = unescaped(secret.as_bytes()).bytes;
         if !plain.is_empty() {
             self.0.insert(plain);
         }
@@ -130,46 +134,57 @@ impl Secrets {
         self.0.iter().map(Vec::len).max().unwrap_or(0) * ESCAPED_BYTES_MAX
     }
 
-    /// Returns, for each offset in `text`, the end of the longest secret that starts there, or 0 if none does. Secrets
-    /// are also found behind URL, JSON and HTML escapes.
+    /// Returns, for each offset in `text`, the end of the longest secret that starts there, or `NO_SECRET`. A secret
+    /// is also found if it is URL-, JSON- or HTML-escaped.
     ///
-    /// If `is_whole` is false, `text` was truncated, so the start of a secret at its end counts as a secret too.
+    /// If `is_whole` is false, `text` was truncated, so a partial secret at its end counts too.
     fn secret_end_at_each_offset(&self, text: &[u8], is_whole: bool) -> Vec<usize> {
         let mut ends = vec![NO_SECRET; text.len()];
         if self.0.is_empty() || text.is_empty() {
             return ends;
         }
 
-        // The faster kinds of automaton take longer to build than they save on a single text. Building fails only
-        // for huge patterns, and these all come from one request.
-        let automaton = AhoCorasick::builder()
-            .kind(Some(AhoCorasickKind::NoncontiguousNFA))
-            .dense_depth(1)
-            .build(&self.0)
-            .expect("the headers of a request are far below its limits");
+        let matcher = self.build_matcher();
 
-        // Search both the unescaped and the verbatim text, because a `%` before a secret makes its start look like an
-        // escape. `offsets` maps each byte of `haystack` to its offset in `text`.
-        let verbatim: (Vec<u8>, Vec<usize>) = (text.to_vec(), (0..text.len()).collect());
-        for (haystack, offsets) in [verbatim, unescaped(text)] {
-            for secret in automaton.find_overlapping_iter(&haystack) {
-                let start = offsets[secret.start()];
-                let end = offsets.get(secret.end()).copied().unwrap_or(text.len());
+        // Search the verbatim text too, because unescaping can destroy a secret: in `%41abc`, it alters `41abc`.
+        for haystack in [MappedText::verbatim(text), unescaped(text)] {
+            for secret in matcher.find_overlapping_iter(&haystack.bytes) {
+                let start = haystack.source_offsets[secret.start()];
+                let end = haystack.source_offsets.get(secret.end()).copied().unwrap_or(text.len());
                 ends[start] = ends[start].max(end);
             }
-            if is_whole {
-                continue;
-            }
 
-            // A truncated text may end in the middle of a secret, and even in the middle of one of its escapes.
-            for truncated in [&haystack[..], without_open_escape(&haystack)] {
-                if let Some(at) = (0..truncated.len()).find(|at| self.is_prefix_of_secret(&truncated[*at..])) {
-                    ends[offsets[at]] = text.len();
-                }
+            if !is_whole {
+                self.mark_trailing_partial_secret(&haystack, &mut ends);
             }
         }
 
         ends
+    }
+
+    /// Builds an automaton that searches for all secrets at once.
+    fn build_matcher(&self) -> AhoCorasick {
+        // The faster kinds of automaton take longer to build than they save on a single text. Building fails only
+        // for huge patterns, and these all come from one request.
+        AhoCorasick::builder()
+            .kind(Some(AhoCorasickKind::NoncontiguousNFA))
+            .dense_depth(1)
+            .build(&self.0)
+            .expect("the headers of a request are far below its limits")
+    }
+
+    /// If the truncated text `haystack` ends with the beginning of a secret, records that part as a secret.
+    ///
+    /// `secret_ends` has an entry for each byte of the original text: the end of the secret that starts there.
+    fn mark_trailing_partial_secret(&self, haystack: &MappedText, secret_ends: &mut [usize]) {
+        let text_length = secret_ends.len();
+
+        // The cut may also be inside an escape, as in `SEC%5`, so try again without the incomplete escape.
+        for bytes in [haystack.bytes.as_slice(), without_open_escape(&haystack.bytes)] {
+            if let Some(start) = (0..bytes.len()).find(|start| self.is_prefix_of_secret(&bytes[*start..])) {
+                secret_ends[haystack.source_offsets[start]] = text_length;
+            }
+        }
     }
 
     fn is_prefix_of_secret(&self, start: &[u8]) -> bool {
@@ -180,42 +195,53 @@ impl Secrets {
     /// Returns up to `limit` bytes of `text` with secrets redacted, and whether the result is truncated. If `is_whole`
     /// is false, `text` was already cut, so a partial secret at its end is redacted too.
     pub(super) fn redact(&self, text: &[u8], limit: usize, is_whole: bool) -> (Vec<u8>, bool) {
-        let mut redacted = Vec::with_capacity(text.len().min(limit));
+        let mut redacted = self.replace_secrets(text, limit, is_whole);
 
-        // Overlapping secrets are replaced by a single placeholder.
+        // A placeholder can be longer than the secret that it replaces, so the result may exceed the limit.
+        let is_truncated = !is_whole || text.len() > limit || redacted.len() > limit;
+        redacted.truncate(limit);
+        if is_truncated {
+            remove_partial_character(&mut redacted);
+        }
+
+        (redacted, is_truncated)
+    }
+
+    /// Copies the first `limit` bytes of `text`, with a placeholder instead of each secret. Overlapping secrets share
+    /// one placeholder. If `is_whole` is false, a partial secret at the end of `text` is replaced too.
+    fn replace_secrets(&self, text: &[u8], limit: usize, is_whole: bool) -> Vec<u8> {
+        let mut redacted = Vec::with_capacity(text.len().min(limit));
+        let secret_ends = self.secret_end_at_each_offset(text, is_whole);
+
         let mut hidden_until = 0;
-        let end_by_offset = self.secret_end_at_each_offset(text, is_whole);
-        for (offset, secret_end) in end_by_offset.into_iter().enumerate().take(limit) {
-            if offset >= hidden_until {
-                let starts_secret = secret_end != NO_SECRET;
-                if starts_secret {
-                    redacted.extend_from_slice(HIDDEN.as_bytes());
-                } else {
+        for (offset, secret_end) in secret_ends.into_iter().enumerate().take(limit) {
+            let is_inside_earlier_secret = offset < hidden_until;
+            if !is_inside_earlier_secret {
+                if secret_end == NO_SECRET {
                     redacted.push(text[offset]);
+                } else {
+                    redacted.extend_from_slice(HIDDEN.as_bytes());
                 }
             }
             hidden_until = hidden_until.max(secret_end);
         }
-
-        let is_truncated = !is_whole || text.len() > limit || redacted.len() > limit;
-        redacted.truncate(limit);
-
-        // If truncation split a UTF-8 character, remove the partial character. Otherwise the text would be treated as
-        // binary.
-        if is_truncated
-            && let Err(error) = str::from_utf8(&redacted)
-            && error.error_len().is_none()
-        {
-            redacted.truncate(error.valid_up_to());
-        }
-
-        (redacted, is_truncated)
+        redacted
     }
 
     /// Like [`Self::redact`], but takes a complete text and returns a string.
     pub(super) fn redact_text(&self, text: &[u8], limit: usize) -> String {
         let text = String::from_utf8_lossy(text);
         String::from_utf8_lossy(&self.redact(text.as_bytes(), limit, true).0).into_owned()
+    }
+}
+
+/// Removes an incomplete UTF-8 character from the end of a truncated text, which would otherwise be treated as binary.
+fn remove_partial_character(text: &mut Vec<u8>) {
+    // `error_len` is `None` if the input ends in the middle of a character.
+    if let Err(error) = str::from_utf8(text)
+        && error.error_len().is_none()
+    {
+        text.truncate(error.valid_up_to());
     }
 }
 

@@ -83,38 +83,33 @@ impl Decoder {
         self.is_done()
     }
 
-    /// Consumes the final response's head from `input`, keeping only the [`READ_HEADERS`]. Returns `None` if more input
-    /// is needed.
-    pub(super) fn head(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
+    /// Consumes the response's head (status line and headers) from `input`, keeping only the [`READ_HEADERS`]. Skips
+    /// interim responses such as `100 Continue`. Returns `None` if more input is needed.
+    pub(super) fn decode_head(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
         while let Next::Head { searched } = self.next {
             let leading_line_breaks = input.iter().take_while(|byte| b"\r\n".contains(byte)).count();
             input.advance(leading_line_breaks);
 
-            // A head ends with an empty line, which may begin in the last two bytes already searched. Parse only when
-            // the head may be complete, so that a trickling head is not parsed again for every byte.
-            let unsearched = &input[searched.saturating_sub(2)..];
-            let may_be_complete = searched == 0 || unsearched.windows(2).any(|pair| pair == b"\n\n" || pair == b"\n\r");
-            let head = if may_be_complete && !input.is_empty() {
+            let head = if may_contain_whole_head(input, searched) {
                 self.consume_head(input)?
             } else {
                 None
             };
-            if head.is_none() {
+            let Some(head) = head else {
                 self.next = Next::Head { searched: input.len() };
                 break;
-            }
+            };
 
-            // `consume_head` has advanced `self.next`: to another head after an interim response like `100 Continue`.
-            let is_interim = matches!(self.next, Next::Head { .. });
-            if !is_interim {
-                return Ok(head);
+            if !is_interim(head.status()) {
+                return Ok(Some(head));
             }
         }
 
         Ok(None)
     }
 
-    /// Takes a head from `input`, if it is complete, and notes what follows it.
+    /// Parses one response head, removes it from `input`, and prepares the decoder for what follows it. Returns `None`
+    /// if the head is incomplete.
     fn consume_head(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
         let mut header_storage = [MaybeUninit::uninit(); ANSWER_HEADERS_MAX];
         let mut parsed = httparse::Response::new(&mut []);
@@ -130,52 +125,53 @@ impl Decoder {
 
         let status = StatusCode::from_u16(parsed.code.unwrap_or(0)).map_err(|_| Malformed::Part("status"))?;
         let headers = &*parsed.headers;
+        // `version` is the minor version of HTTP/1.x.
         let is_http_10 = parsed.version == Some(0);
-
-        let is_interim = status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS;
-        if is_interim {
-            self.next = Next::Head { searched: 0 };
-        } else {
-            self.is_last |= status == StatusCode::SWITCHING_PROTOCOLS || forbids_reuse(headers, is_http_10);
-
-            let has_body = !self.is_for_head_request && !matches!(status.as_u16(), 101 | 204 | 304);
-            self.next = if has_body {
-                framing(headers, is_http_10)?
-            } else {
-                Next::Nothing
-            };
-        }
+        self.advance_past_head(status, headers, is_http_10)?;
 
         let head = head_of(status, headers)?;
         input.advance(length);
         Ok(Some(head))
     }
 
+    /// Sets what the decoder expects after a response's head: another head, a body, or nothing. Also records whether
+    /// the response is the last one on this connection.
+    fn advance_past_head(
+        &mut self,
+        status: StatusCode,
+        headers: &[Header<'_>],
+        is_http_10: bool,
+    ) -> Result<(), Malformed> {
+        if is_interim(status) {
+            self.next = Next::Head { searched: 0 };
+            return Ok(());
+        }
+
+        self.is_last |= status == StatusCode::SWITCHING_PROTOCOLS || forbids_reuse(headers, is_http_10);
+
+        // These responses never have a body, whatever their headers say (RFC 9112, 6.3).
+        let is_bodiless = self.is_for_head_request || matches!(status.as_u16(), 101 | 204 | 304);
+        self.next = if is_bodiless {
+            Next::Nothing
+        } else {
+            body_framing(headers, is_http_10)?
+        };
+        Ok(())
+    }
+
     /// Takes the next part of the body from `input`. Returns `None` if more input is needed, or the response [is
     /// done](Self::is_done).
-    pub(super) fn body(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, Malformed> {
+    pub(super) fn decode_body(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, Malformed> {
         while !input.is_empty() {
             match self.next {
                 Next::Nothing | Next::Head { .. } => break,
                 Next::BodyUntilClose => return Ok(Some(input.split().freeze())),
-                Next::Body { left } | Next::Chunk { left } => {
-                    let length = input.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-                    let data = input.split_to(length);
-
-                    let is_chunked = matches!(self.next, Next::Chunk { .. });
-                    self.next = match left - length as u64 {
-                        0 if is_chunked => Next::ChunkEnd,
-                        0 => Next::Nothing,
-                        left if is_chunked => Next::Chunk { left },
-                        left => Next::Body { left },
-                    };
-                    return Ok(Some(data.freeze()));
-                }
+                Next::Body { left } | Next::Chunk { left } => return Ok(Some(self.take_content(input, left))),
                 // These lines only frame the chunks, so consume them and continue.
                 Next::ChunkSize | Next::ChunkEnd | Next::Trailer => {
-                    let Some(line) = line(input)? else { break };
+                    let Some(line) = first_line(input)? else { break };
                     let length = line.len();
-                    self.next = after_line(self.next, line)?;
+                    self.next = state_after_line(self.next, line)?;
                     input.advance(length);
                 }
             }
@@ -183,11 +179,43 @@ impl Decoder {
 
         Ok(None)
     }
+
+    /// Takes up to `bytes_left` bytes of the current body or chunk from `input`, and advances the decoder's state.
+    fn take_content(&mut self, input: &mut BytesMut, bytes_left: u64) -> Bytes {
+        let length = input.len().min(usize::try_from(bytes_left).unwrap_or(usize::MAX));
+        let content = input.split_to(length);
+
+        let is_chunked = matches!(self.next, Next::Chunk { .. });
+        self.next = match bytes_left - length as u64 {
+            0 if is_chunked => Next::ChunkEnd,
+            0 => Next::Nothing,
+            left if is_chunked => Next::Chunk { left },
+            left => Next::Body { left },
+        };
+        content.freeze()
+    }
+}
+
+/// Whether this status, such as `100 Continue`, is followed by another response to the same request.
+fn is_interim(status: StatusCode) -> bool {
+    status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS
+}
+
+/// Whether it is worth parsing `input` as a response head, given that its first `searched` bytes were not a whole one.
+/// This check saves parsing a slowly arriving head again for every byte.
+fn may_contain_whole_head(input: &[u8], searched: usize) -> bool {
+    // A head ends with an empty line, which may begin in the last two bytes already searched.
+    let unsearched = &input[searched.saturating_sub(2)..];
+    let starts_empty_line = |pair: &[u8]| pair == b"\n\n" || pair == b"\n\r";
+
+    let is_first_try = searched == 0;
+    !input.is_empty() && (is_first_try || unsearched.windows(2).any(starts_empty_line))
 }
 
 /// Whether a response's headers rule out a further request on its connection.
 fn forbids_reuse(headers: &[Header<'_>], is_http_10: bool) -> bool {
-    let has_option = |option: &[u8]| list(headers, CONNECTION).any(|token| token.eq_ignore_ascii_case(option));
+    let has_option =
+        |option: &[u8]| comma_separated_values(headers, CONNECTION).any(|token| token.eq_ignore_ascii_case(option));
     if has_option(b"close") || (is_http_10 && !has_option(b"keep-alive")) {
         return true;
     }
@@ -226,20 +254,22 @@ fn values<'a>(headers: &'a [Header<'a>], name: &'static str) -> impl Iterator<It
 }
 
 /// The comma-separated elements of all headers with this name.
-fn list<'a>(headers: &'a [Header<'a>], name: &'static str) -> impl Iterator<Item = &'a [u8]> {
+fn comma_separated_values<'a>(headers: &'a [Header<'a>], name: &'static str) -> impl Iterator<Item = &'a [u8]> {
     values(headers, name).flat_map(|value| value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii))
 }
 
 /// Determines from the headers whether the body is delimited by a length, by chunks or by closing the connection.
-fn framing(headers: &[Header<'_>], is_http_10: bool) -> Result<Next, Malformed> {
-    match list(headers, TRANSFER_ENCODING).last() {
+/// Returns the decoder's state at the start of the body.
+fn body_framing(headers: &[Header<'_>], is_http_10: bool) -> Result<Next, Malformed> {
+    // `transfer-encoding` overrides `content-length`. Its last coding decides, and HTTP/1.0 does not have the header.
+    match comma_separated_values(headers, TRANSFER_ENCODING).last() {
         Some(_) if is_http_10 => return Err(Malformed::Part("transfer-encoding")),
         Some(coding) if coding.eq_ignore_ascii_case(b"chunked") => return Ok(Next::ChunkSize),
         Some(_) => return Ok(Next::BodyUntilClose),
         None => {}
     }
 
-    let mut lengths = list(headers, CONTENT_LENGTH).map(parse_length);
+    let mut lengths = comma_separated_values(headers, CONTENT_LENGTH).map(parse_length);
     let Some(first) = lengths.next() else {
         return Ok(Next::BodyUntilClose);
     };
@@ -262,7 +292,7 @@ fn parse_length(digits: &[u8]) -> Option<u64> {
 }
 
 /// Returns the first line including its CR LF, or `None` if the line is incomplete.
-fn line(input: &[u8]) -> Result<Option<&[u8]>, Malformed> {
+fn first_line(input: &[u8]) -> Result<Option<&[u8]>, Malformed> {
     match input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') {
         Some(end) if input[..end].ends_with(b"\r") => Ok(Some(&input[..=end])),
         None if input.len() < LINE_BYTES_MAX => Ok(None),
@@ -271,7 +301,7 @@ fn line(input: &[u8]) -> Result<Option<&[u8]>, Malformed> {
 }
 
 /// Returns the decoder's state after a chunk size, chunk end or trailer line.
-fn after_line(expected: Next, line: &[u8]) -> Result<Next, Malformed> {
+fn state_after_line(expected: Next, line: &[u8]) -> Result<Next, Malformed> {
     match (expected, line) {
         (Next::ChunkEnd, b"\r\n") => Ok(Next::ChunkSize),
         (Next::Trailer, b"\r\n") => Ok(Next::Nothing),
@@ -301,18 +331,21 @@ pub fn decoded(wire: &[u8], step: usize, is_head_request: bool) -> (DecodedRespo
     let mut body = Vec::new();
     let result = wire.chunks(step).try_for_each(|piece| {
         input.extend_from_slice(piece);
-        if let Some(decoded_head) = decoder.head(&mut input)? {
+        if let Some(decoded_head) = decoder.decode_head(&mut input)? {
             head = Some(decoded_head);
         }
-        while let Some(data) = decoder.body(&mut input)? {
+        while let Some(data) = decoder.decode_body(&mut input)? {
             body.extend(data);
         }
         Ok::<_, Malformed>(())
     });
 
     let is_reusable = decoder.allows_request() && input.is_empty();
+
+    // Simulate the target closing the connection, which completes a body that has no declared length.
     let is_complete = result.is_ok() && decoder.end_stream();
-    let response = head.map(|head| (head.status(), head.headers().clone(), is_complete.then_some(body)));
+    let complete_body = is_complete.then_some(body);
+    let response = head.map(|head| (head.status(), head.headers().clone(), complete_body));
     (response, is_reusable)
 }
 

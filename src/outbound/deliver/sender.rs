@@ -17,10 +17,11 @@ use crate::deliver::answer::{handler_time, is_busy, summary};
 use crate::deliver::body::{ResponseBody, read_and_drop};
 use crate::deliver::clients::Clients;
 use crate::deliver::credentials::{Credential, Credentials, Token};
-use crate::deliver::endpoint::{Endpoint, RequestSlot};
+use crate::deliver::endpoint::{Endpoint, Permit, RequestSlot};
 use crate::deliver::failure::{Failure, Fault};
-use crate::deliver::headers::{DEFAULTS, own_headers, task_headers};
+use crate::deliver::headers::{DEFAULTS, task_headers, write_webhook_headers};
 use crate::deliver::limiter::{Outcome, RequestClass};
+use crate::deliver::link::Link;
 use crate::deliver::redact::Secrets;
 use crate::deliver::report::Reports;
 use crate::deliver::request::RequestBytes;
@@ -71,11 +72,10 @@ struct Progress {
 }
 
 impl Sender {
-    /// Makes one attempt of a callback. Returns `((result, captured), observations)`: how the attempt ended, any
-    /// response or error to keep in the history, and what it has shown about the target's connections.
+    /// Makes one attempt of a callback. Returns its result with any response or error to keep in the task's history,
+    /// and what the attempt has shown about the target's load and connections.
     ///
-    /// `extras.reading` says how to check and capture the response, and `pacing` how the request is queued under the
-    /// target's concurrency limit. `may_send` can withdraw the request just before it is written.
+    /// `may_send` is called just before the request is written, and withdraws the attempt by returning false.
     pub(super) async fn attempt(
         self: Arc<Self>,
         attempt: Attempt,
@@ -87,28 +87,30 @@ impl Sender {
         let result_and_capture = match self.send(&attempt, &extras, &may_send, pacing, &mut progress).await {
             Ok(Some((answer, captured))) => (Delivered::Ended { answer, is_sent: true }, captured),
             Ok(None) => (Delivered::Withdrawn, None),
-            Err(failure) => {
-                let is_sent = progress.is_sent;
-                if !is_sent && failure.suggests_stale_dns() {
-                    self.clients.look_up_again_soon(&attempt.url);
-                }
-
-                tracing::debug!(
-                    fire_id = %attempt.fire_id,
-                    failed = ?failure.fault,
-                    error = failure.text.as_str(),
-                    "callback attempt got no response"
-                );
-
-                let keeps_errors_in_history = extras.reading.capture != Capture::Never;
-                let captured =
-                    keeps_errors_in_history.then(|| Box::new(self.captured_error(&attempt, &extras, &failure)));
-                let result = self.failure_reporter.log_and_convert(&attempt.url, &failure, is_sent);
-                (result, captured)
-            }
+            Err(failure) => self.handle_failure(&attempt, &extras, &failure, progress.is_sent),
         };
 
         (result_and_capture, progress.observations)
+    }
+
+    /// Logs an attempt that got no response. Returns its result, and the error to keep in the task's history, if any.
+    /// `is_sent` means that part of the request may have reached the target.
+    fn handle_failure(&self, attempt: &Attempt, extras: &Extras, failure: &Failure, is_sent: bool) -> Exchanged {
+        if !is_sent && failure.suggests_stale_dns() {
+            self.clients.look_up_again_soon(&attempt.url);
+        }
+
+        tracing::debug!(
+            fire_id = %attempt.fire_id,
+            failed = ?failure.fault,
+            error = failure.text.as_str(),
+            "callback attempt got no response"
+        );
+
+        let keeps_errors_in_history = extras.reading.capture != Capture::Never;
+        let captured = keeps_errors_in_history.then(|| Box::new(self.captured_error(attempt, extras, failure)));
+        let result = self.failure_reporter.log_and_convert(&attempt.url, failure, is_sent);
+        (result, captured)
     }
 
     /// Builds the redacted error stored in the history for an attempt that got no response.
@@ -138,13 +140,11 @@ impl Sender {
     /// Prepares for attempts that are due soon: connects to their target, and meanwhile fetches its OAuth token, if it
     /// needs one.
     async fn prepare_target(&self, expected: &Expected) -> Result<(), Failure> {
-        let site = self.permitted_origin(&expected.url)?;
+        let site = self.permitted_site(&expected.url)?;
         let credential = self.credentials.find(&site.url, expected.task_id.namespace());
-        // A credential with its own TLS settings, such as a client certificate, has its own HTTP clients.
-        let target_clients = credential.as_ref().and_then(|credential| credential.clients.as_ref());
         let tokens = credential.as_ref().and_then(|credential| credential.tokens.as_ref());
 
-        let connect = ahead::connect(target_clients.unwrap_or(&self.clients), &site, expected);
+        let connect = ahead::connect(self.clients_for(credential.as_deref()), &site, expected);
         let fetch_token = async {
             // A failure is ignored, because the attempt fetches the token again and reports the error.
             if let Some(tokens) = tokens {
@@ -158,24 +158,30 @@ impl Sender {
 
     /// Tests whether this node can connect to the URL's host. Returns `None` if the test proves nothing.
     pub(super) async fn probe(self: Arc<Self>, namespace: String, url: String) -> Option<bool> {
-        let site = self.permitted_origin(&url).ok()?;
+        let site = self.permitted_site(&url).ok()?;
 
-        // Resolve the host through `is_ready`, so that the probe counts towards the namespace's share of DNS lookups,
-        // as an attempt does.
-        while !self.clients.is_ready(&url, &namespace).await {
+        // Resolve the host before connecting, so that the DNS lookup counts towards the namespace's share of lookups.
+        while !self.clients.is_host_resolved(&url, &namespace).await {
             tokio::time::sleep(LOOKUP_POLL_INTERVAL).await;
         }
 
         let connector = self.clients.connector().clone();
         let on_tcp_connected = || ();
-        let Err(failure) = connector.connect(site.uri.clone(), on_tcp_connected).await else {
-            return Some(true);
-        };
-        reachability_shown_by(failure.fault)
+        match connector.connect(site.uri.clone(), on_tcp_connected).await {
+            Ok(_) => Some(true),
+            Err(failure) => reachability_shown_by(failure.fault),
+        }
+    }
+
+    /// Returns the HTTP clients for a target. A credential with TLS settings, such as a client certificate, has its
+    /// own clients.
+    fn clients_for<'a>(&'a self, credential: Option<&'a Credential>) -> &'a Clients {
+        let own_clients = credential.and_then(|credential| credential.clients.as_ref());
+        own_clients.unwrap_or(&self.clients)
     }
 
     /// Parses the URL's origin. Fails if the URL is invalid or the target rules forbid it.
-    fn permitted_origin(&self, url: &str) -> Result<Arc<Site>, Failure> {
+    fn permitted_site(&self, url: &str) -> Result<Arc<Site>, Failure> {
         let site = Site::of(url).ok_or_else(bad_url)?;
         if !self.clients.permits(&site.url) {
             return Err(Failure::new(NoAnswer::NotAllowed, "address or port not allowed"));
@@ -183,11 +189,10 @@ impl Sender {
         Ok(site)
     }
 
-    /// Sends the request with its target's credentials. `None` means that nothing was sent, because the pre-send check
-    /// failed or the target stayed busy.
+    /// Adds the target's credentials to the attempt's request, and sends it. Returns `None` if nothing was sent,
+    /// because `may_send` returned false or the attempt waited too long for the target's concurrency limit.
     ///
-    /// `extras` says how to check and capture the response, and `pacing` how the request is queued. `progress` collects
-    /// the facts that the caller needs even after a failure.
+    /// `progress` collects the facts that the caller needs even after a failure.
     async fn send(
         &self,
         attempt: &Attempt,
@@ -204,29 +209,15 @@ impl Sender {
         #[expect(clippy::disallowed_methods, reason = "it only sets timers of the runtime")]
         let deadline = Instant::now() + attempt_timeout;
 
-        let site = self.permitted_origin(&attempt.url)?;
+        let site = self.permitted_site(&attempt.url)?;
         let mut headers = task_headers(&attempt.headers);
 
-        // The credentials file may give the target more headers, its own TLS settings and an OAuth token.
         let credential = self.credentials.find(&site.url, attempt.task_id.namespace());
-        let mut clients = &self.clients;
-        let mut token = None;
-        if let Some(credential) = &credential {
-            let headers = Arc::make_mut(&mut headers);
-            credential.apply(headers);
-            clients = credential.clients.as_ref().unwrap_or(clients);
-
-            if let Some(tokens) = &credential.tokens
-                && !headers.contains_key(AUTHORIZATION)
-            {
-                let timed_out = |_| Failure::caused(Cause::TokenFailed, "timed out waiting for an access token");
-                let fetched = Box::pin(timeout_at(deadline, tokens.token()))
-                    .await
-                    .map_err(timed_out)??;
-                headers.insert(AUTHORIZATION, fetched.header.clone());
-                token = Some(fetched);
-            }
-        }
+        let clients = self.clients_for(credential.as_deref());
+        let token = match &credential {
+            Some(credential) => add_credential_headers(credential, Arc::make_mut(&mut headers), deadline).await?,
+            None => None,
+        };
 
         let mut sending = Sending {
             attempt,
@@ -237,8 +228,6 @@ impl Sender {
             token,
             signing_secret: &self.secret,
             pacing,
-            // The request's weight and priority under the target's concurrency limit. The more nodes send to the
-            // target, the smaller is each node's share.
             request_class: RequestClass::new(attempt_timeout, pacing.nodes, pacing.precedence),
             deadline,
         };
@@ -247,7 +236,7 @@ impl Sender {
         let result = sending.exchange(&endpoint, &site, &headers, progress).await;
 
         progress.observations.connect_limit = Some(endpoint.limits(sending.request_class).current);
-        // The deadline was extended by exactly the time that the attempt spent in the target's queue.
+        // `exchange` has extended `sending.deadline` by the time that the attempt spent in the target's queue.
         progress.observations.waited = sending.deadline - deadline;
         result
     }
@@ -256,7 +245,7 @@ impl Sender {
 impl Sending<'_> {
     /// Serialises the signed request. Without `keep_alive`, the request asks the target to close the connection.
     ///
-    /// Returns two buffers: the head with the start of the body, and the rest of the body.
+    /// Returns two buffers, so that a large body is not copied: the head with the start of the body, and the rest.
     fn serialise_request(
         &self,
         site: &Site,
@@ -267,11 +256,12 @@ impl Sending<'_> {
         let path = path_of(&attempt.url).ok_or_else(bad_url)?;
 
         let mut request = RequestBytes::new(attempt.method, &path, headers, &attempt.body);
-        own_headers(attempt, self.extras, self.signing_secret, |name, value| {
+        write_webhook_headers(attempt, self.extras, self.signing_secret, |name, value| {
             request.header(name, value.as_bytes());
         });
 
-        // The receiver of a batch needs the time left, to stop early and respond with the runs that it has not done.
+        // A batch request carries several runs. Tell its receiver how much time is left, so that it can stop in time
+        // and report the runs that it has not done.
         let is_batch = self.extras.reading.batch.is_some();
         if is_batch {
             #[expect(clippy::disallowed_methods, reason = "the deadline is a timer of the runtime")]
@@ -290,9 +280,8 @@ impl Sending<'_> {
         Ok(request.finish())
     }
 
-    /// Gets a connection, sends the request and reads the response. `None` means that nothing was sent.
-    ///
-    /// `site` is the target's address, and `endpoint` holds its open connections and its queue of waiting attempts.
+    /// Gets a connection, sends the request and reads the response. Returns `None` if nothing was sent, because the
+    /// wait for the target's concurrency limit timed out or `may_send` returned false.
     async fn exchange(
         &mut self,
         endpoint: &Arc<Endpoint>,
@@ -300,35 +289,7 @@ impl Sending<'_> {
         headers: &HeaderMap,
         progress: &mut Progress,
     ) -> Result<Option<ResponseResult>, Failure> {
-        let needs_new_connection = self.attempt.needs_own_connection;
-        let ready_slot = if needs_new_connection {
-            None
-        } else {
-            endpoint.try_take_slot(self.request_class)
-        };
-
-        // Sending needs an open connection (`link`), and a `permit` under the target's concurrency limit. A target that
-        // has never served two requests on one connection may be about to close it, so a first reuse takes the slow
-        // path.
-        let acquired = match ready_slot {
-            Some(RequestSlot::Send(link, permit)) if !link.is_reuse_unproven => Some((link, permit)),
-            slot => {
-                let acquiring = Acquiring {
-                    clients: self.clients,
-                    endpoint,
-                    site,
-                    flow: self.pacing.flow,
-                    request_class: self.request_class,
-                    needs_new_connection,
-                    deadline: &mut self.deadline,
-                };
-                // Box this slow path, so that it does not enlarge the future of every attempt that finds an open
-                // connection.
-                Box::pin(acquiring.run(slot)).await?
-            }
-        };
-        let Some((mut link, permit)) = acquired else {
-            // The wait has timed out, with the attempt still held back by the target's concurrency limit.
+        let Some((mut link, permit)) = self.acquire_connection(endpoint, site).await? else {
             progress.observations.is_still_held = true;
             return Ok(None);
         };
@@ -348,13 +309,13 @@ impl Sending<'_> {
         let request = [head_and_body_start.as_slice(), body_rest];
         let response = match link.connection.send(request, is_head_request, self.deadline).await {
             Ok(Some(response)) => response,
+            // The deadline has passed.
             Ok(None) => {
                 permit.finish(Outcome::Timeout);
                 return Err(Failure::new(NoAnswer::Timeout, "timed out waiting for a response"));
             }
             Err(failure) => {
-                // The target was probably closing this idle connection just as it was reused.
-                if failure.is_reset() && link.was_idle() && !link.connection.has_received_bytes() {
+                if was_closed_while_idle(&link, &failure) {
                     progress.observations.was_stale = true;
                     endpoint.note_broken(&link);
                 }
@@ -379,6 +340,39 @@ impl Sending<'_> {
             endpoint.release_after_response(link, permit);
         }
         Ok(Some(result))
+    }
+
+    /// Gets an open connection to `site`, and a permit to send under the target's concurrency limit. Returns `None` if
+    /// the wait for the permit times out. The time spent waiting is added to the attempt's deadline.
+    async fn acquire_connection(
+        &mut self,
+        endpoint: &Arc<Endpoint>,
+        site: &Site,
+    ) -> Result<Option<(Link, Permit)>, Failure> {
+        let needs_new_connection = self.attempt.needs_own_connection;
+        let ready_slot = if needs_new_connection {
+            None
+        } else {
+            endpoint.try_take_slot(self.request_class)
+        };
+
+        match ready_slot {
+            // Use a pooled connection at once, unless the target has yet to prove that it supports keep-alive.
+            Some(RequestSlot::Send(link, permit)) if !link.is_reuse_unproven => Ok(Some((link, permit))),
+            slot => {
+                let acquiring = Acquiring {
+                    clients: self.clients,
+                    endpoint,
+                    site,
+                    flow: self.pacing.flow,
+                    request_class: self.request_class,
+                    needs_new_connection,
+                    deadline: &mut self.deadline,
+                };
+                // Box this slow path, so that it does not enlarge the future of every attempt.
+                Box::pin(acquiring.run(slot)).await
+            }
+        }
     }
 
     /// Records whether the response says that the target is busy, and how long the request spent outside its handler.
@@ -418,6 +412,38 @@ impl Sending<'_> {
         drop(timeout_at(self.deadline, read_and_drop(response.into_body())).await);
         (answer, None)
     }
+}
+
+/// Adds the headers of a target's `credential` to a request, without replacing the task's own. If the credential uses
+/// OAuth and `Authorization` is still unset, also gets an access token before `deadline`, adds it and returns it.
+async fn add_credential_headers(
+    credential: &Credential,
+    headers: &mut HeaderMap,
+    deadline: Instant,
+) -> Result<Option<Arc<Token>>, Failure> {
+    credential.apply(headers);
+
+    let Some(tokens) = &credential.tokens else {
+        return Ok(None);
+    };
+    if headers.contains_key(AUTHORIZATION) {
+        return Ok(None);
+    }
+
+    let Ok(fetched) = Box::pin(timeout_at(deadline, tokens.token())).await else {
+        return Err(Failure::caused(
+            Cause::TokenFailed,
+            "timed out waiting for an access token",
+        ));
+    };
+    let token = fetched?;
+    headers.insert(AUTHORIZATION, token.header.clone());
+    Ok(Some(token))
+}
+
+/// Whether a request probably failed because the target was closing the idle connection just as this node used it.
+fn was_closed_while_idle(link: &Link, failure: &Failure) -> bool {
+    failure.is_reset() && link.was_idle() && !link.connection.has_received_bytes()
 }
 
 /// Returns whether a failed connection shows the target to be reachable, or `None` if it proves nothing.

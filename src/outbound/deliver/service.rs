@@ -45,6 +45,14 @@ impl ServiceError {
         }
     }
 
+    fn from_reqwest(error: reqwest::Error) -> Self {
+        // After any other kind of error, the service may have received the request.
+        let is_sent = !error.is_connect() && !error.is_builder();
+        // The URL may contain a secret, such as the token of a chat's webhook.
+        let failure = Failure::of(&error.without_url(), is_sent);
+        Self { failure, is_sent }
+    }
+
     fn timed_out() -> Self {
         Self {
             failure: Failure::new(NoAnswer::Timeout, "timed out waiting for a response"),
@@ -76,20 +84,17 @@ impl ServiceRequest<'_> {
         let sending = request.headers(self.headers.clone()).send();
         let response = match timeout_at(timer.deadline(), sending).await {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => {
-                let is_sent = !error.is_connect() && !error.is_builder();
-                // The URL may contain a secret, such as the token of a chat's webhook.
-                let failure = Failure::of(&error.without_url(), is_sent);
-                return Err(ServiceError { failure, is_sent });
-            }
-            Err(_) => return Err(ServiceError::timed_out()),
+            Ok(Err(error)) => return Err(ServiceError::from_reqwest(error)),
+            Err(_elapsed) => return Err(ServiceError::timed_out()),
         };
 
-        Ok(self.read(Response::from(response), clients, timer).await)
+        Ok(self.read_response(Response::from(response), clients, timer).await)
     }
 
-    /// Sends the request with xcron's own client, whose connector tunnels through the proxy. reqwest would give the
-    /// proxy a host name, which the proxy might resolve to an address that the node's rules for targets forbid.
+    /// Sends the request through the configured proxy, on a new connection.
+    ///
+    /// This uses xcron's own HTTP client, which gives the proxy an IP address that this node has checked. reqwest would
+    /// give it a host name, which the proxy might resolve to a forbidden address.
     async fn send_with_proxy(self, clients: &Clients) -> Result<ServiceResponse, ServiceError> {
         let timer = sleep(clients.attempt_time());
         let url = self.url.as_str();
@@ -117,10 +122,15 @@ impl ServiceRequest<'_> {
             Ok(None) => return Err(ServiceError::timed_out()),
             Err(failure) => return Err(ServiceError { failure, is_sent: true }),
         };
-        Ok(self.read(response, clients, timer).await)
+        Ok(self.read_response(response, clients, timer).await)
     }
 
-    async fn read(&self, mut response: Response<impl ResponseBody>, clients: &Clients, time: Sleep) -> ServiceResponse {
+    async fn read_response(
+        &self,
+        mut response: Response<impl ResponseBody>,
+        clients: &Clients,
+        time: Sleep,
+    ) -> ServiceResponse {
         ServiceResponse {
             status: response.status(),
             retry_after_ms: retry_after_ms(response.headers(), clients.real_ms()),

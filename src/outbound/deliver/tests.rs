@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::hostile_target::HostileTarget;
-use super::names::{Asked, Found};
+use super::names::{Found, LookupFuture};
 use super::*;
 use xcron_core::origin::url_of;
 use xcron_core::reason::NoAnswer;
@@ -50,7 +50,7 @@ pub(super) fn made(options: &DeliverOptions) -> Result<HttpDeliver, DeliverBuild
 struct Fixed(Found);
 
 impl Lookup for Fixed {
-    fn lookup(&self, _name: &str) -> Asked {
+    fn lookup(&self, _name: &str) -> LookupFuture {
         Box::pin(std::future::ready(Ok(self.0.clone())))
     }
 }

@@ -13,18 +13,15 @@ use xcron_runtime::trust::{Trust, certificates_in};
 /// A client certificate with its chain, and its key.
 pub(super) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// Builds a TLS client configuration that trusts the machine's root certificates and the certificates in the PEM
-/// `files`. `identity` is the client certificate to present, if any.
+/// Builds a TLS client configuration that trusts the machine's root certificates and those in
+/// `extra_root_pems`. `identity` is the client certificate to present, if any.
 ///
 /// Without root certificates there is a warning and no error: http targets work, and https targets fail.
-pub(super) fn tls(
-    files: [Option<&[u8]>; 2],
+pub(super) fn client_config(
+    extra_root_pems: [Option<&[u8]>; 2],
     identity: Option<Identity>,
 ) -> Result<Arc<ClientConfig>, DeliverBuildError> {
-    let mut extra_roots = Vec::new();
-    for pem in files.into_iter().flatten() {
-        extra_roots.extend(certificates_in(pem).ok_or(DeliverBuildError::ExtraRoots(None))?);
-    }
+    let extra_roots = parse_root_certificates(extra_root_pems)?;
     let has_extra_roots = !extra_roots.is_empty();
 
     let provider = match CryptoProvider::get_default() {
@@ -38,6 +35,7 @@ pub(super) fn tls(
     let config = match Trust::new(extra_roots, provider) {
         // rustls puts every custom verifier behind `dangerous`. This one still verifies certificates.
         Ok(trust) => config.dangerous().with_custom_certificate_verifier(Arc::new(trust)),
+        // The operator configured these certificates, so a problem with them must not go unnoticed.
         Err(error) if has_extra_roots => return Err(DeliverBuildError::ExtraRoots(Some(Box::new(error)))),
         Err(error) => {
             tracing::warn!(
@@ -56,4 +54,13 @@ pub(super) fn tls(
             .map_err(DeliverBuildError::Tls)?,
     };
     Ok(Arc::new(config))
+}
+
+/// Parses the certificates in all the given PEM files. Fails if a file is invalid.
+fn parse_root_certificates(pems: [Option<&[u8]>; 2]) -> Result<Vec<CertificateDer<'static>>, DeliverBuildError> {
+    let mut certificates = Vec::new();
+    for pem in pems.into_iter().flatten() {
+        certificates.extend(certificates_in(pem).ok_or(DeliverBuildError::ExtraRoots(None))?);
+    }
+    Ok(certificates)
 }

@@ -23,6 +23,12 @@ pub(super) type Stream = TokioIo<TcpStream>;
 /// A connection, and the bytes that were read from it together with the proxy's response.
 pub(super) type Opened = (Stream, Bytes);
 
+/// The proxy's response to a CONNECT request.
+enum ConnectReply {
+    Tunnel(Opened),
+    Refused(StatusCode),
+}
+
 #[derive(Debug)]
 pub(super) struct Proxy {
     pub(super) server: ProxyServer,
@@ -40,20 +46,24 @@ impl Proxy {
     /// Asks the proxy, over the open connection `stream`, for a tunnel to `address`, and returns the tunnel.
     pub(super) async fn tunnel(&self, stream: Stream, address: SocketAddr) -> Result<Opened, Failure> {
         let broken = |error: BoxError| Failure::caused(Cause::ProxyFailed, format!("the proxy: {}", chain(&*error)));
-        let reply = self.send_connect(stream, address).await.map_err(broken)?;
+        let status = match self.send_connect(stream, address).await.map_err(broken)? {
+            ConnectReply::Tunnel(tunnel) => return Ok(tunnel),
+            ConnectReply::Refused(status) => status,
+        };
 
-        reply.map_err(|status| {
-            let cause = match status.as_u16() {
-                401 | 407 => Cause::ProxyCredentials,
-                400..=499 => Cause::ProxyDenied,
-                _ => Cause::ProxyFailed,
-            };
-            Failure::caused(cause, format!("the proxy responded to CONNECT with {status}"))
-        })
+        let cause = match status.as_u16() {
+            401 | 407 => Cause::ProxyCredentials,
+            400..=499 => Cause::ProxyDenied,
+            _ => Cause::ProxyFailed,
+        };
+        Err(Failure::caused(
+            cause,
+            format!("the proxy responded to CONNECT with {status}"),
+        ))
     }
 
-    /// Sends CONNECT to the proxy. Returns the tunnel, or the status with which the proxy refused it.
-    async fn send_connect(&self, stream: Stream, address: SocketAddr) -> Result<Result<Opened, StatusCode>, BoxError> {
+    /// Sends a CONNECT request for `address` on `stream`, an open connection to the proxy, and waits for the reply.
+    async fn send_connect(&self, stream: Stream, address: SocketAddr) -> Result<ConnectReply, BoxError> {
         let authority = address.to_string();
         let mut request = Request::connect(&authority)
             .header(HOST, &authority)
@@ -71,14 +81,17 @@ impl Proxy {
         let open_tunnel = async {
             let response = sender.send_request(request).await?;
             if !response.status().is_success() {
-                return Ok(Err(response.status()));
+                return Ok(ConnectReply::Refused(response.status()));
             }
+
+            // Take the TCP stream back from hyper, with any bytes that it has read beyond the response.
             let parts = hyper::upgrade::on(response).await?.downcast::<Stream>();
             let parts = parts.map_err(|_| "the tunnel is not a TCP connection")?;
-            Ok(Ok((parts.io, parts.read_buf)))
+            Ok(ConnectReply::Tunnel((parts.io, parts.read_buf)))
         };
 
-        // hyper makes progress on the request only while its connection is polled.
+        // hyper makes progress on the request only while its connection is polled. This future never completes, so
+        // `open_tunnel` always provides the result.
         let drive_connection = async {
             // A connection error can be ignored here, because the request fails with it too.
             drop(connection.with_upgrades().await);

@@ -59,7 +59,11 @@ impl ProxyUrl {
             ("", None) => None,
             // The URL was copied from output in which xcron had replaced the credentials by `***`.
             (HIDDEN, None) => return Err(NotAProxy::Hidden),
-            (user, password) => Some(basic(&decoded(user), &decoded(password.unwrap_or_default()))),
+            (user, password) => {
+                let user = percent_decode(user);
+                let password = percent_decode(password.unwrap_or_default());
+                Some(basic(&user, &password))
+            }
         };
         Ok(Some(ProxyServer {
             host,
@@ -78,7 +82,7 @@ pub fn basic(user: &str, password: &str) -> HeaderValue {
 }
 
 /// Decodes percent-encoding with the form decoder, after escaping `+`, `&` and `=`, which are special only in forms.
-fn decoded(text: &str) -> String {
+fn percent_decode(text: &str) -> String {
     let text = text.replace('+', "%2B").replace('&', "%26").replace('=', "%3D");
     form_urlencoded::parse(text.as_bytes()).map(|(name, _)| name).collect()
 }

@@ -35,7 +35,7 @@ const LIFE_MAX: Duration = Duration::from_hours(24);
 /// it reaches the target.
 const MARGIN: Duration = Duration::from_secs(30);
 /// The error codes of RFC 6749, 5.2. No other part of a response body is logged, because it may echo the secret.
-const ERRORS: [&str; 6] = [
+const STANDARD_ERROR_CODES: [&str; 6] = [
     "invalid_request",
     "invalid_client",
     "invalid_grant",
@@ -43,7 +43,7 @@ const ERRORS: [&str; 6] = [
     "unsupported_grant_type",
     "invalid_scope",
 ];
-const OWN_PARAMETERS: [&str; 4] = ["grant_type", "scope", "client_id", "client_secret"];
+const RESERVED_PARAMETERS: [&str; 4] = ["grant_type", "scope", "client_id", "client_secret"];
 
 /// The `oauth2` table of an entry in the credentials file.
 #[derive(Deserialize)]
@@ -75,7 +75,7 @@ enum Auth {
 pub(in crate::deliver) struct Token {
     pub(in crate::deliver) header: HeaderValue,
     /// Monotonic time at which the token stops being used.
-    until: Duration,
+    usable_until: Duration,
 }
 
 type TokenResult = Result<Arc<Token>, Failure>;
@@ -92,12 +92,32 @@ pub(in crate::deliver) struct Tokens {
 #[derive(Default)]
 struct State {
     token: Option<Arc<Token>>,
-    running: Option<watch::Receiver<Option<TokenResult>>>,
+    /// Delivers the result of the token request that is in progress.
+    pending_result: Option<watch::Receiver<Option<TokenResult>>>,
     /// No token request begins before this monotonic time. Otherwise a callback target that rejects every token would
     /// make this node flood the token endpoint.
     next_request_at: Duration,
-    /// The number of consecutive failed token requests, and the latest failure.
-    failed: Option<(u32, Failure)>,
+    consecutive_failures: u32,
+    /// The failure of the latest token request, or `None` if it succeeded.
+    last_failure: Option<Failure>,
+}
+
+impl State {
+    /// Caches a new token. The next request may start after a minimum interval from `requested_at`.
+    fn record_success(&mut self, token: Arc<Token>, requested_at: Duration) {
+        self.token = Some(token);
+        self.next_request_at = requested_at + Duration::from_millis(OAUTH_PAUSE_MS);
+        self.consecutive_failures = 0;
+        self.last_failure = None;
+    }
+
+    /// Discards the cached token after a failed request, and delays the next request by an exponential backoff.
+    fn record_failure(&mut self, failure: Failure, retry_after_ms: Option<u64>, now: Duration) {
+        self.token = None;
+        self.next_request_at = now + backoff(self.consecutive_failures, retry_after_ms);
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+        self.last_failure = Some(failure);
+    }
 }
 
 impl fmt::Debug for Tokens {
@@ -111,7 +131,10 @@ impl Tokens {
     pub(super) fn new(grant: &Grant, clients: Clients) -> Result<Arc<Self>, String> {
         let url = safe_token_url(&grant.token_url)
             .ok_or("`token_url` must be an https URL without user and password; http is allowed only for localhost")?;
-        if let Some(name) = OWN_PARAMETERS.iter().find(|name| grant.parameters.contains_key(**name)) {
+        if let Some(name) = RESERVED_PARAMETERS
+            .iter()
+            .find(|name| grant.parameters.contains_key(**name))
+        {
             return Err(format!("`parameters` must not contain `{name}`: xcron sets it"));
         }
 
@@ -130,6 +153,7 @@ impl Tokens {
         // The client's id and secret go either in a header or in the form (RFC 6749, 2.3.1).
         match grant.auth {
             Auth::Basic => {
+                // Unlike plain Basic authentication, OAuth requires both values to be form-encoded first.
                 let encoded = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
                 let credentials = basic(&encoded(&grant.client_id), &encoded(&grant.client_secret));
                 headers.insert(AUTHORIZATION, credentials);
@@ -152,39 +176,47 @@ impl Tokens {
     /// Returns a valid token, fetching one if necessary. If the caller is cancelled, the fetch continues for other
     /// waiters.
     pub(in crate::deliver) async fn token(self: &Arc<Self>) -> TokenResult {
-        let mut request = {
+        let mut pending_result = {
             let now = self.clients.now();
             let mut state = self.state.lock();
             if let Some(token) = &state.token
-                && now < token.until
+                && now < token.usable_until
             {
                 return Ok(token.clone());
             }
 
             // If the backoff before the next token request is long, return the last failure now. Waiting would end in a
             // timeout that hides the real cause.
-            let pause = state.next_request_at.saturating_sub(now);
-            if let Some((_, failure)) = &state.failed
-                && pause > self.clients.attempt_time() / 2
+            let delay = state.next_request_at.saturating_sub(now);
+            if let Some(failure) = &state.last_failure
+                && delay > self.clients.attempt_time() / 2
             {
                 return Err(failure.clone());
             }
 
-            // Share the token request that is in progress, unless its Tokio task has panicked and so will never give a
-            // result.
-            let request = match state.running.take() {
-                Some(running) if running.has_changed().is_ok() => running,
-                _ => self.spawn_request(pause),
-            };
-            state.running = Some(request.clone());
-            request
+            self.join_or_spawn_request(&mut state, delay)
         };
 
-        let result = match request.wait_for(Option::is_some).await {
+        let result = match pending_result.wait_for(Option::is_some).await {
             Ok(result) => result.clone(),
-            Err(_) => None,
+            Err(_sender_dropped) => None,
         };
         result.unwrap_or_else(|| Err(Failure::caused(Cause::TokenFailed, "the token request was cancelled")))
+    }
+
+    /// Returns a channel for the result of the token request in progress. If there is none, starts one after `delay`.
+    fn join_or_spawn_request(
+        self: &Arc<Self>,
+        state: &mut State,
+        delay: Duration,
+    ) -> watch::Receiver<Option<TokenResult>> {
+        // `has_changed` fails if the sender is gone, which means that the request's Tokio task has panicked.
+        let receiver = match state.pending_result.take() {
+            Some(receiver) if receiver.has_changed().is_ok() => receiver,
+            _ => self.spawn_request(delay),
+        };
+        state.pending_result = Some(receiver.clone());
+        receiver
     }
 
     /// The last token that was fetched, even if it has expired.
@@ -197,32 +229,24 @@ impl Tokens {
         self.state.lock().token.take_if(|token| Arc::ptr_eq(token, refused));
     }
 
-    /// Requests a token in the background after `pause`, and returns the channel that will have the result.
-    fn spawn_request(self: &Arc<Self>, pause: Duration) -> watch::Receiver<Option<TokenResult>> {
+    /// Requests a token in the background after `delay`, and caches the result. The returned channel holds `None` until
+    /// the request ends.
+    fn spawn_request(self: &Arc<Self>, delay: Duration) -> watch::Receiver<Option<TokenResult>> {
         let (sender, receiver) = watch::channel(None);
         let tokens = self.clone();
 
         tokio::spawn(async move {
-            sleep(pause).await;
-            let began = tokens.clients.now();
+            sleep(delay).await;
+            let requested_at = tokens.clients.now();
             let response = tokens.send_request().await;
             let retry_after_ms = response.as_ref().ok().and_then(|response| response.retry_after_ms);
-            let result = tokens.parse_token(response, began).map(Arc::new);
+            let result = tokens.parse_token(response, requested_at).map(Arc::new);
 
             let mut state = tokens.state.lock();
-            state.running = None;
+            state.pending_result = None;
             match &result {
-                Ok(token) => {
-                    state.token = Some(token.clone());
-                    state.next_request_at = began + Duration::from_millis(OAUTH_PAUSE_MS);
-                    state.failed = None;
-                }
-                Err(failure) => {
-                    let earlier_failures = state.failed.as_ref().map_or(0, |(count, _)| *count);
-                    state.token = None;
-                    state.next_request_at = tokens.clients.now() + backoff(earlier_failures, retry_after_ms);
-                    state.failed = Some((earlier_failures.saturating_add(1), failure.clone()));
-                }
+                Ok(token) => state.record_success(token.clone(), requested_at),
+                Err(failure) => state.record_failure(failure.clone(), retry_after_ms, tokens.clients.now()),
             }
             sender.send_replace(Some(result));
         });
@@ -237,11 +261,11 @@ impl Tokens {
         let response = response
             .inspect_err(|_| self.clients.look_up_again_soon(self.url.as_str()))
             .map_err(|failure| failure.at(&endpoint, Cause::TokenFailed))?;
-        let parsed = token_in(response.status, &response.body.bytes);
+        let parsed = parse_token_response(response.status, &response.body.bytes);
         let (header, life) =
             parsed.map_err(|(cause, problem)| Failure::caused(cause, format!("{endpoint} {problem}")))?;
-        let until = began + life.saturating_sub(MARGIN.min(life / 2));
-        Ok(Token { header, until })
+        let usable_until = began + life.saturating_sub(MARGIN.min(life / 2));
+        Ok(Token { header, usable_until })
     }
 
     /// Posts the token request. Fails if the endpoint's address is blocked, or a successful response is too large.
@@ -258,7 +282,9 @@ impl Tokens {
         };
         let response = request.send(&self.clients).await.map_err(|error| error.failure)?;
 
-        if response.status.is_success() && response.body.read_result == Err(BodyFault::TooLarge) {
+        // An oversized error response is still useful, because its status explains the failure.
+        let is_truncated = response.body.read_result == Err(BodyFault::TooLarge);
+        if response.status.is_success() && is_truncated {
             return Err(Failure::new(
                 NoAnswer::BadAnswer,
                 format!("response is larger than {OAUTH_ANSWER_BYTES_MAX} bytes"),
@@ -277,22 +303,14 @@ fn backoff(failures: u32, asked_ms: Option<u64>) -> Duration {
     Duration::from_millis(own_ms.max(asked_ms.unwrap_or(0).min(OAUTH_RETRY_AFTER_MS_MAX)))
 }
 
-/// Parses a token response (RFC 6749, 5.1) into an `Authorization` value and a lifetime. The error describes what the
-/// endpoint returned instead.
-fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), (Cause, String)> {
+/// Parses a token response (RFC 6749, 5.1) into an `Authorization` value and a lifetime. The error has the failure's
+/// cause, and a text such as "returned 401 Unauthorized", which the caller prefixes with the endpoint's name.
+fn parse_token_response(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), (Cause, String)> {
+    // A body that is not JSON becomes `null`, in which every field is missing.
     let json: Value = serde_json::from_str(&String::from_utf8_lossy(body)).unwrap_or_default();
 
     if !status.is_success() {
-        let cause = match status.as_u16() {
-            400 | 401 | 403 => Cause::TokenRefused,
-            _ => Cause::TokenFailed,
-        };
-        // Quote only a standard error code, because other text may echo the secret.
-        let description = match ERRORS.iter().find(|code| json["error"] == **code) {
-            Some(code) => format!("returned {status}: {code}"),
-            None => format!("returned {status}"),
-        };
-        return Err((cause, description));
+        return Err(describe_error_response(status, &json));
     }
 
     let unusable = |content: &str| (Cause::TokenFailed, format!("returned {content}"));
@@ -300,7 +318,7 @@ fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), 
         return Err(unusable("no JSON with an `access_token` that is valid in a header"));
     };
 
-    // Apigee sends `BearerToken` as the type.
+    // The Apigee API gateway sends the non-standard type `BearerToken`.
     if let Some(kind) = json["token_type"].as_str()
         && !kind.eq_ignore_ascii_case("bearer")
         && !kind.eq_ignore_ascii_case("BearerToken")
@@ -309,6 +327,21 @@ fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), 
     }
 
     Ok((header, lifetime(&json["expires_in"]).unwrap_or(DEFAULT_LIFETIME)))
+}
+
+/// Returns the cause and the description of a token endpoint's error response (RFC 6749, 5.2).
+fn describe_error_response(status: StatusCode, json: &Value) -> (Cause, String) {
+    let cause = match status.as_u16() {
+        400 | 401 | 403 => Cause::TokenRefused,
+        _ => Cause::TokenFailed,
+    };
+
+    // Quote only a standard error code, because other text may echo the client's secret.
+    let description = match STANDARD_ERROR_CODES.iter().find(|code| json["error"] == **code) {
+        Some(code) => format!("returned {status}: {code}"),
+        None => format!("returned {status}"),
+    };
+    (cause, description)
 }
 
 fn bearer_header(token: &str) -> Option<HeaderValue> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use crate::deliver::names::{Asked, Found, Lookup, LookupError};
+use crate::deliver::names::{Found, Lookup, LookupError, LookupFuture};
 use xcron_runtime::blocking;
 use xcron_types::limits::NAME_FRESH_MS_MIN;
 
@@ -31,9 +31,9 @@ impl Default for Getaddrinfo {
 }
 
 impl Lookup for Getaddrinfo {
-    fn lookup(&self, name: &str) -> Asked {
+    fn lookup(&self, name: &str) -> LookupFuture {
         let name = name.to_owned();
-        self.call(move || {
+        self.run_blocking(move || {
             let addresses = (name.as_str(), 0).to_socket_addrs()?;
             Ok(addresses.map(|address| address.ip()).collect())
         })
@@ -42,7 +42,7 @@ impl Lookup for Getaddrinfo {
 
 impl Getaddrinfo {
     /// Runs the blocking lookup `resolve` on another thread, once fewer than [`CALLS_MAX`] lookups are running.
-    fn call(&self, resolve: impl FnOnce() -> io::Result<Vec<IpAddr>> + Send + 'static) -> Asked {
+    fn run_blocking(&self, resolve: impl FnOnce() -> io::Result<Vec<IpAddr>> + Send + 'static) -> LookupFuture {
         let calls = self.calls.clone();
         Box::pin(async move {
             let permit = calls.acquire_owned().await.expect("the semaphore is never closed");
@@ -59,8 +59,8 @@ impl Getaddrinfo {
                     // The C library reports no time to live, and the system has its own cache.
                     ttl: Duration::from_millis(NAME_FRESH_MS_MIN),
                 }),
-                // Rust gives an unknown name and a failed name server the same error kind, so no error proves that the
-                // name is gone.
+                // Rust gives an unknown name and a failed name server the same error kind, so report every error as a
+                // temporary failure.
                 Err(error) => Err(LookupError::Failed(error.to_string())),
             }
         })
@@ -81,7 +81,9 @@ mod tests {
 
     #[tokio::test]
     async fn an_error_does_not_invalidate_known_addresses() {
-        let result = Getaddrinfo::default().call(|| Err(io::Error::other("offline"))).await;
+        let result = Getaddrinfo::default()
+            .run_blocking(|| Err(io::Error::other("offline")))
+            .await;
         assert!(!result.expect_err("the call fails").is_final());
     }
 
@@ -89,7 +91,7 @@ mod tests {
     async fn an_abandoned_call_counts_until_it_returns() {
         let resolver = Getaddrinfo::default();
         let (release, released) = mpsc::channel::<Vec<IpAddr>>();
-        let call = resolver.call(move || released.recv().map_err(io::Error::other));
+        let call = resolver.run_blocking(move || released.recv().map_err(io::Error::other));
 
         assert!(tokio::time::timeout(Duration::ZERO, call).await.is_err());
         assert_eq!(resolver.calls.available_permits(), CALLS_MAX - 1);

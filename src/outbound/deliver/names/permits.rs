@@ -44,6 +44,10 @@ impl NamespaceLookups {
         self.running.len()
     }
 
+    fn oldest_waiting_id(&self) -> Option<u64> {
+        self.waiting.keys().next().copied()
+    }
+
     /// Whether fairness lets a waiting lookup take one of this namespace's permits. A difference of one permit between
     /// namespaces counts as fair, because that permit would otherwise move back and forth.
     fn should_yield_permit(&self, fewest_held_by_waiter: usize, most_held: usize) -> bool {
@@ -59,7 +63,8 @@ impl NamespaceLookups {
 struct Ticket<'a> {
     permits: &'a Permits,
     namespace: Arc<str>,
-    number: u64,
+    /// Identifies the lookup. Ids increase in order of arrival.
+    lookup_id: u64,
 }
 
 impl Permits {
@@ -71,26 +76,19 @@ impl Permits {
         }))
     }
 
-    /// Waits for a permit and runs a DNS lookup. Returns `None` if the lookup was slow and another one preempted it.
+    /// Waits for a permit and runs a DNS lookup. Returns `None` if the lookup was slow, and was cancelled to give its
+    /// permit to another one.
     pub(super) async fn run<T>(&self, namespace: Arc<str>, lookup: impl Future<Output = T>) -> Option<T> {
-        // The first notification grants the permit, and a second takes it away.
         let signal = Arc::new(Notify::new());
 
         // Dropping the ticket leaves the queue, or releases the permit.
         let ticket = self.ticket(namespace);
-        ticket.update_and_redistribute(|lookups| lookups.waiting.insert(ticket.number, signal.clone()));
-        signal.notified().await;
-
-        let preempted = async {
-            sleep(PREEMPTIBLE_AFTER).await;
-            ticket.update_and_redistribute(|lookups| lookups.slow.insert(ticket.number, signal.clone()));
-            signal.notified().await;
-        };
+        ticket.wait_for_permit(&signal).await;
 
         tokio::select! {
             biased;
             result = lookup => Some(result),
-            () = preempted => None,
+            () = ticket.wait_until_preempted(&signal) => None,
         }
     }
 
@@ -100,7 +98,7 @@ impl Permits {
         Ticket {
             permits: self,
             namespace,
-            number: state.next,
+            lookup_id: state.next,
         }
     }
 
@@ -113,6 +111,19 @@ impl Permits {
 }
 
 impl Ticket<'_> {
+    /// Joins the namespace's queue, and waits until `signal` announces that this lookup has a permit.
+    async fn wait_for_permit(&self, signal: &Arc<Notify>) {
+        self.update_and_redistribute(|lookups| lookups.waiting.insert(self.lookup_id, signal.clone()));
+        signal.notified().await;
+    }
+
+    /// Marks this lookup as slow after a delay, and then waits until `signal` announces that it has lost its permit.
+    async fn wait_until_preempted(&self, signal: &Arc<Notify>) {
+        sleep(PREEMPTIBLE_AFTER).await;
+        self.update_and_redistribute(|lookups| lookups.slow.insert(self.lookup_id, signal.clone()));
+        signal.notified().await;
+    }
+
     /// Applies `change` to the lookups of the ticket's namespace, and then redistributes the permits.
     fn update_and_redistribute<T>(&self, change: impl FnOnce(&mut NamespaceLookups) -> T) {
         let state = &mut *self.permits.0.lock();
@@ -130,9 +141,9 @@ impl Ticket<'_> {
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         self.update_and_redistribute(|lookups| {
-            lookups.waiting.remove(&self.number);
-            lookups.slow.remove(&self.number);
-            lookups.running.remove(&self.number)
+            lookups.waiting.remove(&self.lookup_id);
+            lookups.slow.remove(&self.lookup_id);
+            lookups.running.remove(&self.lookup_id)
         });
     }
 }
@@ -145,45 +156,43 @@ impl State {
         }
 
         // Choose the namespace that holds the fewest permits. The oldest lookup breaks a tie.
-        let waiting = self
+        let with_waiters = self
             .namespaces
             .values_mut()
             .filter(|lookups| !lookups.waiting.is_empty());
-        let neediest = waiting.min_by_key(|lookups| (lookups.permits_held(), lookups.waiting.keys().next().copied()));
-        let Some(lookups) = neediest else { return false };
+        let chosen = with_waiters.min_by_key(|lookups| (lookups.permits_held(), lookups.oldest_waiting_id()));
+        let Some(lookups) = chosen else { return false };
 
-        let (number, signal) = lookups.waiting.pop_first().expect("it has a waiting lookup");
-        lookups.running.insert(number);
+        let (lookup_id, signal) = lookups.waiting.pop_first().expect("it has a waiting lookup");
+        lookups.running.insert(lookup_id);
         self.free -= 1;
         signal.notify_one();
         true
     }
 
-    /// Frees a permit for a waiting DNS lookup, by cancelling the oldest slow lookup of one of the namespaces that hold
-    /// the most permits. Returns whether a lookup was cancelled.
+    /// Frees a permit for a waiting DNS lookup by cancelling a slow one. Returns whether a lookup was cancelled.
     fn preempt_one(&mut self) -> bool {
-        let with_waiters = self.namespaces.values().filter(|lookups| !lookups.waiting.is_empty());
-        let Some(fewest_held_by_waiter) = with_waiters.map(NamespaceLookups::permits_held).min() else {
-            return false;
-        };
-        let most_held = self
-            .namespaces
-            .values()
-            .map(NamespaceLookups::permits_held)
-            .max()
-            .unwrap_or(0);
-
-        let candidates = self.namespaces.values_mut().filter(|lookups| {
-            !lookups.slow.is_empty() && lookups.should_yield_permit(fewest_held_by_waiter, most_held)
-        });
-        let Some(victim) = candidates.max_by_key(|lookups| lookups.permits_held()) else {
+        let Some(victim) = self.namespace_to_preempt() else {
             return false;
         };
 
-        let (number, cancel_signal) = victim.slow.pop_first().expect("it has a slow lookup");
-        victim.running.remove(&number);
+        let (oldest_slow_id, cancel_signal) = victim.slow.pop_first().expect("it has a slow lookup");
+        victim.running.remove(&oldest_slow_id);
         self.free += 1;
         cancel_signal.notify_one();
         true
+    }
+
+    /// Chooses the namespace that must give up a permit. Among those that have a slow lookup and can fairly
+    /// lose it, this is the one with the most permits. Returns `None` if there is none, or if no lookup is waiting.
+    fn namespace_to_preempt(&mut self) -> Option<&mut NamespaceLookups> {
+        let with_waiters = self.namespaces.values().filter(|lookups| !lookups.waiting.is_empty());
+        let fewest_held_by_waiter = with_waiters.map(NamespaceLookups::permits_held).min()?;
+        let most_held = self.namespaces.values().map(NamespaceLookups::permits_held).max()?;
+
+        self.namespaces
+            .values_mut()
+            .filter(|lookups| !lookups.slow.is_empty() && lookups.should_yield_permit(fewest_held_by_waiter, most_held))
+            .max_by_key(|lookups| lookups.permits_held())
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::OnceCell;
 
 use self::conf::{Conf, Environment};
 use self::servers::Servers;
-use crate::deliver::names::{Asked, Found, Lookup, LookupError};
+use crate::deliver::names::{Found, Lookup, LookupError, LookupFuture};
 use xcron_runtime::blocking;
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::{NAME_FILES_CHECK_MS, NAME_FRESH_MS_MIN};
@@ -111,7 +111,7 @@ impl Lookup for SystemLookup {
         current.version
     }
 
-    fn lookup(&self, name: &str) -> Asked {
+    fn lookup(&self, name: &str) -> LookupFuture {
         let (resolver, sources) = (self.current.lock().resolver.clone(), self.sources.clone());
         let name = name.to_owned();
         Box::pin(async move {
@@ -197,7 +197,7 @@ impl Resolver {
             servers.push((Ipv4Addr::LOCALHOST, port).into());
         }
         Self {
-            hosts: conf::hosts(hosts_file),
+            hosts: conf::parse_hosts(hosts_file),
             servers: Servers::new(servers, &conf),
             conf,
         }

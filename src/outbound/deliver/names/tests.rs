@@ -67,7 +67,7 @@ impl Lookup for Servers {
         self.version.load(Ordering::SeqCst)
     }
 
-    fn lookup(&self, name: &str) -> Asked {
+    fn lookup(&self, name: &str) -> LookupFuture {
         self.asked.lock().push(name.to_owned());
         let set = || self.answers.lock().pop_front();
         let answer = if name.starts_with("dead") { None } else { set() };

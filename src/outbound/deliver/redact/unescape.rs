@@ -3,7 +3,7 @@
 
 /// The longest escape: a surrogate pair.
 const ESCAPE_BYTES_MAX: usize = 12;
-const NAMED: [(&str, char); 10] = [
+const NAMED_ENTITIES: [(&str, char); 10] = [
     ("amp", '&'),
     ("lt", '<'),
     ("gt", '>'),
@@ -16,94 +16,153 @@ const NAMED: [(&str, char); 10] = [
     ("lowbar", '_'),
 ];
 
-/// Decodes URL (`%2F`), JSON (`\u002F`, `\/`) and HTML (`&#47;`) escapes, even nested ones, so that a secret can be
-/// found however it was escaped. Returns the decoded bytes, and the offset in `text` that each came from.
-///
-/// For example, `a%252Fb` becomes `a/b` with the offsets `[0, 1, 6]`.
-pub(super) fn unescaped(text: &[u8]) -> (Vec<u8>, Vec<usize>) {
-    let mut plain = Vec::with_capacity(text.len());
-    let mut offsets = Vec::with_capacity(text.len());
+/// Bytes derived from a source text, each with the position in that text that it came from.
+#[derive(Default)]
+pub(super) struct MappedText {
+    pub(super) bytes: Vec<u8>,
+    /// For each of the `bytes`, its offset in the source text.
+    pub(super) source_offsets: Vec<usize>,
+}
 
-    for (offset, byte) in text.iter().enumerate() {
-        plain.push(*byte);
-        offsets.push(offset);
-
-        // Decoding one escape may complete another. All decoded bytes get the offset of the escape's first byte.
-        while let Some((length, decoded)) = last_escape(&plain) {
-            let start = plain.len() - length;
-            plain.splice(start.., decoded);
-            offsets.truncate(start + 1);
-            offsets.resize(plain.len(), offsets[start]);
+impl MappedText {
+    /// Copies `text` unchanged.
+    pub(super) fn verbatim(text: &[u8]) -> Self {
+        Self {
+            bytes: text.to_vec(),
+            source_offsets: (0..text.len()).collect(),
         }
     }
 
-    // Drop the remaining backslashes, as in JSON's `\/`, and turn `+` into the space that it means in a form.
-    normalise_backslashes_and_plus(plain, offsets)
+    fn with_capacity(capacity: usize) -> Self {
+        Self {
+            bytes: Vec::with_capacity(capacity),
+            source_offsets: Vec::with_capacity(capacity),
+        }
+    }
+
+    fn push(&mut self, byte: u8, source_offset: usize) {
+        self.bytes.push(byte);
+        self.source_offsets.push(source_offset);
+    }
+
+    /// Replaces the `escape` at the end of the text by its decoded bytes. They all get the offset of its first byte.
+    fn replace_trailing_escape(&mut self, escape: Escape) {
+        let start = self.bytes.len() - escape.length;
+        let source_offset = self.source_offsets[start];
+
+        self.bytes.splice(start.., escape.decoded);
+        self.source_offsets.truncate(start + 1);
+        self.source_offsets.resize(self.bytes.len(), source_offset);
+    }
+}
+
+/// An escape sequence, such as `%2F`.
+struct Escape {
+    /// The number of bytes that the sequence takes in the text.
+    length: usize,
+    decoded: Vec<u8>,
+}
+
+impl Escape {
+    /// An escape that stands for one byte. Returns `None` if a digit is not hexadecimal.
+    fn of_byte(length: usize, hex_digits: [u8; 2]) -> Option<Self> {
+        let byte = u8::try_from(parse_number(&hex_digits, 16)?).ok()?;
+        Some(Self {
+            length,
+            decoded: vec![byte],
+        })
+    }
+
+    /// An escape that stands for one character. Returns `None` if `code_point` is not a character.
+    fn of_character(length: usize, code_point: u32) -> Option<Self> {
+        let decoded = char::from_u32(code_point)?.to_string().into_bytes();
+        Some(Self { length, decoded })
+    }
+}
+
+/// Decodes URL (`%2F`), JSON (`\u002F`, `\/`) and HTML (`&#47;`) escapes, even nested ones, so that a secret can be
+/// found however it was escaped.
+///
+/// For example, `a%252Fb` becomes `a/b` with the source offsets `[0, 1, 6]`.
+pub(super) fn unescaped(text: &[u8]) -> MappedText {
+    let mut decoded = MappedText::with_capacity(text.len());
+
+    for (offset, byte) in text.iter().enumerate() {
+        decoded.push(*byte, offset);
+
+        // Decoding one escape may complete another, so repeat.
+        while let Some(escape) = trailing_escape(&decoded.bytes) {
+            decoded.replace_trailing_escape(escape);
+        }
+    }
+
+    normalise_backslashes_and_plus(decoded)
 }
 
 /// Drops backslashes and replaces `+` by a space, so that JSON's `a\/b` matches `a/b`, and a form's `a+b` matches
 /// `a b`.
-///
-/// `offsets` has each byte's position in the original, escaped text. A byte after backslashes takes the position of the
-/// first of them, so that they are redacted with it.
-fn normalise_backslashes_and_plus(bytes: Vec<u8>, offsets: Vec<usize>) -> (Vec<u8>, Vec<usize>) {
-    let mut kept_bytes = Vec::new();
-    let mut kept_offsets = Vec::new();
-    let mut first_backslash = None;
+fn normalise_backslashes_and_plus(text: MappedText) -> MappedText {
+    let mut normalised = MappedText::default();
+    let mut first_backslash_offset = None;
 
-    for (byte, offset) in bytes.into_iter().zip(offsets) {
+    for (byte, offset) in text.bytes.into_iter().zip(text.source_offsets) {
         if byte == b'\\' {
-            first_backslash.get_or_insert(offset);
+            first_backslash_offset.get_or_insert(offset);
         } else {
-            kept_bytes.push(if byte == b'+' { b' ' } else { byte });
-            kept_offsets.push(first_backslash.take().unwrap_or(offset));
+            // A byte after backslashes takes the offset of the first one, so that they are redacted together with it.
+            let source_offset = first_backslash_offset.take().unwrap_or(offset);
+            normalised.push(if byte == b'+' { b' ' } else { byte }, source_offset);
         }
     }
 
-    (kept_bytes, kept_offsets)
+    normalised
 }
 
-/// If `text` ends with an escape sequence, returns its length and decoded bytes.
-fn last_escape(text: &[u8]) -> Option<(usize, Vec<u8>)> {
-    // Reads the hexadecimal digits between two distances from the end of the text.
-    let hex_from_end = |from: usize, to: usize| parse_number(&text[text.len() - from..text.len() - to], 16);
-    let escaped_byte = || u8::try_from(hex_from_end(2, 0)?).ok();
-
-    let (length, code_point) = match text {
-        // `%2F` and `\x2F` stand for one byte, and the other escapes for one character.
-        [.., b'%', _, _] if escaped_byte().is_some() => return Some((3, vec![escaped_byte()?])),
-        [.., b'\\', b'x', _, _] => return Some((4, vec![escaped_byte()?])),
-        [.., b';'] => last_html_entity(text)?,
-        [.., b'\\', b'u', _, _, _, _, b'\\', b'u', _, _, _, _] => {
-            // A UTF-16 surrogate pair, such as `\ud83d\ude00`. Each half carries ten bits of the character. The first
-            // half needs no range check: the caller has already decoded every `\uXXXX` that is not a surrogate.
-            let high_surrogate = hex_from_end(10, 6)? & 0x3ff;
-            let low_surrogate = hex_from_end(4, 0)? & 0x3ff;
-            (12, 0x1_0000 + (high_surrogate << 10) + low_surrogate)
+/// Decodes the escape sequence at the end of `text`, if there is one.
+fn trailing_escape(text: &[u8]) -> Option<Escape> {
+    match *text {
+        [.., b'%', d1, d2] if d1.is_ascii_hexdigit() && d2.is_ascii_hexdigit() => {
+            Escape::of_byte("%2F".len(), [d1, d2])
         }
-        [.., b'\\', b'u', _, _, _, _] => (6, hex_from_end(4, 0)?),
-        _ => return None,
-    };
-
-    let character = char::from_u32(code_point)?;
-    Some((length, character.to_string().into_bytes()))
+        [.., b'\\', b'x', d1, d2] => Escape::of_byte(r"\x2F".len(), [d1, d2]),
+        [.., b';'] => trailing_html_entity(text),
+        // Two adjacent `\u` escapes are taken as a UTF-16 surrogate pair. If the first were an ordinary character, it
+        // would already have been decoded.
+        [.., b'\\', b'u', h1, h2, h3, h4, b'\\', b'u', l1, l2, l3, l4] => {
+            let high = parse_number(&[h1, h2, h3, h4], 16)?;
+            let low = parse_number(&[l1, l2, l3, l4], 16)?;
+            Escape::of_character(r"\ud83d\ude00".len(), combine_surrogates(high, low))
+        }
+        [.., b'\\', b'u', d1, d2, d3, d4] => {
+            let code_point = parse_number(&[d1, d2, d3, d4], 16)?;
+            Escape::of_character(r"\u002F".len(), code_point)
+        }
+        _ => None,
+    }
 }
 
-/// For a text that ends with `;`, returns the length and code point of the entity that ends there, such as `&#47;`.
-fn last_html_entity(text: &[u8]) -> Option<(usize, u32)> {
-    let mut backwards = text.iter().rev().take(ESCAPE_BYTES_MAX);
-    let length = 1 + backwards.position(|byte| *byte == b'&')?;
-    let content = &text[text.len() - length + 1..text.len() - 1];
+/// Returns the code point of a UTF-16 surrogate pair. Each half carries ten bits of its distance from U+10000.
+fn combine_surrogates(high: u32, low: u32) -> u32 {
+    const TEN_BITS: u32 = 0x3ff;
+    0x1_0000 + ((high & TEN_BITS) << 10) + (low & TEN_BITS)
+}
 
-    let code_point = match content {
+/// Decodes the HTML entity at the end of `text`, such as `&#47;`, `&#x2F;` or `&sol;`. `text` must end with `;`.
+fn trailing_html_entity(text: &[u8]) -> Option<Escape> {
+    let tail = &text[text.len().saturating_sub(ESCAPE_BYTES_MAX)..];
+    let ampersand = tail.iter().rposition(|byte| *byte == b'&')?;
+    let entity = &tail[ampersand..];
+    let between_delimiters = &entity[1..entity.len() - 1];
+
+    let code_point = match between_delimiters {
         [b'#', b'x' | b'X', digits @ ..] => parse_number(digits, 16)?,
         [b'#', digits @ ..] => parse_number(digits, 10)?,
         name => {
-            let (_, character) = NAMED.iter().find(|(known, _)| known.as_bytes() == name)?;
+            let (_, character) = NAMED_ENTITIES.iter().find(|(known, _)| known.as_bytes() == name)?;
             u32::from(*character)
         }
     };
-    Some((length, code_point))
+    Escape::of_character(entity.len(), code_point)
 }
 
 fn parse_number(digits: &[u8], radix: u32) -> Option<u32> {

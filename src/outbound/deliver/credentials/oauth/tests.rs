@@ -266,7 +266,7 @@ fn failures_back_off_and_obey_retry_after() {
 
 #[test]
 fn a_token_of_apigee_is_a_bearer_token() {
-    let read = super::token_in(
+    let read = super::parse_token_response(
         http::StatusCode::OK,
         br#"{"access_token":"a","token_type":"BearerToken"}"#,
     );

@@ -42,34 +42,34 @@ impl Conf {
     /// domain.
     pub(super) fn new(file: &[u8], environment: &Environment, own_domain: Option<String>) -> Self {
         let mut conf = Self {
+            // glibc's default for `ndots`.
             dots: 1,
             ..Self::default()
         };
 
-        let mut search = None;
-        for line in text(file).lines() {
-            // A keyword begins in the first column, and only whole lines are comments.
-            let Some((keyword, rest)) = line.split_once([' ', '\t']) else {
+        let mut domains_in_file = None;
+        for line in decode_text(file).lines() {
+            // A line has the form `KEYWORD ARGUMENTS`. Comments and indented lines match no keyword, and are ignored.
+            let Some((keyword, arguments)) = line.split_once([' ', '\t']) else {
                 continue;
             };
 
-            let mut words = rest.split_ascii_whitespace();
-            match (keyword, words.clone().next()) {
-                ("domain", Some(first)) => search = Some(vec![first.to_owned()]),
-                ("search", Some(_)) => search = Some(words.map(str::to_owned).collect()),
-                ("nameserver", _) => conf.servers.extend(words.next().and_then(server)),
-                ("options", _) => conf.set_options(rest),
+            let first_argument = arguments.split_ascii_whitespace().next();
+            match (keyword, first_argument) {
+                ("domain", Some(domain)) => domains_in_file = Some(vec![domain.to_owned()]),
+                ("search", Some(_)) => {
+                    domains_in_file = Some(arguments.split_ascii_whitespace().map(str::to_owned).collect());
+                }
+                ("nameserver", Some(address)) => conf.servers.extend(parse_server(address)),
+                ("options", _) => conf.set_options(arguments),
                 _ => {}
             }
         }
         conf.servers.truncate(SERVERS_MAX);
 
-        // The environment overrides the file, and the machine's own domain is the last resort.
+        // Options from the environment come last, so that they override the file's.
         conf.set_options(environment.options.as_deref().unwrap_or_default());
-        let search = environment.domains.as_deref().map(local_domains).or(search);
-        let search = search.unwrap_or_else(|| own_domain.into_iter().collect());
-        let without_dot = |domain: &String| domain.strip_prefix('.').unwrap_or(domain).to_owned();
-        conf.search = search.iter().map(without_dot).collect();
+        conf.search = search_domains(environment, domains_in_file, own_domain);
         conf
     }
 
@@ -86,7 +86,24 @@ impl Conf {
     }
 }
 
-fn server(word: &str) -> Option<(IpAddr, Option<String>)> {
+/// Chooses the DNS search domains: those in `LOCALDOMAIN`, else those in `resolv.conf`, else this machine's own domain.
+/// A leading dot is removed from each.
+fn search_domains(
+    environment: &Environment,
+    domains_in_file: Option<Vec<String>>,
+    own_domain: Option<String>,
+) -> Vec<String> {
+    let domains_in_environment = environment.domains.as_deref().map(local_domains);
+    let domains = domains_in_environment
+        .or(domains_in_file)
+        .unwrap_or_else(|| own_domain.into_iter().collect());
+
+    let without_leading_dot = |domain: &String| domain.strip_prefix('.').unwrap_or(domain).to_owned();
+    domains.iter().map(without_leading_dot).collect()
+}
+
+/// Parses a name server's address and optional interface, such as `fe80::1%eth0`.
+fn parse_server(word: &str) -> Option<(IpAddr, Option<String>)> {
     let mut parts = word.splitn(2, '%');
     Some((parts.next()?.parse().ok()?, parts.next().map(str::to_owned)))
 }
@@ -100,11 +117,13 @@ fn local_domains(variable: &str) -> Vec<String> {
     all.map(str::to_owned).collect()
 }
 
-/// The addresses of the hosts file, by name in lower case.
-pub(super) fn hosts(file: &[u8]) -> HashMap<Box<str>, Vec<IpAddr>> {
+/// Parses `/etc/hosts` into a map from lower-case host names to their addresses. Invalid lines are skipped.
+pub(super) fn parse_hosts(file: &[u8]) -> HashMap<Box<str>, Vec<IpAddr>> {
     let mut hosts: HashMap<_, Vec<_>> = HashMap::new();
-    for line in text(file).lines() {
-        let mut words = line.split('#').next().unwrap_or_default().split_ascii_whitespace();
+    for line in decode_text(file).lines() {
+        // A line has the form `ADDRESS NAME... # comment`.
+        let without_comment = line.split('#').next().unwrap_or_default();
+        let mut words = without_comment.split_ascii_whitespace();
         let Some(address) = words.next().and_then(|word| word.parse().ok()) else {
             continue;
         };
@@ -120,6 +139,6 @@ pub(super) fn hosts(file: &[u8]) -> HashMap<Box<str>, Vec<IpAddr>> {
 }
 
 /// Decodes a file as UTF-8 without its byte order mark. Invalid bytes affect only the word that contains them.
-fn text(file: &[u8]) -> std::borrow::Cow<'_, str> {
+fn decode_text(file: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file))
 }
