@@ -52,7 +52,7 @@ pub(super) fn variables<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -
 
 /// Reads a file with one `NAME=value` on each line. A file that does not exist has no variables.
 pub(super) fn read_variables(path: &Path) -> anyhow::Result<BTreeMap<String, String>> {
-    // `Comments::Lines` tolerates invalid UTF-8 in comment lines. It does not remove those lines.
+    // `Comments::Lines` only allows invalid UTF-8 in comment lines. The loop below skips those lines.
     let text = match text_file::read(path, Comments::Lines) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         text => text.with_context(|| format!("cannot read {}", path.display()))?,
@@ -65,14 +65,14 @@ pub(super) fn read_variables(path: &Path) -> anyhow::Result<BTreeMap<String, Str
         }
 
         let (name, value) =
-            variable(line).with_context(|| format!("{}: line {number} is not NAME=value", path.display()))?;
+            parse_variable(line).with_context(|| format!("{}: line {number} is not NAME=value", path.display()))?;
         variables.insert(name, value);
     }
     Ok(variables)
 }
 
 /// Parses `NAME=value`, where the value may be quoted as in a shell. `None` if the line is malformed.
-fn variable(line: &str) -> Option<(String, String)> {
+fn parse_variable(line: &str) -> Option<(String, String)> {
     let (name, value) = line.split_once('=')?;
     let value = value.trim();
 
@@ -110,7 +110,7 @@ mod tests {
     fn variables_are_read_as_they_were_written() {
         for value in ["", "a=b", r#"a $ecret "key" \$ `x` \n 'y' \"#] {
             assert_eq!(
-                variable(&variables([("A", value)])),
+                parse_variable(&variables([("A", value)])),
                 Some(("A".to_owned(), value.to_owned()))
             );
         }

@@ -31,7 +31,7 @@ static LINES: OnceLock<Lines> = OnceLock::new();
 
 /// Starts the log. An error if it was started before, or if no thread can be started.
 pub(super) fn start(log: &Log) -> anyhow::Result<()> {
-    let filter = EnvFilter::builder().parse(targets::filter(&log.filter))?;
+    let filter = EnvFilter::builder().parse(targets::translate_filter(&log.filter))?;
     let report_lost = |lines| tracing::warn!(lines, "lines of the log were lost: they could not be written");
     let lines = Lines::start(io::stderr(), report_lost).context("cannot start the log's thread")?;
     let lines = LINES.get_or_init(|| lines);
@@ -90,7 +90,7 @@ impl Write for OneLine {
 
 /// An event as a line: escaped and cut.
 fn line(event: &[u8]) -> Vec<u8> {
-    let mut line = clean(&targets::published(&String::from_utf8_lossy(event)));
+    let mut line = clean(&targets::with_published_target(&String::from_utf8_lossy(event)));
     if line.len() > LINE_BYTES_MAX {
         line.truncate(line.floor_char_boundary(LINE_BYTES_MAX));
         line.push_str("...\n");

@@ -99,14 +99,42 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// One request for a list of runs.
+struct RunQuery {
+    filter: RunFilter,
+    limit: u32,
+}
+
 impl Args {
-    /// The queries to send, in display order, each as a filter and a row limit.
-    fn queries_by_status(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> Vec<(RunFilter, u32)> {
+    /// The queries to send, in display order. By default, a few running and retrying runs precede the finished ones.
+    fn queries_by_status(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> Vec<RunQuery> {
+        let mut queries = Vec::new();
+
+        // `--until` selects runs by their end time, so it excludes the runs in progress.
+        let includes_in_progress = self.status.is_none() && self.verdict.is_none() && self.until.is_none();
+        if includes_in_progress {
+            for status in [RunStatus::Running, RunStatus::Retrying] {
+                queries.push(RunQuery {
+                    filter: self.in_progress_filter(status),
+                    limit: self.limit.min(IN_PROGRESS_SHOWN),
+                });
+            }
+        }
+
+        queries.push(RunQuery {
+            filter: self.filter_from_flags(since, until),
+            limit: self.limit,
+        });
+        queries
+    }
+
+    /// Builds the API's filter from the command's flags.
+    fn filter_from_flags(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> RunFilter {
         // `--status` takes either a run's stage, such as `running`, or the verdict of a finished run, such as `failed`.
-        // The API has a separate filter for each, so try to parse the word as both.
+        // The API has a separate field for each, so try to parse the word as both.
         let word = self.status.as_deref().unwrap_or_default();
         let parsed_verdict = api_word::<Verdict>(word).ok();
-        let requested = RunFilter {
+        RunFilter {
             status: word.parse().ok(),
             verdict: parsed_verdict.or(self.verdict),
             task: self.task.clone(),
@@ -114,18 +142,7 @@ impl Args {
             target: self.target.clone(),
             since,
             until,
-        };
-
-        let mut lists = Vec::new();
-        let includes_in_progress = self.status.is_none() && self.verdict.is_none() && self.until.is_none();
-        if includes_in_progress {
-            for status in [RunStatus::Running, RunStatus::Retrying] {
-                lists.push((self.in_progress_filter(status), self.limit.min(IN_PROGRESS_SHOWN)));
-            }
         }
-
-        lists.push((requested, self.limit));
-        lists
     }
 
     /// Selects runs in progress. `--since` is left out, because it filters by end time, and these runs have yet to end.
@@ -151,13 +168,14 @@ impl Args {
         let mut notes = Vec::new();
         let mut missing_groups = 0;
         // By default there are three queries: for running, retrying and finished runs.
-        for (filter, limit) in self.queries_by_status(since, until) {
+        for RunQuery { filter, limit } in self.queries_by_status(since, until) {
             let mut runs = self.read_runs(api, &filter, limit, &mut notes).await?;
+            // Each query asks the same groups, so adding the counts would count a group several times.
             missing_groups = missing_groups.max(runs.missing_groups);
             rows.append(&mut runs.rows);
         }
 
-        self.add_zones(api, &mut rows).await;
+        self.look_up_time_zones(api, &mut rows).await;
         self.show.table(&rows, &RUNS)?;
         for note in &notes {
             complain(note);
@@ -181,36 +199,38 @@ impl Args {
         limit: u32,
         notes: &mut Vec<String>,
     ) -> anyhow::Result<Items<Run>> {
-        // The latest time before which, according to any page, runs have been discarded.
-        let mut truncated_before = None;
-        let on_page = |page: &RunPage| truncated_before = truncated_before.max(page.truncated_before);
+        // The cluster discards old runs. A page can report the time before which that has happened, so keep the latest.
+        let mut discarded_before = None;
+        let on_page = |page: &RunPage| discarded_before = discarded_before.max(page.truncated_before);
         let mut runs = Items::read_with(api.sdk().list_runs(filter), "runs", limit, on_page).await?;
 
         if runs.has_more {
-            // Without `--status`, the command itself queries a few runs of each status, and `--limit` cannot add more.
-            let user_chose_status = self.status.is_some();
-            notes.push(match filter.status {
-                Some(status) if !user_chose_status => {
-                    format!("there may be more {status} runs: use --status {status} to see them")
-                }
-                _ => "there may be more: raise --limit to see them".to_owned(),
-            });
+            notes.push(self.how_to_see_more(filter));
         }
-
-        // Discarded runs matter only if the list reaches back to them.
-        let oldest_end = runs.rows.last().and_then(|row| row.value.ended_at);
-        if let Some(before) = truncated_before
-            && (!runs.has_more || oldest_end.is_none_or(|end| end < before))
+        if let Some(before) = discarded_before
+            && reaches_back_to(&runs, before)
         {
             let before = self.show.times(None).format(before);
             notes.push(format!("some runs that ended before {before} are no longer kept"));
         }
 
+        // Runs in progress have no end time, so order them by their due time.
         let is_in_progress = filter.status.is_some_and(|status| status != RunStatus::Finished);
         if is_in_progress {
             runs.rows.sort_by_key(|row| std::cmp::Reverse(row.value.due_at));
         }
         Ok(runs)
+    }
+
+    /// The note for a list that was cut off at its limit. It names the flag that shows the other runs of `filter`.
+    fn how_to_see_more(&self, filter: &RunFilter) -> String {
+        match filter.status {
+            // Without `--status`, only a few running and retrying runs are listed, however high `--limit` is.
+            Some(status) if self.status.is_none() => {
+                format!("there may be more {status} runs: use --status {status} to see them")
+            }
+            _ => "there may be more: raise --limit to see them".to_owned(),
+        }
     }
 
     /// `xcron runs --failed`: prints the failed runs that still need to be retried or resolved.
@@ -232,15 +252,17 @@ impl Args {
         Ok(())
     }
 
-    /// Names the tasks with runs that await another attempt. Such a run is not an open failure, although it may have
-    /// been failing all night.
+    /// Prints a note that names the tasks whose runs are still being retried. The list of failures omits such runs,
+    /// although their attempts may have been failing for hours.
     async fn note_retrying_runs(&self, api: &Api) {
         const ADVICE: &str = "see 'xcron runs --status retrying'";
 
         let request = api.lookup().list_runs(&self.in_progress_filter(RunStatus::Retrying));
         let runs = match Items::read(request, "runs", IN_PROGRESS_SHOWN).await {
             Ok(runs) if !runs.rows.is_empty() => runs,
+            // Every Raft group has responded, and none has such a run.
             Ok(runs) if runs.missing_groups == 0 => return,
+            // The request has failed, or a group that did not respond may have such runs.
             _ => {
                 complain(&format!(
                     "note: could not check for runs that are still being retried; {ADVICE}"
@@ -257,7 +279,7 @@ impl Args {
         )));
     }
 
-    async fn add_zones(&self, api: &Api, rows: &mut [Row<Run>]) {
+    async fn look_up_time_zones(&self, api: &Api, rows: &mut [Row<Run>]) {
         let mut zones = BTreeMap::new();
         for row in rows {
             let id = &row.value.task;
@@ -267,6 +289,13 @@ impl Args {
             row.zone.clone_from(&zones[id]);
         }
     }
+}
+
+/// Whether runs that ended before `time` would appear in this list, which has the newest run first. They would not if
+/// the list was cut off at its limit before it got that far back.
+fn reaches_back_to(runs: &Items<Run>, time: Timestamp) -> bool {
+    let oldest_end = runs.rows.last().and_then(|row| row.value.ended_at);
+    !runs.has_more || oldest_end.is_none_or(|end| end < time)
 }
 
 fn status(run: &Run) -> String {
@@ -311,7 +340,7 @@ mod tests {
         let args = cli.expect("valid").args;
         let [since, until] = [args.since, args.until].map(|time| time?.relative_to(Timestamp::default()).timestamp());
         let lists = args.queries_by_status(since, until).into_iter();
-        (lists.map(|(filter, limit)| format!("{} {limit}", xcron_types::query::encode(&filter)))).collect()
+        (lists.map(|RunQuery { filter, limit }| format!("{} {limit}", xcron_types::query::encode(&filter)))).collect()
     }
 
     #[test]

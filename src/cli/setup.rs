@@ -10,14 +10,16 @@ mod node;
 mod running;
 mod zone;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use crate::exit::usage;
 use crate::installed::SETTINGS;
+use crate::setup::alerting::Alerting;
 use crate::setup::files::{NewFiles, Readers};
 use crate::setup::join_file::{JoinFile, LOCATION, PEER_PORT_OFFSET, parse_host};
-use crate::setup::node::{Machine, NewNode, renew};
+use crate::setup::node::{Machine, NewNode, Services, renew};
 use crate::{complain, print};
 use xcron_backup::probe;
 use xcron_runtime::entropy::SystemEntropy;
@@ -92,8 +94,9 @@ pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
             return renew(&args.machine.directory);
         }
         if args.print_join_file {
-            let mut file = current::join_file(&args.machine.directory).await?;
-            print(&file.sealed_text()?)?;
+            let mut file = current::build_join_file(&args.machine.directory).await?;
+            file.update_checksum();
+            print(&file.to_json()?)?;
             return Ok(());
         }
 
@@ -101,8 +104,8 @@ pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// Creates a cluster on this machine: generates its keys, initialises and starts its node, and writes the join file
-/// with which the other machines follow.
+/// Creates a cluster whose first node runs on this machine. Also writes the join file, which has the keys and settings
+/// that `xcron join` needs on the other machines.
 async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
     let mut join_file = new_join_file(args)?;
     check_hosts(args)?;
@@ -110,24 +113,36 @@ async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
     alerting.add_watchdog(&mut join_file);
     let own_node = join_file.find_self(args.machine.host.as_ref())?;
 
-    // An error before `start` drops the node, which deletes the files that were written for it.
+    // If a step fails before `commit_and_start`, dropping `node` deletes the files that were written for it.
     let files = NewFiles::begin(&args.machine.directory, &args.machine.data)?;
-    let mut node = NewNode::write(&args.machine, &join_file, &own_node, files)?;
+    let mut node = NewNode::install(&args.machine, &join_file, &own_node, files)?;
     if let Some(location) = &args.backup {
         prepare_backup(location, &node, &mut join_file).await?;
     }
     node.initialise_cluster(&mut join_file, &alerting).await?;
 
-    let join_text = join_file.sealed_text()?;
+    join_file.update_checksum();
+    let join_text = join_file.to_json()?;
     let join_path = node.files.write("join.json", Readers::Operator, &join_text)?;
-    node.start(&join_file, args.backup.is_some())?;
+
+    let services = if args.backup.is_some() {
+        Services::NodeAndBackup
+    } else {
+        Services::NodeOnly
+    };
+    node.commit_and_start(&join_file, services)?;
 
     print(&format!(
         "  next: copy {} to each other machine, and run 'xcron join FILE' there.\n        \
         It has all the cluster's keys. Keep a copy in a safe place elsewhere: a restore needs it.\n",
         join_path.display()
     ))?;
+    warn_of_missing_features(args, &alerting);
+    Ok(())
+}
 
+/// Warns of each feature that a production cluster usually needs, but that the user has not configured.
+fn warn_of_missing_features(args: &SetupArgs, alerting: &Alerting) {
     if args.backup.is_none() {
         complain("warning: this cluster has no backup: see doc/backup.md");
     }
@@ -137,10 +152,10 @@ async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
             "warning: callbacks go only to public addresses, until you set fire.allow_targets in each {SETTINGS}"
         ));
     }
-    Ok(())
 }
 
-/// Generates the keys of a new cluster. Its tokens are added later, because only a running node can create them.
+/// Builds the join file of a new cluster, with fresh keys and a new certificate authority. The API tokens are added
+/// later, because only a running node can create them.
 fn new_join_file(args: &SetupArgs) -> anyhow::Result<JoinFile> {
     let authority_key = certificates::new_key()?;
     let mut file = JoinFile {
@@ -174,36 +189,40 @@ fn check_hosts(args: &SetupArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that the backup location, a directory or an S3 URL, is unused and writable. Stores the backup service's
-/// environment variables in `join_file`, which carries the cluster's keys and settings to its other machines.
+/// Checks that the backup location, a directory or an S3 URL, is unused and that the backup service can write to it.
+/// Stores the location and any S3 credentials in `join_file.backup`, the environment of that service.
 async fn prepare_backup(location: &str, node: &NewNode, join_file: &mut JoinFile) -> anyhow::Result<()> {
-    // The check creates a missing directory, which must then belong to the service's user.
+    // `check_unused` creates a missing directory, so note first whether it exists.
     let is_new = !Path::new(location).exists();
     probe::check_unused(location).await?;
 
-    // A local directory exists by now, so a location that does not resolve as a path is an S3 URL.
+    let environment = &mut join_file.backup;
     if let Ok(directory) = Path::new(location).canonicalize() {
+        // The backup service runs as the node's user, so that user must own a directory that was just created.
         if is_new {
             node.files.give_to_node(&directory)?;
         }
-        join_file
-            .backup
-            .insert(LOCATION.to_owned(), directory.display().to_string());
+        environment.insert(LOCATION.to_owned(), directory.display().to_string());
     } else {
-        // The service needs the S3 credentials of this process.
-        for (name, value) in std::env::vars_os() {
-            if let Ok(name) = name.into_string()
-                && let Ok(value) = value.into_string()
-                && (name.starts_with("AWS_") || name == "SSL_CERT_FILE")
-            {
-                join_file.backup.insert(name, value);
-            }
-        }
-        join_file.backup.insert(LOCATION.to_owned(), location.to_owned());
+        // The location is no directory, so it is an S3 URL.
+        copy_s3_variables(environment);
+        environment.insert(LOCATION.to_owned(), location.to_owned());
     }
 
     let (user, group) = node.files.owner;
-    probe::probe_as_service(&join_file.backup, user, group, node.uses_systemd)
+    probe::probe_as_service(environment, user, group, node.uses_systemd)
+}
+
+/// Copies the variables that an S3 client needs, such as its credentials, from this process to `environment`.
+fn copy_s3_variables(environment: &mut BTreeMap<String, String>) {
+    for (name, value) in std::env::vars_os() {
+        if let Ok(name) = name.into_string()
+            && let Ok(value) = value.into_string()
+            && (name.starts_with("AWS_") || name == "SSL_CERT_FILE")
+        {
+            environment.insert(name, value);
+        }
+    }
 }
 
 pub(super) fn join(args: &JoinArgs) -> anyhow::Result<ExitCode> {

@@ -10,7 +10,7 @@ use crate::print;
 use crate::task::paging::require_all_groups;
 use crate::values::{TimeFlag, on_node_clock, past_timestamp};
 use xcron_types::json::Duration;
-use xcron_types::runs::{StatsBucket, StatsQuery, VerdictCounts};
+use xcron_types::runs::{Stats, StatsBucket, StatsQuery, VerdictCounts};
 use xcron_types::text::thousands;
 
 const EXAMPLES: &str = "\
@@ -72,29 +72,36 @@ impl Args {
         let stats = &response.value;
 
         let mut buckets = rows::<StatsBucket>(&response.body, "buckets")?;
+        // The default table omits the time steps in which no run ended.
         if self.show.form() == Form::Table {
             buckets.retain(|bucket| bucket.value.counts != VerdictCounts::default());
         }
         self.show.table(&buckets, &BUCKETS)?;
 
         if self.show.is_for_people() {
-            let times = self.show.times(None);
-            let since = times.format(stats.since);
-            let until = times.format(stats.until);
-            print(&format!("from {since} to {until}, by {}:\n", stats.step))?;
-
-            // The API says "delivered", which a terminal shows as "succeeded". The other outcomes have only one name.
-            let success_word = for_people("delivered");
-            print(&format!(
-                "{} {}, {} failed, {} skipped, {} cancelled\n",
-                thousands(stats.total.delivered),
-                success_word,
-                thousands(stats.total.failed),
-                thousands(stats.total.skipped),
-                thousands(stats.total.cancelled)
-            ))?;
+            self.print_totals(stats)?;
         }
 
-        require_all_groups(stats.incomplete.len())
+        let missing_groups = stats.incomplete.len();
+        require_all_groups(missing_groups)
+    }
+
+    /// Prints the time range of `stats`, and how many runs ended with each outcome in the whole range.
+    fn print_totals(&self, stats: &Stats) -> std::io::Result<()> {
+        let times = self.show.times(None);
+        let since = times.format(stats.since);
+        let until = times.format(stats.until);
+        print(&format!("from {since} to {until}, by {}:\n", stats.step))?;
+
+        // The API says "delivered", which a terminal shows as "succeeded". The other outcomes have only one name.
+        let success_word = for_people("delivered");
+        print(&format!(
+            "{} {}, {} failed, {} skipped, {} cancelled\n",
+            thousands(stats.total.delivered),
+            success_word,
+            thousands(stats.total.failed),
+            thousands(stats.total.skipped),
+            thousands(stats.total.cancelled)
+        ))
     }
 }

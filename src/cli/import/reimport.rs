@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::import::found::{Found, Job, Setting};
-use crate::task::body::replacing;
+use crate::task::body::patch_between;
 use xcron_core::task::secret::masked;
 use xcron_types::v1::{CallbackPatch, Schedule, TaskPatch, TaskSpec};
 
@@ -156,7 +156,7 @@ impl Existing {
         }
         if self.body != *body {
             // The API takes a JSON merge patch, so compute one that turns the stored body into the new one.
-            let body_patch = replacing(stored.callback.body.as_ref(), &body.clone().into())?;
+            let body_patch = patch_between(stored.callback.body.as_ref(), &body.clone().into())?;
             patch.callback = CallbackPatch::default().with_body(body_patch).into();
         }
 

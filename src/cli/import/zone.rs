@@ -64,14 +64,21 @@ fn read_rules(path: &Path) -> io::Result<TimeZone> {
     TimeZone::tzif("local", &bytes).map_err(io::Error::other)
 }
 
-/// A zone file does not contain its name, so this tries the link's target, Debian's `/etc/timezone`, and UTC.
+/// Finds the IANA name of the zone file at `path`, whose content is `rules`.
+///
+/// A zone file does not contain its name. So this tries a few likely names, and returns the first with the same rules.
 fn name_of_file(path: &Path, rules: &TimeZone, now: Timestamp) -> Result<String, String> {
-    let target = fs::canonicalize(path).unwrap_or_default();
-    let target = target.to_string_lossy();
-    let linked = target.split_once("/zoneinfo/").map_or("", |(_, name)| name);
-    let configured = fs::read_to_string(path.with_file_name("timezone")).unwrap_or_default();
+    // The file is usually a link to a path such as `/usr/share/zoneinfo/Europe/Berlin`.
+    let link_target = fs::canonicalize(path).unwrap_or_default();
+    let link_target = link_target.to_string_lossy();
+    let name_in_link = match link_target.split_once("/zoneinfo/") {
+        Some((_, name)) => name.trim_start_matches("posix/"),
+        None => "",
+    };
+    // Debian stores the name in `/etc/timezone`, next to `/etc/localtime`.
+    let debian_name = fs::read_to_string(path.with_file_name("timezone")).unwrap_or_default();
 
-    for name in [linked.trim_start_matches("posix/"), configured.trim(), UTC] {
+    for name in [name_in_link, debian_name.trim(), UTC] {
         if has_rules(name, rules, now) {
             return Ok(name.to_owned());
         }

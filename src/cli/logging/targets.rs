@@ -37,35 +37,40 @@ const TARGETS: &[(&str, &str)] = &[
     ("wal", "storage::wal"),
 ];
 
-/// Extends the value of the setting `log.filter` so that it matches the actual module paths.
+/// Translates the log filter `setting` from the published targets that users write to the actual module paths.
 ///
-/// Users filter by stable, published names, which [`TARGETS`] maps to modules. For example, the directive
-/// `xcron::wal=debug` is kept, and `xcron_storage::wal=debug` is appended.
-pub(super) fn filter(setting: &str) -> String {
+/// The original directives are kept. For example, `xcron::wal=debug` becomes
+/// `xcron::wal=debug,xcron_storage::wal=debug`.
+pub(super) fn translate_filter(setting: &str) -> String {
     // Each directive becomes a pair such as `("wal", "=debug")`.
     let mut requested: Vec<_> = setting.split(',').filter_map(parse_directive).collect();
-    // Put more specific targets last, because the later of two directives for one target wins.
+    // Put more specific targets last. If two directives translate to the same module, the later one wins.
     requested.sort_by_key(|(target, _)| target.len());
 
     let mut directives = vec![setting.to_owned()];
     for (target, level_suffix) in requested {
-        // Directives match by prefix, so include every published target that starts with this one.
-        for (published, module) in TARGETS {
-            if published.starts_with(target) {
-                directives.push(format!("xcron_{module}{level_suffix}"));
-            }
-        }
+        push_module_directives(&mut directives, target, level_suffix);
+    }
+    directives.join(",")
+}
 
-        // The target may also lie inside a published one. The last match is the most specific.
-        for (published, module) in TARGETS.iter().rev() {
-            if let Some(submodule) = target.strip_prefix(published) {
-                directives.push(format!("xcron_{module}{submodule}{level_suffix}"));
-                break;
-            }
+/// Appends a directive for each module that `target` selects. `level_suffix` ends each directive, as `=debug` does.
+fn push_module_directives(directives: &mut Vec<String>, target: &str, level_suffix: &str) {
+    // A target selects everything below it: `fire` includes `fire::deliver`, whose code is in another crate.
+    for (published, module) in TARGETS {
+        if published.starts_with(target) {
+            directives.push(format!("xcron_{module}{level_suffix}"));
         }
     }
 
-    directives.join(",")
+    // A target may also name a submodule that `TARGETS` does not list, such as `raft::engine`. Translate it through its
+    // closest listed parent. `TARGETS` lists parents before their children, so search it backwards.
+    for (published, module) in TARGETS.iter().rev() {
+        if let Some(submodule) = target.strip_prefix(published) {
+            directives.push(format!("xcron_{module}{submodule}{level_suffix}"));
+            break;
+        }
+    }
 }
 
 /// Splits `xcron::raft=debug` into `raft` and `=debug`. Returns `None` for a directive that needs no translation.
@@ -85,30 +90,35 @@ fn parse_directive(directive: &str) -> Option<(&str, &str)> {
 
 /// Replaces the actual module path in a formatted log line, such as `xcron_cluster::raft`, with the stable target that
 /// users know, such as `xcron::raft`.
-pub(super) fn published(event: &str) -> String {
-    const IN_JSON: &str = "\"target\":\"xcron_";
-
-    // The target follows the fields in JSON, and precedes them in plain text. So search JSON from the end and plain
-    // text from the start, so that a client's text in a field is never mistaken for the target.
-    let target_start = if event.starts_with('{') {
-        event.rfind(IN_JSON).map(|at| at + IN_JSON.len() - "xcron_".len())
-    } else {
-        event.find("xcron")
-    };
-    let Some(target_start) = target_start else {
-        return event.to_owned();
+pub(super) fn with_published_target(line: &str) -> String {
+    let Some(target_start) = find_target(line) else {
+        return line.to_owned();
     };
 
-    let (before, target) = event.split_at(target_start);
-    if let Some(path) = target.strip_prefix("xcron_") {
-        // `TARGETS` lists a module before its submodules, so the last match is the most specific.
+    let (before, from_target) = line.split_at(target_start);
+    if let Some(from_module) = from_target.strip_prefix("xcron_") {
+        // `TARGETS` lists a module before its submodules, so search it backwards for the most specific match.
         for (published, module) in TARGETS.iter().rev() {
-            if let Some(after) = path.strip_prefix(module) {
+            if let Some(after) = from_module.strip_prefix(module) {
                 return format!("{before}xcron::{published}{after}");
             }
         }
     }
-    event.to_owned()
+    line.to_owned()
+}
+
+/// Returns the byte offset at which the `tracing` target starts in a formatted log line.
+///
+/// The event's fields may contain text that looks like a target. The real one comes after the fields in JSON, and
+/// before them in plain text. So JSON is searched from the end, and plain text from the start.
+fn find_target(line: &str) -> Option<usize> {
+    let is_json = line.starts_with('{');
+    if !is_json {
+        return line.find("xcron");
+    }
+
+    let key_start = line.rfind(r#""target":"xcron_"#)?;
+    Some(key_start + r#""target":""#.len())
 }
 
 #[cfg(test)]
@@ -121,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_filter_with_published_paths_selects_their_code() {
-        let filter = EnvFilter::new(filter(
+        let filter = EnvFilter::new(translate_filter(
             "warn,xcron::raft::promise=error,xcron::raft=debug,xcron::fire::deliver=debug",
         ));
         tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
@@ -142,7 +152,7 @@ mod tests {
             "xcron_cli",
             "xcron_cli::worker::run_store",
         ] {
-            let filter = EnvFilter::new(filter(&format!("warn,{target}=debug")));
+            let filter = EnvFilter::new(translate_filter(&format!("warn,{target}=debug")));
             tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
                 assert!(
                     tracing::enabled!(target: "xcron_worker::run_store", Level::DEBUG),
@@ -154,23 +164,31 @@ mod tests {
 
     #[test]
     fn the_worker_logs_under_its_released_targets() {
-        assert_eq!(published("xcron_worker: a"), "xcron::cli::worker: a");
-        assert_eq!(published("xcron_worker::runs: a"), "xcron::cli::worker::runs: a");
-        assert_eq!(published("xcron_worker::run_store: a"), "xcron::cli::worker::ledger: a");
+        assert_eq!(with_published_target("xcron_worker: a"), "xcron::cli::worker: a");
+        assert_eq!(
+            with_published_target("xcron_worker::runs: a"),
+            "xcron::cli::worker::runs: a"
+        );
+        assert_eq!(
+            with_published_target("xcron_worker::run_store: a"),
+            "xcron::cli::worker::ledger: a"
+        );
     }
 
     #[test]
     fn a_line_has_the_published_path_and_keeps_its_fields() {
         assert_eq!(
-            published("T  INFO xcron_runtime::disk: id=xcron_fire"),
+            with_published_target("T  INFO xcron_runtime::disk: id=xcron_fire"),
             "T  INFO xcron::space: id=xcron_fire"
         );
         assert_eq!(
-            published("T  INFO xcron::spans: id=xcron_fire"),
+            with_published_target("T  INFO xcron::spans: id=xcron_fire"),
             "T  INFO xcron::spans: id=xcron_fire"
         );
         assert_eq!(
-            published(r#"{"fields":{"target":"xcron_fire"},"target":"xcron_server::node::disk_monitor::trim"}"#),
+            with_published_target(
+                r#"{"fields":{"target":"xcron_fire"},"target":"xcron_server::node::disk_monitor::trim"}"#
+            ),
             r#"{"fields":{"target":"xcron_fire"},"target":"xcron::node::room::trim"}"#
         );
     }

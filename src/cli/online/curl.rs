@@ -42,6 +42,7 @@ impl Curl {
         let body = String::from_utf8_lossy(request.body());
         let mut words = vec!["curl -s".to_owned()];
 
+        // curl infers the method from the presence of a body, so only another method needs `-X`.
         let default_method = if body.is_empty() { Method::GET } else { Method::POST };
         if request.method() != default_method {
             words.push(format!("-X {}", request.method()));
@@ -56,6 +57,7 @@ impl Curl {
             words.push(format!("--cacert {}", shell_word(&file.display().to_string())));
         }
 
+        // The content type is left out, because the API does not need it for a JSON body.
         for (name, value) in request.headers() {
             if name != AUTHORIZATION && name != CONTENT_TYPE {
                 let header = format!("{name}: {}", String::from_utf8_lossy(value.as_bytes()));

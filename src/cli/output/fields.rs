@@ -9,7 +9,7 @@ use xcron_types::json::JsonMembers;
 use xcron_types::text::{escaped, escaped_json};
 
 /// Fields that hold the user's own data, which is never reformatted.
-const VERBATIM: [&str; 3] = ["labels", "callback.body", "callback.headers"];
+const USER_DATA_FIELDS: [&str; 3] = ["labels", "callback.body", "callback.headers"];
 
 /// How the fields of an object are printed.
 pub(super) struct Style<'a> {
@@ -27,7 +27,8 @@ impl Style<'_> {
         Ok(aligned(&self.flatten("", object)?))
     }
 
-    /// Lists the dotted name and the formatted value of each field in `json`, which is the value at `path`.
+    /// Flattens `json` into pairs of a dotted name and a formatted value, such as `("schedule.cron", "0 3 * * *")`.
+    /// `path` is the dotted name of `json` itself, and is empty at the top level.
     ///
     /// Omits the paths in `self.except`, and empty values unless the style shows them.
     fn flatten(&self, path: &str, json: &RawValue) -> anyhow::Result<Vec<(String, String)>> {
@@ -46,7 +47,7 @@ impl Style<'_> {
             return Ok(fields);
         }
 
-        let value = self.value(path, json)?;
+        let value = self.format_value(path, json)?;
         let is_empty = matches!(value.as_str(), "" | "null" | "[]");
         if self.shows_empty_fields || !is_empty {
             fields.push((escaped(path).into_owned(), value));
@@ -55,26 +56,32 @@ impl Style<'_> {
     }
 
     /// Formats the JSON value at `path`, which is not an object.
-    fn value(&self, path: &str, json: &RawValue) -> anyhow::Result<String> {
+    fn format_value(&self, path: &str, json: &RawValue) -> anyhow::Result<String> {
         // The user's own data, such as a callback's body, is never reformatted.
-        let is_verbatim = VERBATIM.iter().any(|start| path.starts_with(start));
+        let is_user_data = USER_DATA_FIELDS.iter().any(|start| path.starts_with(start));
+
         let is_string = json.get().starts_with('"');
         if is_string {
             let mut text: String = serde_json::from_str(json.get())?;
-            if !is_verbatim && is_timestamp(path) {
+            if !is_user_data && is_timestamp(path) {
                 text = self.times.format(text);
             }
             return Ok(escaped(&text).into_owned());
         }
 
-        // Only a style with a separator lists the items of arrays. Everything else is printed as JSON.
-        let items: Vec<&RawValue> = serde_json::from_str(json.get()).unwrap_or_default();
-        let is_nonempty_array = !items.is_empty();
-        let object_separator = match self.separator {
-            Some(separator) if is_nonempty_array && !is_verbatim => separator,
-            _ => return Ok(escaped_json(json.get())),
-        };
+        // A style with a separator prints arrays as lists. Everything else stays JSON.
+        if !is_user_data
+            && let Some(object_separator) = self.separator
+            && let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json.get())
+            && !items.is_empty()
+        {
+            return self.format_list(&items, object_separator);
+        }
+        Ok(escaped_json(json.get()))
+    }
 
+    /// Joins the items of an array with commas, or with `object_separator` if any of them is an object.
+    fn format_list(&self, items: &[&RawValue], object_separator: &str) -> anyhow::Result<String> {
         let has_objects = items.iter().any(|item| item.get().starts_with('{'));
         let separator = if has_objects { object_separator } else { ", " };
         let texts: anyhow::Result<Vec<String>> = items.iter().map(|item| self.array_item(item)).collect();

@@ -38,7 +38,7 @@ impl<T> Row<T> {
     }
 }
 
-/// The items of the array `field` in a response body.
+/// Parses each item of the array `field` in a JSON response body into a row. The row also keeps the item's raw JSON.
 pub(crate) fn rows<T: DeserializeOwned>(body: &[u8], field: &str) -> anyhow::Result<Vec<Row<T>>> {
     let JsonMembers(members) = serde_json::from_slice(body)?;
     let member = members.iter().find(|(name, _)| name == field);
@@ -123,6 +123,15 @@ impl<T> Column<T> {
         self
     }
 
+    /// The smallest width for this column, whose content needs the width `natural` without wrapping. Ids and
+    /// timestamps are never wrapped.
+    fn min_width(&self, natural: u16) -> u16 {
+        match self.content {
+            Content::Id(_) | Content::Time(_) => natural,
+            Content::Text(_) | Content::Lines(_) => WRAP_WIDTH_MIN.min(natural),
+        }
+    }
+
     fn cell(&self, value: &T, times: &Times) -> String {
         let lines = match self.content {
             Content::Id(cell) | Content::Text(cell) => vec![cell(value)],
@@ -139,8 +148,9 @@ pub(crate) fn optional(value: Option<impl ToString>) -> String {
 }
 
 impl<T> Table<T> {
-    /// Renders values that the CLI has computed itself as a table, fitted to the terminal if there is one.
+    /// Renders `values` as a table, fitted to the terminal if there is one. `is_wide` adds the columns of `-o wide`.
     pub(crate) fn render(&self, values: impl IntoIterator<Item = T>, is_wide: bool) -> String {
+        // These values do not come from a response, so their rows have no raw JSON.
         let to_row = |value| Row {
             value,
             zone: None,
@@ -160,6 +170,13 @@ impl<T> Table<T> {
     }
 }
 
+/// How much of a terminal's width a column gets.
+#[derive(Clone, Copy)]
+enum ColumnWidth {
+    Visible(u16),
+    Hidden,
+}
+
 /// The cells of a table, ready to be laid out.
 pub(super) struct Grid<T: 'static> {
     columns: Vec<&'static Column<T>>,
@@ -168,7 +185,9 @@ pub(super) struct Grid<T: 'static> {
 }
 
 impl<T> Grid<T> {
-    /// Formats the cells of the columns to show. `times` returns the timestamp formatter for a row's time zone.
+    /// Formats each cell of `rows` as text. The columns that only `-o wide` shows are left out unless `is_wide`.
+    ///
+    /// `times` returns the timestamp formatter for a row's time zone.
     pub(super) fn new(table: &Table<T>, rows: &[Row<T>], is_wide: bool, times: impl Fn(Option<&str>) -> Times) -> Self {
         let columns: Vec<_> = table
             .columns
@@ -179,12 +198,8 @@ impl<T> Grid<T> {
         let mut cells = Vec::with_capacity(rows.len());
         for row in rows {
             let row_times = times(row.zone.as_deref());
-            cells.push(
-                columns
-                    .iter()
-                    .map(|column| column.cell(&row.value, &row_times))
-                    .collect(),
-            );
+            let row_cells = columns.iter().map(|column| column.cell(&row.value, &row_times));
+            cells.push(row_cells.collect());
         }
 
         Self {
@@ -210,15 +225,15 @@ impl<T> Grid<T> {
         let mut table = comfy_table::Table::new();
         table.load_style(NOTHING).set_header(headings).add_rows(&self.cells);
 
-        let Some(widths) = self.widths(&table.column_max_content_widths(), width) else {
-            // No table fits, so print each row as a block of lines, which hides nothing.
-            return (self.records(), Vec::new());
+        let Some(widths) = self.fit_columns(&table.column_max_content_widths(), width) else {
+            // The terminal is too narrow for any table, so print each row as a block of lines, with no column hidden.
+            return (self.rows_as_blocks(), Vec::new());
         };
 
         let mut hidden = Vec::new();
         for (index, column) in table.column_iter_mut().enumerate() {
             column.set_padding((0, GAP));
-            if let Some(column_width) = widths[index] {
+            if let ColumnWidth::Visible(column_width) = widths[index] {
                 column.set_constraint(ColumnConstraint::Absolute(Width::Fixed(column_width + GAP)));
             } else {
                 column.set_constraint(ColumnConstraint::Hidden);
@@ -235,38 +250,43 @@ impl<T> Grid<T> {
         (table.trim_fmt() + "\n", hidden)
     }
 
-    /// Chooses the width of each column, with an inner `None` for a hidden one. The outer `None` means that even the
-    /// columns that cannot be hidden do not fit.
+    /// Chooses column widths that fit into `available`. Returns `None` if hiding columns cannot make the table fit.
     ///
     /// `natural_widths` has the width that each column needs without wrapping.
-    fn widths(&self, natural_widths: &[u16], available: u16) -> Option<Vec<Option<u16>>> {
+    fn fit_columns(&self, natural_widths: &[u16], available: u16) -> Option<Vec<ColumnWidth>> {
         // Start with each column as narrow as wrapping allows.
         let mut widths = Vec::new();
         for (column, &natural) in self.columns.iter().zip(natural_widths) {
-            widths.push(match column.content {
-                Content::Id(_) | Content::Time(_) => Some(natural),
-                Content::Text(_) | Content::Lines(_) => Some(WRAP_WIDTH_MIN.min(natural)),
-            });
+            widths.push(ColumnWidth::Visible(column.min_width(natural)));
         }
 
-        // Hide columns until the rest fits: minor ones first, and from right to left. The first column always stays.
-        let mut hideable: Vec<usize> = (1..widths.len()).filter(|index| self.can_hide(*index)).collect();
-        hideable.sort_by_key(|index| self.columns[*index].is_minor);
+        // Hide one column after another, until the rest fits.
+        let mut columns_to_hide = self.hiding_order().into_iter();
         let mut spare = loop {
             if let Some(spare) = Self::spare_width(&widths, available) {
                 break spare;
             }
-            widths[hideable.pop()?] = None;
+            let index = columns_to_hide.next()?;
+            widths[index] = ColumnWidth::Hidden;
         };
 
         // Give the remaining space to the wrapped columns, from left to right.
         for (width, natural) in widths.iter_mut().zip(natural_widths) {
-            let Some(width) = width else { continue };
+            let ColumnWidth::Visible(width) = width else { continue };
             let extra = spare.min(natural - *width);
             *width += extra;
             spare -= extra;
         }
         Some(widths)
+    }
+
+    /// The indexes of the columns that may be hidden, in the order in which to hide them: the minor columns from right
+    /// to left, and then the others from right to left. The first column is never hidden.
+    fn hiding_order(&self) -> Vec<usize> {
+        let mut indexes: Vec<usize> = (1..self.columns.len()).filter(|index| self.can_hide(*index)).collect();
+        indexes.sort_by_key(|index| self.columns[*index].is_minor);
+        indexes.reverse();
+        indexes
     }
 
     /// Whether a column may be hidden. `-o wide` must show every column.
@@ -277,17 +297,18 @@ impl<T> Grid<T> {
     }
 
     /// The width that the visible columns and the gaps between them leave over. `None` if they do not fit.
-    fn spare_width(widths: &[Option<u16>], available: u16) -> Option<u16> {
+    fn spare_width(widths: &[ColumnWidth], available: u16) -> Option<u16> {
         // The last column needs no gap.
         let mut spare = available.saturating_add(GAP);
-        for width in widths.iter().flatten() {
+        for width in widths {
+            let ColumnWidth::Visible(width) = width else { continue };
             spare = spare.checked_sub(width.saturating_add(GAP))?;
         }
         Some(spare)
     }
 
     /// Renders each row as a block of name and value lines, for terminals too narrow for a table.
-    fn records(&self) -> String {
+    fn rows_as_blocks(&self) -> String {
         let record = |cells: &Vec<String>| {
             let names = self.columns.iter().map(|column| for_people(column.name).to_owned());
             let pairs: Vec<_> = names.zip(cells.clone()).filter(|(_, cell)| !cell.is_empty()).collect();

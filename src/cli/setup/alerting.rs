@@ -8,7 +8,7 @@ use crate::exit::usage;
 use crate::installed::SETTINGS;
 use crate::online::Api;
 use crate::setup::join_file::JoinFile;
-use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition, ChannelKind};
+use xcron_types::alerts::{AlertMatch, AlertRuleDefinition, ChannelDefinition, ChannelKind};
 
 const CHANNEL: &str = "chat";
 
@@ -79,12 +79,12 @@ impl Alerting {
     /// test message, whose failure is only a warning.
     pub(super) async fn set_up_chat_alerts(&self, api: &Api) -> anyhow::Result<()> {
         let Some(channel) = &self.chat else { return Ok(()) };
-        let all_tasks = xcron_types::alerts::AlertMatch::default();
-        let default_conditions = None;
+
+        // The empty match selects every task, and without `when` the rule reports the default kinds of event.
         let rule = AlertRuleDefinition {
-            matches: all_tasks,
+            matches: AlertMatch::default(),
             channels: vec![CHANNEL.to_owned()],
-            when: default_conditions,
+            when: None,
             digest: None,
         };
         api.sdk().put_channel(CHANNEL, channel).await?;

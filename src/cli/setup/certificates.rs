@@ -22,17 +22,17 @@ pub(super) fn new_key() -> anyhow::Result<String> {
 }
 
 /// The parameters that all certificates share: the common `name`, the `hosts`, and a validity of `days` from now.
-fn params(name: &str, hosts: Vec<String>, days: u32) -> anyhow::Result<CertificateParams> {
+fn common_params(name: &str, hosts: Vec<String>, days: u32) -> anyhow::Result<CertificateParams> {
     let mut params = CertificateParams::new(hosts)?;
 
+    let unix_epoch = rcgen::date_time_ymd(1970, 1, 1);
+    let now = unix_epoch + Duration::from_millis(SystemClock::default().wall_ms());
     // The validity starts a day ago, in case the clock of a client is behind.
-    let now_ms = SystemClock::default().wall_ms();
-    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(now_ms);
     params.not_before = now - DAY;
     params.not_after = now + DAY * days;
 
-    // Use a random serial number. `rcgen` would derive it from the key, which a renewal keeps, and browsers refuse a
-    // reused serial number.
+    // Browsers refuse a reused serial number, so choose a random one. By default `rcgen` derives it from the key, which
+    // stays the same when a certificate is renewed.
     params.serial_number = Some(SystemEntropy::default().next_u64().into());
     params.distinguished_name.push(DnType::CommonName, name);
     Ok(params)
@@ -41,7 +41,7 @@ fn params(name: &str, hosts: Vec<String>, days: u32) -> anyhow::Result<Certifica
 /// The parameters of the CA certificate. The CA's name is derived from its key, so issuing certificates needs only the
 /// key.
 fn authority_params(key: &KeyPair) -> anyhow::Result<CertificateParams> {
-    let mut params = params(
+    let mut params = common_params(
         &format!("xcron CA {}", &checksum(key.public_key_raw())[..8]),
         Vec::new(),
         AUTHORITY_DAYS,
@@ -68,7 +68,7 @@ pub(super) fn is_pair(certificate: &str, key: &str) -> bool {
 pub(super) fn issue(authority_key: &str, key: &str, hosts: Vec<String>) -> anyhow::Result<String> {
     let authority_key = KeyPair::from_pem(authority_key)?;
 
-    let mut params = params("xcron node", hosts, NODE_DAYS)?;
+    let mut params = common_params("xcron node", hosts, NODE_DAYS)?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

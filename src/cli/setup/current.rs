@@ -10,7 +10,7 @@ use crate::exit::{CliError, Exit, usage};
 use crate::installed::{SETTINGS, read_variables};
 use crate::profile::{Profile, Profiles};
 use crate::setup::join_file::JoinFile;
-use crate::setup::node::{new_admin_token, read_text};
+use crate::setup::node::{PROFILE_NAME, new_admin_token, read_text};
 use crate::setup::running::RunningCluster;
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
 use xcron_runtime::secret::read_key_file;
@@ -18,8 +18,9 @@ use xcron_server::config::{AUTHORITY_KEY_FILE, Config, load_file};
 use xcron_types::cluster::NodeSettings;
 use xcron_types::tokens::Scope;
 
-/// Builds a current join file on a node whose settings and keys are in `directory`.
-pub(super) async fn join_file(directory: &Path) -> anyhow::Result<JoinFile> {
+/// Builds an up-to-date join file, with which another machine can join the cluster. The keys come from this node's
+/// settings `directory`, and the hosts and settings come from the running cluster.
+pub(super) async fn build_join_file(directory: &Path) -> anyhow::Result<JoinFile> {
     let config = load_file(&directory.join(SETTINGS)).map_err(|error| {
         usage(format!(
             "{error}; run this as root, on a node that 'xcron setup' or 'xcron join' has made"
@@ -27,7 +28,7 @@ pub(super) async fn join_file(directory: &Path) -> anyhow::Result<JoinFile> {
     })?;
     let mut file = from_local_files(directory, &config)?;
 
-    let cluster = RunningCluster::at(&file, &config.host())
+    let cluster = RunningCluster::query(&file, &config.host())
         .await
         .context("cannot read the current members and settings from this node")?;
     ensure!(
@@ -37,7 +38,7 @@ pub(super) async fn join_file(directory: &Path) -> anyhow::Result<JoinFile> {
     check_keys(&file, &cluster)?;
 
     cluster.update_join_file(&mut file);
-    file.token = admin_token(&file, &cluster, directory).await?;
+    file.token = find_or_create_admin_token(&file, &cluster, directory).await?;
     Ok(file)
 }
 
@@ -46,14 +47,15 @@ fn from_local_files(directory: &Path, config: &Config) -> anyhow::Result<JoinFil
     let settings = toml::from_str(&read_text(directory, SETTINGS)?)?;
     let mut file = JoinFile {
         port: config.listen.port(),
-        // A joining node checks its failure domain against this one if it cannot reach the cluster.
+        // `xcron join` compares its `--zone` with this zone if it cannot reach the cluster.
         first_zone: config.zone.clone(),
         settings: secret_settings(&settings),
         secret: read_keys(&config.secret_file)?,
         ..JoinFile::default()
     };
 
-    if config.header_key_file != Path::new("") {
+    let has_header_keys = config.header_key_file != Path::new("");
+    if has_header_keys {
         file.header_keys = Some(read_keys(&config.header_key_file)?);
     }
     file.authority = read_text(directory, "ca.pem")?;
@@ -66,7 +68,7 @@ fn from_local_files(directory: &Path, config: &Config) -> anyhow::Result<JoinFil
 
     // This is the environment of the continuous backup service, `xcron backup follow`.
     file.backup = read_variables(&directory.join("follow.env"))?;
-    // Each machine sets these two for its own node.
+    // These two variables refer to this machine's node, and every other machine writes its own.
     file.backup.remove("XCRON_API");
     file.backup.remove("XCRON_CA_FILE");
 
@@ -80,12 +82,12 @@ fn read_keys(path: &Path) -> anyhow::Result<String> {
 
 /// Fails if a node uses a key that the join file lacks, and warns of the nodes whose keys are unknown.
 fn check_keys(file: &JoinFile, cluster: &RunningCluster) -> anyhow::Result<()> {
-    for kind in [
+    for key_file in [
         NodeSettings::SECRET,
         NodeSettings::HEADER_KEYS,
         NodeSettings::BACKUP_KEYS,
     ] {
-        if let Some(key) = cluster.missing_key(file, kind) {
+        if let Some(key) = cluster.describe_missing_key(file, key_file) {
             let text = format!("this machine lacks {key}, so a restore could fail");
             let advice = "copy the current key file to every machine";
             return Err(CliError::new(Exit::Conflict, text).next(advice).into());
@@ -115,17 +117,21 @@ fn secret_settings(settings: &toml::Table) -> BTreeMap<String, String> {
     secrets
 }
 
-/// Returns the admin token from this machine's CLI profile. If it is missing or revoked, creates a new one and saves it
-/// in a profile.
-async fn admin_token(file: &JoinFile, cluster: &RunningCluster, directory: &Path) -> anyhow::Result<String> {
-    let api = file.url(&cluster.host);
-    for token in Profiles::read()?.with_api(&api).filter_map(|profile| profile.token) {
+/// Returns a valid admin token from this machine's saved CLI profiles. If there is none, creates a token and saves it
+/// in a new profile.
+async fn find_or_create_admin_token(
+    file: &JoinFile,
+    cluster: &RunningCluster,
+    directory: &Path,
+) -> anyhow::Result<String> {
+    let url = file.url(&cluster.host);
+    for token in Profiles::read()?.with_api(&url).filter_map(|profile| profile.token) {
         if is_admin_token(file, &cluster.host, &token).await? {
             return Ok(token);
         }
     }
 
-    // Eight random hexadecimal digits keep the name apart from those of earlier tokens.
+    // Add 32 random bits to the name, so that it differs from the names of earlier tokens.
     let name = format!("admin-{:08x}", SystemEntropy::default().next_u64() >> 32);
     let token = new_admin_token(&cluster.api, &name).await?;
     complain(&format!(
@@ -133,11 +139,11 @@ async fn admin_token(file: &JoinFile, cluster: &RunningCluster, directory: &Path
     ));
 
     let profile = Profile {
-        api,
+        api: url,
         token: Some(token.clone()),
         ca_file: Some(directory.canonicalize()?.join("ca.pem")),
     };
-    Profiles::read()?.add_new("production", profile)?;
+    Profiles::read()?.add_new(PROFILE_NAME, profile)?;
     Ok(token)
 }
 

@@ -74,22 +74,22 @@ impl NewFiles {
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }
 
-        let owner = fs::metadata(data)?;
+        let data_metadata = fs::metadata(data)?;
         Ok(Self {
             directory: directory.canonicalize()?,
             data: data.canonicalize()?,
-            owner: (owner.uid(), owner.gid()),
+            owner: (data_metadata.uid(), data_metadata.gid()),
             created: Vec::new(),
             old_files_directory: None,
         })
     }
 
-    /// Writes a new file that only `readers` can read, and records it for a rollback.
-    ///
-    /// An existing file is an error, unless the user is running `xcron join` again after a failed attempt. Then
-    /// `old_files_directory` is set, and the existing file is moved there.
+    /// Writes a new file into the settings directory that only `readers` can read, and records it for a rollback.
+    /// Never overwrites a file.
     pub(super) fn write(&mut self, name: &str, readers: Readers, text: &str) -> anyhow::Result<PathBuf> {
         let path = self.directory.join(name);
+
+        // When `xcron join` is repeated after a failure, move the file of the earlier attempt out of the way.
         if let Some(old_files_directory) = &self.old_files_directory
             && path.exists()
         {
@@ -110,6 +110,7 @@ impl NewFiles {
         match readers {
             Readers::All => file.set_permissions(Permissions::from_mode(0o644))?,
             Readers::Node => self.give_to_node(&path)?,
+            // The file already belongs to the user who runs this command.
             Readers::Operator => {}
         }
         file.sync_all()?;

@@ -11,7 +11,7 @@ use crate::installed::SETTINGS;
 use crate::online::Api;
 use crate::setup::files::{NewFiles, conflict, has_data, is_locked};
 use crate::setup::join_file::{JoinFile, OwnNode, PEER_PORT_OFFSET};
-use crate::setup::node::{Machine, NewNode, systemctl, until_available};
+use crate::setup::node::{Machine, NewNode, Services, retry_while_unavailable, systemctl};
 use crate::setup::running::{GET_CURRENT_FILE, RunningCluster};
 use crate::setup::zone;
 use crate::{complain, print};
@@ -22,38 +22,35 @@ use xcron_types::cluster::{ClusterStatus, NodeSettings};
 const CONTACT_DEADLINE: Duration = Duration::from_secs(40);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// `xcron join`: installs and starts a node on this machine. Its settings come from the running cluster, or from the
-/// join file if no cluster responds, as before a restore. `replace` names a dead node whose place it takes.
+/// `xcron join`: installs and starts a node on this machine. `replace` names a dead node whose place it takes.
+///
+/// The node's settings come from the running cluster. If no cluster responds, they come from the join file.
 pub(super) async fn run(mut file: JoinFile, machine: &Machine, replace: Option<&str>) -> anyhow::Result<()> {
     let mut own_node = file.find_self(machine.host.as_ref())?;
     let earlier_config = load_file(&machine.directory.join(SETTINGS)).ok();
     let cluster = RunningCluster::find(&file).await?;
 
-    let known_zones = if let Some(cluster) = &cluster {
-        if let Some(earlier) = &earlier_config
-            && is_already_running(earlier, &own_node, machine)
-        {
-            print("this machine already runs a node; nothing was changed\n")?;
-            return wait_until_joined(&file, &own_node, cluster).await;
-        }
+    // The command may be repeated after it has installed the node.
+    if let Some(cluster) = &cluster
+        && let Some(earlier) = &earlier_config
+        && is_already_running(earlier, &own_node, machine)
+    {
+        print("this machine already runs a node; nothing was changed\n")?;
+        return wait_until_joined(&file, &own_node, cluster).await;
+    }
 
+    if let Some(cluster) = &cluster {
         own_node.name = choose_name(&own_node, replace, cluster)?;
-        refresh_join_file(&mut file, &own_node, cluster).await?;
-        cluster.members().map(|node| node.zone.clone()).collect()
+        check_keys_and_token(&file, cluster).await?;
+        refresh_join_file(&mut file, &own_node, cluster)?;
     } else {
         report_no_cluster(&file, &own_node, replace)?;
-        vec![file.first_zone.clone()]
-    };
+    }
 
     let files = prepare_files(machine, earlier_config.as_ref())?;
-    let mut node = NewNode::write(machine, &file, &own_node, files)?;
-    if let Some(warning) = zone::warning(machine.zone.as_deref(), &known_zones) {
-        complain(&format!(
-            "warning: {warning}. To correct this, set `zone` in {SETTINGS} and restart the node"
-        ));
-    }
-    let starts_backup = false;
-    node.start(&file, starts_backup)?;
+    let mut node = NewNode::install(machine, &file, &own_node, files)?;
+    warn_of_unsuitable_zone(machine, &file, cluster.as_ref());
+    node.commit_and_start(&file, Services::NodeOnly)?;
 
     // Without systemd, the user starts the node later, so there is nothing to wait for.
     if !node.uses_systemd {
@@ -62,6 +59,21 @@ pub(super) async fn run(mut file: JoinFile, machine: &Machine, replace: Option<&
     match &cluster {
         Some(cluster) => wait_until_joined(&file, &own_node, cluster).await,
         None => wait_for_own_node(&file, &own_node).await,
+    }
+}
+
+/// Warns if this machine's `--zone` does not fit the zones of the other nodes. Without a running cluster, only the zone
+/// in the join file is known.
+fn warn_of_unsuitable_zone(machine: &Machine, file: &JoinFile, cluster: Option<&RunningCluster>) {
+    let known_zones: Vec<String> = match cluster {
+        Some(cluster) => cluster.members().map(|node| node.zone.clone()).collect(),
+        None => vec![file.first_zone.clone()],
+    };
+
+    if let Some(warning) = zone::warning(machine.zone.as_deref(), &known_zones) {
+        complain(&format!(
+            "warning: {warning}. To correct this, set `zone` in {SETTINGS} and restart the node"
+        ));
     }
 }
 
@@ -76,7 +88,9 @@ fn is_already_running(earlier: &Config, own_node: &OwnNode, machine: &Machine) -
 /// but not the peer port.
 async fn wait_for_own_node(file: &JoinFile, own_node: &OwnNode) -> anyhow::Result<()> {
     let api = file.connect_as_operator(&own_node.host)?;
-    let has_joined = until_available(async || Ok(api.sdk().cluster().await?)).await.is_ok();
+    let has_joined = retry_while_unavailable(async || Ok(api.sdk().cluster().await?))
+        .await
+        .is_ok();
     if has_joined {
         return wait_until_replicated(&api).await;
     }
@@ -88,14 +102,16 @@ async fn wait_for_own_node(file: &JoinFile, own_node: &OwnNode) -> anyhow::Resul
     Ok(())
 }
 
-/// Prepares to write the node's files. If an `earlier` join has left a configuration, its node must be stopped and must
-/// never have joined a cluster.
+/// Prepares the directories for the new node's files.
+///
+/// `earlier` is the configuration that a previous `xcron join` has left on this machine, if any. Its node is stopped
+/// through systemd. This fails if that node is still running afterwards, or if it has ever joined a cluster.
 fn prepare_files(machine: &Machine, earlier: Option<&Config>) -> anyhow::Result<NewFiles> {
     let Some(earlier) = earlier else {
         return NewFiles::begin(&machine.directory, &machine.data);
     };
 
-    check_unused(&[&earlier.data, &machine.data])?;
+    ensure_no_cluster_data(&[&earlier.data, &machine.data])?;
 
     if machine.uses_systemd() {
         systemctl(&["stop", "xcron"]);
@@ -107,19 +123,20 @@ fn prepare_files(machine: &Machine, earlier: Option<&Config>) -> anyhow::Result<
     }
 
     // Check again, because the node may have joined its cluster just before it stopped.
-    check_unused(&[&earlier.data, &machine.data])?;
+    ensure_no_cluster_data(&[&earlier.data, &machine.data])?;
     NewFiles::begin_again(&machine.directory, &machine.data)
 }
 
-fn check_unused(data_directories: &[&Path]) -> anyhow::Result<()> {
+fn ensure_no_cluster_data(data_directories: &[&Path]) -> anyhow::Result<()> {
     match data_directories.iter().find(|data| has_data(data)) {
         Some(data) => Err(conflict(format!("{} has the data of a node", data.display()))),
         None => Ok(()),
     }
 }
 
-/// Tells the user that no cluster responds. Joining normally goes on, because new machines also join before a lost
-/// cluster is restored. With `--replace` it fails, because replacing a node needs a running cluster.
+/// Warns that no cluster responds, or fails if `--replace` was given, which needs a running cluster.
+///
+/// Otherwise it is only a warning, because restoring a lost cluster starts with joining all its new machines.
 fn report_no_cluster(file: &JoinFile, own_node: &OwnNode, replace: Option<&str>) -> anyhow::Result<()> {
     let problem = format!("no cluster responds on port {} of {}", file.port, file.hosts.join(", "));
     if replace.is_some() {
@@ -139,20 +156,22 @@ fn report_no_cluster(file: &JoinFile, own_node: &OwnNode, replace: Option<&str>)
     Ok(())
 }
 
-/// Chooses the new node's name: the dead node's name with `--replace`, or else one that no running node has. Nothing
-/// more is needed for `--replace`, because an empty node takes over from a dead node of the same name.
+/// Chooses a name for the new node that no running node has.
+///
+/// With `--replace`, this is the name of the dead node. The cluster hands a dead node's replicas to an empty node that
+/// joins under the same name.
 fn choose_name(own_node: &OwnNode, replace: Option<&str>, cluster: &RunningCluster) -> anyhow::Result<String> {
     if let Some(wanted) = replace {
         return name_of_dead_node(wanted, cluster);
     }
-    if !is_name_in_use(&own_node.name, cluster) {
+    if !is_name_of_running_node(&own_node.name, cluster) {
         return Ok(own_node.name.clone());
     }
 
     // Another machine may have taken this host's name through `--replace`, so append a number.
     for number in 2..u16::MAX {
         let name = format!("{}-{number}", own_node.name);
-        if !is_name_in_use(&name, cluster) {
+        if !is_name_of_running_node(&name, cluster) {
             return Ok(name);
         }
     }
@@ -163,11 +182,12 @@ fn choose_name(own_node: &OwnNode, replace: Option<&str>, cluster: &RunningClust
 fn name_of_dead_node(wanted: &str, cluster: &RunningCluster) -> anyhow::Result<String> {
     for node in &cluster.membership.status.nodes {
         let Some(name) = cluster.name_of(node) else { continue };
-        if name != wanted && cluster.host_of(node).as_deref() != Some(wanted) {
+        let is_wanted = name == wanted || cluster.host_of(node).as_deref() == Some(wanted);
+        if !is_wanted {
             continue;
         }
 
-        if is_name_in_use(name, cluster) {
+        if is_name_of_running_node(name, cluster) {
             let text = format!("node {name} is running");
             let advice = format!("join without --replace, then run 'xcron cluster drain {name}'");
             return Err(CliError::new(Exit::Conflict, text).next(advice).into());
@@ -180,21 +200,21 @@ fn name_of_dead_node(wanted: &str, cluster: &RunningCluster) -> anyhow::Result<S
     Err(CliError::new(Exit::NotFound, text).next(advice).into())
 }
 
-fn is_name_in_use(name: &str, cluster: &RunningCluster) -> bool {
+fn is_name_of_running_node(name: &str, cluster: &RunningCluster) -> bool {
     let mut nodes = cluster.membership.status.nodes.iter();
     nodes.any(|node| node.responds && cluster.name_of(node) == Some(name))
 }
 
-/// Checks that the join file has the current keys, and updates its hosts and settings from the running cluster.
-async fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &RunningCluster) -> anyhow::Result<()> {
-    for kind in [NodeSettings::SECRET, NodeSettings::HEADER_KEYS] {
-        if let Some(key) = cluster.missing_key(file, kind) {
+/// Checks that the join file has the keys that the cluster currently uses, and that the cluster accepts its API token.
+async fn check_keys_and_token(file: &JoinFile, cluster: &RunningCluster) -> anyhow::Result<()> {
+    for key_file in [NodeSettings::SECRET, NodeSettings::HEADER_KEYS] {
+        if let Some(key) = cluster.describe_missing_key(file, key_file) {
             return Err(usage(format!("the join file lacks {key}: {GET_CURRENT_FILE}")));
         }
     }
 
     // A node can run without the backup key and the token, so these are only warnings.
-    if let Some(key) = cluster.missing_key(file, NodeSettings::BACKUP_KEYS) {
+    if let Some(key) = cluster.describe_missing_key(file, NodeSettings::BACKUP_KEYS) {
         complain(&format!("warning: the join file lacks {key}: {GET_CURRENT_FILE}"));
     }
     if let Err(error) = file.connect(&cluster.host, file.token.clone())?.sdk().whoami().await {
@@ -202,27 +222,31 @@ async fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &Ru
             "warning: commands on this machine will use the join file's token, which has failed: {error}"
         ));
     }
+    Ok(())
+}
 
-    // The hosts become the peers that this node contacts. A file that lists this machine describes the set of machines
-    // being installed, so also keep those that have yet to join. After a restore from a backup, the nodes start empty,
-    // and need this list to find each other.
+/// Updates the hosts and settings in the join file from the running cluster, and tells the user.
+fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &RunningCluster) -> anyhow::Result<()> {
     let mut listed_hosts = std::mem::take(&mut file.hosts);
     cluster.update_join_file(file);
+
+    // `file.hosts` now has only the current members, and they become this node's peers. If the file listed this
+    // machine, its other hosts are being installed too, so add them back. The nodes need the full list to find each
+    // other when they all start empty for a restore.
     if listed_hosts.contains(&own_node.host) {
         listed_hosts.retain(|host| !file.hosts.contains(host));
         file.hosts.append(&mut listed_hosts);
     }
 
-    let reports_no_settings = !cluster.release_reports_settings();
-    if reports_no_settings {
-        complain(
-            "warning: the cluster runs an older release: using the settings in the join file, which may be out of date",
-        );
-    } else {
+    if cluster.release_reports_settings() {
         print(&format!(
             "took the current settings from the cluster at {}\n",
             cluster.host
         ))?;
+    } else {
+        complain(
+            "warning: the cluster runs an older release: using the settings in the join file, which may be out of date",
+        );
     }
     Ok(())
 }
@@ -234,12 +258,12 @@ fn port_advice(file: &JoinFile) -> String {
     )
 }
 
-/// Waits until this node has joined and the data is replicated. Fails if this node and the cluster's responding host do
-/// not reach each other in time, over both TCP and UDP.
+/// Waits until the new node sees the same nodes as a member of the cluster does, and then until the data is replicated.
+/// Fails if the first step takes longer than [`CONTACT_DEADLINE`].
 async fn wait_until_joined(file: &JoinFile, own_node: &OwnNode, cluster: &RunningCluster) -> anyhow::Result<()> {
-    let api = file.connect_as_operator(&own_node.host)?;
+    let own_api = file.connect_as_operator(&own_node.host)?;
     let contact = async {
-        while !see_same_nodes(&api, &cluster.api).await {
+        while !see_same_nodes(&own_api, &cluster.api).await {
             sleep(POLL_INTERVAL).await;
         }
     };
@@ -256,7 +280,7 @@ async fn wait_until_joined(file: &JoinFile, own_node: &OwnNode, cluster: &Runnin
         return Err(CliError::new(Exit::Unavailable, text).next(advice).into());
     }
 
-    wait_until_replicated(&api).await
+    wait_until_replicated(&own_api).await
 }
 
 /// Whether the new node and a member reach the same nodes, both by gossip (`alive`) and by request (`responds`).

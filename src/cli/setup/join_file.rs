@@ -18,6 +18,7 @@ use xcron_core::backup::file::checksum;
 use xcron_outbound::target_rules::Targets;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_server::config::{Config, NODE_ORIGINS, PublicOrigins};
+use xcron_types::cluster::NodeSettings;
 use xcron_types::limits::NODE_NAME_BYTES_MAX;
 use xcron_types::text_file::{self, Comments};
 
@@ -97,10 +98,11 @@ fn addresses(host: &str) -> Vec<IpAddr> {
     addresses
 }
 
-/// Returns the one host that is this machine, with its address. An address is local if a socket can be bound to it.
+/// Returns the one of `hosts` that is this machine, with its address. Fails unless there is exactly one.
 fn find_local_host(hosts: &[String]) -> anyhow::Result<(&str, IpAddr)> {
     let mut local_hosts = Vec::new();
     for host in hosts {
+        // A socket can be bound only to one of this machine's own addresses.
         let local_address = addresses(host)
             .into_iter()
             .find(|address| UdpSocket::bind((*address, 0)).is_ok());
@@ -109,10 +111,14 @@ fn find_local_host(hosts: &[String]) -> anyhow::Result<(&str, IpAddr)> {
         }
     }
 
-    let how_many = match local_hosts[..] {
-        [local_host] => return Ok(local_host),
-        [] => "none",
-        _ => "more than one",
+    if let [only_host] = local_hosts[..] {
+        return Ok(only_host);
+    }
+
+    let how_many = if local_hosts.is_empty() {
+        "none"
+    } else {
+        "more than one"
     };
     Err(usage(format!(
         "this machine is {how_many} of {}: pass its own name or address as --host",
@@ -131,7 +137,7 @@ fn node_name(host: &str) -> String {
 }
 
 impl JoinFile {
-    /// Reads the file at `path`, or standard input for `-`.
+    /// Reads and validates the join file at `path`, or on standard input for `-`.
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let path = if path == Path::new("-") {
             Path::new("/dev/stdin")
@@ -147,6 +153,7 @@ impl JoinFile {
             ))
         })?;
 
+        // A wrong checksum is only a warning, because operators edit the file when they rotate keys.
         if let Some(checksum) = &file.checksum
             && *checksum != file.checksum_of_keys()
         {
@@ -157,9 +164,11 @@ impl JoinFile {
         Ok(file)
     }
 
-    /// Sets the checksum, and returns the text of the file.
-    pub(super) fn sealed_text(&mut self) -> anyhow::Result<String> {
+    pub(super) fn update_checksum(&mut self) {
         self.checksum = Some(self.checksum_of_keys());
+    }
+
+    pub(super) fn to_json(&self) -> anyhow::Result<String> {
         Ok(serde_json::to_string_pretty(self)? + "\n")
     }
 
@@ -180,6 +189,7 @@ impl JoinFile {
         if self.hosts.is_empty() || self.hosts.iter().any(|host| parse_host(host).is_err()) {
             return Some("`hosts`");
         }
+        // The port between nodes is this port plus an offset, and must be valid too.
         if !(1..=u16::MAX - PEER_PORT_OFFSET).contains(&self.port) {
             return Some("`port`");
         }
@@ -200,6 +210,20 @@ impl JoinFile {
         None
     }
 
+    /// The text of the key file that `key_file` names: the cluster secret, the header keys or the backup keys. Empty if
+    /// the join file has no such keys.
+    pub(super) fn key_file_text(&self, key_file: &str) -> &str {
+        match key_file {
+            NodeSettings::SECRET => &self.secret,
+            NodeSettings::HEADER_KEYS => self.header_keys.as_deref().unwrap_or_default(),
+            _ => {
+                // The backup service ignores a byte order mark in its key file, so do the same.
+                let backup_keys = self.backup_key.as_deref().unwrap_or_default();
+                backup_keys.trim_start_matches('\u{feff}')
+            }
+        }
+    }
+
     fn checksum_of_keys(&self) -> String {
         let keys = [
             &self.secret,
@@ -211,19 +235,19 @@ impl JoinFile {
         checksum(keys.concat().as_bytes())
     }
 
-    /// Finds out which of the cluster's hosts is this machine, and derives the node's name and listen address. `given`
-    /// is the value of `--host`.
-    pub(super) fn find_self(&self, given: Option<&String>) -> anyhow::Result<OwnNode> {
-        let candidates = match given {
+    /// Finds out which of the cluster's hosts is this machine, and derives the node's name and listen address.
+    pub(super) fn find_self(&self, host_flag: Option<&String>) -> anyhow::Result<OwnNode> {
+        let candidates = match host_flag {
             Some(host) => std::slice::from_ref(host),
             None => &self.hosts,
         };
         let (host, address) = find_local_host(candidates)?;
+        let is_dns_name = host != "localhost" && host.parse::<IpAddr>().is_err();
 
-        // A loopback address works only if the whole cluster is meant to run on this machine.
-        let has_fixed_address = host == "localhost" || host.parse::<IpAddr>().is_ok();
+        // Other machines cannot reach a loopback address. It is acceptable only if the user has asked for it, by
+        // `localhost` or an IP address, and the whole cluster runs on this machine.
         if address.is_loopback() {
-            let is_local_cluster = has_fixed_address && self.hosts.iter().all(|host| is_loopback(host));
+            let is_local_cluster = !is_dns_name && self.hosts.iter().all(|host| is_loopback(host));
             if !is_local_cluster {
                 return Err(usage(format!(
                     "{host} is {address} on this machine, which no other machine can reach: correct /etc/hosts, or use IP addresses"
@@ -233,9 +257,9 @@ impl JoinFile {
 
         // For a DNS name, listen on all interfaces, because the name's address may change.
         let listen_address = match address {
-            _ if has_fixed_address => address,
-            IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-            IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+            IpAddr::V4(_) if is_dns_name => Ipv4Addr::UNSPECIFIED.into(),
+            IpAddr::V6(_) if is_dns_name => Ipv6Addr::UNSPECIFIED.into(),
+            _ => address,
         };
 
         Ok(OwnNode {
@@ -279,8 +303,9 @@ impl JoinFile {
         template.replace(own_url_placeholder, &self.url(host))
     }
 
-    /// Returns the text of the settings file for the node `own`, whose keys are in `directory`.
-    pub(super) fn node_settings(&self, own: &OwnNode, zone: &str, directory: &Path, data: &Path) -> String {
+    /// The settings that depend on the node `own`, or that have their own field in the join file. Each is a key and
+    /// its string value. `directory` has the node's keys.
+    fn own_settings(&self, own: &OwnNode, zone: &str, directory: &Path, data: &Path) -> Vec<(&'static str, String)> {
         let peer_port = self.port.saturating_add(PEER_PORT_OFFSET);
         let peers: Vec<_> = self
             .hosts
@@ -301,7 +326,7 @@ impl JoinFile {
             ("peer_listen", SocketAddr::new(own.address, peer_port).to_string()),
             ("peer_advertise", with_port(&own.host, peer_port)),
             ("join", peers.join(",")),
-            // The node must never found (create) a new cluster by itself.
+            // The setting `found` says when a node creates a new cluster by itself. This node must never do so.
             ("found", "never".to_owned()),
             ("secret_file", path_of("secret")),
             ("tls_cert_file", path_of("node.pem")),
@@ -311,15 +336,20 @@ impl JoinFile {
         if self.header_keys.is_some() {
             own_settings.push(("header_key_file", path_of(HEADER_KEYS_FILE)));
         }
+        own_settings
+    }
 
+    /// Returns the text of the TOML settings file for the node `own`, whose keys are in `directory`.
+    pub(super) fn node_settings(&self, own: &OwnNode, zone: &str, directory: &Path, data: &Path) -> String {
         let mut lines = vec![
             "# The settings of this node: see doc/settings.md. Restart the node after a change.\n".to_owned(),
             "require_token = true\n".to_owned(),
         ];
-        for (key, value) in own_settings {
+        for (key, value) in self.own_settings(own, zone, directory, data) {
             lines.push(format!("{key} = {}\n", toml::Value::String(value)));
         }
-        // Append the cluster-wide settings, whose values are TOML text already.
+
+        // Append the cluster-wide settings. `public_url` is skipped, because the node's own settings include it.
         for (key, toml_value) in &self.settings {
             if key != PUBLIC_URL {
                 lines.push(format!("{key} = {toml_value}\n"));

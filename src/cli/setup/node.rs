@@ -1,12 +1,12 @@
 //! Installs a node on this machine: writes its files, and starts it.
 
 use std::collections::BTreeSet;
-use std::fs::Permissions;
+use std::fs::{File, Permissions};
 use std::io::{Read, Seek};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -25,6 +25,8 @@ use xcron_server::config::{self, AUTHORITY_KEY_FILE};
 use xcron_types::text_file::{self, Comments};
 use xcron_types::tokens::{NewToken, Scope};
 
+/// The name under which the cluster's URL and admin token are saved as a profile of the CLI.
+pub(super) const PROFILE_NAME: &str = "production";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLLS_MAX: u32 = 80;
 
@@ -68,11 +70,11 @@ pub(super) async fn new_admin_token(api: &Api, name: &str) -> anyhow::Result<Str
         namespace: None,
         expires_in: None,
     };
-    until_available(async || Ok(api.sdk().create_token(&new).await?.token)).await
+    retry_while_unavailable(async || Ok(api.sdk().create_token(&new).await?.token)).await
 }
 
 /// Issues this node's TLS certificate, in PEM, for the hosts in `public_url` and `peer_advertise`.
-fn certificate(directory: &Path) -> anyhow::Result<String> {
+fn issue_certificate(directory: &Path) -> anyhow::Result<String> {
     config::check_file(&directory.join(SETTINGS)).map_err(|error| usage(error.to_string()))?;
     let settings: toml::Table = toml::from_str(&read_text(directory, SETTINGS)?)?;
     let setting = |key| settings.get(key).and_then(toml::Value::as_str).unwrap_or_default();
@@ -101,14 +103,14 @@ pub(super) fn read_text(directory: &Path, name: &str) -> anyhow::Result<String> 
 /// Replaces the node's certificate atomically. The private key is reused, so that the running node never reads a
 /// certificate and a key that do not match.
 pub(super) fn renew(directory: &Path) -> anyhow::Result<()> {
-    let pem = certificate(directory)?;
+    let pem = issue_certificate(directory)?;
     let path = directory.join("node.pem");
 
-    let draft = tempfile::NamedTempFile::new_in(directory)?;
-    std::fs::write(&draft, pem)?;
-    draft.as_file().set_permissions(Permissions::from_mode(0o644))?;
-    draft.as_file().sync_all()?;
-    draft.persist(&path)?;
+    let temporary = tempfile::NamedTempFile::new_in(directory)?;
+    std::fs::write(&temporary, pem)?;
+    temporary.as_file().set_permissions(Permissions::from_mode(0o644))?;
+    temporary.as_file().sync_all()?;
+    temporary.persist(&path)?;
 
     print(&format!(
         "renewed {} for {} days; the node reads it by itself\n",
@@ -118,7 +120,7 @@ pub(super) fn renew(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(super) async fn until_available<T>(call: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub(super) async fn retry_while_unavailable<T>(call: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
     for _ in 0..POLLS_MAX {
         match call().await {
             Err(error) if Exit::of_error(&error) == Exit::Unavailable => tokio::time::sleep(POLL_INTERVAL).await,
@@ -126,6 +128,14 @@ pub(super) async fn until_available<T>(call: impl AsyncFn() -> anyhow::Result<T>
         }
     }
     call().await
+}
+
+/// The services to start on a newly installed machine.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Services {
+    NodeOnly,
+    /// The node and the continuous backup, `xcron backup follow`.
+    NodeAndBackup,
 }
 
 pub(super) struct NewNode {
@@ -137,7 +147,7 @@ pub(super) struct NewNode {
 impl NewNode {
     /// Writes the new node's settings, keys and certificates, and checks that its ports are free. An error drops
     /// `files`, which removes everything written so far.
-    pub(super) fn write(
+    pub(super) fn install(
         machine: &Machine,
         join_file: &JoinFile,
         own_node: &OwnNode,
@@ -147,34 +157,13 @@ impl NewNode {
         let text = join_file.node_settings(own_node, zone, &files.directory, &files.data);
         let settings_path = files.write(SETTINGS, Readers::Node, &text)?;
 
-        let config = config::load_file(&settings_path).map_err(|error| usage(error.to_string()))?;
-        let callbacks_need_files =
-            config.fire.ca_file != Path::new("") || config.fire.credentials_file != Path::new("");
-        if callbacks_need_files {
-            xcron_server::node::check_outbound(&config).map_err(|error| {
-                usage(format!(
-                    "{error}. The cluster's settings name this file: copy it to this machine first"
-                ))
-            })?;
-        }
-
-        // Try the ports now, while a failure can still undo everything.
-        for port in [join_file.port, join_file.port.saturating_add(PEER_PORT_OFFSET)] {
-            std::net::TcpListener::bind((own_node.address, port))
-                .with_context(|| format!("cannot listen on port {port} of {}", own_node.host))?;
-        }
+        // Look for problems now, while a failure still undoes everything.
+        check_settings(&settings_path)?;
+        check_ports_are_free(own_node, join_file.port)?;
 
         let environment = variables([("XCRON_CONFIG", &*settings_path.to_string_lossy())]);
         files.write("node.env", Readers::All, &environment)?;
-        files.write("secret", Readers::Node, &join_file.secret)?;
-        if let Some(keys) = &join_file.header_keys {
-            files.write(HEADER_KEYS_FILE, Readers::Node, keys)?;
-        }
-
-        files.write("ca.pem", Readers::All, &join_file.authority)?;
-        files.write(AUTHORITY_KEY_FILE, Readers::Operator, &join_file.authority_key)?;
-        files.write("node.key", Readers::Node, &certificates::new_key()?)?;
-        files.write("node.pem", Readers::All, &certificate(&files.directory)?)?;
+        write_keys_and_certificates(&mut files, join_file)?;
 
         Ok(Self {
             files,
@@ -205,10 +194,31 @@ impl NewNode {
         alerting: &Alerting,
     ) -> anyhow::Result<()> {
         let api = self.api()?;
-        let mut log = tempfile::tempfile()?;
-        let (user, group) = self.files.owner;
+        let mut error_log = tempfile::tempfile()?;
+        let mut node = self.spawn_temporary_node(&error_log)?;
 
-        let mut node = Command::new(std::env::current_exe()?)
+        let result = tokio::select! {
+            result = bootstrap(&api, join_file, alerting) => result,
+            _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
+        };
+
+        // `wait` closes the node's standard input, which makes the node exit.
+        node.wait()?;
+        // The node has written to its data directory. If the setup fails, those files must be deleted too.
+        self.files.include_data_in_rollback();
+
+        // The node's own error messages may explain a failure, so show them first.
+        let mut node_errors = String::new();
+        error_log.rewind()?;
+        error_log.read_to_string(&mut node_errors)?;
+        result.with_context(|| format!("{node_errors}the cluster was not founded, and nothing was changed"))
+    }
+
+    /// Starts the node as a child process, which logs its errors to `error_log` and exits when its standard input is
+    /// closed.
+    fn spawn_temporary_node(&self, error_log: &File) -> anyhow::Result<Child> {
+        let (user, group) = self.files.owner;
+        Command::new(std::env::current_exe()?)
             .args(["serve", "--until-stdin-ends", "--log-filter", "error", "--config"])
             .arg(self.files.directory.join(SETTINGS))
             .env_clear()
@@ -216,45 +226,22 @@ impl NewNode {
             .gid(group)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            .stderr(log.try_clone()?)
+            .stderr(error_log.try_clone()?)
             .spawn()
-            .context("cannot start the node")?;
-
-        let result = tokio::select! {
-            result = bootstrap(&api, join_file, alerting) => result,
-            _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
-        };
-
-        // `wait` closes the node's standard input, which stops the node because of `--until-stdin-ends`.
-        node.wait()?;
-        self.files.include_data_in_rollback();
-
-        let mut node_errors = String::new();
-        log.rewind()?;
-        log.read_to_string(&mut node_errors)?;
-        result.with_context(|| format!("{node_errors}the cluster was not founded, and nothing was changed"))
+            .context("cannot start the node")
     }
 
-    /// Writes the node's remaining files, and starts the node through systemd or prints the command to start it. With
-    /// `starts_backup`, does the same for the continuous backup (`xcron backup follow`).
-    pub(super) fn start(&mut self, join_file: &JoinFile, starts_backup: bool) -> anyhow::Result<()> {
+    /// Writes the node's remaining files, and makes the installation permanent. Then starts `services` through systemd,
+    /// or prints the commands that start them.
+    pub(super) fn commit_and_start(&mut self, join_file: &JoinFile, services: Services) -> anyhow::Result<()> {
         let directory = self.files.directory.display().to_string();
-        if let Some(key) = &join_file.backup_key {
-            self.files.write("backup.key", Readers::Node, key)?;
+        self.write_backup_files(join_file, &directory)?;
 
-            let ca_file = format!("{directory}/ca.pem");
-            let local = [("XCRON_API", self.url.as_str()), ("XCRON_CA_FILE", ca_file.as_str())];
-            let shared = join_file
-                .backup
-                .iter()
-                .map(|(name, value)| (name.as_str(), value.as_str()));
-            let environment = variables(shared.chain(local));
-            self.files.write("follow.env", Readers::Operator, &environment)?;
-        }
+        // Save the URL and the token as a profile of the CLI. The result is the `--profile` flag that later commands
+        // need, which is empty if this has become the current profile.
+        let profile = self.profile(join_file.token.clone());
+        let profile_flag = Profiles::read()?.add_new(PROFILE_NAME, profile)?;
 
-        // Save the URL and the token as a profile of the CLI. This returns the `--profile` flag that selects it, which
-        // is empty if it has become the current profile.
-        let profile_flag = Profiles::read()?.add_new("production", self.profile(join_file.token.clone()))?;
         // From here on, a failure no longer removes the files.
         self.files.keep()?;
         print(&format!(
@@ -263,42 +250,109 @@ impl NewNode {
         ))?;
 
         if !self.uses_systemd {
-            print(&format!(
-                "start the node: xcron serve --config {directory}/{SETTINGS}\n"
-            ))?;
-            if starts_backup {
-                // `${LOCATION}` prints as `$BACKUP_LOCATION`, a shell variable that `follow.env` sets.
-                print(&format!(
-                    "and its backup: (set -a; . {directory}/follow.env; xcron backup follow \"${LOCATION}\" --key-file {directory}/backup.key)\n"
-                ))?;
-            }
-            return Ok(());
+            return print_start_commands(&directory, services);
         }
 
         start_unit("xcron")?;
-        if starts_backup {
+        if services == Services::NodeAndBackup {
             start_unit("xcron-follow")?;
         }
         Ok(())
     }
+
+    /// Writes the key and the environment file of the backup service, if the cluster has a backup. `directory` is the
+    /// node's settings directory.
+    fn write_backup_files(&mut self, join_file: &JoinFile, directory: &str) -> anyhow::Result<()> {
+        let Some(key) = &join_file.backup_key else {
+            return Ok(());
+        };
+        self.files.write("backup.key", Readers::Node, key)?;
+
+        let ca_file = format!("{directory}/ca.pem");
+        let of_this_node = [("XCRON_API", self.url.as_str()), ("XCRON_CA_FILE", ca_file.as_str())];
+        let of_cluster = join_file
+            .backup
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        let environment = variables(of_cluster.chain(of_this_node));
+        self.files.write("follow.env", Readers::Operator, &environment)?;
+        Ok(())
+    }
+}
+
+/// Prints the shell commands that start `services` without systemd. `directory` is the node's settings directory.
+fn print_start_commands(directory: &str, services: Services) -> anyhow::Result<()> {
+    print(&format!(
+        "start the node: xcron serve --config {directory}/{SETTINGS}\n"
+    ))?;
+    if services == Services::NodeAndBackup {
+        // `${LOCATION}` prints as `$BACKUP_LOCATION`, a shell variable that `follow.env` sets.
+        print(&format!(
+            "and its backup: (set -a; . {directory}/follow.env; xcron backup follow \"${LOCATION}\" --key-file {directory}/backup.key)\n"
+        ))?;
+    }
+    Ok(())
+}
+
+/// Checks that the settings file is valid, and that the files which it names for callbacks are usable on this machine.
+fn check_settings(settings_path: &Path) -> anyhow::Result<()> {
+    let config = config::load_file(settings_path).map_err(|error| usage(error.to_string()))?;
+
+    // An empty path means that the setting is not set.
+    let callbacks_need_files = config.fire.ca_file != Path::new("") || config.fire.credentials_file != Path::new("");
+    if callbacks_need_files {
+        xcron_server::node::check_outbound(&config).map_err(|error| {
+            usage(format!(
+                "{error}. The cluster's settings name this file: copy it to this machine first"
+            ))
+        })?;
+    }
+    Ok(())
+}
+
+/// Checks that the node can listen on `api_port` and on the port for traffic between nodes.
+fn check_ports_are_free(own_node: &OwnNode, api_port: u16) -> anyhow::Result<()> {
+    let peer_port = api_port.saturating_add(PEER_PORT_OFFSET);
+    for port in [api_port, peer_port] {
+        std::net::TcpListener::bind((own_node.address, port))
+            .with_context(|| format!("cannot listen on port {port} of {}", own_node.host))?;
+    }
+    Ok(())
+}
+
+/// Writes the cluster's shared keys and certificate authority, and a new TLS key and certificate for this node.
+fn write_keys_and_certificates(files: &mut NewFiles, join_file: &JoinFile) -> anyhow::Result<()> {
+    files.write("secret", Readers::Node, &join_file.secret)?;
+    if let Some(keys) = &join_file.header_keys {
+        files.write(HEADER_KEYS_FILE, Readers::Node, keys)?;
+    }
+
+    files.write("ca.pem", Readers::All, &join_file.authority)?;
+    files.write(AUTHORITY_KEY_FILE, Readers::Operator, &join_file.authority_key)?;
+    files.write("node.key", Readers::Node, &certificates::new_key()?)?;
+
+    // The certificate comes last, because issuing it reads the two keys that were just written.
+    let certificate = issue_certificate(&files.directory)?;
+    files.write("node.pem", Readers::All, &certificate)?;
+    Ok(())
 }
 
 /// Initialises the cluster of a newly started node, and stores its first tokens in the join file.
 async fn bootstrap(api: &Api, join_file: &mut JoinFile, alerting: &Alerting) -> anyhow::Result<()> {
-    until_available(async || Ok(api.sdk().init_cluster().await?)).await?;
+    retry_while_unavailable(async || Ok(api.sdk().init_cluster().await?)).await?;
 
-    // Wait with a read until tokens are available, because creating one is not safe to repeat.
-    until_available(async || Ok(api.sdk().list_tokens().await?)).await?;
+    // Creating a token is not safe to repeat. So first poll the list of tokens, until the cluster can serve them.
+    retry_while_unavailable(async || Ok(api.sdk().list_tokens().await?)).await?;
     join_file.token = new_admin_token(api, "admin").await?;
 
-    until_available(async || alerting.set_up_chat_alerts(api).await).await?;
+    retry_while_unavailable(async || alerting.set_up_chat_alerts(api).await).await?;
 
     if join_file.backup_key.is_some() {
         let token = new_admin_token(api, "backup").await?;
         join_file.backup.insert("XCRON_TOKEN".to_owned(), token);
         // Announce the backup now, so that the cluster reports a problem if the backup service never starts.
         let expects_continuous_backup = true;
-        until_available(async || follow::expect(api.sdk(), expects_continuous_backup).await).await?;
+        retry_while_unavailable(async || follow::expect(api.sdk(), expects_continuous_backup).await).await?;
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ pub(super) struct RunningCluster {
 
 impl RunningCluster {
     /// Asks the node on `host` for the cluster's members and their settings.
-    pub(super) async fn at(file: &JoinFile, host: &str) -> anyhow::Result<Self> {
+    pub(super) async fn query(file: &JoinFile, host: &str) -> anyhow::Result<Self> {
         let api = file.connect_as_operator(host)?;
         let membership = api.sdk().cluster_with_names().await?;
 
@@ -48,32 +48,35 @@ impl RunningCluster {
         })
     }
 
-    /// Contacts all hosts of the join file concurrently, and returns one that belongs to a running cluster. `None` if
-    /// all are unreachable or still waiting to join one.
+    /// Queries all hosts of the join file concurrently, and returns the cluster as one of them reports it.
+    ///
+    /// Returns `None` if every host is unreachable or has yet to join a cluster. Any other error is returned only if no
+    /// host reports a cluster.
     pub(super) async fn find(file: &JoinFile) -> anyhow::Result<Option<Self>> {
-        let mut responses: FuturesUnordered<_> = file.hosts.iter().map(|host| Self::at(file, host)).collect();
-        let mut fallback = None;
-        let mut refusal = None;
+        let mut responses: FuturesUnordered<_> = file.hosts.iter().map(|host| Self::query(file, host)).collect();
+        let mut from_older_release = None;
+        let mut last_error = None;
 
         while let Some(response) = responses.next().await {
             match response {
                 Ok(cluster) if cluster.release_reports_settings() => return Ok(Some(cluster)),
-                // This host runs an older release, so keep waiting for a newer one.
-                Ok(cluster) => fallback = Some(cluster),
+                // An older release does not report the settings, so prefer a response from a newer one.
+                Ok(cluster) => from_older_release = Some(cluster),
                 Err(error) => match Exit::of_error(&error) {
                     Exit::Unavailable => {}
                     Exit::Unauthorised => {
                         let text = "the cluster refuses the secret in the join file";
-                        refusal = Some(CliError::new(Exit::Unauthorised, text).next(GET_CURRENT_FILE).into());
+                        last_error = Some(CliError::new(Exit::Unauthorised, text).next(GET_CURRENT_FILE).into());
                     }
-                    _ => refusal = Some(error),
+                    _ => last_error = Some(error),
                 },
             }
         }
 
-        match refusal {
-            Some(error) if fallback.is_none() => Err(error),
-            _ => Ok(fallback),
+        match (from_older_release, last_error) {
+            (Some(cluster), _) => Ok(Some(cluster)),
+            (None, Some(error)) => Err(error),
+            (None, None) => Ok(None),
         }
     }
 
@@ -104,26 +107,17 @@ impl RunningCluster {
             .filter(|node| !node.draining && (node.responds || node.replicas != Some(0)))
     }
 
-    /// Checks whether the join file lacks a key that some node currently uses, which is the first key in that node's
-    /// key file. `kind` selects the cluster secret, the header keys or the backup keys. Returns a description of the
-    /// missing key for a message, or `None` if none is missing.
-    pub(super) fn missing_key(&self, file: &JoinFile, kind: &str) -> Option<String> {
-        let keys = match kind {
-            NodeSettings::SECRET => &file.secret,
-            NodeSettings::HEADER_KEYS => file.header_keys.as_deref().unwrap_or_default(),
-            _ => {
-                // The backup follower ignores a byte order mark in its key file.
-                let text = file.backup_key.as_deref().unwrap_or_default();
-                text.trim_start_matches('\u{feff}')
-            }
-        };
-        let known_fingerprints = key_fingerprints(keys);
+    /// Looks for a key that some node currently uses but the join file lacks, and describes it for a message.
+    /// `key_file` names the keys to compare, such as [`NodeSettings::SECRET`].
+    pub(super) fn describe_missing_key(&self, file: &JoinFile, key_file: &str) -> Option<String> {
+        let known_fingerprints = key_fingerprints(file.key_file_text(key_file));
 
         for node in self.settings_by_node.values() {
-            if let Some(fingerprint) = node.keys_in(kind).first()
+            // A key file can hold several keys. The first is the current one.
+            if let Some(fingerprint) = node.keys_in(key_file).first()
                 && !known_fingerprints.contains(fingerprint)
             {
-                return Some(format!("the key that {} has first in its {kind}", node.host));
+                return Some(format!("the key that {} has first in its {key_file}", node.host));
             }
         }
         None
@@ -135,32 +129,54 @@ impl RunningCluster {
         file.hosts = hosts.into_iter().collect();
 
         for (key, default) in default_settings() {
-            let values: Vec<_> = self
-                .settings_by_node
-                .values()
-                .filter_map(|node| node.settings.get(&key))
-                .collect();
-            let occurrences = |value: &String| values.iter().filter(|other| **other == value).count();
-            let Some(value) = values.iter().copied().max_by_key(|value| occurrences(value)) else {
-                continue;
-            };
-            if occurrences(value) < values.len() {
-                complain(&format!("warning: the nodes disagree on {key}; using {value}"));
-            }
-
-            // The API masks secret values, so the join file keeps its own copy of those.
-            let is_masked = value.contains("***");
-            if key == ALLOW_TARGETS {
-                value.trim_matches('"').clone_into(&mut file.allow_targets);
-            } else if *value == default {
-                file.settings.remove(&key);
-            } else if !is_masked {
-                file.settings.insert(key, value.clone());
-            } else if !file.settings.contains_key(&key) {
-                complain(&format!(
-                    "warning: {key} is secret and not in the join file: set it in each new {SETTINGS}"
-                ));
+            if let Some(value) = self.most_common_value(&key) {
+                store_setting(file, key, value, &default);
             }
         }
     }
+
+    /// Returns the value that most nodes have for the setting `key`, and warns if the nodes disagree. `None` if no node
+    /// reports the setting.
+    fn most_common_value(&self, key: &str) -> Option<&str> {
+        let values: Vec<_> = self
+            .settings_by_node
+            .values()
+            .filter_map(|node| node.settings.get(key))
+            .collect();
+        let occurrences = |value: &String| values.iter().filter(|other| **other == value).count();
+        let value = values.iter().copied().max_by_key(|value| occurrences(value))?;
+
+        if occurrences(value) < values.len() {
+            complain(&format!("warning: the nodes disagree on {key}; using {value}"));
+        }
+        Some(value.as_str())
+    }
+}
+
+/// Stores the cluster's `value` of a setting in the join file. Both `value` and `default` are TOML text.
+fn store_setting(file: &mut JoinFile, key: String, value: &str, default: &str) {
+    // This setting has its own field, which holds the string without its TOML quotes.
+    if key == ALLOW_TARGETS {
+        value.trim_matches('"').clone_into(&mut file.allow_targets);
+        return;
+    }
+
+    // The file lists only the settings that differ from their defaults.
+    if value == default {
+        file.settings.remove(&key);
+        return;
+    }
+
+    // The API masks a secret value, so keep the one that the join file already has.
+    let is_masked = value.contains("***");
+    if is_masked {
+        if !file.settings.contains_key(&key) {
+            complain(&format!(
+                "warning: {key} is secret and not in the join file: set it in each new {SETTINGS}"
+            ));
+        }
+        return;
+    }
+
+    file.settings.insert(key, value.to_owned());
 }

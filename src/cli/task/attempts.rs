@@ -30,58 +30,63 @@ fn without_log_path(line: &str) -> &str {
 }
 
 /// Formats one run: its heading, the details of each attempt, and an empty line.
-pub(super) fn block(heading: &str, log: &[Attempt], times: &Times) -> String {
+pub(super) fn format_run(heading: &str, attempts: &[Attempt], times: &Times) -> String {
     let mut writer = AttemptWriter::default();
     writer.indented_line(0, heading);
+    for attempt in attempts {
+        writer.write_attempt(attempt, times);
+    }
+    writer.text + "\n"
+}
 
-    for attempt in log {
+#[derive(Default)]
+struct AttemptWriter {
+    text: String,
+}
+
+impl AttemptWriter {
+    /// Appends a summary line for the attempt. Below it come its response or error, and the reports of its job.
+    fn write_attempt(&mut self, attempt: &Attempt, times: &Times) {
         let number = attempt.attempt;
         let started_at = times.format(attempt.started_at);
         let reason = reason(&attempt.reason, attempt.cause.as_deref());
         let took_ms = attempt.took_ms;
-        writer.indented_line(
+        self.indented_line(
             1,
             &format!("attempt {number} at {started_at}: {reason} after {took_ms} ms"),
         );
 
         if let Some(response) = &attempt.response {
-            writer.response(response);
+            self.write_response(response);
         }
         if let Some(error) = &attempt.error {
             match &error.address {
-                Some(address) => writer.indented_line(2, &format!("no response from {address}")),
-                None => writer.indented_line(2, "no response"),
+                Some(address) => self.indented_line(2, &format!("no response from {address}")),
+                None => self.indented_line(2, "no response"),
             }
-            writer.quote(error.message.as_deref());
+            self.quote(error.message.as_deref());
         }
 
         if let Some(report) = &attempt.report {
-            writer.report("report", report, times);
+            self.write_report("report", report, times);
         }
         if let Some(report) = &attempt.late_report {
-            writer.report("late report", report, times);
+            self.write_report("late report", report, times);
         }
     }
 
-    writer.0 + "\n"
-}
-
-#[derive(Default)]
-struct AttemptWriter(String);
-
-impl AttemptWriter {
     fn indented_line(&mut self, depth: usize, line: &str) {
-        self.0.extend([&"  ".repeat(depth), &*escaped(line), "\n"]);
+        self.text.extend([&"  ".repeat(depth), &*escaped(line), "\n"]);
     }
 
     /// Appends text from a receiver or job, with `|` before each line, so that it cannot pass for the CLI's own output.
     fn quote(&mut self, text: Option<&str>) {
         for line in text.unwrap_or_default().lines() {
-            self.0.extend(["    | ", &escaped_except(line, &['\t']), "\n"]);
+            self.text.extend(["    | ", &escaped_except(line, &['\t']), "\n"]);
         }
     }
 
-    fn response(&mut self, response: &AttemptResponse) {
+    fn write_response(&mut self, response: &AttemptResponse) {
         let is_hidden = response.body.is_none() && response.body_base64.is_none();
         let status = format!("response {}", response.status);
         let facts = [
@@ -95,7 +100,7 @@ impl AttemptWriter {
         self.quote(response.body.as_deref().or(response.body_base64.as_deref()));
     }
 
-    fn report(&mut self, name: &str, report: &AttemptReport, times: &Times) {
+    fn write_report(&mut self, name: &str, report: &AttemptReport, times: &Times) {
         let reported_at = times.format(report.at);
         let progress = match report.progress {
             Some(fraction) => format!(", {:.0}%", (fraction * 100.0).round()),
@@ -128,7 +133,7 @@ mod tests {
 
     #[test]
     fn foreign_text_is_quoted_and_cannot_control_the_terminal() {
-        let text = block("run", &attempt("\u{1b}[2Jx\r\nrun due: delivered"), &Times::default());
+        let text = format_run("run", &attempt("\u{1b}[2Jx\r\nrun due: delivered"), &Times::default());
         let lines = [
             "run",
             &format!("  attempt 1 at {AT}: http_202 after 7 ms"),

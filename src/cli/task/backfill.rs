@@ -10,8 +10,11 @@ use crate::output::Show;
 use crate::task::ids::validate_task_id;
 use crate::task::schedule::in_zone_of;
 use crate::task::written::report_notes;
+use xcron_client::Response;
 use xcron_types::json::Timestamp;
-use xcron_types::periods::{BackfillRange, DateOrTime};
+use xcron_types::periods::{BackfillRange, Backfilled, DateOrTime};
+use xcron_types::tasks::BackfillResponse;
+use xcron_types::widened::Widened;
 
 /// How long to wait when the task's queue of runs is full.
 const BUSY_DELAY: Duration = Duration::from_secs(1);
@@ -31,49 +34,30 @@ pub(super) struct Backfill {
     dry_run: bool,
 }
 
+type RangeResponse = Response<Widened<BackfillResponse, Backfilled>>;
+
+/// The result of queuing a whole range, which can take several requests.
+struct QueuedRange {
+    /// The number of runs that all the requests have queued.
+    queued: usize,
+    last_response: RangeResponse,
+}
+
 impl Backfill {
-    /// `xcron task backfill`: queues a run for each of the task's due times in a past range. Repeats the request until
-    /// the whole range is queued, because the server takes a limited number of runs at a time.
+    /// `xcron task backfill`: queues a run for each of the task's due times in a past range.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = validate_task_id(&self.id)?;
-        let mut from = parse_bound(api, id, "--from", &self.from).await?;
+        let from = parse_bound(api, id, "--from", &self.from).await?;
         let to = parse_bound(api, id, "--to", &self.to).await?;
-        let prints_curl_commands = api.only_prints();
-        if !prints_curl_commands && let (DateOrTime::Time(from), DateOrTime::Time(to)) = (from, to) {
+
+        // With `--curl`, the request is only printed, so it repeats no run.
+        if !api.only_prints()
+            && let (DateOrTime::Time(from), DateOrTime::Time(to)) = (from, to)
+        {
             warn_of_repeated_run(api, id, from..to).await;
         }
 
-        let mut queued = 0;
-        let last_response = loop {
-            let mut request = api.sdk().backfill_range(id, &BackfillRange { from, to });
-            if self.dry_run {
-                request = request.param("dry_run", true);
-            }
-
-            let response = match request.send().await.map_err(anyhow::Error::from) {
-                Ok(response) => response,
-                Err(error) if Exit::of_error(&error) == Exit::Throttled => {
-                    // The task's queue may be full, so let it drain.
-                    tokio::time::sleep(BUSY_DELAY).await;
-                    continue;
-                }
-                Err(error) => {
-                    if queued > 0
-                        && !self.dry_run
-                        && let DateOrTime::Time(from) = from
-                    {
-                        return Err(error.context(format!("queued only the {queued} runs before {from}")));
-                    }
-                    return Err(error);
-                }
-            };
-
-            queued += response.value.fires;
-            match response.value.next_from {
-                Some(next_from) => from = DateOrTime::Time(next_from),
-                None => break response,
-            }
-        };
+        let QueuedRange { queued, last_response } = self.queue_whole_range(api, id, BackfillRange { from, to }).await?;
 
         // For a task that processes days, weeks or months, the response names them, as in `2027-03-02`.
         let period_labels = &last_response.value.fields.periods;
@@ -90,6 +74,52 @@ impl Backfill {
         report_notes(&last_response.body);
         show.done(id, &last_response.body, &message)
     }
+
+    /// Queues all the runs of `range`. The server takes a limited number at a time, and each response says where the
+    /// next request must start.
+    async fn queue_whole_range(&self, api: &Api, id: &str, mut range: BackfillRange) -> anyhow::Result<QueuedRange> {
+        let mut queued = 0;
+        loop {
+            let result = self.send_until_accepted(api, id, &range).await;
+            let response = result.map_err(|error| self.with_progress(error, queued, range.from))?;
+            queued += response.value.fires;
+
+            let Some(next_from) = response.value.next_from else {
+                return Ok(QueuedRange {
+                    queued,
+                    last_response: response,
+                });
+            };
+            range.from = DateOrTime::Time(next_from);
+        }
+    }
+
+    /// Sends one backfill request, and repeats it for as long as the server throttles it.
+    async fn send_until_accepted(&self, api: &Api, id: &str, range: &BackfillRange) -> anyhow::Result<RangeResponse> {
+        loop {
+            let mut request = api.sdk().backfill_range(id, range);
+            if self.dry_run {
+                request = request.param("dry_run", true);
+            }
+
+            match request.send().await.map_err(anyhow::Error::from) {
+                // The task's queue may be full, so let it drain.
+                Err(error) if Exit::of_error(&error) == Exit::Throttled => tokio::time::sleep(BUSY_DELAY).await,
+                result => return result,
+            }
+        }
+    }
+
+    /// Adds to `error` how far the backfill got, if earlier requests have queued runs. `from` is where it stopped.
+    fn with_progress(&self, error: anyhow::Error, queued: usize, from: DateOrTime) -> anyhow::Error {
+        if queued > 0
+            && !self.dry_run
+            && let DateOrTime::Time(from) = from
+        {
+            return error.context(format!("queued only the {queued} runs before {from}"));
+        }
+        error
+    }
 }
 
 /// Parses one end of the range. A time without an offset is in the zone of task `id`.
@@ -105,12 +135,12 @@ async fn parse_bound(api: &Api, id: &str, flag: &str, text: &str) -> anyhow::Res
     Ok(DateOrTime::Time(time.unwrap_or_default()))
 }
 
-/// Warns if the backfill repeats a run that is still in progress.
+/// Warns if the backfill repeats a run that is still in progress. Does nothing if the task cannot be read.
 async fn warn_of_repeated_run(api: &Api, id: &str, range: Range<Timestamp>) {
     let Ok(task) = api.lookup().tasks().get(id).await else {
         return;
     };
-    // A backfill leaves out a period that is in progress.
+    // If the task processes one period per run, such as a day, the server itself skips the periods in progress.
     if task.definition.period.is_some() {
         return;
     }

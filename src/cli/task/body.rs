@@ -35,8 +35,8 @@ fn parse(argument: &str) -> anyhow::Result<RawJson> {
     };
 
     let bytes = read_bounded(path).with_context(|| format!("cannot read {name}"))?;
-    // A file may be larger than its body, because of UTF-16 or surrounding whitespace. The message gives the limit
-    // that matters to the user, which the server enforces.
+    // `FILE_BYTES_MAX` is higher than the server's limit for a body, because a file may be in UTF-16 or have extra
+    // whitespace. The message gives the server's limit, which is the one that the user must meet.
     if bytes.len() > FILE_BYTES_MAX {
         bail!("{name} is too large: a body can have at most {BODY_BYTES_MAX} bytes");
     }
@@ -85,36 +85,40 @@ pub(super) fn kept(stored: &RawJson, patch: &RawJson) -> Vec<String> {
     paths
 }
 
-/// The merge patch that turns `stored` into `new`. Fails if `new` adds a null field, which a merge patch cannot express.
+/// Builds the JSON merge patch that turns `stored` into `new`. For example, the patch from `{"a":1,"b":2}` to `{"a":3}`
+/// is `{"a":3,"b":null}`.
 ///
-/// Replacing the whole task with a `PUT` could set a null field, but it would also restart the countdown of an `after`
-/// schedule, and so run a finished task again.
-pub(crate) fn replacing(stored: Option<&RawJson>, new: &RawJson) -> anyhow::Result<RawJson> {
+/// Fails if `new` adds a null field or changes one to null, because a null in a merge patch removes the field.
+pub(crate) fn patch_between(stored: Option<&RawJson>, new: &RawJson) -> anyhow::Result<RawJson> {
+    // The CLI does not fall back to a `PUT` by itself, because replacing a finished task can make it run again.
     if new.as_str() == "null" {
         return Err(usage(
             "--replace-body cannot set a field to null: leave it out, or replace the task with PUT /v1/tasks/ID",
         ));
     }
     // A patch that is not an object replaces the stored value.
-    let Some(new) = members(new) else {
+    let Some(JsonMembers(new_fields)) = members(new) else {
         return Ok(new.to_owned());
     };
-    let stored = stored.and_then(members).unwrap_or_default();
+    let stored_object = stored.and_then(members).unwrap_or_default();
 
+    // Patch each field that is new or has changed.
     let mut changes = Vec::new();
-    for (name, value) in &new.0 {
-        let old_value = member(&stored, name);
+    for (name, value) in &new_fields {
+        let old_value = member(&stored_object, name);
         let new_value = RawJson::from(*value);
         if old_value.as_ref() != Some(&new_value) {
             let key = serde_json::to_string(name)?;
-            let patch = replacing(old_value.as_ref(), &new_value)?;
+            let patch = patch_between(old_value.as_ref(), &new_value)?;
             changes.push(format!("{key}:{patch}"));
         }
     }
 
-    // A null removes a stored field.
-    for (name, _) in &stored.0 {
-        if member(&new, name).is_none() {
+    // Remove each stored field that `new` lacks, by patching it with null.
+    let JsonMembers(stored_fields) = &stored_object;
+    for (name, _) in stored_fields {
+        let is_kept = new_fields.iter().any(|(new_name, _)| new_name == name);
+        if !is_kept {
             changes.push(format!("{}:null", serde_json::to_string(name)?));
         }
     }
@@ -188,12 +192,15 @@ mod tests {
             (r#"{"a":1}"#, "[null]", "[null]"),
             ("[1]", "{}", "{}"),
         ] {
-            assert_eq!(replacing(Some(&json(stored)), &json(new)).expect(new).as_str(), patch);
+            assert_eq!(
+                patch_between(Some(&json(stored)), &json(new)).expect(new).as_str(),
+                patch
+            );
         }
     }
 
     #[test]
     fn a_new_null_is_refused_rather_than_dropped() {
-        assert!(replacing(Some(&json(r#"{"a":1}"#)), &json(r#"{"a":{"b":null}}"#)).is_err());
+        assert!(patch_between(Some(&json(r#"{"a":1}"#)), &json(r#"{"a":{"b":null}}"#)).is_err());
     }
 }

@@ -9,7 +9,7 @@ use crate::exit::{CliError, Exit, usage};
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
-use crate::task::attempts::{block, excerpt};
+use crate::task::attempts::{excerpt, format_run};
 use crate::task::history::open_failure;
 use crate::task::paging::{Items, require_all_groups};
 use crate::task::retry::{Retry, many, only_unfinished};
@@ -329,7 +329,7 @@ pub(crate) async fn list(
                 times.format(outcome.due_at),
                 outcome.reason
             );
-            print(&block(&heading, &last, &times))?;
+            print(&format_run(&heading, &last, &times))?;
         } else {
             rows.push(run.map(|run| (run, excerpt(&last))));
         }

@@ -7,7 +7,7 @@ use crate::output::Show;
 use crate::output::table::{Column, Row, Table, optional, rows};
 use crate::output::times::Times;
 use crate::output::words::for_people;
-use crate::task::attempts::{block, excerpt, reason};
+use crate::task::attempts::{excerpt, format_run, reason};
 use crate::task::ids::validate_task_id;
 use crate::task::paging::Items;
 use crate::task::schedule::look_up_zone;
@@ -77,10 +77,10 @@ impl History {
         let is_text = self.responses && show.is_for_people();
         for run in &in_progress {
             if is_text {
-                print(&block(&heading(&run.value, &times), &run.value.log, &times))?;
+                print(&format_run(&heading(&run.value, &times), &run.value.log, &times))?;
             } else if show.is_interactive() {
                 let last = &run.value.log[run.value.log.len().saturating_sub(1)..];
-                print(&block(&heading(&run.value, &times), last, &times))?;
+                print(&format_run(&heading(&run.value, &times), last, &times))?;
             } else if !self.responses {
                 // Scripts expect only finished runs on standard output.
                 complain(&format!(
@@ -100,7 +100,7 @@ impl History {
                     for_people(outcome.verdict.name()),
                     outcome.reason
                 );
-                print(&block(&heading, &run.log, &times))?;
+                print(&format_run(&heading, &run.log, &times))?;
             }
             return runs.finish();
         }

@@ -13,20 +13,14 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    /// Like [`for_each`], but prints a separator between tasks, for commands that print several lines per task.
+    /// Runs `command` for every id, and prints a separator between the outputs of two tasks.
     pub(super) async fn print(
         &self,
         api: &Api,
         show: Show,
         command: impl AsyncFn(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let prints_curl_commands = api.only_prints();
-        let separator = match show.form() {
-            _ if prints_curl_commands => "",
-            Form::Table | Form::Wide => "\n",
-            Form::Yaml => "---\n",
-            Form::Json | Form::Id => "",
-        };
+        let separator = separator_between_tasks(api, show);
 
         // A task that fails prints nothing, so no separator follows it.
         let mut needs_separator = false;
@@ -43,32 +37,54 @@ impl Ids {
     }
 }
 
-/// Runs `command` for every id, even after a failure. The error has the exit code of the worst failure.
+/// The text between the outputs of two tasks. Formats that print one line for each task need none.
+fn separator_between_tasks(api: &Api, show: Show) -> &'static str {
+    // With `--curl`, the output is a list of curl commands.
+    if api.only_prints() {
+        return "";
+    }
+
+    match show.form() {
+        Form::Table | Form::Wide => "\n",
+        Form::Yaml => "---\n",
+        Form::Json | Form::Id => "",
+    }
+}
+
+/// Runs `command` for every id, even after a failure.
+///
+/// With one id, its error is returned as it is. With several, each error is printed, and a summary is returned.
 pub(super) async fn for_each(
     ids: &[String],
     mut command: impl AsyncFnMut(&str) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let mut run_checked = async |id: &str| command(validate_task_id(id)?).await;
+    let mut validate_and_run = async |id: &str| command(validate_task_id(id)?).await;
     if let [id] = ids {
-        return run_checked(id).await;
+        return validate_and_run(id).await;
     }
 
-    let mut exits = Vec::new();
+    let mut exit_codes = Vec::new();
     for id in ids {
-        // With `--curl`, a request is printed instead of sent. That ends in an error, but is no failure.
-        if let Err(error) = run_checked(id).await
+        // With `--curl`, the client prints the request and stops the command with a special error, which is ignored.
+        if let Err(error) = validate_and_run(id).await
             && !is_only_printed(&error)
         {
-            exits.push(Exit::of_error(&error));
+            exit_codes.push(Exit::of_error(&error));
             report(&error.context(id.clone()));
         }
     }
 
-    let Some(worst) = exits.iter().copied().max_by_key(|exit| severity(*exit)) else {
+    summarise_failures(&exit_codes, ids.len())
+}
+
+/// Fails if any of `task_count` tasks has failed. `exit_codes` has the code of each failure, and the error gets the
+/// worst of them.
+fn summarise_failures(exit_codes: &[Exit], task_count: usize) -> anyhow::Result<()> {
+    let Some(worst) = exit_codes.iter().copied().max_by_key(|exit| severity(*exit)) else {
         return Ok(());
     };
 
-    let mut error = CliError::new(worst, format!("{} of {} tasks failed", exits.len(), ids.len()));
+    let mut error = CliError::new(worst, format!("{} of {task_count} tasks failed", exit_codes.len()));
     if worst == Exit::Unavailable {
         // Advise against repeating the whole command: it would use new idempotency keys, and so run the tasks that
         // succeeded a second time.

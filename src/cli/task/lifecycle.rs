@@ -49,23 +49,27 @@ impl ArmingFlags {
         }
 
         let response = request.raw().await?;
-        // A create can succeed although the task exists, as when it repeats the request that created the task.
+        // The request can succeed for an existing task: with `--restart`, or if it repeats the original request.
         let existed = response.status != StatusCode::CREATED;
-        if existed && !self.restart {
+        self.print_result(show, id, &response.body, existed)
+    }
+
+    /// Tells the user whether the task was created or restarted, or was left as it is. `body` is the node's response.
+    fn print_result(&self, show: Show, id: &str, body: &[u8], existed: bool) -> anyhow::Result<()> {
+        let was_restarted = existed && self.restart;
+        let is_unchanged = existed && !self.restart;
+
+        if is_unchanged {
             if show.is_interactive() {
-                return show.done(id, &response.body, &format!("{id} already exists"));
+                return show.done(id, body, &format!("{id} already exists"));
             }
-            // Scripts still get `created ID` on standard output.
+            // Scripts expect `created ID` on standard output in this case too, so the remark goes to standard error.
             complain(&format!("{id} already exists"));
         }
 
-        let verb = if existed && self.restart {
-            "restarted"
-        } else {
-            "created"
-        };
-        show.done(id, &response.body, &format!("{verb} {id}"))?;
-        written::report_notes(&response.body);
+        let verb = if was_restarted { "restarted" } else { "created" };
+        show.done(id, body, &format!("{verb} {id}"))?;
+        written::report_notes(body);
         Ok(())
     }
 }
@@ -76,8 +80,8 @@ pub(super) async fn delete(api: &Api, show: Show, ids: &[String], if_unsent: boo
     for_each(ids, async |id: &str| delete_task(api, show, id, if_unsent).await).await
 }
 
-/// Deletes one task, and tells the user whether its callback had been sent. With `if_unsent`, the node deletes the task
-/// only if it had not.
+/// Deletes one task, and tells the user whether its callback had been sent. With `if_unsent`, a task whose callback
+/// was already sent is not deleted.
 async fn delete_task(api: &Api, show: Show, id: &str, if_unsent: bool) -> anyhow::Result<()> {
     let request = if if_unsent {
         api.sdk().tasks().delete_if_unsent(id)
@@ -93,16 +97,14 @@ async fn delete_task(api: &Api, show: Show, id: &str, if_unsent: bool) -> anyhow
         Some(Fired::Yes) => "its callback had already been sent",
         Some(Fired::Maybe) | None => "its callback may have been sent",
     };
-    let prints_text_to_terminal = show.is_interactive();
-    if prints_text_to_terminal {
+    if show.is_interactive() {
         return show.done(id, &response.body, &format!("deleted {id}: {remark}"));
     }
 
     // Scripts expect exactly `deleted ID` on standard output, so the remark goes to standard error.
     show.done(id, &response.body, &format!("deleted {id}"))?;
     // Formats such as JSON get no remark.
-    let prints_text = show.is_for_people();
-    if prints_text {
+    if show.is_for_people() {
         complain(&format!("{id}: {remark}"));
     }
     Ok(())

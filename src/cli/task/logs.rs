@@ -53,15 +53,7 @@ impl Logs {
             ));
         }
 
-        // The history omits the output for a weaker token, which would look like a silent job.
-        let client_without_retries = api.lookup();
-        if !client_without_retries.whoami().await?.has(Scope::Write) {
-            return Err(CliError::new(
-                Exit::Unauthorised,
-                "a job's output requires a token with the scope `write`",
-            )
-            .into());
-        }
+        require_write_scope(api).await?;
 
         // Following can take long, so use a client that retries and moves on to other nodes.
         let client = api.with_failover().await?;
@@ -71,7 +63,7 @@ impl Logs {
             self.print_once(&client).await
         };
 
-        // The reader may stop early, as `head` does.
+        // A closed pipe is no error, because a reader such as `head` may stop early.
         match result {
             Err(error) if error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::BrokenPipe) => Ok(()),
             result => result,
@@ -84,26 +76,54 @@ impl Logs {
         let mut run = Run::get(client, &self.id, self.fire_id.as_deref()).await?;
         let live = run.live_output(client, &self.id).await?;
         if live.is_none() && run.may_print_more() {
-            // The job may have ended between the two requests.
+            // The job may have ended between the two requests. Read the run again, to get its final output.
             run = Run::get(client, &self.id, Some(&run.fire_id)).await?;
         }
 
         let live = live.unwrap_or_default();
-        match live.output.as_deref().or(run.log.last().and_then(run::kept_output)) {
-            Some(text) if text.ends_with('\n') => write_output(text)?,
-            Some(text) if !text.is_empty() => write_output(&format!("{text}\n"))?,
-            _ if run.may_print_more() => complain("no output has arrived yet; --follow waits for it"),
-            _ => complain("this run has no kept output"),
-        }
+        let kept_output = run.log.last().and_then(run::kept_output);
+        let output = live.output.as_deref().or(kept_output).unwrap_or_default();
+        print_output(output, &run)?;
 
         complain(&run.summary());
         if let Some(received_at) = live.received_at {
             note_age(client, received_at).await;
         }
+        // The user has not chosen a run, and may have meant an earlier one that failed.
         if self.fire_id.is_none() && !run.is_open_failure() {
             note_open_failures(client, &self.id).await;
         }
         Ok(())
+    }
+}
+
+/// Fails unless the token has the scope `write`. For other tokens the API omits a job's output, so that the job would
+/// seem to have printed nothing.
+async fn require_write_scope(api: &Api) -> anyhow::Result<()> {
+    let token = api.lookup().whoami().await?;
+    if token.has(Scope::Write) {
+        return Ok(());
+    }
+
+    let text = "a job's output requires a token with the scope `write`";
+    Err(CliError::new(Exit::Unauthorised, text).into())
+}
+
+/// Prints the `output` of `run`, ending in a line feed. If it is empty, says so on standard error.
+fn print_output(output: &str, run: &Run) -> io::Result<()> {
+    if output.is_empty() {
+        if run.may_print_more() {
+            complain("no output has arrived yet; --follow waits for it");
+        } else {
+            complain("this run has no kept output");
+        }
+        return Ok(());
+    }
+
+    if output.ends_with('\n') {
+        write_output(output)
+    } else {
+        write_output(&format!("{output}\n"))
     }
 }
 

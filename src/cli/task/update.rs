@@ -41,38 +41,34 @@ pub(super) struct Update {
 }
 
 impl Update {
-    /// `xcron task update`: sends the flags as a merge patch. Reads the stored task first if the patch depends on it,
-    /// and afterwards reports cancelled jobs, and the fields that a merged body has kept.
+    /// `xcron task update`: sends the flags as a merge patch, and then tells the user about its side effects.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = validate_task_id(&self.id)?;
         let mut patch = self.definition.patch(&self.reset)?;
-        let resets_schedule = schedule::RESETS.iter().any(|reset| self.reset.contains(reset));
-        if patch.schedule.is_keep() && resets_schedule {
-            // `complete_patch` fills this empty schedule from the stored one, without the options to reset.
-            patch.schedule = Schedule::default().into();
-        }
+        include_schedule_if_reset(&mut patch, &self.reset);
 
         let replacement_body = self.replace_body.as_deref().map(body::read).transpose()?;
         if is_default(&patch) && replacement_body.is_none() {
             return Err(usage("nothing to change: give an option such as --cron '0 2 * * *'"));
         }
 
-        let callback = patch.callback.value();
-        let body_to_merge = callback.and_then(|callback| callback.body.value()).cloned();
-        let has_secrets = callback.is_some_and(|callback| !callback.secret_headers.is_keep());
-        let needs_stored_task = has_secrets || !patch.schedule.is_keep() || replacement_body.is_some();
+        let body_to_merge = patch
+            .callback
+            .value()
+            .and_then(|callback| callback.body.value())
+            .cloned();
 
         let mut required_revision = None;
         let mut running_jobs = Vec::new();
-        if needs_stored_task {
+        if needs_stored_values(&patch) || replacement_body.is_some() {
             let stored = api.lookup().tasks().get(id).await?;
-            // The patch for `--replace-body` is computed from the body that was just read. Require that revision of the
-            // task, so that the request fails if somebody else updates the task in between.
+            // A replacement body is sent as its difference from the stored one, so the task must not change meanwhile.
             if replacement_body.is_some() {
                 required_revision = Some(stored.revision);
             }
             running_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
-            complete_patch(&mut patch, stored, replacement_body.as_ref(), &self.reset)?;
+            complete_schedule(&mut patch, &stored, &self.reset)?;
+            complete_callback(&mut patch, stored, replacement_body.as_ref())?;
         }
 
         let mut request = api.sdk().tasks().update(id, &patch);
@@ -100,50 +96,70 @@ impl Update {
     }
 }
 
-/// Completes `patch` from the stored task. The API replaces a schedule and the list of secret headers as a whole, so
-/// their unchanged parts must be resent. The API merges a body instead of replacing it, so `new_body` is turned into a
-/// merge patch that removes the old fields explicitly.
-///
-/// `resets` lists the options that the user clears with `--reset`, which are not carried over.
-fn complete_patch(
-    patch: &mut TaskPatch,
-    task: TaskInfo,
-    new_body: Option<&RawJson>,
-    resets: &[Reset],
-) -> anyhow::Result<()> {
-    let stored = task.definition;
-    let mut callback = patch.callback.value().cloned().unwrap_or_default();
+/// Gives `patch` an empty schedule if it has none and `--reset` clears a schedule option, such as the calendar.
+/// [`complete_schedule`] later fills it with the stored schedule, without that option.
+fn include_schedule_if_reset(patch: &mut TaskPatch, resets: &[Reset]) {
+    let resets_schedule_option = schedule::RESETS.iter().any(|reset| resets.contains(reset));
+    if patch.schedule.is_keep() && resets_schedule_option {
+        patch.schedule = Schedule::default().into();
+    }
+}
+
+/// Whether `patch` changes the schedule or the list of secret headers. The API replaces each of them as a whole, so
+/// their unchanged parts must be read from the stored task and sent again.
+fn needs_stored_values(patch: &TaskPatch) -> bool {
+    let callback = patch.callback.value();
+    let changes_secret_headers = callback.is_some_and(|callback| !callback.secret_headers.is_keep());
+    changes_secret_headers || !patch.schedule.is_keep()
+}
+
+/// If `patch` changes the schedule, fills in the unchanged parts from the stored `task`, except the options in
+/// `resets`. Prints a note for each stored part that the new schedule loses.
+fn complete_schedule(patch: &mut TaskPatch, task: &TaskInfo, resets: &[Reset]) -> anyhow::Result<()> {
+    let stored = &task.definition;
+
+    // A templated callback renders placeholders, such as `{{due}}`, in the schedule's time zone. The flag `--template`
+    // can only set the value to true.
+    let callback = patch.callback.value();
+    let becomes_template = callback.is_some_and(|callback| callback.template.value().is_some());
+    let context = schedule::UpdateContext {
+        next_due_at: task.next_due_at,
+        callback_uses_zone: becomes_template || stored.callback.template == Some(true),
+        resets,
+    };
 
     if let Patch::Set(new) = &mut patch.schedule {
-        // A template's placeholders, such as `{{due}}`, use the schedule's time zone, so the update must keep that
-        // zone. The flag `--template` can only set the value to true.
-        let becomes_template = callback.template.value().is_some();
-        let update_context = schedule::UpdateContext {
-            next_due_at: task.next_due_at,
-            callback_uses_zone: becomes_template || stored.callback.template == Some(true),
-            resets,
-        };
-        *new = schedule::completed(std::mem::take(new), stored.schedule.clone(), update_context)?;
-
+        *new = schedule::completed(std::mem::take(new), stored.schedule.clone(), context)?;
         for part in schedule::dropped(&stored.schedule, new, resets) {
             complain(&format!("note: the new schedule does not keep the task's {part}"));
         }
     }
+    Ok(())
+}
 
+/// Adds to `patch` the parts of the callback that depend on the stored `task`: its secret headers, and the change that
+/// replaces its body with `new_body`.
+fn complete_callback(patch: &mut TaskPatch, task: TaskInfo, new_body: Option<&RawJson>) -> anyhow::Result<()> {
+    let stored = task.definition.callback;
+    let mut callback = patch.callback.value().cloned().unwrap_or_default();
+
+    // The API replaces this list as a whole, so send the stored names again.
     if let Patch::Set(names) = &mut callback.secret_headers {
-        names.extend(stored.callback.secret_headers);
+        names.extend(stored.secret_headers);
     }
+    // The API merges bodies, so a replacement has to remove the old fields explicitly.
     if let Some(new_body) = new_body {
-        callback.body = body::replacing(stored.callback.body.as_ref(), new_body)?.into();
+        callback.body = body::replacing(stored.body.as_ref(), new_body)?.into();
     }
+
     if !is_default(&callback) {
         patch.callback = callback.into();
     }
     Ok(())
 }
 
-/// Warns if the update has cancelled any of `jobs`, the ids of the task's long jobs that were running before it.
-async fn report_cancelled(api: &Api, id: &str, jobs: &[String]) {
+/// Warns if the update has cancelled any of the runs `running_before`. Prints nothing if the task cannot be read.
+async fn report_cancelled(api: &Api, id: &str, running_before: &[String]) {
     let Ok(task) = api.lookup().tasks().get(id).await else {
         return;
     };
@@ -153,7 +169,7 @@ async fn report_cancelled(api: &Api, id: &str, jobs: &[String]) {
         .into_iter()
         .filter(|run| run.verdict == Verdict::Cancelled)
         .filter_map(|run| run.fire_id)
-        .filter(|fire_id| jobs.contains(fire_id))
+        .filter(|fire_id| running_before.contains(fire_id))
         .count();
     if count > 0 {
         let jobs = counted(count as u64, "running job");

@@ -13,6 +13,7 @@ use crate::task::wait::through_outage;
 use xcron_client::Client;
 use xcron_types::job_output::LiveOutput;
 use xcron_types::task::Trigger;
+use xcron_types::v1::TaskInfo;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many polls wait for a stopping job's last output. A job whose worker has died never sends it.
@@ -20,41 +21,38 @@ const STOPPING_POLLS_MAX: u32 = 60;
 /// A line without its line feed is shown after this many polls without a new line, because it may explain a hang.
 const QUIET_POLLS: u32 = 5;
 
-/// Prints a run's output as it arrives, across its attempts. `fire_id` names the run, if the user did.
+/// Prints a run's output as it arrives, across its attempts. `fire_id` is the id of the run, if the user gave one.
 ///
-/// A run can have its outcome while its job is still stopping, as after a cancellation. So following ends when the run
-/// has ended and its job has either stopped, or has had [`STOPPING_POLLS_MAX`] polls to do so.
+/// A cancelled run can end while its job is still stopping and printing. So after the run has ended, this waits a
+/// limited time for the job to stop.
 pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<()> {
-    let mut run = started_run(client, id, fire_id).await?;
-    let mut printer = AttemptPrinter::new(run.log.last().map_or(1, |last| last.attempt));
+    let mut run = wait_for_run_to_start(client, id, fire_id).await?;
+    let latest_attempt = run.log.last().map_or(1, |last| last.attempt);
+    let mut printer = AttemptPrinter::new(latest_attempt);
     let mut status_line = Notice::default();
-    let mut stopping_polls = 0;
+    let mut stop_wait = StopWait::default();
 
     loop {
-        let expects_more_output = run.may_print_more() && stopping_polls < STOPPING_POLLS_MAX;
+        let expects_more_output = run.may_print_more() && !stop_wait.has_timed_out();
         printer.print_ended_attempts(&run, expects_more_output)?;
         printer.print_live(run.live_output(client, id).await)?;
         status_line.show(run.summary());
 
-        let has_ended = run.outcome.is_some();
-        if has_ended && !expects_more_output {
-            break;
-        }
-        if has_ended {
-            if stopping_polls == 0 {
-                complain("waiting up to a minute for the job to stop");
+        let has_run_ended = run.outcome.is_some();
+        if has_run_ended {
+            if !expects_more_output {
+                break;
             }
-            stopping_polls += 1;
+            stop_wait.count_poll();
         }
 
         sleep(POLL_INTERVAL).await;
         let newer = through_outage(async || Run::get(client, id, Some(&run.fire_id)).await).await?;
-        let was_retried = newer.trigger != run.trigger || (has_ended && newer.outcome.is_none());
-        if was_retried {
-            // A manual retry keeps the run's id, but numbers its attempts anew.
+        if was_retried_manually(&run, &newer) {
+            // The retry keeps the run's id, but its attempts start again from 1.
             complain("the run was retried");
             printer = AttemptPrinter::new(1);
-            stopping_polls = 0;
+            stop_wait = StopWait::default();
         }
         run = newer;
     }
@@ -65,40 +63,74 @@ pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> 
     Ok(())
 }
 
-/// Finds the run to follow. Waits for a queued run or the first one, so that this command can come right after
-/// `task create`, `run` or `retry`.
-async fn started_run(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<Run> {
+/// Whether someone has retried a run between two reads of it. Then the run has a new trigger, or it had ended and is in
+/// progress again.
+fn was_retried_manually(before: &Run, after: &Run) -> bool {
+    after.trigger != before.trigger || (before.outcome.is_some() && after.outcome.is_none())
+}
+
+/// Limits the wait for a job that is still stopping after its run has ended.
+#[derive(Default)]
+struct StopWait {
+    polls: u32,
+}
+
+impl StopWait {
+    /// Counts one poll of the wait. At the first one, tells the user that the wait has begun.
+    fn count_poll(&mut self) {
+        if self.polls == 0 {
+            complain("waiting up to a minute for the job to stop");
+        }
+        self.polls += 1;
+    }
+
+    fn has_timed_out(&self) -> bool {
+        self.polls >= STOPPING_POLLS_MAX
+    }
+}
+
+/// Finds the run to follow. If a run is queued, or the task has yet to run for the first time, waits for that run to
+/// start. So the command can come right after `task create`, `task run` or `task retry`.
+async fn wait_for_run_to_start(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<Run> {
     let mut waiting = Notice::default();
     loop {
-        // Read the queue first, so that a run that starts between the two requests is not missed.
+        // Read the task and its queue first, so that a run that starts between the two requests is not missed.
         let task = through_outage(async || Ok(client.tasks().get(id).await?)).await?;
         let run = through_outage(async || Run::find(client, id, fire_id).await).await?;
 
-        // A call to `on_result` is queued like a run, but has none of the job's output.
-        let mut queued = task
-            .queued
-            .iter()
-            .filter(|queued| queued.trigger != Trigger::Result.into());
-        let is_queued = match &run {
-            // The run has started already.
-            Some(run) if run.outcome.is_none() => false,
-            // The named run has ended, but a retry of it may be queued.
-            Some(run) if fire_id.is_some() => queued.any(|queued| queued.due_at == run.due_at),
-            // Otherwise, wait for any run that is about to start. An at-most-once run is recorded as claimed just
-            // before its request is sent.
-            _ => queued.next().is_some() || task.claimed.is_some(),
-        };
-        let awaits_first_run =
-            run.is_none() && fire_id.is_none() && task.next_due_at.is_some() && task.paused.is_none();
-        if !is_queued && !awaits_first_run {
+        if should_wait_for_queued_run(&task, run.as_ref(), fire_id) {
+            waiting.show("waiting for the queued run to start".to_owned());
+        } else if run.is_none()
+            && fire_id.is_none()
+            && task.paused.is_none()
+            && let Some(due_at) = task.next_due_at
+        {
+            waiting.show(format!("waiting for the first run, which is due at {due_at}"));
+        } else {
             return run.ok_or_else(|| not_found(id, fire_id));
         }
 
-        waiting.show(match task.next_due_at {
-            Some(due_at) if !is_queued => format!("waiting for the first run, which is due at {due_at}"),
-            _ => "waiting for the queued run to start".to_owned(),
-        });
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Whether the run to follow is still in the task's queue. `found` is the best match in the task's history, and
+/// `fire_id` is the id of the run that the user asked for, if any.
+fn should_wait_for_queued_run(task: &TaskInfo, found: Option<&Run>, fire_id: Option<&str>) -> bool {
+    // The queue also holds calls that report a result to the task's `on_result` URL. They have no job output.
+    let mut queued_runs = task
+        .queued
+        .iter()
+        .filter(|queued| queued.trigger != Trigger::Result.into());
+
+    match found {
+        // The run is already in progress.
+        Some(run) if run.outcome.is_none() => false,
+        // The run that the user asked for has ended, but a retry of it may be queued.
+        Some(run) if fire_id.is_some() => queued_runs.any(|queued| queued.due_at == run.due_at),
+        // Otherwise, any run that is about to start counts. That includes `claimed`, an at-most-once run that is about
+        // to be sent.
+        _ => queued_runs.next().is_some() || task.claimed.is_some(),
     }
 }
 
@@ -133,33 +165,41 @@ impl AttemptPrinter {
         }
     }
 
-    /// Prints the remaining output of each attempt that has ended since the last poll. The last attempt is skipped
-    /// while its job may still write output, as `expects_more_output` says.
+    /// Prints the remaining output of each attempt that has ended since the last poll. With `expects_more_output`, the
+    /// last attempt does not count as ended.
     fn print_ended_attempts(&mut self, run: &Run, expects_more_output: bool) -> io::Result<()> {
         let attempts = &run.log;
         for (index, attempt) in attempts.iter().enumerate() {
-            if attempt.attempt > self.current_attempt {
-                complain(&format!("attempt {}:", attempt.attempt));
-                *self = Self::new(attempt.attempt);
-            }
-
-            let is_still_writing = expects_more_output && index + 1 == attempts.len();
-            if attempt.attempt != self.current_attempt || is_still_writing || self.is_fully_printed {
+            let number = attempt.attempt;
+            if number < self.current_attempt {
                 continue;
             }
+            if number > self.current_attempt {
+                self.begin_attempt(number);
+            }
 
-            write_output(&self.lines.finish(kept_output(attempt)))?;
-            self.is_fully_printed = true;
+            let is_last = index + 1 == attempts.len();
+            let is_still_writing = is_last && expects_more_output;
+            if !is_still_writing && !self.is_fully_printed {
+                write_output(&self.lines.finish(kept_output(attempt)))?;
+                self.is_fully_printed = true;
+            }
         }
         Ok(())
     }
 
-    /// Prints the new complete lines of a running job. If the job stays quiet, also shows its unfinished line. A
-    /// failure to read the output is only noted.
+    /// Announces the attempt with this number, and forgets the state of the previous one.
+    fn begin_attempt(&mut self, number: u16) {
+        complain(&format!("attempt {number}:"));
+        *self = Self::new(number);
+    }
+
+    /// Prints the complete lines that a running job has written since the last poll. `live` is the result of reading
+    /// the job's output.
     fn print_live(&mut self, live: anyhow::Result<Option<LiveOutput>>) -> io::Result<()> {
         let live = match live {
             Ok(live) => live.unwrap_or_default(),
-            // The final output comes from the history, so following is still worthwhile.
+            // Keep following after an error, because the job's final output can still be read when it ends.
             Err(error) => {
                 self.notice.show(format!("still waiting: {error:#}"));
                 return Ok(());
@@ -177,11 +217,17 @@ impl AttemptPrinter {
             return write_output(&new_lines);
         }
 
+        self.count_quiet_poll();
+        Ok(())
+    }
+
+    /// Counts a poll that found no new line. Every few such polls, shows the line that the job has begun but not
+    /// finished, because it may explain why the job hangs.
+    fn count_quiet_poll(&mut self) {
         self.quiet_polls += 1;
         if self.quiet_polls.is_multiple_of(QUIET_POLLS) && !self.lines.unfinished().is_empty() {
             self.notice
                 .show(format!("unfinished line: {}", self.lines.unfinished()));
         }
-        Ok(())
     }
 }

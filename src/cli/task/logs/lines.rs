@@ -12,8 +12,8 @@ const REPEATS_MARK: &str = "[repeated lines may be omitted]\n";
 #[derive(Default)]
 pub(super) struct NewLines {
     /// The newest tail, whose complete lines have all been returned.
-    previous: Tail,
-    /// How many lines the job had written up to the end of `previous`. `None` if that is unknown.
+    last_tail: Tail,
+    /// How many lines the job had written up to the end of `last_tail`. `None` if that is unknown.
     line_count: Option<u64>,
 }
 
@@ -55,28 +55,28 @@ impl Tail {
         }
     }
 
-    /// Returns the lines that are new since `previous`, by finding where the two tails of the output overlap. After the
-    /// lines `a b c`, the tail `b c d` yields `d`. A marker precedes the result if lines may be missing.
+    /// Returns the lines that are new since `previous`. Both tails are the end of the same growing output, so they
+    /// usually overlap: after the lines `a b c`, the tail `b c d` yields `d`.
+    ///
+    /// If lines may be missing, the result starts with a line that says so.
     fn lines_after(&self, previous: &Self) -> String {
-        let mut seen_counts = self.possible_seen_line_counts(previous);
-        let Some(seen_count) = seen_counts.next() else {
-            // Without an overlap, all lines are new, and others may have been lost between the two tails.
-            let mark = if self.is_start_cut_off && !self.lines.is_empty() {
-                CUT_MARK
-            } else {
-                ""
-            };
+        // An overlap is the number of this tail's first lines that are not new.
+        let mut overlaps = self.possible_seen_line_counts(previous);
+        let Some(best_overlap) = overlaps.next() else {
+            // All lines are new. If this tail has lost its start, other lines may be missing before them.
+            let may_have_gap = self.is_start_cut_off && !self.lines.is_empty();
+            let mark = if may_have_gap { CUT_MARK } else { "" };
             return format!("{mark}{}", self.lines.concat());
         };
 
-        // If the job repeats its lines, the tails overlap in several ways, and new lines may be mistaken for seen ones.
-        // That is a risk only if this tail has lost its start.
+        // If the job repeats its lines, several overlaps fit, and new lines may be mistaken for old ones. That cannot
+        // happen if this tail still has the output from its very beginning.
         let is_ambiguous = self.is_start_cut_off
-            && seen_counts
+            && overlaps
                 .next()
-                .is_some_and(|other| is_plausible_alternative(other, seen_count));
+                .is_some_and(|second_best| is_plausible_alternative(second_best, best_overlap));
         let mark = if is_ambiguous { REPEATS_MARK } else { "" };
-        format!("{mark}{}", self.lines[seen_count..].concat())
+        format!("{mark}{}", self.lines[best_overlap..].concat())
     }
 
     /// Yields each count for which this tail's first lines end as `previous` does, the likeliest first.
@@ -108,29 +108,29 @@ impl NewLines {
             // A delayed request has replaced a newer tail on the node.
             (Some(before), Some(now)) if now < before => return String::new(),
             (Some(before), Some(now)) => tail.last_lines(now - before),
-            _ if tail == self.previous => String::new(),
-            _ => tail.lines_after(&self.previous),
+            _ if tail == self.last_tail => String::new(),
+            _ => tail.lines_after(&self.last_tail),
         };
 
-        self.previous = tail;
+        self.last_tail = tail;
         self.line_count = line_count;
         new_lines
     }
 
     /// Returns the output of an ended job that has not been printed yet, including an unfinished last line.
     ///
-    /// The node keeps only the end of a job's output (a tail), so successive reads overlap. `output` is the final tail,
-    /// if there is one, and `self.previous` is the tail that was read last.
-    pub(super) fn finish(&mut self, output: Option<&str>) -> String {
+    /// `final_output` is the end of the job's output as the history has kept it, if it has. It usually overlaps with
+    /// the lines that were printed while the job ran.
+    pub(super) fn finish(&mut self, final_output: Option<&str>) -> String {
         let mut unprinted = String::new();
-        if let Some(output) = output {
+        if let Some(output) = final_output {
             let tail = Tail::parse(output);
-            unprinted = tail.lines_after(&self.previous);
-            self.previous = tail;
+            unprinted = tail.lines_after(&self.last_tail);
+            self.last_tail = tail;
         }
 
-        // A single unfinished line fills the whole tail, so its start may be missing.
-        if self.previous.is_start_cut_off && self.previous.lines.is_empty() {
+        // If the kept output is just the end of one long unfinished line, mark that the start of the line is missing.
+        if self.last_tail.is_start_cut_off && self.last_tail.lines.is_empty() {
             unprinted.push_str(CUT_MARK);
         }
         if !self.unfinished().is_empty() {
@@ -141,7 +141,7 @@ impl NewLines {
     }
 
     pub(super) fn unfinished(&self) -> &str {
-        &self.previous.unfinished
+        &self.last_tail.unfinished
     }
 }
 
