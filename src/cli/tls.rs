@@ -16,10 +16,10 @@ pub(super) fn install_provider() {
     drop(crypto::ring::default_provider().install_default());
 }
 
-/// Builds a TLS configuration that trusts the system's certificates and those in `ca_file`. Like the CA file that a
-/// node uses for callbacks, `ca_file` may hold a server's self-signed certificate.
+/// Builds a TLS configuration that trusts the system's certificates and those in `ca_file`. That file may also
+/// hold a server's self-signed certificate.
 pub(super) fn config(ca_file: Option<&Path>) -> anyhow::Result<ClientConfig> {
-    let extra = match ca_file {
+    let extra_certificates = match ca_file {
         None => Vec::new(),
         Some(path) => {
             let pem = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -28,10 +28,11 @@ pub(super) fn config(ca_file: Option<&Path>) -> anyhow::Result<ClientConfig> {
     };
 
     let provider = Arc::new(crypto::ring::default_provider());
-    let verifier = Trust::new(extra, provider.clone())
+    let verifier = Trust::new(extra_certificates, provider.clone())
         .context("no trusted certificates found: install ca-certificates, or pass --ca-file")?;
 
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    // rustls calls every custom verifier dangerous. `Trust` is the platform's verifier plus the extra certificates.
     let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     Ok(config.with_no_client_auth())
 }

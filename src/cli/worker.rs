@@ -50,7 +50,7 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
              run it in a Linux container, or pass --check to check the file here",
         ));
     }
-    // As process 1 of a container, this process must act as init, and runs the worker as its child.
+    // As process 1 of a container, act as its init process, which starts the worker as a child.
     if !args.check && rustix::process::getpid().is_init() {
         return init::run();
     }
@@ -61,12 +61,7 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
     }
 
     if args.check {
-        for warning in config.machine_warnings() {
-            complain(&format!("warning: {}", escaped(&warning)));
-        }
-        let jobs = counted(config.job_count() as u64, "job");
-        print(&format!("{} is valid: {jobs}\n", args.config.display()))?;
-        return Ok(ExitCode::SUCCESS);
+        return print_check_result(&args.config, &config);
     }
 
     config.check_user()?;
@@ -80,6 +75,17 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
     let result = runtime.block_on(serve(&args.config, config, clock));
     logging::flush();
     result.map(|()| ExitCode::SUCCESS)
+}
+
+/// Says that the configuration file at `path` is valid, and warns of what this machine lacks for running its jobs.
+fn print_check_result(path: &Path, config: &WorkerConfig) -> anyhow::Result<ExitCode> {
+    for warning in config.machine_warnings() {
+        complain(&format!("warning: {}", escaped(&warning)));
+    }
+
+    let jobs = counted(config.job_count() as u64, "job");
+    print(&format!("{} is valid: {jobs}\n", path.display()))?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Serves the worker's jobs until it is told to stop. A reload reads the configuration from `path` again.

@@ -15,10 +15,18 @@ const RESPOND_BY_FRACTION: f64 = 0.9;
 /// The longest timeout that a callback can have. Assumed when an older node sends no `xcron-timeout` header.
 const TIMEOUT_MAX: Duration = Duration::from_mins(10);
 
+/// The result of handling one run of a batch.
+struct HandledRun {
+    /// The run's position in the batch.
+    index: usize,
+    started_at: Instant,
+    status: StatusCode,
+}
+
 /// Handles up to `concurrency` runs at once, and returns for each run whether it succeeded.
 ///
-/// A run starts only if it is expected to finish within 80% of the request's timeout. At 90% the response is due, and
-/// handlers that are still running are dropped, as they would be if the connection closed.
+/// A run starts only if it is expected to finish within 80% of the request's timeout. At 90% this function returns,
+/// and drops the handlers that are still running. Runs that have not finished count as failed.
 pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
     runs: Vec<T>,
     timeout_header: Option<&str>,
@@ -44,25 +52,32 @@ pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
             && would_finish_in_time
             && let Some((index, run)) = waiting.next()
         {
-            running.push(start_handler(run).map(move |status| (index, started_at, status)));
+            running.push(start_handler(run).map(move |status| HandledRun {
+                index,
+                started_at,
+                status,
+            }));
             continue;
         }
 
-        // Enforce the deadline only inside a Tokio runtime: Tokio's timer needs one, and the application may use
-        // another executor.
-        let finished = if request_timeout.is_some() && Handle::try_current().is_ok() {
+        // Tokio's timer needs a Tokio runtime. If the application uses another executor, wait without a deadline.
+        let has_deadline = request_timeout.is_some() && Handle::try_current().is_ok();
+        let next_handled = if has_deadline {
             let time_left = time_limit.mul_f64(RESPOND_BY_FRACTION).saturating_sub(elapsed);
-            timeout(time_left, running.next()).await.unwrap_or_default()
+            match timeout(time_left, running.next()).await {
+                Ok(next_handled) => next_handled,
+                Err(_timed_out) => return successes,
+            }
         } else {
             running.next().await
         };
 
-        // `None` means that no handler is running, or that the response is due. Unfinished runs count as failed.
-        let Some((index, started_at, status)) = finished else {
+        let Some(handled) = next_handled else {
+            // No handler is running, and no further one can be started.
             return successes;
         };
-        successes[index] = status == StatusCode::OK;
-        slowest = slowest.max(now() - started_at);
+        successes[handled.index] = handled.status == StatusCode::OK;
+        slowest = slowest.max(now() - handled.started_at);
     }
 }
 

@@ -13,7 +13,7 @@ use rustls_platform_verifier::Verifier;
 
 use crate::client::Client;
 use crate::error::{BoxError, Error, Result};
-use crate::sender::{KeyGenerator, RESPONSE_BYTES_MAX, Sender, header_value, random};
+use crate::sender::{KeyGenerator, RESPONSE_BYTES_MAX, Sender, header_value, random_hex_id};
 use crate::transport::{Http, Transport};
 use xcron_types::id::Namespace;
 use xcron_types::text_file;
@@ -49,9 +49,7 @@ impl Client {
             timeout: Duration::from_secs(10),
             retries: 4,
             response_bytes_max: RESPONSE_BYTES_MAX,
-            idempotency_keys: Some(KeyGenerator(Arc::new(|| {
-                format!("{:032x}", u128::from_be_bytes(random()))
-            }))),
+            idempotency_keys: Some(KeyGenerator(Arc::new(random_hex_id))),
             ca_file: None,
             tls: None,
             transport: None,

@@ -8,6 +8,7 @@
 //!
 //! For example, if two receivers get the same callback, both send a claim, and only the winner calls its handler.
 
+use std::any::Any;
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, Weak};
@@ -32,9 +33,9 @@ const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(300);
 /// Heartbeats are sent even if the task does not require them: their responses carry cancellations, and xcron treats a
 /// cancelled job as stopped after 30 seconds without a heartbeat.
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
-const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time for which a report is retried, so that even a job with a short timeout survives a leader election.
-const REPEAT_FOR_MIN: Duration = Duration::from_mins(1);
+const RETRY_FOR_MIN: Duration = Duration::from_mins(1);
 /// How long to wait for cancelled work to stop. xcron itself stops waiting after this time.
 const STOPPING_MAX: Duration = Duration::from_mins(10);
 /// Time limit for each of two shutdown steps: waiting for cancelled work to stop, and sending its final report.
@@ -91,6 +92,16 @@ impl Claim {
     }
 }
 
+/// How the work of a long job has ended.
+enum WorkEnd {
+    /// The handler has returned or panicked.
+    Finished(ReportRequest),
+    /// xcron or a shutdown has cancelled the work.
+    Cancelled,
+    /// A shutdown has given up waiting for cancelled work to stop.
+    Abandoned,
+}
+
 impl Reporter {
     /// Shuts down gracefully; call this before the process exits. Refuses new jobs, and waits up to `grace` for running
     /// jobs. Any that remain are cancelled and reported as failed.
@@ -102,8 +113,9 @@ impl Reporter {
             (Shutdown::Cancelling, SHUTDOWN_STEP_MAX),
             (Shutdown::Abandoning, SHUTDOWN_STEP_MAX),
         ] {
-            self.phase.send_modify(|current| *current = phase.max(*current));
-            if timeout(limit, self.phase.closed()).await.is_ok() {
+            self.shutdown_phase
+                .send_modify(|current| *current = phase.max(*current));
+            if timeout(limit, self.shutdown_phase.closed()).await.is_ok() {
                 return phase != Shutdown::Abandoning;
             }
         }
@@ -111,7 +123,7 @@ impl Reporter {
     }
 
     pub(crate) fn is_closing(&self) -> bool {
-        *self.phase.borrow() != Shutdown::NotBegun
+        *self.shutdown_phase.borrow() != Shutdown::NotBegun
     }
 
     /// Like [`run_claimed`](Self::run_claimed), for work that needs no [`Claim`]. `work` must do nothing until it is
@@ -135,31 +147,26 @@ impl Reporter {
         job: &JobHeaders,
         start: impl FnOnce(Claim) -> F,
     ) -> Result<Option<ReportResponse>> {
-        // The token in a report URL starts with the run's id, followed by a dot.
-        let token = job.report_path.trim_start_matches(REPORTS_PATH);
-        let run_id = token.split('.').next().unwrap_or_default();
+        let run_id = run_id_of(&job.report_path);
         if run_id.starts_with(TEST_ID_PREFIX) {
             return Ok(None);
         }
 
         // If xcron repeats the callback of a job that is already running here, do not start the work a second time.
-        let running = locked(&self.executions).get(run_id).and_then(Weak::upgrade);
-        if let Some(execution) = running {
+        if let Some(execution) = self.running_execution(run_id) {
             self.switch_to_new_report_url(job, &execution).await?;
             return Ok(None);
         }
 
         // `close` waits until this channel has no subscriber left, so subscribe before claiming the job.
-        let mut shutdown_phase = self.phase.subscribe();
+        let mut shutdown_phase = self.shutdown_phase.subscribe();
 
-        // The first heartbeat is the claim. All reports, including the last, get the same type of response.
+        // The first heartbeat is the claim. xcron responds with `cancel` if this execution must not run the job.
         let execution = Arc::new(Execution::new(job));
-        let ClaimResponse {
-            cancel: is_refused,
-            fence: fencing_token,
-            ..
-        } = self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
-        if is_refused {
+        let claim_response = self
+            .send_with_retries(job, &job.report_path, &execution.heartbeat())
+            .await?;
+        if claim_response.cancel {
             return Ok(None);
         }
         self.register(run_id, &execution);
@@ -169,47 +176,66 @@ impl Reporter {
         let work = start(Claim {
             // `Receiver::receive_job` sets the period, from a header of the callback.
             period: None,
-            fence: fencing_token,
+            fence: claim_response.fence,
             is_cancelled,
             run_id: run_id.to_owned(),
             log: log.clone(),
         });
 
-        // A shutdown first asks the work to stop, and later gives up waiting for it. The result is then in doubt.
-        let shut_down = async {
-            drop(shutdown_phase.wait_for(|phase| *phase >= Shutdown::Cancelling).await);
-            cancel_sender.send_replace(true);
-            drop(shutdown_phase.wait_for(|phase| *phase == Shutdown::Abandoning).await);
-        };
-        let (work_report, is_abandoned) = tokio::select! {
+        // Heartbeats and log lines are sent until the work ends.
+        let end = tokio::select! {
             biased;
-            () = shut_down => (None, true),
-            work_report = until_cancelled(work, &cancel_sender) => (work_report, false),
+            () = cancel_on_shutdown(&mut shutdown_phase, &cancel_sender) => WorkEnd::Abandoned,
+            end = run_until_cancelled(work, &cancel_sender) => end,
             never = self.send_heartbeats(job, &execution, &cancel_sender) => match never {},
             never = Box::pin(self.send_log(&execution, &log)) => match never {},
         };
 
-        let was_cancelled = work_report.is_none();
-        let reason = if self.is_closing() {
-            "the receiver shut down while the job was running"
-        } else {
-            "stopped at xcron's request"
-        };
-        let mut report = execution.report(work_report.unwrap_or_else(|| failure(reason)));
-        report.output = report
-            .output
-            .map(|final_output| locked(&log).followed_by(&final_output));
-        if is_abandoned {
-            report.in_doubt = Some(true);
-        }
-
-        // Keep the result, so that a repeated callback can send it to its own report URL.
-        *locked(&execution.result) = Some(report.clone());
-        let delivered = self.deliver(job, &execution.newest_report_path(), &report).await;
-        if was_cancelled {
+        let has_finished = matches!(end, WorkEnd::Finished(_));
+        let report = self.final_report(end, &execution, &log);
+        let response = self.send_final_report(job, &execution, &report).await;
+        if !has_finished {
             return Ok(None);
         }
-        delivered.map(|ClaimResponse { cancel, late, .. }| Some(ReportResponse { cancel, late }))
+        response.map(Some)
+    }
+
+    /// Builds the report that tells xcron how a job has ended. The job's log precedes its final output.
+    fn final_report(&self, end: WorkEnd, execution: &Execution, log: &Mutex<JobLog>) -> ClaimedReport {
+        let may_still_be_running = matches!(end, WorkEnd::Abandoned);
+        let result = match end {
+            WorkEnd::Finished(result) => result,
+            _ if self.is_closing() => failure("the receiver shut down while the job was running"),
+            _ => failure("stopped at xcron's request"),
+        };
+
+        let mut report = execution.report(result);
+        report.output = report.output.map(|final_output| locked(log).followed_by(&final_output));
+        if may_still_be_running {
+            // This keeps xcron from rerunning the job automatically.
+            report.in_doubt = Some(true);
+        }
+        report
+    }
+
+    /// Sends a job's final report, with retries. Also stores it in `execution`, so that it can be sent again if xcron
+    /// repeats the callback with a new report URL.
+    async fn send_final_report(
+        &self,
+        job: &JobHeaders,
+        execution: &Execution,
+        report: &ClaimedReport,
+    ) -> Result<ReportResponse> {
+        *locked(&execution.result) = Some(report.clone());
+
+        let path = execution.newest_report_path();
+        let ClaimResponse { cancel, late, .. } = self.send_with_retries(job, &path, report).await?;
+        Ok(ReportResponse { cancel, late })
+    }
+
+    /// Returns the execution of the run `run_id`, if this reporter is still running it.
+    fn running_execution(&self, run_id: &str) -> Option<Arc<Execution>> {
+        locked(&self.executions).get(run_id).and_then(Weak::upgrade)
     }
 
     /// Remembers a running job for repeated callbacks, and forgets the jobs that have ended.
@@ -224,12 +250,13 @@ impl Reporter {
     /// cancels this one.
     async fn switch_to_new_report_url(&self, job: &JobHeaders, execution: &Execution) -> Result<()> {
         // The callback's signature does not cover the URL, so switch only after a node has accepted a report there.
-        self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
+        self.send_with_retries(job, &job.report_path, &execution.heartbeat())
+            .await?;
         locked(&execution.path).clone_from(&job.report_path);
 
         let result = locked(&execution.result).clone();
         if let Some(report) = result {
-            self.deliver(job, &job.report_path, &report).await?;
+            self.send_with_retries(job, &job.report_path, &report).await?;
         }
         Ok(())
     }
@@ -252,7 +279,7 @@ impl Reporter {
         loop {
             // Start both timers before the request, so that a slow response does not stretch the interval.
             let next_heartbeat = sleep(interval);
-            let next_retry = sleep(interval.min(REPEAT_INTERVAL));
+            let next_retry = sleep(interval.min(RETRY_INTERVAL));
 
             let path = execution.newest_report_path();
             let Ok(response) = self.send_claimed(&path, &execution.heartbeat()).await else {
@@ -260,7 +287,8 @@ impl Reporter {
                 continue;
             };
 
-            // A cancellation is out of date if a repeated callback has brought another report URL meanwhile.
+            // xcron may have repeated the callback during the request, with a new report URL. A cancellation of the old
+            // URL then no longer applies.
             if response.cancel && path == execution.newest_report_path() {
                 cancel_sender.send_replace(true);
             }
@@ -280,10 +308,10 @@ impl Reporter {
     }
 
     /// Sends a report, retrying until a node accepts it, the error is permanent, or the job's timeout has passed.
-    async fn deliver(&self, job: &JobHeaders, path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
-        let deadline = sleep(job.timeout.unwrap_or_default().max(REPEAT_FOR_MIN)).deadline();
+    async fn send_with_retries(&self, job: &JobHeaders, path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
+        let deadline = sleep(job.timeout.unwrap_or_default().max(RETRY_FOR_MIN)).deadline();
         loop {
-            let pause = sleep(REPEAT_INTERVAL);
+            let pause = sleep(RETRY_INTERVAL);
             match self.send_claimed(path, report).await {
                 Err(error) if !Self::is_permanent(&error) && pause.deadline() < deadline => pause.await,
                 result => return result,
@@ -292,27 +320,52 @@ impl Reporter {
     }
 }
 
-/// Runs `work` and returns its final report. After a cancellation, drops `work`, waits up to `STOPPING_MAX` for all
-/// clones of the job's `Claim` to be dropped, and returns `None`.
-async fn until_cancelled<E: Display>(
+/// Extracts the run's id from a report path, whose last segment is the id, a dot, and the rest of a token.
+fn run_id_of(report_path: &str) -> &str {
+    let token = report_path.trim_start_matches(REPORTS_PATH);
+    token.split('.').next().unwrap_or_default()
+}
+
+/// Cancels a job when the reporter's shutdown asks for that. Returns when the shutdown gives up waiting for the job.
+async fn cancel_on_shutdown(phase: &mut watch::Receiver<Shutdown>, cancel_sender: &watch::Sender<bool>) {
+    // `wait_for` returns a lock guard, which is not needed.
+    drop(phase.wait_for(|phase| *phase >= Shutdown::Cancelling).await);
+    cancel_sender.send_replace(true);
+    drop(phase.wait_for(|phase| *phase == Shutdown::Abandoning).await);
+}
+
+/// Runs `work` until it finishes or is cancelled. After a cancellation, drops `work`, and waits up to `STOPPING_MAX`
+/// for any threads or tasks that it has started to stop.
+async fn run_until_cancelled<E: Display>(
     work: impl Future<Output = Result<String, E>>,
     cancel_sender: &watch::Sender<bool>,
-) -> Option<ReportRequest> {
+) -> WorkEnd {
     // Check for cancellation first: a handler that noticed it may return `Ok` early, which must not count as success.
     tokio::select! {
         biased;
-        () = async { drop(cancel_sender.subscribe().wait_for(|is_cancelled| *is_cancelled).await) } => {}
-        result = AssertUnwindSafe(work).catch_unwind() => return Some(match result {
-            Ok(Ok(output)) => success(output),
-            // The alternate format `{:#}` makes error types such as those of anyhow and eyre include their causes.
-            Ok(Err(error)) => failure(&format!("{error:#}")),
-            Err(_) => failure("the handler panicked"),
-        }),
+        () = wait_for_cancellation(cancel_sender) => {}
+        result = AssertUnwindSafe(work).catch_unwind() => return WorkEnd::Finished(report_of(result)),
     }
 
-    // Each clone of the `Claim` holds a receiver of this channel, which closes when the last one is dropped.
+    // Those threads and tasks each hold a clone of the job's `Claim`, and so a receiver of this channel. The channel
+    // closes when the last one is dropped.
     drop(timeout(STOPPING_MAX, cancel_sender.closed()).await);
-    None
+    WorkEnd::Cancelled
+}
+
+async fn wait_for_cancellation(cancel_sender: &watch::Sender<bool>) {
+    let mut receiver = cancel_sender.subscribe();
+    drop(receiver.wait_for(|is_cancelled| *is_cancelled).await);
+}
+
+/// Converts a handler's output, error or panic into the report for xcron.
+fn report_of<E: Display>(result: Result<Result<String, E>, Box<dyn Any + Send>>) -> ReportRequest {
+    match result {
+        Ok(Ok(output)) => success(output),
+        // The alternate format `{:#}` makes error types such as those of anyhow and eyre include their causes.
+        Ok(Err(error)) => failure(&format!("{error:#}")),
+        Err(_panic) => failure("the handler panicked"),
+    }
 }
 
 fn success(output: String) -> ReportRequest {

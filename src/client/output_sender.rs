@@ -9,11 +9,11 @@ use xcron_types::job_output::OutputUpdate;
 use xcron_types::jobs::REPORTS_PATH;
 
 /// The time between two updates.
-const ROUND: Duration = Duration::from_secs(3);
+const UPDATE_INTERVAL: Duration = Duration::from_secs(3);
 /// A request must end before the next update is due.
-const REQUEST_TIMEOUT: Duration = ROUND;
-/// Unchanged output is sent again after skipping this many rounds, because a failover loses it.
-const SKIPPED_ROUNDS_MAX: u8 = 2;
+const REQUEST_TIMEOUT: Duration = UPDATE_INTERVAL;
+/// Unchanged output is sent again after skipping this many updates, because a failover loses it.
+const SKIPPED_UPDATES_MAX: u8 = 2;
 /// The pause while a job has no output. It is short, so that the first lines appear soon.
 const SILENT_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after a 4xx response, which is what a node of release 0.4.0 gives.
@@ -23,9 +23,9 @@ const REFUSED_PAUSE: Duration = Duration::from_mins(1);
 /// send a job's reports yourself.
 #[derive(Debug, Default)]
 pub struct OutputSender {
-    /// The last update that a node has kept.
-    kept: Option<OutputUpdate>,
-    skipped_rounds: u8,
+    /// The last update that a node has stored.
+    last_stored: Option<OutputUpdate>,
+    skipped_updates: u8,
     /// The index of the node to use. It is separate from the reporter's, so that output never redirects heartbeats.
     node_index: Option<usize>,
 }
@@ -38,20 +38,20 @@ impl OutputSender {
             return sleep(SILENT_PAUSE).await;
         }
 
-        let round = sleep(ROUND);
-        if self.kept.as_ref() == Some(&update) && self.skipped_rounds < SKIPPED_ROUNDS_MAX {
-            self.skipped_rounds += 1;
+        let next_update = sleep(UPDATE_INTERVAL);
+        if self.last_stored.as_ref() == Some(&update) && self.skipped_updates < SKIPPED_UPDATES_MAX {
+            self.skipped_updates += 1;
         } else {
             self.send(reporter, report_path, update).await;
         }
-        round.await;
+        next_update.await;
     }
 
     /// Makes one attempt to send a job's live output to a node. Remembers the update if the node has stored it, so that
-    /// unchanged output need not be sent in every round.
+    /// unchanged output need not be sent every time.
     async fn send(&mut self, reporter: &Reporter, report_path: &str, update: OutputUpdate) {
-        self.kept = None;
-        self.skipped_rounds = 0;
+        self.last_stored = None;
+        self.skipped_updates = 0;
 
         let node_index = self.node_index.unwrap_or_else(|| reporter.current_node_index());
         let token = report_path.trim_start_matches(REPORTS_PATH);
@@ -59,7 +59,7 @@ impl OutputSender {
         let error_status = match timeout(REQUEST_TIMEOUT, request).await {
             Ok(Ok(receipt)) => {
                 if receipt.kept {
-                    self.kept = Some(update);
+                    self.last_stored = Some(update);
                 }
                 return;
             }
@@ -70,7 +70,7 @@ impl OutputSender {
         // The update has failed, so the next one goes to another node. `Reporter::client` wraps the index around.
         self.node_index = Some(node_index + 1);
         if error_status.is_some_and(|status| status.is_client_error()) {
-            // The node may be of a release without live output, so trying again soon is pointless.
+            // A 4xx may come from an old node that does not support live output, so trying again soon is pointless.
             sleep(REFUSED_PAUSE).await;
         }
     }

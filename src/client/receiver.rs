@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{HeaderMap, Response, StatusCode};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::batch;
@@ -70,7 +71,7 @@ struct Memory {
 enum RunState {
     /// The run is new or has failed, so a callback for it may be handled.
     #[default]
-    Open,
+    Available,
     InProgress,
     Done,
 }
@@ -83,7 +84,8 @@ struct BoundedMap<T> {
 }
 
 impl<T: Default> BoundedMap<T> {
-    fn entry(&mut self, key: &str) -> &mut T {
+    /// Returns the value of `key`. A new key gets the default value, and may evict the oldest entry.
+    fn get_or_insert_default(&mut self, key: &str) -> &mut T {
         if !self.values.contains_key(key) {
             self.order.push_back(key.to_owned());
             for oldest in self.order.drain(..self.order.len().saturating_sub(REMEMBERED_MAX)) {
@@ -102,10 +104,43 @@ struct Reservation<'r> {
     is_done: bool,
 }
 
+impl Reservation<'_> {
+    /// Ends the reservation. If `is_done`, later callbacks for the run are skipped. Otherwise, it can be handled again.
+    fn release(mut self, is_done: bool) {
+        self.is_done = is_done;
+        drop(self);
+    }
+}
+
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        let state = if self.is_done { RunState::Done } else { RunState::Open };
-        *locked(&self.receiver.memory).runs.entry(&self.id) = state;
+        let state = if self.is_done {
+            RunState::Done
+        } else {
+            RunState::Available
+        };
+        *locked(&self.receiver.memory).runs.get_or_insert_default(&self.id) = state;
+    }
+}
+
+/// Why a run is not passed to the handler.
+#[derive(Clone, Copy)]
+enum SkipReason {
+    AlreadyDone,
+    InProgress,
+    /// The callback comes from a node that is no longer the task's leader.
+    FormerLeader,
+    /// The run is a test call, and the receiver has not opted in to those.
+    TestCall,
+}
+
+impl SkipReason {
+    /// The status to respond with. 200 tells xcron that the run needs no further attempt.
+    fn status(self) -> StatusCode {
+        match self {
+            Self::AlreadyDone | Self::TestCall => StatusCode::OK,
+            Self::InProgress | Self::FormerLeader => StatusCode::CONFLICT,
+        }
     }
 }
 
@@ -167,15 +202,8 @@ impl Receiver {
 
         let namespace = header(headers, webhook::NAMESPACE).unwrap_or_default();
 
-        // Calls the handler, unless `admit` turns the run away, for example as a duplicate. The reservation marks the
-        // run as in progress meanwhile. Either way, the returned future yields an HTTP status for the run.
-        let handle_once = move |run: ReceivedRun| {
-            let started = self.admit(namespace, &run).map(|reservation| StartedRun {
-                reservation,
-                work: handle(run),
-            });
-            await_status(started)
-        };
+        // Starts one run unless it is skipped, as a duplicate is. The returned future yields the run's HTTP status.
+        let handle_once = move |run: ReceivedRun| await_status(self.start_run(namespace, run, &handle));
 
         // For a single run, that status is the whole response.
         if !headers.contains_key(webhook::BATCH)
@@ -185,7 +213,6 @@ impl Receiver {
             return response(handling.await, "");
         }
 
-        // A batch always gets 200, with a body that lists the runs whose own status was not 200.
         let ids: Vec<_> = runs.iter().map(|run| run.id.clone()).collect();
         let successes = batch::run(
             runs,
@@ -194,14 +221,7 @@ impl Receiver {
             handle_once,
         )
         .await;
-
-        let mut failed = Vec::new();
-        for (id, has_succeeded) in ids.iter().zip(successes) {
-            if !has_succeeded {
-                failed.push(id);
-            }
-        }
-        response(StatusCode::OK, &serde_json::json!({ "failed": failed }).to_string())
+        batch_response(&ids, successes)
     }
 
     /// Claims a long job (asks xcron for the sole right to run it), runs `handle` in a new Tokio task if the claim
@@ -232,6 +252,7 @@ impl Receiver {
             return response(StatusCode::BAD_REQUEST, "a long job cannot be a batch");
         };
 
+        // A test call needs no claim, and succeeds at once unless the handler has opted in to test calls.
         if run.is_test() {
             let claim = Claim::of_test_call(run.id.clone());
             let is_done = !self.takes_test_calls || handle(run, claim).await.is_ok();
@@ -251,14 +272,12 @@ impl Receiver {
         };
         let execution = tokio::spawn(async move { reporter.run_claimed(&job, start).await });
 
-        // If the claim loses, `start` is dropped without being called, and the execution ends without an error.
-        let is_decided = async { on_claim_won.await.is_ok() || matches!(execution.await, Ok(Ok(_))) };
-        if timeout(CLAIM_WAIT, is_decided).await == Ok(true) {
+        if is_claim_decided_in_time(on_claim_won, execution).await {
             return response(StatusCode::ACCEPTED, "");
         }
 
-        // No node has said yet whether this receiver may run the job. The claim is retried in the background, because
-        // it may have been granted already. If it was not, this 503 lets xcron try another receiver.
+        // The 503 lets xcron try another receiver. The spawned task keeps retrying the claim, because a node may have
+        // granted it although no response has arrived.
         response(
             StatusCode::SERVICE_UNAVAILABLE,
             "no node has accepted the claim; check the reporter's origins",
@@ -283,7 +302,7 @@ impl Receiver {
             }
         }
 
-        // Refuse a request whose unsigned test header contradicts its signed id.
+        // Only the error matters here. It means that a header marks the request as a test, but its id is a real run's.
         if let Err(error) = is_test_call(headers) {
             return Err((StatusCode::BAD_REQUEST, error.to_string()));
         }
@@ -296,37 +315,49 @@ impl Receiver {
         runs.ok_or_else(|| (StatusCode::BAD_REQUEST, "this is not a callback of xcron".to_owned()))
     }
 
-    /// Decides whether the handler gets the run. If not, fails with the status to respond. Test calls are not reserved.
-    fn admit(&self, namespace: &str, run: &ReceivedRun) -> Result<Option<Reservation<'_>>, StatusCode> {
-        if !run.is_test() {
-            return self.reserve(namespace, run).map(Some);
-        }
-        if self.takes_test_calls {
-            Ok(None)
+    /// Calls `handle` for the run, unless there is a reason to skip it. Does not await the handler's future.
+    fn start_run<F>(
+        &self,
+        namespace: &str,
+        run: ReceivedRun,
+        handle: impl FnOnce(ReceivedRun) -> F,
+    ) -> Result<StartedRun<'_, F>, SkipReason> {
+        let reservation = if !run.is_test() {
+            Some(self.reserve(namespace, &run)?)
+        } else if self.takes_test_calls {
+            // Test calls are not deduplicated.
+            None
         } else {
-            Err(StatusCode::OK)
-        }
+            return Err(SkipReason::TestCall);
+        };
+
+        Ok(StartedRun {
+            reservation,
+            work: handle(run),
+        })
     }
 
-    /// Marks the run as in progress, or fails with the status to respond: 200 if the run is done, and 409 if it is in
-    /// progress or comes from a former leader.
-    fn reserve(&self, namespace: &str, run: &ReceivedRun) -> Result<Reservation<'_>, StatusCode> {
+    /// Marks the run as in progress until the returned guard is dropped. Fails if the run is a duplicate, or comes from
+    /// a node that is no longer the task's leader.
+    fn reserve(&self, namespace: &str, run: &ReceivedRun) -> Result<Reservation<'_>, SkipReason> {
         let mut memory = locked(&self.memory);
         let memory = &mut *memory;
-        let state = memory.runs.entry(&run.id);
+        let state = memory.runs.get_or_insert_default(&run.id);
 
-        // Reject duplicates before recording the run's generation (its fencing token). That header is not signed, so a
-        // replayed request could otherwise raise it.
+        // Reject duplicates first. A run's generation comes from an unsigned header, so a replayed request could
+        // otherwise raise `highest_generation` and block all later runs.
         match *state {
-            RunState::Open => {}
-            RunState::InProgress => return Err(StatusCode::CONFLICT),
-            RunState::Done => return Err(StatusCode::OK),
+            RunState::Available => {}
+            RunState::InProgress => return Err(SkipReason::InProgress),
+            RunState::Done => return Err(SkipReason::AlreadyDone),
         }
 
-        // The generation rises with each new leader, so a lower one than this task has seen comes from a former leader.
-        let highest_generation = memory.generations.entry(&format!("{namespace}/{}", run.task));
+        // The generation is a fencing token: it rises each time another node becomes the task's leader.
+        let highest_generation = memory
+            .generations
+            .get_or_insert_default(&format!("{namespace}/{}", run.task));
         if run.generation < *highest_generation {
-            return Err(StatusCode::CONFLICT);
+            return Err(SkipReason::FormerLeader);
         }
 
         *highest_generation = run.generation;
@@ -339,30 +370,45 @@ impl Receiver {
     }
 }
 
+/// Waits up to [`CLAIM_WAIT`] for xcron to grant or refuse the claim of a long job. Returns false if xcron has done
+/// neither by then, or if the claim has failed with an error.
+async fn is_claim_decided_in_time<T, E>(
+    on_claim_won: oneshot::Receiver<()>,
+    execution: JoinHandle<Result<T, E>>,
+) -> bool {
+    let is_decided = async {
+        if on_claim_won.await.is_ok() {
+            return true;
+        }
+
+        // The work was never started. After a refusal, the execution ends without an error or a panic.
+        matches!(execution.await, Ok(Ok(_)))
+    };
+    timeout(CLAIM_WAIT, is_decided).await == Ok(true)
+}
+
 /// A run whose handler has been called, and has returned the future `work`.
 struct StartedRun<'r, F> {
     reservation: Option<Reservation<'r>>,
     work: F,
 }
 
-/// Awaits a run's handler, and returns the HTTP status for its result. If the handler was not started, `started`
-/// already holds the status.
-async fn await_status<E, F>(started: Result<StartedRun<'_, F>, StatusCode>) -> StatusCode
+/// Awaits a run's handler, and returns the HTTP status for its result. A skipped run gets its status at once.
+async fn await_status<E, F>(started: Result<StartedRun<'_, F>, SkipReason>) -> StatusCode
 where
     F: Future<Output = Result<(), E>>,
 {
     let StartedRun { reservation, work } = match started {
         Ok(started) => started,
-        Err(status) => return status,
+        Err(skip_reason) => return skip_reason.status(),
     };
 
     // Catch panics, so that the results of the batch's other runs are still reported.
     let is_done = matches!(AssertUnwindSafe(work).catch_unwind().await, Ok(Ok(())));
 
-    // The reservation keeps duplicates of the run out while it is handled. A test call has none.
-    if let Some(mut reservation) = reservation {
-        // Dropping the reservation records the result, so that only a failed run is handled again.
-        reservation.is_done = is_done;
+    // A test call has no reservation.
+    if let Some(reservation) = reservation {
+        reservation.release(is_done);
     }
     status_of(is_done)
 }
@@ -399,6 +445,17 @@ fn status_of(is_done: bool) -> StatusCode {
     } else {
         StatusCode::INTERNAL_SERVER_ERROR
     }
+}
+
+/// Builds the response to a batch. Its status is always 200, and its body lists the ids of the runs that have failed.
+fn batch_response(run_ids: &[String], successes: Vec<bool>) -> Response<String> {
+    let mut failed = Vec::new();
+    for (id, has_succeeded) in run_ids.iter().zip(successes) {
+        if !has_succeeded {
+            failed.push(id);
+        }
+    }
+    response(StatusCode::OK, &serde_json::json!({ "failed": failed }).to_string())
 }
 
 fn response(status: StatusCode, text: &str) -> Response<String> {

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use crate::builder::Builder;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::sender::random;
+use crate::sender::random_hex_id;
 use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
 use xcron_types::limits::{REPORT_ORIGINS_MAX, URL_BYTES_MAX};
 use xcron_types::problem::{Code, Problem, Retry};
@@ -52,17 +52,10 @@ impl JobHeaders {
             return Err(Error::Invalid(reason));
         };
 
-        let mut origins = vec![origin.to_owned()];
         let other_origins = header(webhook::REPORT_ORIGINS).unwrap_or_default();
-        for other in other_origins.split(',').map(str::trim) {
-            if origins.len() < REPORT_ORIGINS_MAX && other != origin && other.parse::<Uri>().is_ok() {
-                origins.push(other.to_owned());
-            }
-        }
-
         Ok(Self {
             report_path: format!("{REPORTS_PATH}{token}"),
-            origins,
+            origins: list_origins(origin, other_origins),
             timeout: header(webhook::JOB_TIMEOUT).and_then(parse_seconds),
             heartbeat: header(webhook::JOB_HEARTBEAT).and_then(parse_seconds),
         })
@@ -75,12 +68,12 @@ pub struct Reporter {
     /// One client for each origin. Never empty.
     clients: Arc<[Client]>,
     /// The index of the client whose origin accepted the last report, and is tried first.
-    current: Arc<AtomicUsize>,
+    current_node: Arc<AtomicUsize>,
     /// The jobs that this reporter is running, by `webhook-id`.
     pub(crate) executions: Arc<Mutex<HashMap<String, Weak<Execution>>>>,
     /// How far the reporter's shutdown has progressed. Each running job holds a receiver of this channel until it has
     /// sent its final report, so `close` can wait for all jobs by waiting until no receiver is left.
-    pub(crate) phase: watch::Sender<Shutdown>,
+    pub(crate) shutdown_phase: watch::Sender<Shutdown>,
 }
 
 /// The phases of [`Reporter::close`], in order.
@@ -146,16 +139,16 @@ impl Reporter {
 
         Ok(Self {
             clients: clients.into(),
-            current: Arc::default(),
+            current_node: Arc::default(),
             executions: Arc::default(),
-            phase: watch::Sender::new(Shutdown::NotBegun),
+            shutdown_phase: watch::Sender::new(Shutdown::NotBegun),
         })
     }
 
     /// Generates a random id for a report's `claimant` field, by which xcron tells competing executions of a long job
     /// apart. Send the same id in every report of one execution.
     pub fn new_claimant() -> String {
-        format!("{:032x}", u128::from_be_bytes(random()))
+        random_hex_id()
     }
 
     /// Tries each origin once, until one accepts the report. A report is safe to repeat.
@@ -178,12 +171,15 @@ impl Reporter {
             let index = (first + offset) % self.clients.len();
             match post_with_fallback_for_old_nodes(&self.clients[index], report_path, report).await {
                 Ok(response) => {
-                    self.current.store(index, Ordering::Relaxed);
+                    self.current_node.store(index, Ordering::Relaxed);
                     return Ok(response);
                 }
-                // Keep a temporary error in preference to a permanent one, so that the caller retries.
-                Err(error) if failure.as_ref().is_none_or(Self::is_permanent) => failure = Some(error),
-                Err(_) => {}
+                Err(error) => {
+                    // Never overwrite a temporary error: the caller should retry if any node may recover.
+                    if failure.as_ref().is_none_or(Self::is_permanent) {
+                        failure = Some(error);
+                    }
+                }
             }
         }
 
@@ -191,7 +187,7 @@ impl Reporter {
     }
 
     pub(crate) fn current_node_index(&self) -> usize {
-        self.current.load(Ordering::Relaxed)
+        self.current_node.load(Ordering::Relaxed)
     }
 
     /// The client for the origin with this index. The index wraps around.
@@ -220,19 +216,31 @@ fn split_report_url<'u>(url: &'u str, run_id: Option<&str>) -> Option<(&'u str, 
     Some((origin, token))
 }
 
+/// Lists the origins of the nodes that accept reports: `first`, then the valid ones of the comma-separated `others`.
+fn list_origins(first: &str, others: &str) -> Vec<String> {
+    let mut origins = vec![first.to_owned()];
+    for other in others.split(',').map(str::trim) {
+        if origins.len() < REPORT_ORIGINS_MAX && other != first && other.parse::<Uri>().is_ok() {
+            origins.push(other.to_owned());
+        }
+    }
+    origins
+}
+
 fn parse_seconds(text: &str) -> Option<Duration> {
     let seconds: u32 = text.parse().ok()?;
     Some(Duration::from_secs(seconds.into()))
 }
 
-/// Posts a job's report to one node. If the node is too old to know the fields of a claim, posts it again without them.
+/// Posts a job's report to one node. If the node is too old to know the fields `claimant` and `in_doubt`, posts the
+/// report again without them.
 async fn post_with_fallback_for_old_nodes(
     client: &Client,
     path: &str,
     report: &ClaimedReport,
 ) -> Result<ClaimResponse> {
-    // A report is safe to repeat, so it can be sent like a read. A failure then returns its actual cause, where a write
-    // would return only "outcome unknown".
+    // After a failed write, the client returns only "outcome unknown". A report is safe to repeat, so mark it as
+    // read-only to get the actual error.
     let request = |report: &ClaimedReport| client.request(Method::POST, path).read_only().body(report);
 
     match request(report).await {

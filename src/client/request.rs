@@ -78,10 +78,8 @@ impl<T: DeserializeOwned> Request<T> {
             is_node_local: false,
         };
 
-        // Reject empty segments: with an empty id, the path would select another operation.
-        let route = path.split('?').next().unwrap_or_default();
-        let has_empty_segment = !route.starts_with('/') || route.ends_with('/') || route.contains("//");
-        let invalid = if has_empty_segment {
+        // With an empty id, `/v1/tasks/{id}` would select another operation.
+        let invalid = if has_empty_segment(path) {
             Some(format!("invalid path {path:?}: an id or name must not be empty"))
         } else {
             None
@@ -338,6 +336,12 @@ fn append_param(path: &mut String, name: &str, value: &str) {
     path.push(if path.contains('?') { '&' } else { '?' });
     let mut pair = form_urlencoded::Serializer::new(String::new());
     path.push_str(&pair.append_pair(name, value).finish());
+}
+
+/// Whether `path`, without its query, lacks the leading slash or has an empty segment.
+fn has_empty_segment(path: &str) -> bool {
+    let route = path.split('?').next().unwrap_or_default();
+    !route.starts_with('/') || route.ends_with('/') || route.contains("//")
 }
 
 /// Returns the next page's path from the `Link` header. Absolute URLs are ignored, so that the client's API token is

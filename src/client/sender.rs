@@ -87,6 +87,25 @@ struct Failure {
     is_node_fault: bool,
 }
 
+/// What one request has tried so far.
+struct RetryState {
+    /// The index of the endpoint for the next attempt.
+    endpoint: usize,
+    untried_endpoints: usize,
+    retries: u32,
+    /// Whether applying the request twice is harmless.
+    is_idempotent: bool,
+    /// Whether a failed attempt of a write may have been applied.
+    is_outcome_unknown: bool,
+}
+
+/// When to make the next attempt after a failed one.
+enum NextAttempt {
+    Now,
+    After(Duration),
+    Never,
+}
+
 impl Sender {
     /// Sends a request and reads the whole response. The timeout includes reading the body.
     pub(crate) async fn fetch(&self, message: Message) -> Result<Success<Bytes>> {
@@ -104,59 +123,76 @@ impl Sender {
     where
         F: Future<Output = Result<B>>,
     {
-        let idempotency_key = self.add_key(&mut message)?;
+        let idempotency_key = self.ensure_idempotency_key(&mut message)?;
         let is_idempotent = match message.repeat {
             Repeat::Always => true,
             Repeat::WithKey => idempotency_key.is_some(),
             Repeat::Never => false,
         };
 
-        let mut endpoint = self.current.load(Ordering::Relaxed);
-        let mut untried_endpoints = self.endpoints.len() - 1;
-        let mut retries = 0;
-        let mut is_outcome_unknown = false;
+        let mut state = RetryState {
+            endpoint: self.current.load(Ordering::Relaxed),
+            untried_endpoints: self.endpoints.len() - 1,
+            retries: 0,
+            is_idempotent,
+            is_outcome_unknown: false,
+        };
 
         let last_error = loop {
-            let url = format!("{}{}", self.endpoints[endpoint], message.path);
+            let url = format!("{}{}", self.endpoints[state.endpoint], message.path);
             let error = match self.attempt(&url, &message, &read).await {
                 Ok(response) => return Ok((url, response)),
                 Err(error) => error,
             };
 
-            let failure = Failure::of(&error);
-            // Once an attempt may have been applied, the outcome stays unknown, even if a later attempt is rejected.
-            is_outcome_unknown |= failure.may_be_applied && !message.is_read;
-
-            let fails_over = failure.is_node_fault && !message.is_node_local;
-            if fails_over {
-                endpoint = self.fail_over(endpoint);
+            let next_attempt = self.record_failure(&mut state, &message, &error);
+            match next_attempt {
+                NextAttempt::Now => {}
+                NextAttempt::After(delay) => tokio::time::sleep(delay).await,
+                NextAttempt::Never => break error,
             }
-
-            let is_safe_to_repeat = is_idempotent || !failure.may_be_applied;
-            if !failure.may_succeed_later || !is_safe_to_repeat {
-                break error;
-            }
-
-            // The first attempt at each endpoint needs no delay, and does not count as a retry.
-            if fails_over && untried_endpoints > 0 {
-                untried_endpoints -= 1;
-                continue;
-            }
-
-            let Some(delay) = self.retry_delay(&error, retries) else {
-                break error;
-            };
-            retries += 1;
-            tokio::time::sleep(delay).await;
         };
 
-        if is_outcome_unknown {
+        // If a write may have been applied, the last error alone would wrongly suggest that it was not.
+        if state.is_outcome_unknown {
             return Err(Error::Unknown {
                 idempotency_key,
                 source: Box::new(last_error),
             });
         }
         Err(last_error)
+    }
+
+    /// Updates `state` after a failed attempt, and decides when to try again. Switches to the next endpoint if the
+    /// failure may be specific to this node.
+    fn record_failure(&self, state: &mut RetryState, message: &Message, error: &Error) -> NextAttempt {
+        let failure = Failure::of(error);
+        if failure.may_be_applied && !message.is_read {
+            state.is_outcome_unknown = true;
+        }
+
+        // Switch even if this request gives up, so that later requests start at the next node.
+        let fails_over = failure.is_node_fault && !message.is_node_local;
+        if fails_over {
+            state.endpoint = self.fail_over(state.endpoint);
+        }
+
+        let is_safe_to_repeat = state.is_idempotent || !failure.may_be_applied;
+        if !failure.may_succeed_later || !is_safe_to_repeat {
+            return NextAttempt::Never;
+        }
+
+        // The first attempt at each endpoint needs no delay, and does not count as a retry.
+        if fails_over && state.untried_endpoints > 0 {
+            state.untried_endpoints -= 1;
+            return NextAttempt::Now;
+        }
+
+        let Some(delay) = self.retry_delay(error, state.retries) else {
+            return NextAttempt::Never;
+        };
+        state.retries += 1;
+        NextAttempt::After(delay)
     }
 
     /// Makes the endpoint after `failed` the current one, and returns its index.
@@ -170,7 +206,7 @@ impl Sender {
     }
 
     /// Gives a write its idempotency key, unless it has one, and returns the key.
-    fn add_key(&self, message: &mut Message) -> Result<Option<String>> {
+    fn ensure_idempotency_key(&self, message: &mut Message) -> Result<Option<String>> {
         let needs_key = message.method != Method::GET && !message.headers.contains_key(IDEMPOTENCY_KEY);
         if needs_key && let Some(KeyGenerator(generate)) = &self.keys {
             let key = header_value("the idempotency key", &generate()).map_err(Error::Invalid)?;
@@ -183,8 +219,8 @@ impl Sender {
 
     /// Returns the delay before the next retry. `None` means give up: no retries are left, or `Retry-After` is too
     /// long.
-    fn retry_delay(&self, error: &Error, retries: u32) -> Option<Duration> {
-        if retries >= self.retries {
+    fn retry_delay(&self, error: &Error, retries_made: u32) -> Option<Duration> {
+        if retries_made >= self.retries {
             return None;
         }
 
@@ -196,11 +232,7 @@ impl Sender {
             return if *wait <= RETRY_AFTER_MAX { Some(*wait) } else { None };
         }
 
-        let backoff = BACKOFF_INITIAL.saturating_mul(1 << retries.min(16)).min(BACKOFF_MAX);
-        // Wait a random 50% to 100% of the delay, so that clients that failed together do not retry together.
-        let [jitter] = random();
-        let random_share = backoff * u32::from(jitter) / u32::from(u8::MAX);
-        Some(backoff / 2 + random_share / 2)
+        Some(backoff_with_jitter(retries_made))
     }
 
     /// Sends `message` to `url` once. `read` consumes the body of a successful response, and any other status becomes
@@ -235,6 +267,7 @@ impl Sender {
             Ok(http::Response::from_parts(head, body))
         };
 
+        // The `?` returns a timeout, and leaves the result of the exchange itself.
         within(self.timeout, url, exchange).await?
     }
 
@@ -310,7 +343,22 @@ impl Failure {
     }
 }
 
-/// The error for a response whose status is not a success.
+/// Returns a delay that doubles with each retry up to [`BACKOFF_MAX`], scaled by a random 50% to 100%. The randomness
+/// keeps clients that failed together from retrying together.
+fn backoff_with_jitter(retries_made: u32) -> Duration {
+    // This limit only keeps the shift from overflowing.
+    const DOUBLINGS_MAX: u32 = 16;
+
+    let doublings = retries_made.min(DOUBLINGS_MAX);
+    let backoff = BACKOFF_INITIAL.saturating_mul(1 << doublings).min(BACKOFF_MAX);
+
+    let [random_byte] = random();
+    let random_share = backoff * u32::from(random_byte) / u32::from(u8::MAX);
+    backoff / 2 + random_share / 2
+}
+
+/// The error for a response whose status is not a success. A node describes its errors as a JSON `Problem`. Any other
+/// body, such as a proxy's error page, is an unexpected response.
 fn rejection(url: &str, head: &http::response::Parts, body: Bytes) -> Error {
     let Ok(problem) = serde_json::from_slice::<Box<Problem>>(&body) else {
         return Error::UnexpectedResponse {
@@ -349,7 +397,12 @@ pub(crate) fn header_value(what: &str, value: &str) -> Result<HeaderValue, Strin
     HeaderValue::try_from(value).map_err(|_| format!("{what} contains a character that is not allowed in a header"))
 }
 
-pub(crate) fn random<const N: usize>() -> [u8; N] {
+/// Generates a random 128-bit id, as 32 hexadecimal digits.
+pub(crate) fn random_hex_id() -> String {
+    format!("{:032x}", u128::from_be_bytes(random()))
+}
+
+fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     let source = rustls::crypto::ring::default_provider().secure_random;
     source.fill(&mut bytes).expect("the system has random numbers");

@@ -43,7 +43,7 @@ impl Lines {
     async fn next(&mut self) -> Result<Option<Bytes>> {
         let mut line_length = 0;
         loop {
-            // Search only the bytes that have arrived since the last round.
+            // The first `line_length` bytes are known to have no line feed, so search only the rest.
             let unsearched = &self.buffer[line_length..];
             let line_feed = unsearched.iter().position(|byte| *byte == b'\n');
             line_length += line_feed.unwrap_or(unsearched.len());
@@ -56,7 +56,9 @@ impl Lines {
                 return Ok(Some(line.slice(..line.trim_ascii_end().len())));
             }
 
-            match within(self.idle_timeout, &self.url, self.body.frame()).await? {
+            // The buffer has no complete line yet, so read more of the body.
+            let next_frame = within(self.idle_timeout, &self.url, self.body.frame()).await?;
+            match next_frame {
                 Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 Some(Err(source)) => return Err(no_response(&self.url, source)),
                 None if self.buffer.is_empty() => return Ok(None),
@@ -95,31 +97,36 @@ impl Lines {
         }))
     }
 
-    /// Server-sent events. `decode` gets an event's name and data, and returns `None` for an event to skip.
+    /// Streams server-sent events. `decode` gets an event's name and data, and returns `None` for an event to skip.
     pub(crate) fn events<T: Send + 'static>(
         self,
         decode: fn(&str, &str) -> serde_json::Result<Option<T>>,
     ) -> Stream<T> {
         Box::pin(stream::try_unfold(self, move |mut lines| async move {
-            let mut name = String::new();
-            while let Some(line) = lines.next().await? {
-                // Nodes write an event's data on one line, so there are no `data` lines to join.
-                match String::from_utf8_lossy(&line).split_once(':') {
-                    Some(("event", value)) => value.trim().clone_into(&mut name),
-                    Some(("data", data)) => {
-                        let event =
-                            decode(&name, data.trim()).map_err(|error| undecodable(&lines.url, &line, error))?;
-                        name.clear();
-
-                        if let Some(event) = event {
-                            return Ok(Some((event, lines)));
-                        }
-                    }
-                    _ => {}
-                }
-            }
-            Ok(None)
+            let event = lines.next_event(decode).await?;
+            Ok(event.map(|event| (event, lines)))
         }))
+    }
+
+    /// Reads server-sent events until `decode` returns one. Returns `None` at the end of the body.
+    async fn next_event<T>(&mut self, decode: fn(&str, &str) -> serde_json::Result<Option<T>>) -> Result<Option<T>> {
+        let mut name = String::new();
+        while let Some(line) = self.next().await? {
+            // A node writes each event as a line `event: NAME` and a single line `data: DATA`.
+            match String::from_utf8_lossy(&line).split_once(':') {
+                Some(("event", value)) => value.trim().clone_into(&mut name),
+                Some(("data", data)) => {
+                    let event = decode(&name, data.trim()).map_err(|error| undecodable(&self.url, &line, error))?;
+                    if event.is_some() {
+                        return Ok(event);
+                    }
+                    name.clear();
+                }
+                // Skip blank lines and keep-alive comments.
+                _ => {}
+            }
+        }
+        Ok(None)
     }
 }
 

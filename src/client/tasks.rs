@@ -172,7 +172,7 @@ impl Tasks<'_> {
             item_count += 1;
         }
 
-        // The empty batch only supplies the route and its options. Its body is replaced.
+        // Start from a request for an empty batch, to reuse its route and retry rules, and replace its body.
         let request = self.batch(&[]).json(body).header(CONTENT_TYPE, "application/x-ndjson");
         Ok(request.open().await?.values(item_count))
     }

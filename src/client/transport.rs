@@ -43,8 +43,8 @@ impl Http {
     /// `connect_timeout` counts as not sent.
     pub(crate) fn new(tls: ClientConfig, connect_timeout: std::time::Duration) -> reqwest::Result<Self> {
         let builder = reqwest::Client::builder()
-            // Without a `User-Agent`, a node could mistake this client for release 0.3.0's `xcron apply`, and remove a
-            // task's `period` when a `PUT` omits it.
+            // A node may take a client without a `User-Agent` for `xcron apply` 0.3.0. For that client, a `PUT` that
+            // omits a task's `period` removes it.
             .user_agent("xcron-rust")
             .connect_timeout(connect_timeout)
             // A redirect could turn a write into a GET, whose 200 would look like the write's success.

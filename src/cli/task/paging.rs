@@ -52,10 +52,13 @@ impl<T: DeserializeOwned + Send> Items<T> {
         {
             let response = request.send().await?;
             items.extend(rows(&response.body, field)?);
+            // Tasks are spread over Raft groups, and each page names the groups that did not respond.
             missing_groups += response.value.incomplete().len();
             on_page(&response.value);
 
-            first_page.get_or_insert(response.body);
+            if first_page.is_none() {
+                first_page = Some(response.body);
+            }
             next_request = response.next;
         }
 

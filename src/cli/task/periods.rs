@@ -118,10 +118,11 @@ const PERIODS: Table<PeriodStatus> = Table {
     if_empty: "no periods: 'xcron task explain' shows the next run",
 };
 
-/// Explains a period's state on one line.
+/// Explains on one line why a period (the day, week or month that a run processes) is in its state.
 pub(super) fn details(period: &PeriodStatus, times: &Times) -> String {
     let mut parts = Vec::new();
     if let Some(wait) = &period.waits_for {
+        // The caller prints the state first, so this reads as "waiting for ...".
         parts.push(format!("for {}", wait.phrase(Language::English)));
     }
     parts.extend(period.reason.clone());
@@ -140,18 +141,20 @@ pub(super) fn details(period: &PeriodStatus, times: &Times) -> String {
 
 impl Periods {
     /// `xcron task periods`: lists the days, weeks or months that a task processes, newest first. Adds a note if
-    /// unfinished ("open") periods lie outside the list.
+    /// the task has more open (unfinished) periods than were listed.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = validate_task_id(&self.id)?;
         let mut query = PeriodQuery::default();
         query.state = self.state;
-        // The page token of this list is the label at which the page starts.
+        // This list takes a period, such as `2027-03-02`, as its page token, and goes back in time from there.
         query.page_token = self.until;
 
+        // Each page states how many open periods the whole task has.
         let mut open_total = 0;
         let request = api.sdk().list_periods(id, &query);
         let mut periods = Items::read_with(request, "periods", self.limit, |page| open_total = page.open).await?;
 
+        // Show times in the task's time zone.
         let zone = look_up_zone(api, show, id).await;
         for row in &mut periods.rows {
             row.zone.clone_from(&zone);
@@ -160,7 +163,8 @@ impl Periods {
 
         let open_listed = periods.rows.iter().filter(|row| row.value.is_open()).count();
         let unlisted = open_total.saturating_sub(open_listed as u64);
-        if unlisted > 0 && query.state.is_empty() {
+        let is_filtered_by_state = !query.state.is_empty();
+        if unlisted > 0 && !is_filtered_by_state {
             crate::complain(&format!(
                 "note: further open periods: {unlisted}; --state failed,missed lists them"
             ));
@@ -190,9 +194,11 @@ pub(super) async fn list_ledgers(api: &Api, show: Show, limit: u32) -> anyhow::R
 /// Prints a note with the periods (the days, weeks or months to process) that a deleted task has left unfinished.
 /// Errors from listing them are ignored, because that request fails for every task that has no `period` setting.
 pub(super) async fn print_unfinished_periods(api: &Api, id: &str) {
+    const LABELS_SHOWN_MAX: usize = 8;
+
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Waiting, PeriodState::Failed, PeriodState::Missed];
-    let Ok(page) = api.lookup().list_periods(id, &query).page_size(8).await else {
+    let Ok(page) = api.lookup().list_periods(id, &query).page_size(LABELS_SHOWN_MAX).await else {
         return;
     };
 

@@ -7,13 +7,14 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::task::ids::validate_task_id;
 use crate::task::wait;
+use xcron_client::{Client, Response};
 use xcron_core::features::overdue::item::command;
 use xcron_types::failures::TrackedOutcome;
-use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest};
+use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest, RedriveResponse};
 use xcron_types::id::{DEFAULT, Namespace};
 use xcron_types::json::Timestamp;
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
-use xcron_types::periods::{PeriodQuery, PeriodState};
+use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus};
 use xcron_types::problem::Code;
 use xcron_types::task::Trigger;
 use xcron_types::tasks::StartedRun;
@@ -44,51 +45,80 @@ pub(super) struct UnfinishedRun {
     trigger_after_retry: Trigger,
 }
 
-impl Retry {
-    /// Selects the run to retry. Returns its details, if it is among the task's unfinished runs, and its id, which the
-    /// API calls `fire_id`. A run that may already have done its work must be named explicitly.
-    async fn choose(&self, api: &Api, task_id: &str) -> anyhow::Result<(Option<UnfinishedRun>, String)> {
-        // The user can name a run by its id, or by the period that it processes, such as `2027-03-02`.
-        let Some(id_or_period) = &self.fire_id else {
-            let run = only_unfinished(api, task_id, "retry").await?;
-            if run.in_doubt {
-                return Err(in_doubt_error(task_id, &run).into());
-            }
-            let run_id = run.fire_id.clone();
-            return Ok((Some(run), run_id));
-        };
+/// The run that `xcron task retry` asks the node to retry.
+struct SelectedRun {
+    /// The run's id.
+    fire_id: String,
+    /// `None` if the user has named a run that is not listed as unfinished.
+    details: Option<UnfinishedRun>,
+}
 
-        for run in unfinished_runs(api, task_id).await? {
-            if run.fire_id == *id_or_period || run.period.as_ref() == Some(id_or_period) {
-                let run_id = run.fire_id.clone();
-                return Ok((Some(run), run_id));
-            }
+impl SelectedRun {
+    fn with_details(run: UnfinishedRun) -> Self {
+        Self {
+            fire_id: run.fire_id.clone(),
+            details: Some(run),
         }
-
-        // A period's label has a dash, and a run's id has none.
-        if id_or_period.contains('-') {
-            return Err(unknown_period_error(task_id, id_or_period).into());
-        }
-
-        // The node may know a run that is not listed here.
-        Ok((None, id_or_period.clone()))
     }
 
-    /// `xcron task retry` for one run, which the API calls a redrive. With `--wait`, follows the run to its outcome.
+    /// The run's due time, or the default timestamp if it is unknown.
+    fn due_at(&self) -> Timestamp {
+        self.details.as_ref().map(|run| run.due_at).unwrap_or_default()
+    }
+
+    /// Tells the user which run is retried, as in "retrying period 2027-03-02 of billing".
+    fn retry_message(&self, task_id: &str, is_dry_run: bool) -> String {
+        let verb = if is_dry_run { "dry run: would retry" } else { "retrying" };
+        match self.details.as_ref().and_then(|run| run.period.as_ref()) {
+            Some(label) => format!("{verb} period {label} of {task_id}"),
+            None => format!("{verb} the run of {task_id} due at {}", self.due_at()),
+        }
+    }
+}
+
+impl Retry {
+    /// `xcron task retry` for one run. With `--wait`, follows the run to its outcome.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = validate_task_id(&self.id)?;
-        // `run` is `None` if the user has named a run that is not listed as unfinished. The node then decides.
-        let (run, fire_id) = self.choose(api, id).await?;
+        let selected = match &self.fire_id {
+            Some(id_or_period) => select_named_run(api, id, id_or_period).await?,
+            None => select_only_run(api, id).await?,
+        };
 
+        let response = self.request_retry(api, id, &selected.fire_id).await?;
+        let message = selected.retry_message(id, self.dry_run);
+        warn_of_paused_flows(api).await;
+        if !self.wait {
+            return show.done(id, &response.body, &message);
+        }
+
+        complain(&message);
+        let client = api.with_failover().await?;
+        let due_at = selected.due_at();
+        let SelectedRun { fire_id, details } = selected;
+        // The history lists a manual retry of a failed run with the trigger `Redrive`. Assume that for an unknown run.
+        let trigger = details.map_or(Trigger::Redrive, |run| run.trigger_after_retry);
+        wait::follow(&client, show, id, &StartedRun { fire_id, due_at }, trigger).await
+    }
+
+    /// Asks the node to retry one run. The API calls a run a "fire", and a manual retry a "redrive".
+    async fn request_retry(
+        &self,
+        api: &Api,
+        task_id: &str,
+        fire_id: &str,
+    ) -> anyhow::Result<Response<RedriveResponse>> {
         let request = RedriveRequest {
             fires: Some(vec![FireRef {
-                task: id.to_owned(),
-                fire_id: fire_id.clone(),
+                task: task_id.to_owned(),
+                fire_id: fire_id.to_owned(),
             }]),
             dry_run: self.dry_run.then_some(true),
             ..RedriveRequest::default()
         };
         let response = api.sdk().redrive(&request).send().await?;
+
+        // The route takes many runs, so it reports a refusal in the body of a successful response.
         if let Some(refused) = response.value.refused.first() {
             let exit = match refused.code.status() {
                 404 => Exit::NotFound,
@@ -97,31 +127,42 @@ impl Retry {
             };
             return Err(CliError::new(exit, refused.detail.clone()).into());
         }
-
-        let due_at = run.as_ref().map(|run| run.due_at).unwrap_or_default();
-        let verb = if self.dry_run {
-            "dry run: would retry"
-        } else {
-            "retrying"
-        };
-        let message = match run.as_ref().and_then(|run| run.period.as_ref()) {
-            Some(label) => format!("{verb} period {label} of {id}"),
-            None => format!("{verb} the run of {id} due at {due_at}"),
-        };
-
-        warn_of_paused_flows(api).await;
-        if !self.wait {
-            return show.done(id, &response.body, &message);
-        }
-
-        complain(&message);
-        let client = api.with_failover().await?;
-        let trigger = run.map_or(Trigger::Redrive, |run| run.trigger_after_retry);
-        wait::follow(&client, show, id, &StartedRun { fire_id, due_at }, trigger).await
+        Ok(response)
     }
 }
 
-/// Names the namespace's paused flows, because a retry is accepted but not sent while the run's flow is paused.
+/// Selects the task's only unfinished run, for a user who has named none. Fails if that run may already have done its
+/// work, because the user must then check that and name the run.
+async fn select_only_run(api: &Api, task_id: &str) -> anyhow::Result<SelectedRun> {
+    let run = only_unfinished(api, task_id, "retry").await?;
+    if run.in_doubt {
+        return Err(in_doubt_error(task_id, &run).into());
+    }
+    Ok(SelectedRun::with_details(run))
+}
+
+/// Selects the run that the user has named by its id, or by the period that it processes, such as `2027-03-02`.
+async fn select_named_run(api: &Api, task_id: &str, id_or_period: &str) -> anyhow::Result<SelectedRun> {
+    for run in unfinished_runs(api, task_id).await? {
+        if run.fire_id == id_or_period || run.period.as_deref() == Some(id_or_period) {
+            return Ok(SelectedRun::with_details(run));
+        }
+    }
+
+    // A period's label has a dash, and a run's id has none.
+    if id_or_period.contains('-') {
+        return Err(unknown_period_error(task_id, id_or_period).into());
+    }
+
+    // The node may know a run that is not listed here, so let it decide.
+    Ok(SelectedRun {
+        fire_id: id_or_period.to_owned(),
+        details: None,
+    })
+}
+
+/// Prints a note for each paused flow of the namespace, with the command that resumes it. A flow is a queue that tasks
+/// share. While it is paused, a retry of their runs is accepted but not sent.
 async fn warn_of_paused_flows(api: &Api) {
     const NAMED_MAX: usize = 10;
     let Ok(list) = api.lookup().list_flows().await else {
@@ -130,9 +171,10 @@ async fn warn_of_paused_flows(api: &Api) {
 
     let namespace = api.namespace.as_ref().map_or(DEFAULT, Namespace::as_str);
     for flow in list.flows.iter().filter(|flow| flow.paused.is_some()).take(NAMED_MAX) {
-        let resume = command(namespace, "flow resume", &flow.name, "");
+        let no_flags = "";
+        let resume_command = command(namespace, "flow resume", &flow.name, no_flags);
         complain(&escaped(&format!(
-            "note: the flow {} is paused, so any runs of that flow wait for: {resume}",
+            "note: the flow {} is paused, so any runs of that flow wait for: {resume_command}",
             flow.name
         )));
     }
@@ -196,22 +238,15 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
     let client = api.lookup();
     // The page size limits only the finished runs. The first page has all those in progress.
     let mut retrying = client.list_fires(id).page_size(1).await?.in_progress;
-    // A call to the task's `on_result` URL is listed like a run, but only announces another run's outcome.
+    // `Trigger::Result` marks a request that only announces another run's result, so leave those out.
     retrying.retain(|run| run.retry_at.is_some() && run.trigger != Trigger::Result);
     if retrying.is_empty() {
         return Ok(Vec::new());
     }
 
-    // The response of `list_fires` has neither a run's failure reason nor the period (day, week or month) that it
-    // processes. Read the reason from the task, and the period from the task's list of periods.
+    // That list lacks each run's failure reason and period, so fetch both separately.
     let retry_details = client.tasks().get(id).await?.retrying;
-    let mut query = PeriodQuery::default();
-    query.state = vec![PeriodState::Running];
-    let periods = match client.list_periods(id, &query).page_size(PERIODS_UNFINISHED_MAX).await {
-        // The task has no `period`.
-        Err(error) if error.code() == Some(&Code::PeriodConflict) => Vec::new(),
-        page => page?.periods,
-    };
+    let periods = running_periods(client, id).await?;
 
     let mut runs = Vec::new();
     for run in retrying {
@@ -219,7 +254,7 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
             .iter()
             .find(|retry| retry.due_at == run.due_at && Some(retry.retry_at) == run.retry_at);
         let Some(retry) = retry else {
-            // The run has moved on between the two requests.
+            // The run's next attempt has started since it was listed, or the run has ended.
             continue;
         };
 
@@ -240,16 +275,29 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
     Ok(runs)
 }
 
-/// Returns the task's only open failure (a failed run that still needs attention) or, if it has none, its only run that
-/// is waiting for another attempt. Fails if there is not exactly one. `verb` is the subcommand to suggest in the error.
-pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::Result<UnfinishedRun> {
+/// The periods (days, weeks or months) that the task is processing now. Empty for a task that has no `period` setting.
+async fn running_periods(client: &Client, id: &str) -> anyhow::Result<Vec<PeriodStatus>> {
+    let mut query = PeriodQuery::default();
+    query.state = vec![PeriodState::Running];
+    match client.list_periods(id, &query).page_size(PERIODS_UNFINISHED_MAX).await {
+        Ok(page) => Ok(page.periods),
+        // The node responds with this code if the task has no such setting.
+        Err(error) if error.code() == Some(&Code::PeriodConflict) => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Picks the run to act on when the user has named none. Runs that have failed for good ("open failures") take
+/// precedence over runs that await another attempt.
+///
+/// Fails unless there is exactly one candidate. The error then suggests `xcron task <subcommand>`.
+pub(super) async fn only_unfinished(api: &Api, id: &str, subcommand: &str) -> anyhow::Result<UnfinishedRun> {
     let mut runs = unfinished_runs(api, id).await?;
     if runs.iter().any(|run| run.is_open_failure) {
         runs.retain(|run| run.is_open_failure);
     }
 
     if runs.is_empty() {
-        // The task has neither kind of run. The "retry" in this message is the manual one that an open failure awaits.
         let message = format!("{id} has no open failure that waits for a retry");
         return Err(CliError::new(Exit::Conflict, message).into());
     }
@@ -257,13 +305,14 @@ pub(super) async fn only_unfinished(api: &Api, id: &str, verb: &str) -> anyhow::
         return Ok(runs.remove(0));
     }
 
+    // List the candidates, so that the user can name one.
     for run in &runs {
         let period_or_due = run.period.clone().unwrap_or(run.due_at.to_string());
         complain(&format!("{}  {period_or_due}  {}", run.fire_id, run.reason));
     }
 
     let message = format!("{id} has {} unfinished runs", runs.len());
-    let advice = format!("name one: xcron task {verb} {id} WEBHOOK-ID");
+    let advice = format!("name one: xcron task {subcommand} {id} WEBHOOK-ID");
     Err(CliError::new(Exit::Conflict, message).next(advice).into())
 }
 

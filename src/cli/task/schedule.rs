@@ -71,7 +71,7 @@ pub(super) struct ScheduleFlags {
 
 impl ScheduleFlags {
     /// Builds a schedule from the flags, or returns `None` if no schedule flag is given. For an update, the result may
-    /// be partial; `update/schedule.rs` fills in the rest from the stored schedule.
+    /// be partial, such as only a time zone.
     pub(super) fn schedule(self) -> Option<Schedule> {
         let mut schedule = Schedule::default();
         if self.cron.len() > 1 {
@@ -89,6 +89,7 @@ impl ScheduleFlags {
 
         schedule.at = self.at;
         schedule.after = self.after;
+        // The API expresses `--fixed-delay 5m` as `every: 5m` with `fixed_delay: true`.
         schedule.every = self.every.or(self.fixed_delay);
         if self.fixed_delay.is_some() {
             schedule.fixed_delay = Some(true);
@@ -157,8 +158,8 @@ pub(crate) async fn look_up_zone(api: &Api, show: Show, id: &str) -> Option<Stri
     zone(&task.definition.schedule).map(str::to_owned)
 }
 
-/// Converts a time to a timestamp, interpreting one without an offset in the time zone of task `id`. `id` is `None` if
-/// the command covers many tasks; an offset is then required.
+/// Converts a time that the user has given to a timestamp. A time without a UTC offset is read in the time zone of the
+/// task `id`. If the command covers many tasks, `id` is `None`, and such a time is an error.
 pub(crate) async fn in_zone_of(
     api: &Api,
     id: Option<&str>,
@@ -167,6 +168,7 @@ pub(crate) async fn in_zone_of(
     const ADVICE: &str = "add an offset, as in 2027-01-01T08:00:00+08:00";
 
     let Some(ScheduleTime(Written::Local(local_ms))) = time else {
+        // The time is absent, or needs no time zone.
         return Ok(time.and_then(ScheduleTime::timestamp));
     };
     let Some(id) = id else {
@@ -207,6 +209,7 @@ pub(super) fn summary(schedule: &Schedule, times: &Times) -> String {
         parts.push(format!("after {delay}"));
     }
 
+    // A combined schedule lists its parts in `any`.
     if let Some(entries) = &schedule.any {
         let summaries = entries.iter().map(|entry| summary(&entry.clone().into(), times));
         parts.push(summaries.collect::<Vec<_>>().join("; "));

@@ -66,13 +66,7 @@ impl Selection {
     /// `pause` has the end time and the note if the action is a pause.
     pub(super) async fn apply(&self, api: &Api, action: BulkAction, pause: Option<PauseRequest>) -> anyhow::Result<()> {
         let mut request = BulkRequest::new(self.filter(action), action);
-        // The response is one JSON object with the fields of both types.
-        let response: Widened<BulkPreview, Notes> = api.sdk().bulk_preview(&request).decode_as().await?;
-        let preview = response.base;
-        let notes = response.fields.notes;
-        for note in &notes {
-            complain(&format!("note: {note}"));
-        }
+        let preview = fetch_preview(api, &request).await?;
 
         // The node may stop counting before it has seen all tasks, and then a count of zero proves nothing.
         let is_count_complete = !preview.more;
@@ -90,9 +84,19 @@ impl Selection {
         request.confirm = Some(preview.confirm);
 
         let started = api.sdk().bulk(&request).await?;
-        let ended = follow(api, started).await?;
+        let ended = wait_until_ended(api, started).await?;
         print_result(action, ended)
     }
+}
+
+/// Asks the node which tasks `request` would affect, and prints any notes that the node adds.
+async fn fetch_preview(api: &Api, request: &BulkRequest) -> anyhow::Result<BulkPreview> {
+    // `Widened` decodes one JSON object into two structs: the preview (`base`) and the notes (`fields`).
+    let response: Widened<BulkPreview, Notes> = api.sdk().bulk_preview(request).decode_as().await?;
+    for note in &response.fields.notes {
+        complain(&format!("note: {note}"));
+    }
+    Ok(response.base)
 }
 
 /// Prints the counts of a bulk operation that has ended. Fails if it ended early.
@@ -139,7 +143,7 @@ pub(crate) fn confirm(question: &str) -> anyhow::Result<bool> {
 }
 
 /// Waits for the operation to end.
-async fn follow(api: &Api, mut operation: Operation) -> anyhow::Result<Operation> {
+async fn wait_until_ended(api: &Api, mut operation: Operation) -> anyhow::Result<Operation> {
     while operation.status == OperationStatus::Running {
         tokio::time::sleep(POLL_INTERVAL).await;
         operation = (api.sdk().get_operation(&operation.id).await)

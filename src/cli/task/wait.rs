@@ -17,7 +17,7 @@ use crate::task::ids::validate_task_id;
 use crate::task::periods::details;
 use crate::task::written::report_notes;
 use crate::{complain, print};
-use xcron_client::Client;
+use xcron_client::{Client, Request};
 use xcron_types::fires::{Attempt, Fire, ReportedStatus};
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 use xcron_types::periods::{PeriodQuery, PeriodState, RunPeriod};
@@ -35,8 +35,39 @@ const OUTAGE_MAX: Duration = Duration::from_mins(5);
 
 enum RunProgress {
     /// The run has not ended. Holds a line that describes its current state.
-    Open(String),
+    Unfinished(String),
     Ended(Box<Fire>),
+}
+
+/// What is needed to recognise the awaited run among the task's ended runs.
+struct FollowedRun<'a> {
+    started: &'a StartedRun,
+    trigger: Trigger,
+    /// Whether each run of the task processes one period, such as a day.
+    has_period: bool,
+}
+
+impl FollowedRun<'_> {
+    /// Whether an ended run with this trigger and id is the followed run.
+    fn matches(&self, trigger: Trigger, fire_id: Option<&String>) -> bool {
+        let has_same_id = fire_id == Some(&self.started.fire_id);
+        // A manual retry keeps the run's id, so only the trigger distinguishes it from the original run. With periods
+        // the id is enough, because the caller waits until the period has ended.
+        has_same_id && (self.has_period || trigger == self.trigger)
+    }
+
+    /// Whether the task's latest outcomes prove that the run has ended.
+    fn has_ended(&self, task: &TaskInfo) -> bool {
+        // All manual retries of a run have the same id and trigger, so a matching outcome may be from an earlier one.
+        let is_manual_retry = self.trigger == Trigger::Redrive;
+        if is_manual_retry {
+            return false;
+        }
+
+        task.outcomes
+            .iter()
+            .any(|run| self.matches(run.trigger.into(), run.fire_id.as_ref()))
+    }
 }
 
 /// `xcron task run --wait`: starts a manual run, optionally of one `period`, and follows it to its outcome.
@@ -48,16 +79,8 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
     // The flag `--curl` prints requests instead of sending them, but waiting needs the responses.
     api.refuse_curl()?;
 
-    // With `identify`, the response has the id of the new run.
     let client = api.with_failover().await?;
-    let request = if let Some(mut period) = period {
-        period.identify = true;
-        client.run_period(id, &period).decode_as()
-    } else {
-        let body = serde_json::to_vec(&RunTaskRequest { identify: true })?;
-        client.tasks().run(id).json(body)
-    };
-    let response = request.decode_as::<RunTaskResponse>().send().await?;
+    let response = start_request(&client, id, period)?.send().await?;
     report_notes(&response.body);
 
     let Some(started) = response.value.run else {
@@ -70,7 +93,21 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
     follow(&client, show, id, &started, Trigger::Manual).await
 }
 
-/// Polls the run `started`, which has this `trigger`, until it ends. Fails unless the run succeeds.
+/// Builds the request that starts a manual run, optionally of one `period`. The option `identify` makes the node
+/// respond with the new run's id.
+fn start_request(client: &Client, id: &str, period: Option<RunPeriod>) -> anyhow::Result<Request<RunTaskResponse>> {
+    let request = if let Some(mut period) = period {
+        period.identify = true;
+        client.run_period(id, &period)
+    } else {
+        let body = serde_json::to_vec(&RunTaskRequest { identify: true })?;
+        client.tasks().run(id).json(body)
+    };
+    Ok(request.decode_as())
+}
+
+/// Polls a run until it ends, and prints each change of its state. Fails unless the run succeeds. `trigger` is what
+/// started the run: the schedule, a user, or a manual retry.
 pub(super) async fn follow(
     client: &Client,
     show: Show,
@@ -87,7 +124,7 @@ pub(super) async fn follow(
             .with_context(|| format!("the result of run {} is unknown", started.fire_id))?;
         let state = match progress {
             RunProgress::Ended(run) => return print_outcome(show, id, &run),
-            RunProgress::Open(state) => state,
+            RunProgress::Unfinished(state) => state,
         };
 
         if state != printed_state {
@@ -100,7 +137,7 @@ pub(super) async fn follow(
     }
 }
 
-/// Repeats `read` while the cluster is unavailable, for up to [`OUTAGE_MAX`].
+/// Calls `read`, and repeats it while the cluster is unavailable. After [`OUTAGE_MAX`], fails with the last error.
 pub(super) async fn through_outage<T>(read: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let mut last_error = None;
     let polling = async {
@@ -134,40 +171,42 @@ async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trig
         task => task?,
     };
 
-    // A manual retry keeps the run's id, so only the trigger tells it from the original run. A task with periods needs
-    // no such test, because the period's own state says whether its latest run has ended.
-    let has_period = task.definition.period.is_some();
-    let is_followed_run = |run_trigger: Trigger, fire_id: Option<&String>| {
-        (has_period || run_trigger == trigger) && fire_id == Some(&started.fire_id)
+    let followed = FollowedRun {
+        started,
+        trigger,
+        has_period: task.definition.period.is_some(),
     };
 
-    if has_period {
-        if let Some(state) = describe_period_in_progress(client, id, started).await? {
-            return Ok(RunProgress::Open(state));
-        }
-    } else if let Some(state) = describe_run_in_progress(&task, started, trigger) {
-        // The run in progress was matched by its due time, so it may be another run. If the followed run has an
-        // outcome, it has ended. A manual retry is the exception, because the outcome may be from an earlier retry.
-        let is_manual_retry = trigger == Trigger::Redrive;
-        let has_outcome = task
-            .outcomes
-            .iter()
-            .any(|run| is_followed_run(run.trigger.into(), run.fire_id.as_ref()));
-        if is_manual_retry || !has_outcome {
-            return Ok(RunProgress::Open(state));
-        }
-    }
+    let unfinished_state = if followed.has_period {
+        describe_period_in_progress(client, id, started).await?
+    } else if followed.has_ended(&task) {
+        // Check this first, because another run with the same due time may still be in progress.
+        None
+    } else {
+        describe_run_in_progress(&task, started, trigger)
+    };
 
-    // The run has ended, so look for it in the task's history by its id. If no id matches, fall back to its trigger and
-    // due time: a run without an attempt has no id, and a run's id changes if the task is updated while the run waits.
+    match unfinished_state {
+        Some(state) => Ok(RunProgress::Unfinished(state)),
+        None => Ok(RunProgress::Ended(Box::new(
+            find_ended_run(client, id, &followed).await?,
+        ))),
+    }
+}
+
+/// Finds the followed run in the task's history, after it has ended.
+///
+/// If no run has its id, takes one with the same trigger and due time. That is needed because a run without an attempt
+/// has no id, and a run's id changes if the task is updated while the run waits.
+async fn find_ended_run(client: &Client, id: &str, followed: &FollowedRun<'_>) -> anyhow::Result<Fire> {
     let mut history = client.list_fires(id).items();
     let mut fallback = None;
     while let Some(run) = history.try_next().await? {
-        if is_followed_run(run.outcome.trigger, run.outcome.fire_id.as_ref()) {
-            return Ok(RunProgress::Ended(Box::new(run)));
+        if followed.matches(run.outcome.trigger, run.outcome.fire_id.as_ref()) {
+            return Ok(run);
         }
-        if run.outcome.trigger == trigger && run.outcome.due_at == started.due_at {
-            fallback = Some(Box::new(run));
+        if run.outcome.trigger == followed.trigger && run.outcome.due_at == followed.started.due_at {
+            fallback = Some(run);
         }
     }
 
@@ -175,10 +214,11 @@ async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trig
         let message = "the run has ended, and is no longer in the task's history";
         return Err(CliError::new(Exit::NotFound, message).into());
     };
-    Ok(RunProgress::Ended(run))
+    Ok(run)
 }
 
-/// Describes the period that the run processes. `None` if that period is neither waiting nor running.
+/// Describes the state of the period (day, week or month) that the run processes. `None` if that period is neither
+/// waiting nor running.
 async fn describe_period_in_progress(
     client: &Client,
     id: &str,
@@ -199,9 +239,12 @@ async fn describe_period_in_progress(
 
 /// Describes the run's current state: running, retrying or waiting. `None` if the run is not in progress.
 fn describe_run_in_progress(task: &TaskInfo, started: &StartedRun, trigger: Trigger) -> Option<String> {
-    // Runs that the schedule did not start, such as manual ones, have the run number 0.
-    let is_scheduled = trigger == Trigger::Schedule;
-    let is_followed = |due_at, run_number| due_at == started.due_at && (run_number != 0) == is_scheduled;
+    // Most lists of the task have no run ids, so match a run by its due time and by whether the schedule started it.
+    let is_followed = |due_at, run_number| {
+        // Only scheduled runs are numbered. Others, such as manual ones, have the number 0.
+        let is_scheduled = run_number != 0;
+        due_at == started.due_at && is_scheduled == (trigger == Trigger::Schedule)
+    };
 
     // Among several jobs with this due time, prefer the one with the run's id.
     let running = task.running.iter().filter(|job| is_followed(job.due_at, job.run));
@@ -222,7 +265,7 @@ fn describe_run_in_progress(task: &TaskInfo, started: &StartedRun, trigger: Trig
         ));
     }
 
-    // An at-most-once run is recorded as claimed just before its request is sent.
+    // A run that must never be sent twice is listed as `claimed` from just before its request is sent.
     let is_claimed = task.claimed.iter().any(|run| is_followed(run.due_at, run.run));
     let is_queued = task
         .queued
@@ -235,13 +278,15 @@ fn describe_run_in_progress(task: &TaskInfo, started: &StartedRun, trigger: Trig
 fn print_outcome(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
     let last_attempt = run.log.last();
     if !show.is_for_people() {
+        // Formats such as JSON get the whole run. `-o id` prints only this field.
         let id_field = "fire_id";
         show.one(&serde_json::to_vec(run)?, id_field)?;
     } else if let Some(text) = last_attempt.and_then(output)
         && !text.is_empty()
     {
         let text = printable(text);
-        print(&format!("{}\n", text.strip_suffix('\n').unwrap_or(&text)))?;
+        let without_final_newline = text.strip_suffix('\n').unwrap_or(&text);
+        print(&format!("{without_final_newline}\n"))?;
     }
 
     let summary = outcome_summary(&run.outcome, last_attempt);
@@ -251,6 +296,7 @@ fn print_outcome(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
     }
 
     let mut error = CliError::new(Exit::Failed, summary);
+    // In these cases xcron has ended the run itself, so the job may still be running and send its output later.
     let may_still_report = ["job_timeout", "heartbeat_lost", "cancelled"].contains(&run.outcome.reason.as_str());
     if may_still_report {
         error = error.next(format!(

@@ -14,11 +14,13 @@ pub(super) fn report_notes(body: &[u8]) {
     }
 }
 
-/// Sends `write` as a dry run, and prints the task's next runs and the request that it would send.
+/// Sends `write`, a create or an update of a task, as a dry run. Prints the preview that the node returns: the task's
+/// next runs, and the HTTP request that the task would send.
 pub(super) async fn dry_run(show: Show, write: Request<TaskRevision>) -> anyhow::Result<()> {
     let response = write.dry_run().send().await?;
     if !show.is_for_people() {
-        return show.one(&response.body, "id");
+        let id_field = "id";
+        return show.one(&response.body, id_field);
     }
 
     let preview = response.value;

@@ -31,15 +31,31 @@ pub(super) struct Run {
 impl Run {
     /// Finds the task's run whose id is `fire_id`. With `None`, finds the newest running job, or else the latest run.
     pub(super) async fn find(client: &Client, task_id: &str, fire_id: Option<&str>) -> anyhow::Result<Option<Self>> {
+        if let Some(run) = Self::find_in_history(client, task_id, fire_id).await? {
+            return Ok(Some(run));
+        }
+
+        // The history forgets old runs, but a failed run is also stored separately until it is retried or resolved.
+        let Some(fire_id) = fire_id else {
+            return Ok(None);
+        };
+        let failed_run = open_failure(client, task_id, fire_id).await?;
+        Ok(failed_run.and_then(Self::finished))
+    }
+
+    /// Pages through the task's history, newest first, until it finds the run `fire_id`. With `None`, takes the first
+    /// running job, or else the first run.
+    async fn find_in_history(client: &Client, task_id: &str, fire_id: Option<&str>) -> anyhow::Result<Option<Self>> {
         let history = || client.list_fires(task_id).decode_as::<FirePage<TrackedOutcome>>();
         let is_wanted = |run: &Self| match fire_id {
             Some(fire_id) => run.fire_id == fire_id,
-            // A call to `on_result` is listed like a run, but has none of the job's output.
+            // The history also lists the requests that announce a run's result. They have none of the job's output.
             None => run.trigger != Trigger::Result,
         };
 
-        // The first page is small, because it usually has the wanted run. Running jobs are sorted to its front.
+        // The first page is small, because it usually has the wanted run.
         let mut page = history().page_size(1).await?;
+        // Put running jobs first: `false` sorts before `true`.
         page.in_progress.sort_by_key(|run| run.status != RunStatus::Running);
         loop {
             let in_progress = page.in_progress.into_iter().map(Self::in_progress);
@@ -49,15 +65,9 @@ impl Run {
             }
 
             let Some(token) = page.next_page_token else {
-                break;
+                return Ok(None);
             };
             page = history().page_size(PAGE_SIZE).page_token(&token).await?;
-        }
-
-        // A failed run is kept until it is retried or resolved, even after it has dropped out of the history.
-        match fire_id {
-            Some(fire_id) => Ok(open_failure(client, task_id, fire_id).await?.and_then(Self::finished)),
-            None => Ok(None),
         }
     }
 
@@ -102,7 +112,7 @@ impl Run {
         self.outcome.as_ref().is_some_and(|outcome| outcome.open)
     }
 
-    /// Reads the live output of the last attempt. Returns `None` if the node does not list its job as running.
+    /// Fetches what the run's current attempt has printed so far. Returns `None` if that attempt is not running.
     pub(super) async fn live_output(&self, client: &Client, task_id: &str) -> anyhow::Result<Option<LiveOutput>> {
         if self.status != RunStatus::Running {
             return Ok(None);
@@ -110,6 +120,7 @@ impl Run {
 
         let jobs = match client.get_live_output(task_id).await {
             Ok(list) => list.jobs,
+            // This code means that the route is unknown.
             Err(error) if error.code() == Some(&Code::NotFound) => {
                 let error = CliError::new(
                     Exit::Unavailable,
@@ -120,10 +131,10 @@ impl Run {
             Err(error) => return Err(error.into()),
         };
 
-        let attempt = self.log.last().map(|last| last.attempt);
+        let current_attempt = self.log.last().map(|last| last.attempt);
         Ok(jobs
             .into_iter()
-            .find(|job| job.fire_id == self.fire_id && Some(job.attempt) == attempt))
+            .find(|job| job.fire_id == self.fire_id && Some(job.attempt) == current_attempt))
     }
 
     /// Names the run and its state, on one line.

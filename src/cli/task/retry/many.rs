@@ -45,7 +45,7 @@ struct Tally {
 #[derive(Default)]
 struct OmittedRuns {
     count: u64,
-    first_tasks: BTreeSet<String>,
+    example_tasks: BTreeSet<String>,
 }
 
 /// Continues a bulk retry after its first response, and prints the result. Each request retries one page of runs.
@@ -53,7 +53,7 @@ pub(in crate::task) async fn follow(
     api: &Api,
     show: Show,
     mut request: RetryRunsRequest,
-    first_page: Response<RetryRunsResponse>,
+    mut first_page: Response<RetryRunsResponse>,
 ) -> anyhow::Result<()> {
     let verb = if request.dry_run {
         "dry run: would retry"
@@ -61,53 +61,58 @@ pub(in crate::task) async fn follow(
         "retrying"
     };
     let mut tally = Tally::default();
-    request.page_token = tally.add(first_page)?;
+    request.page_token = first_page.value.next_page_token.take();
+    tally.add_page(first_page)?;
 
     while request.page_token.is_some() {
         tally.show_progress(verb);
-        let page = api.sdk().retry_runs(&request).send().await;
+        let result = api.sdk().retry_runs(&request).send().await;
         erase_progress();
 
-        match page {
-            Ok(page) => request.page_token = tally.add(page)?,
+        let mut page = match result {
+            Ok(page) => page,
             Err(error) => {
+                // The runs of earlier pages have been retried, so print them before failing.
                 tally.print(show, verb)?;
                 let advice = "stopped before the last run; repeat the command for the rest";
                 return Err(anyhow::Error::new(error).context(advice));
             }
-        }
+        };
+        request.page_token = page.value.next_page_token.take();
+        tally.add_page(page)?;
     }
 
     if tally.is_empty() {
-        show.table(&[], &RUNS)?;
-        let namespace = api.told_namespace().unwrap_or("the token's namespace, or `default`,");
-        complain(&format!(
-            "note: only {namespace} was searched; --namespace selects another"
-        ));
-        return Ok(());
+        return print_no_matches(api, show);
     }
     tally.print(show, verb)?;
     warn_of_paused_flows(api).await;
+    tally.require_success()
+}
 
-    if tally.refused > 0 {
-        let message = format!("{} could not be retried", counted(tally.refused as u64, "run"));
-        return Err(CliError::new(Exit::Conflict, message).into());
-    }
-    require_all_groups(tally.missing_groups.len())
+/// Says that no run has matched, and which namespace was searched.
+fn print_no_matches(api: &Api, show: Show) -> anyhow::Result<()> {
+    show.table(&[], &RUNS)?;
+    let namespace = api.told_namespace().unwrap_or("the token's namespace, or `default`,");
+    complain(&format!(
+        "note: only {namespace} was searched; --namespace selects another"
+    ));
+    Ok(())
 }
 
 impl Tally {
-    /// Adds a page, reports its problems at once, and returns the token of the next page.
-    fn add(&mut self, response: Response<RetryRunsResponse>) -> anyhow::Result<Option<String>> {
+    /// Adds one response of a bulk retry to the totals, and prints its first errors at once.
+    fn add_page(&mut self, response: Response<RetryRunsResponse>) -> anyhow::Result<()> {
         let page = response.value;
         self.pages += 1;
         self.runs.extend(rows(&response.body, "fires")?);
 
+        // Runs that the node has skipped on purpose are grouped by the advice that the user gets for them.
         for run in page.omitted {
             let omitted = self.omitted.entry(advice(run.cause)).or_default();
             omitted.count += 1;
-            if omitted.first_tasks.len() < NAMED_MAX {
-                omitted.first_tasks.insert(run.task);
+            if omitted.example_tasks.len() < NAMED_MAX {
+                omitted.example_tasks.insert(run.task);
             }
         }
 
@@ -118,13 +123,23 @@ impl Tally {
             }
         }
 
+        // These are the Raft groups that did not respond. Only the first one's reason is printed.
         for missing in page.incomplete {
             if self.missing_groups.is_empty() {
                 complain(&escaped(&format!("some runs cannot be read: {}", missing.reason)));
             }
             self.missing_groups.insert(missing.group);
         }
-        Ok(page.next_page_token)
+        Ok(())
+    }
+
+    /// Fails if the node has refused to retry a run, or if a Raft group did not respond.
+    fn require_success(&self) -> anyhow::Result<()> {
+        if self.refused > 0 {
+            let message = format!("{} could not be retried", counted(self.refused as u64, "run"));
+            return Err(CliError::new(Exit::Conflict, message).into());
+        }
+        require_all_groups(self.missing_groups.len())
     }
 
     /// Whether every group has responded, and none has an unfinished run that matches.
@@ -144,10 +159,11 @@ impl Tally {
     /// Prints the retried runs with their totals, and a note for each reason why other runs were left out. `verb`
     /// starts the line of totals, as in "retrying 3 runs".
     fn print(&self, show: Show, verb: &str) -> anyhow::Result<()> {
-        // An empty table would claim that nothing is unfinished.
+        // An empty table prints "no failed runs", which is wrong if some were left out or refused.
         if !self.runs.is_empty() {
             show.table(&self.runs, &RUNS)?;
 
+            // Before the retry, each run was either waiting for its next attempt, or had failed for good.
             let total = self.runs.len() as u64;
             let waiting = self.runs.iter().filter(|run| run.value.waiting).count() as u64;
             complain(&format!(
@@ -159,7 +175,7 @@ impl Tally {
         }
 
         for (advice, omitted) in &self.omitted {
-            let mut tasks: Vec<&str> = omitted.first_tasks.iter().map(String::as_str).collect();
+            let mut tasks: Vec<&str> = omitted.example_tasks.iter().map(String::as_str).collect();
             if tasks.len() == NAMED_MAX {
                 tasks.push("...");
             }

@@ -5,7 +5,7 @@ use crate::task::definition::Reset;
 use crate::task::schedule::zone;
 use xcron_schedule::split_timezone;
 use xcron_types::json::Timestamp;
-use xcron_types::v1::{Schedule, ScheduleEntry};
+use xcron_types::v1::{CalendarRule, Schedule, ScheduleEntry};
 
 /// The options of `--reset` that change the schedule.
 pub(super) const RESETS: [Reset; 5] = [Reset::Calendar, Reset::Any, Reset::Jitter, Reset::Exclude, Reset::Until];
@@ -23,41 +23,34 @@ pub(super) struct UpdateContext<'a> {
 /// Completes the partial schedule `new` with the parts of `stored` that still apply to it.
 ///
 /// For example, `--timezone` alone keeps the stored cron expression, and `--cron` alone keeps the stored zone and
-/// calendar. The field `any` holds the entries of a combined schedule.
+/// calendar.
 pub(super) fn completed(
     mut new: Schedule,
     mut stored: Schedule,
     context: UpdateContext<'_>,
 ) -> anyhow::Result<Schedule> {
-    // Read the zone first, because `--reset any` drops the entries that may hold it.
+    // Read the zone first, because a reset may remove the part of the schedule that holds it.
     let stored_zone = zone(&stored).map(str::to_owned);
-    let is_one_shot = new.at.is_some() || new.after.is_some();
-    let sets_timing = has_cron(&new) || new.every.is_some() || is_one_shot || new.manual;
 
-    let clears_combined_entries = context.resets.contains(&Reset::Any);
-    if clears_combined_entries {
-        if !sets_timing {
+    // A combined schedule lists several timings in its field `any`. Clearing them leaves the task without a timing.
+    if context.resets.contains(&Reset::Any) {
+        if !has_timing(&new) {
             return Err(usage("--reset any needs the new schedule, such as --cron '0 2 * * *'"));
         }
         stored.any = None;
     }
     reset_options(&mut stored, context.resets);
 
-    if !sets_timing {
-        // A stored delay (`after`) is replaced by its due time, so that the update does not restart the countdown.
-        keep_timing(&mut new, &stored, context.next_due_at);
-    } else if has_cron(&new) {
-        merge_cron_into_stored_entries(&mut new, stored.any.as_deref().unwrap_or_default())?;
-    } else if new.every.is_some() && stored.fixed_delay == Some(true) {
-        // `--every` means a fixed rate, but the API keeps a fixed delay unless the patch turns it off.
-        new.fixed_delay.get_or_insert(false);
-    }
+    complete_timing(&mut new, &stored, context.next_due_at)?;
 
-    if new.any.is_some() {
+    let is_combined = new.any.is_some();
+    if is_combined {
         keep_combined_zones(&mut new, &stored, stored_zone.as_deref());
     } else {
         keep_single_zone(&mut new, &stored, stored_zone.as_deref(), context.callback_uses_zone);
     }
+
+    // A task that only runs manually has no due times to add jitter to.
     if !new.manual {
         new.jitter = new.jitter.or(stored.jitter);
     }
@@ -65,6 +58,26 @@ pub(super) fn completed(
         keep_recurring_options(&mut new, stored);
     }
     Ok(new)
+}
+
+/// Whether the schedule says when the task runs, as opposed to having only options such as a time zone.
+fn has_timing(schedule: &Schedule) -> bool {
+    let is_one_shot = schedule.at.is_some() || schedule.after.is_some();
+    has_cron(schedule) || schedule.every.is_some() || is_one_shot || schedule.manual
+}
+
+/// Completes the fields of `new` that say when the task runs. If `new` has none, it gets the stored ones.
+fn complete_timing(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestamp>) -> anyhow::Result<()> {
+    if !has_timing(new) {
+        keep_timing(new, stored, next_due_at);
+    } else if has_cron(new) {
+        let stored_entries = stored.any.as_deref().unwrap_or_default();
+        merge_cron_into_stored_entries(new, stored_entries)?;
+    } else if new.every.is_some() && new.fixed_delay.is_none() && stored.fixed_delay == Some(true) {
+        // `--every` means a fixed rate, but the API keeps a fixed delay unless the patch turns it off.
+        new.fixed_delay = Some(false);
+    }
+    Ok(())
 }
 
 /// Whether the schedule starts more than one run by itself.
@@ -81,23 +94,21 @@ fn keep_single_zone(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&
     }
 }
 
-/// Sets the time zones of a combined schedule, in which each cron entry has its own. A zone that the user has requested
-/// moves from the top level into those entries.
-///
-/// `stored_zone` is the zone in effect before the update. Unlike the top-level field `stored.timezone`, it may come
-/// from an entry.
+/// Sets the time zones of a combined schedule, in which each cron entry has its own. An entry gets the first of: the
+/// zone that the user has requested, its own zone, the task's zone before the update (`stored_zone`), and UTC.
 fn keep_combined_zones(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&str>) {
     let requested_zone = new.timezone.take();
-    for entry in new.any.iter_mut().flatten().filter(|entry| entry.cron.is_some()) {
+    let cron_entries = new.any.iter_mut().flatten().filter(|entry| entry.cron.is_some());
+    for entry in cron_entries {
         if requested_zone.is_some() {
             entry.timezone.clone_from(&requested_zone);
+        } else if entry.timezone.is_none() {
+            entry.timezone = Some(stored_zone.unwrap_or("UTC").to_owned());
         }
-        entry
-            .timezone
-            .get_or_insert_with(|| stored_zone.unwrap_or("UTC").to_owned());
     }
 
-    // Without a top-level zone, the task uses that of its first cron entry.
+    // The top-level zone normally stays empty, because the task then uses that of its first cron entry. Set it only if
+    // the stored schedule had one of its own, or if there is no cron entry.
     if has_standalone_zone(stored) || !has_cron(new) {
         new.timezone = requested_zone.or_else(|| stored.timezone.clone());
     }
@@ -116,21 +127,28 @@ fn keep_recurring_options(new: &mut Schedule, stored: Schedule) {
     new.max_runs = new.max_runs.or(stored.max_runs);
     new.exclude = new.exclude.take().or(stored.exclude);
 
+    // The dialect says how to read cron expressions, so keep it only if the schedule still has one.
     let excludes_by_cron = new.exclude.iter().flatten().any(|entry| entry.cron.is_some());
     if has_cron(new) || excludes_by_cron {
         new.dialect = new.dialect.or(stored.dialect);
     }
 
     if let Some(stored_rule) = stored.calendar {
-        let rule = new.calendar.get_or_insert_default();
-        rule.name = rule.name.take().or(stored_rule.name);
-
-        // These two options exclude each other, so setting either replaces both.
-        if rule.on_holiday.is_none() && rule.business_day.is_none() {
-            rule.on_holiday = stored_rule.on_holiday;
-            rule.business_day = stored_rule.business_day;
-        }
+        let rule = new.calendar.take().unwrap_or_default();
+        new.calendar = Some(completed_calendar_rule(rule, stored_rule));
     }
+}
+
+/// Fills in what the calendar rule `new` leaves out from the `stored` one.
+fn completed_calendar_rule(mut new: CalendarRule, stored: CalendarRule) -> CalendarRule {
+    new.name = new.name.take().or(stored.name);
+
+    // A rule can have only one of these two options, so keep the stored ones only if `new` sets neither.
+    if new.on_holiday.is_none() && new.business_day.is_none() {
+        new.on_holiday = stored.on_holiday;
+        new.business_day = stored.business_day;
+    }
+    new
 }
 
 fn reset_options(schedule: &mut Schedule, resets: &[Reset]) {
@@ -191,7 +209,7 @@ fn keep_timing(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timest
     new.fixed_delay = stored.fixed_delay;
     new.anchor = new.anchor.or(stored.anchor);
 
-    // Convert `after` to the current due time, because sending `after` again would restart its countdown.
+    // Sending "run after 30m" again would restart the countdown, so send the time at which it ends instead.
     if new.after.is_some()
         && let Some(due_at) = next_due_at
     {
@@ -199,12 +217,17 @@ fn keep_timing(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timest
         new.after = None;
     }
 
-    // Remove a `TZ=` prefix from each cron expression, because it would override the new time zone.
     if new.timezone.is_some() {
-        let entries = new.any.iter_mut().flatten().map(|entry| &mut entry.cron);
-        for cron in entries.chain([&mut new.cron]).flatten() {
-            *cron = split_timezone(cron).1.to_owned();
-        }
+        remove_zone_prefixes(new);
+    }
+}
+
+/// Removes a prefix such as `TZ=Asia/Tokyo` from each cron expression, because it would override the field `timezone`.
+fn remove_zone_prefixes(schedule: &mut Schedule) {
+    let entry_crons = schedule.any.iter_mut().flatten().map(|entry| &mut entry.cron);
+    for cron in entry_crons.chain([&mut schedule.cron]).flatten() {
+        let (_zone, expression) = split_timezone(cron);
+        *cron = expression.to_owned();
     }
 }
 
@@ -218,6 +241,7 @@ fn merge_cron_into_stored_entries(new: &mut Schedule, stored: &[ScheduleEntry]) 
         return Ok(());
     }
 
+    // Several `--cron` flags arrive as entries in `any`, and a single one in `cron`.
     let replacements = match (new.any.take(), new.cron.take()) {
         (Some(entries), _) => entries,
         (None, Some(cron)) => vec![ScheduleEntry::default().with_cron(cron)],
