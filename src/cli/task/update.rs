@@ -149,7 +149,7 @@ fn complete_callback(patch: &mut TaskPatch, task: TaskInfo, new_body: Option<&Ra
     }
     // The API merges bodies, so a replacement has to remove the old fields explicitly.
     if let Some(new_body) = new_body {
-        callback.body = body::replacing(stored.body.as_ref(), new_body)?.into();
+        callback.body = body::patch_between(stored.body.as_ref(), new_body)?.into();
     }
 
     if !is_default(&callback) {
