@@ -26,6 +26,7 @@ mod refusal;
 mod replica;
 mod rpc;
 pub mod runs;
+mod scan;
 mod selection;
 pub mod survey;
 mod tasks;

@@ -65,11 +65,11 @@ pub async fn supervise(
     failure: &Failure,
     start_loop: &(dyn Fn(LedGroup) -> LeaderLoop + Sync),
 ) {
-    // The loops queue for a single permit, so that only one does a step of work at a time.
+    // All loops share one permit, so that they take turns and only one of them works at a time.
     let work_queue = Arc::new(FairQueue::new(1));
     // Each loop can see how many groups this node leads, to take only its share of a node-wide limit on work.
     let led_count = Arc::<AtomicUsize>::default();
-    let mut tasks = JoinSet::new();
+    let mut running_loops = JoinSet::new();
     let mut led_groups = BTreeSet::new();
 
     loop {
@@ -85,40 +85,50 @@ pub async fn supervise(
                     work_queue: work_queue.clone(),
                     led_count: led_count.clone(),
                 });
-                tasks.spawn(run_while_leading(name, group, leadership, work, failure.clone()));
+                running_loops.spawn(run_while_leading(name, group, leadership, work, failure.clone()));
             }
         }
         led_count.store(led_groups.len(), Ordering::Relaxed);
 
+        // Wait until this node loses or gains the leadership of a group.
         tokio::select! {
             biased;
-            Some(Ok(ended)) = tasks.join_next() => drop(led_groups.remove(&ended)),
+            Some(Ok(lost_group)) = running_loops.join_next() => {
+                led_groups.remove(&lost_group);
+            }
             () = new_leadership => {}
         }
     }
 }
 
-/// Runs `work` until the leadership `own` ends, and returns the group's id. A storage error or a panic stops the node.
+/// Runs `work` until `own_leadership` of the group ends, and then returns the group's id. If `work` fails or panics,
+/// that is reported to `failure`, which stops the node.
 async fn run_while_leading(
     name: &'static str,
     group: Group,
-    own: Leadership,
+    own_leadership: Leadership,
     work: LeaderLoop,
     failure: Failure,
 ) -> GroupId {
-    let _guard = failure.on_panic(name);
-    let mut leadership = group.leadership();
+    let _panic_reporter = failure.on_panic(name);
+    let mut current_leadership = group.leadership();
 
-    let has_lost_leadership = async { leadership.wait_for(|current| *current != Some(own)).await.is_ok() };
+    let leadership_ended = async {
+        let changed = current_leadership.wait_for(|current| *current != Some(own_leadership));
+        let is_channel_closed = changed.await.is_err();
+        if is_channel_closed {
+            // No change can be announced any more, so let `work` continue.
+            std::future::pending::<()>().await;
+        }
+    };
 
     tokio::select! {
         biased;
-        // A closed channel gives `false`, which disables this branch and leaves `work` running.
-        true = has_lost_leadership => return group.id(),
+        () = leadership_ended => return group.id(),
         // `work` is an endless loop, so it can only end with an error.
         Err(error) = work => failure.report(error.to_string()),
     }
 
-    // The node is stopping, so the loop must not start again.
+    // The node is stopping. Never return, because the supervisor would then start the loop again.
     std::future::pending().await
 }

@@ -57,8 +57,10 @@ impl Searches {
         tokio::time::timeout(wait, self.turn(namespace)).await.ok()
     }
 
-    /// Runs a schedule search for a stored task, without a limit on its steps. Tries `work` inline first; only if that
-    /// takes too long are the inputs cloned and `work` rerun on the blocking thread.
+    /// Runs `work(a, b)`, a search for a schedule's due times, to completion however long it takes.
+    ///
+    /// The search is first tried on this thread, with a small budget of steps. If that runs out, it starts again on the
+    /// blocking thread. The inputs are passed separately from `work`, so that they are cloned only in that case.
     pub async fn patiently<A, B, T>(
         &self,
         namespace: &str,
@@ -74,7 +76,7 @@ impl Searches {
             return result;
         }
 
-        // Box this rare path, so that the futures of ordinary runs stay small.
+        // Box this rare path, so that the caller's future stays small.
         Box::pin(async move {
             let a = a.clone();
             let b = b.clone();

@@ -19,7 +19,8 @@ use rustls_platform_verifier::Verifier;
 #[derive(Debug)]
 pub struct Trust {
     platform: Verifier,
-    given: Vec<CertificateDer<'static>>,
+    /// The certificates from the configured file.
+    configured: Vec<CertificateDer<'static>>,
 }
 
 /// Parses the certificates of a PEM file. Returns `None` if there are none, or if one is malformed.
@@ -33,6 +34,7 @@ pub fn certificates_in(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
         .map(|line| line.trim_matches([' ', '\t', '\u{feff}']))
         .collect();
 
+    // The parser also skips blocks in this OpenSSL format, so tell the user.
     if text.contains("BEGIN TRUSTED CERTIFICATE") {
         tracing::warn!("ignoring a TRUSTED CERTIFICATE in a PEM file: convert it with 'openssl x509'");
     }
@@ -46,7 +48,10 @@ impl Trust {
     /// or if there are no roots at all.
     pub fn new(given: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Result<Self, Error> {
         let platform = Verifier::new_with_extra_roots(given.clone(), provider)?;
-        Ok(Self { platform, given })
+        Ok(Self {
+            platform,
+            configured: given,
+        })
     }
 }
 
@@ -76,11 +81,15 @@ impl ServerCertVerifier for Trust {
         }
 
         // The server presents a CA certificate as its own. Accept that only for a certificate in the configured file.
-        let is_configured = self.given.iter().any(|given| given.as_ref() == end_entity.as_ref());
+        let is_configured = self
+            .configured
+            .iter()
+            .any(|certificate| certificate.as_ref() == end_entity.as_ref());
         if !is_configured {
             return Err(CertificateError::UnknownIssuer.into());
         }
 
+        // The platform has already checked the validity dates, so only the host name is left to check.
         verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
         Ok(ServerCertVerified::assertion())
     }

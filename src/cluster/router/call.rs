@@ -227,8 +227,8 @@ impl Router {
         self.groups().group_of(id.key())
     }
 
-    /// A write is not encoded for this node's own replica: that would cost every create.
-    pub(super) async fn write(&self, request: &Request) -> CallResult<Written> {
+    /// Sends a write to the leader of its group. If that is this node, the write is passed on without being encoded.
+    pub(super) async fn route_write(&self, request: &Request) -> CallResult<Written> {
         self.check_release(request)?;
         let attempt = |node: Option<NodeId>, deadline| async move {
             if node.is_none_or(|node| node == self.0.node) {

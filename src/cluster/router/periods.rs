@@ -11,7 +11,7 @@ use crate::router::read::look_up;
 use crate::router::reads::ReadTask;
 use crate::router::refusal::Refusal;
 use crate::router::rpc::{Route, requests};
-use crate::router::{CallResult, Cursor, Failed};
+use crate::router::{CallResult, Cursor, Failed, scan};
 use xcron_core::apply::View;
 use xcron_core::features::calendars::{CalendarCopy, CalendarId};
 use xcron_core::features::periods::form::{retired_calendar_key, show_retired};
@@ -62,14 +62,18 @@ requests! { |replicas, group|
     }
 }
 
+/// The parents of the tasks that have been looked up so far. `None` stands for a task that cannot be a parent, because
+/// it is missing or has no `period`.
+type ParentCache = BTreeMap<TaskKey, Option<Vec<String>>>;
+
 fn has_left_ledger(state: &TaskState) -> bool {
     state.life == Life::Deleted && state.any_ledger().is_some()
 }
 
-/// Reads up to `limit` retired ledgers: the records of done periods that remain after a task was deleted or lost its
-/// `period`. Returns them as JSON, with the cursor of the next page.
+/// Reads up to `limit` retired ledgers, and returns them as JSON with the cursor of the next page.
 ///
-/// Tasks with such a ledger are indexed under an internal label, whose hash is `label`.
+/// A retired ledger is the record of done periods that a task leaves behind when it is deleted or loses its `period`.
+/// Such tasks are indexed under an internal label, whose hash is `label`.
 fn read_retired(
     store: &GroupStore,
     label: u64,
@@ -79,38 +83,50 @@ fn read_retired(
     let mut ledgers = Vec::new();
     let mut next = None;
 
-    // Read one extra row, which is where the next page begins. `None` would mean that the store has dropped the index,
-    // which it never does for a label.
-    if let Some(rows) = store.with_facet_bounded(Facet::Label(label), from, limit + 1)? {
-        for (_, key) in rows.found.iter().take(limit) {
-            let Some(state) = store.state(*key)? else { continue };
-            let stored_calendar = match retired_calendar_key(&state) {
-                Some(calendar_key) => CalendarCopy::read(store, CalendarId::of_key(&calendar_key))?,
-                None => None,
-            };
-            let calendar = stored_calendar.as_ref().map(|stored| &stored.calendar);
-            ledgers.extend(show_retired(&state, calendar));
+    // The store always has an index for a label, so there is always a page.
+    if let Some(page) = scan::facet_index(store, Facet::Label(label), from, limit)? {
+        for (_, task) in page.rows {
+            if let Some(ledger) = read_retired_ledger(store, task)? {
+                ledgers.push(ledger);
+            }
         }
-        next = rows.found.get(limit).map(|(row, _)| row.clone()).or(rows.stopped_at);
+        next = page.next;
     }
 
     let json = serde_json::to_string(&ledgers).expect("plain structs always encode");
     Ok((json, next))
 }
 
-/// Lists a page of a task's periods (the days, weeks or months that it processes) from its ledger, which records those
-/// that are done. `query` and the result are JSON.
+/// Reads a task's retired ledger in its API form. Returns `None` if the task has none.
+fn read_retired_ledger(store: &GroupStore, task: TaskKey) -> Result<Option<RetiredLedger>, Refusal> {
+    let Some(state) = store.state(task)? else {
+        return Ok(None);
+    };
+
+    // If the task used a calendar of business days, showing its periods needs that calendar.
+    let stored_calendar = match retired_calendar_key(&state) {
+        Some(calendar_key) => CalendarCopy::read(store, CalendarId::of_key(&calendar_key))?,
+        None => None,
+    };
+    let calendar = stored_calendar.as_ref().map(|stored| &stored.calendar);
+    Ok(show_retired(&state, calendar))
+}
+
+/// Lists a page of the periods (days, weeks or months) that a task processes. `query` and the result are JSON.
+///
+/// A task that was deleted or has lost its `period` is listed from its retired ledger: the record of periods that it
+/// has left behind.
 fn read_periods(group: &Group, id: &TaskId, query: &str, now_ms: u64) -> Result<String, Refusal> {
     let query = serde_json::from_str(query).map_err(|_| rpc::undecodable())?;
 
-    // The details of a closed period are optional, so a row that cannot be read is treated as absent.
-    let read_closed_period = |row: &_| group.store().row(row).ok()?;
+    // The times and the note of a finished period are optional, so a read error only leaves them out.
+    let read_details = |row_key: &_| group.store().row(row_key).ok()?;
 
     let page = match look_up(group, id)? {
-        Some(view) if view.state.retired_ledger.is_none() => list_periods(&view, &query, now_ms, &read_closed_period),
-        // A task that was deleted, or has lost its `period`, may have left its ledger behind.
+        Some(view) if view.state.retired_ledger.is_none() => list_periods(&view, &query, now_ms, &read_details),
+        // Read the state directly, because `look_up` does not return deleted tasks.
         _ => match group.store().state(id.key())? {
-            Some(state) => list_retired((id.key(), &state), &query, &read_closed_period),
+            Some(state) => list_retired((id.key(), &state), &query, &read_details),
             None => Err(Rejection::NotFound),
         },
     };
@@ -169,36 +185,43 @@ impl Router {
             .map_err(|_| Failed::Unknown)
     }
 
-    /// Lists a page of retired ledgers (period records kept after a task was deleted or lost its `period`), with the
-    /// cursor of the next page.
+    /// Whether the cluster can have retired ledgers. They are created only while all nodes support them.
+    fn may_have_retired_ledgers(&self) -> bool {
+        if self.supports(Feature::Ledgers) {
+            return true;
+        }
+
+        // A local replica may show that all nodes supported them earlier.
+        self.groups()
+            .with_tasks()
+            .any(|group| group.store().has_started_ledgers())
+    }
+
+    /// Lists a page of the ledgers that tasks left behind when they were deleted or lost their `period`. Also returns
+    /// the cursor of the next page. Without a `namespace`, lists those of all namespaces.
     pub(super) async fn retired_ledgers(
         &self,
         namespace: Option<Namespace>,
         mut cursor: Cursor,
         limit: usize,
     ) -> CallResult<(Vec<RetiredLedger>, Option<Cursor>)> {
-        // Ledgers are retired only once every node's release supports that. Either that is so now, or a local replica
-        // shows that it was so earlier.
-        let may_have_any = self.supports(Feature::Ledgers)
-            || self
-                .groups()
-                .with_tasks()
-                .any(|group| group.store().has_started_ledgers());
-        if !may_have_any {
+        if !self.may_have_retired_ledgers() {
             return Ok((Vec::new(), None));
         }
 
-        let index_key = secondary_index::retired_ledgers(namespace.as_ref().map(Namespace::as_str));
-        // The last reply may take the page beyond this size, but never beyond `limit`.
+        let index_label = secondary_index::retired_ledgers(namespace.as_ref().map(Namespace::as_str));
+        // Stop asking for more at this size, because ledgers can be large.
         let sufficient_size = limit.min(LEDGERS_PER_PAGE);
         let mut ledgers = Vec::new();
+
         // Read the groups one after the other, until the page is full.
         while cursor.group.0 < self.groups().count().get() {
             if ledgers.len() >= sufficient_size {
                 return Ok((ledgers, Some(cursor)));
             }
 
-            let request = ListRetired(cursor.group, index_key, cursor.row.clone(), limit - ledgers.len());
+            let room_left = limit - ledgers.len();
+            let request = ListRetired(cursor.group, index_label, cursor.row.clone(), room_left);
             let (json, next_row) = self.call(request).await?;
             let received: Vec<RetiredLedger> = serde_json::from_str(&json).map_err(|_| Failed::Unknown)?;
             ledgers.extend(received);
@@ -229,19 +252,18 @@ impl Router {
     /// Validates the parent tasks of each write, and returns one result per write. A parent may be another write of the
     /// same batch. Each ancestor is read only once.
     pub(super) async fn check_all_needs(&self, requests: &[Request]) -> Vec<CallResult<()>> {
-        // This cache has each task's parents, or `None` for a task that is missing or cannot be a parent. Fill it from
-        // the batch first, so that the new definitions take the place of the stored ones.
-        let mut parents_by_task = BTreeMap::new();
+        // Fill the cache from the batch first, so that the new definitions take the place of the stored ones.
+        let mut cache = ParentCache::new();
         for request in requests {
             if let Some(parents) = parents_set_by(request) {
-                parents_by_task.insert(request.id.key(), Some(parents));
+                cache.insert(request.id.key(), Some(parents));
             }
         }
 
         let mut results = Vec::new();
         for request in requests {
             let result = if must_check_parents(request) {
-                self.check_parents(request, &mut parents_by_task).await
+                self.check_parents(request, &mut cache).await
             } else {
                 Ok(())
             };
@@ -250,35 +272,48 @@ impl Router {
         results
     }
 
-    /// Walks through the ancestors of a written task, and rejects the write if they are invalid, for example missing or
-    /// circular. `parents_by_task` caches the reads; its `None` stands for a task that is missing or has no `period`.
-    async fn check_parents(
-        &self,
-        request: &Request,
-        parents_by_task: &mut BTreeMap<TaskKey, Option<Vec<String>>>,
-    ) -> CallResult<()> {
+    /// Rejects a write if the parent tasks that it adds are missing, form a cycle, or have too many ancestors.
+    async fn check_parents(&self, request: &Request, cache: &mut ParentCache) -> CallResult<()> {
         // Check only newly added parents, so that a task whose parent was deleted can still be edited.
-        let mut added_parents = parents_set_by(request).unwrap_or_default();
-        if !matches!(request.intent, Intent::Create(_))
-            && let Some(existing) = self.parents_of(request.id.clone()).await?
-        {
-            added_parents.retain(|parent| !existing.contains(parent));
-        }
+        let added_parents = self.parents_added_by(request).await?;
 
-        // The walk names the next ancestor to read, and is then given that task's parents. All are in one namespace.
-        let mut walk = Ancestors::new(request.id.id(), added_parents.into_iter());
-        while let Some(id) = walk.wanted().and_then(|name| sibling(&request.id, name)) {
-            let parents = match parents_by_task.entry(id.key()) {
-                btree_map::Entry::Occupied(entry) => entry.into_mut(),
-                btree_map::Entry::Vacant(entry) => entry.insert(self.parents_of(id).await?),
+        // `Ancestors` does no I/O: it names the task that it wants next, and this loop looks up that task's parents.
+        let mut ancestors = Ancestors::new(request.id.id(), added_parents.into_iter());
+        while let Some(name) = ancestors.wanted() {
+            // An ancestor is always in the namespace of the written task.
+            let Some(ancestor) = sibling(&request.id, name) else {
+                break;
             };
-            if let Err(reason) = walk.found(parents.clone()) {
+
+            let parents = self.cached_parents_of(ancestor, cache).await?;
+            if let Err(reason) = ancestors.found(parents) {
                 return Err(Failed::Rejected(Rejection::BadNeeds(reason)));
             }
         }
         Ok(())
     }
 
+    /// Returns the parent tasks that a write names, except those that the stored task already has.
+    async fn parents_added_by(&self, request: &Request) -> CallResult<Vec<String>> {
+        let mut parents = parents_set_by(request).unwrap_or_default();
+        if !matches!(request.intent, Intent::Create(_))
+            && let Some(existing) = self.parents_of(request.id.clone()).await?
+        {
+            parents.retain(|parent| !existing.contains(parent));
+        }
+        Ok(parents)
+    }
+
+    /// Like [`Self::parents_of`], but reads the task only if it is not in `cache` yet.
+    async fn cached_parents_of(&self, id: TaskId, cache: &mut ParentCache) -> CallResult<Option<Vec<String>>> {
+        let parents = match cache.entry(id.key()) {
+            btree_map::Entry::Occupied(entry) => entry.into_mut(),
+            btree_map::Entry::Vacant(entry) => entry.insert(self.parents_of(id).await?),
+        };
+        Ok(parents.clone())
+    }
+
+    /// Reads the parent tasks that a task names in `needs`. Returns `None` if the task is missing or has no `period`.
     async fn parents_of(&self, id: TaskId) -> CallResult<Option<Vec<String>>> {
         Ok(self
             .call(ReadTask(id))

@@ -10,6 +10,7 @@ use crate::router::Consistency;
 use crate::router::dues::{DueCursor, Dues};
 use crate::router::pages::{PAGE_ROWS_MAX, Rows};
 use crate::router::refusal::Refusal;
+use crate::router::scan::{self, ScanPage};
 use xcron_core::apply::{TimerKind, View, timers_of};
 use xcron_core::secondary_index;
 use xcron_core::secondary_index::{Facet, facets_of, id_text};
@@ -124,44 +125,53 @@ fn has_few_tasks(store: &GroupStore, namespace: &str) -> Result<bool, StoreError
     Ok(namespace_keys_if_at_most(store, namespace, FEW_ROWS)?.is_some())
 }
 
-/// The matching rows, and the cursor at which the scan continues (`None` at the end).
-type MatchingRows = (Vec<TaskRow>, Option<Vec<u8>>);
+/// The tasks that match a request, and the position at which the scan continues.
+type MatchingRows = ScanPage<TaskRow>;
 
 impl PageOf {
     /// Reads a page of the namespace's tasks from whichever index is cheapest. An empty page with a cursor means that
     /// the scan has reached its limit without a match.
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Rows, Refusal> {
-        // If the filter's index has only a few tasks left, they make the last page, which has no next cursor.
-        if let Some(keys) = self.few_keys(store)? {
-            let (matches, _) = self.read_matching(store, keys, None).await?;
-            return Rows::of_states(store, matches, None);
+        // If only a few tasks are left in the filter's index, they are the last page.
+        if let Some(keys) = self.remaining_keys_if_few(store)? {
+            let matching = self.read_matching(store, keys, None).await?;
+            return Rows::of_states(store, matching.rows, None);
         }
 
         let mut from = self.from.clone();
         for rows_max in SCAN_SIZES {
-            let (matches, next) = match namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
-                // The namespace is small. Put its tasks into storage order, which the cursor refers to.
-                Some(mut keys) => {
-                    keys.retain(|key| key::task(*key)[..] >= from[..]);
-                    keys.sort_by_cached_key(|key| key::task(*key));
-                    self.read_matching(store, keys, None).await?
-                }
+            let matching = match namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
+                Some(all_keys) => self.read_small_namespace(store, all_keys, &from).await?,
                 // The namespace has more than `rows_max` tasks, so a scan is likely to meet some.
                 None => self.scan_for_matches(store, &from, rows_max).await?,
             };
 
             // Go on with a larger scan only if this one found nothing, and rows remain.
-            match next {
-                Some(next) if matches.is_empty() => from = next,
-                next => return Rows::of_states(store, matches, next),
+            match matching.next {
+                Some(next) if matching.rows.is_empty() => from = next,
+                next => return Rows::of_states(store, matching.rows, next),
             }
         }
         Rows::of_states(store, Vec::new(), Some(from))
     }
 
-    /// Returns the keys of all tasks with the requested facet (a secondary index entry, such as a label), if there are
-    /// at most `FEW_ROWS`. Returns `None` if this shortcut does not apply.
-    fn few_keys(&self, store: &GroupStore) -> Result<Option<Vec<TaskKey>>, StoreError> {
+    /// Reads a page of matching tasks, starting at `from`. `keys` are all tasks that the namespace has in the group.
+    async fn read_small_namespace(
+        &self,
+        store: &GroupStore,
+        mut keys: Vec<TaskKey>,
+        from: &[u8],
+    ) -> Result<MatchingRows, StoreError> {
+        // Pages and cursors follow the order of the storage keys.
+        keys.retain(|key| key::task(*key).as_slice() >= from);
+        keys.sort_by_cached_key(|key| key::task(*key));
+
+        self.read_matching(store, keys, None).await
+    }
+
+    /// Returns the keys of the remaining tasks with the requested facet (a secondary index entry, such as a label), if
+    /// there are at most `FEW_ROWS`. Returns `None` if this shortcut does not apply.
+    fn remaining_keys_if_few(&self, store: &GroupStore) -> Result<Option<Vec<TaskKey>>, StoreError> {
         let Some(facet) = self.facet else { return Ok(None) };
         if has_few_tasks(store, &self.namespace)? {
             return Ok(None);
@@ -176,47 +186,45 @@ impl PageOf {
         is_in(state, &self.namespace) && (self.facet).is_none_or(|facet| facets_of(state).any(|own| own == facet))
     }
 
-    /// Scans up to `rows_max` rows for matching tasks. Uses the requested facet's index if there is one, else the
-    /// namespace's, else the table of all task states.
+    /// Scans up to `rows_max` rows for matching tasks, using the first of these that exists:
     ///
-    /// A facet is a property by which tasks are indexed, such as a label.
+    /// 1. the index of the property that the request filters by, such as a label;
+    /// 2. the index of the namespace's tasks;
+    /// 3. the table of all task states.
     async fn scan_for_matches(
         &self,
         store: &GroupStore,
         from: &[u8],
         rows_max: usize,
     ) -> Result<MatchingRows, StoreError> {
-        for facet in [self.facet, facet_of(&self.namespace)].into_iter().flatten() {
-            let Some(Scanned { mut found, stopped_at }) = store.with_facet_bounded(facet, from, rows_max + 1)? else {
-                // So many tasks have this facet that the store keeps no index for it.
-                continue;
-            };
-
-            // The next scan begins at the extra row, or where this one gave up after skipping many deleted rows.
-            let extra_row = found.split_off(found.len().min(rows_max)).pop();
-            let next = extra_row.map(|(row, _)| row).or(stopped_at);
-            let keys = found.into_iter().map(|(_, key)| key).collect();
-            return self.read_matching(store, keys, next).await;
+        let usable_indexes = [self.facet, facet_of(&self.namespace)];
+        for facet in usable_indexes.into_iter().flatten() {
+            // The store keeps no index for a property that very many tasks have.
+            if let Some(indexed) = scan::facet_index(store, facet, from, rows_max)? {
+                let keys = indexed.rows.into_iter().map(|(_, key)| key).collect();
+                return self.read_matching(store, keys, indexed.next).await;
+            }
         }
 
         let (mut states, next) = store.states_bounded(from, rows_max)?;
         states.retain(|(_, _, state)| self.matches_filter(state));
-        Ok((states, next))
+        Ok(ScanPage { rows: states, next })
     }
 
-    /// Reads the tasks in `keys`, and returns those that match, up to a full page. `next` is the cursor to return if
-    /// all keys were read.
+    /// Reads the tasks in `keys`, and returns those that match, up to a full page. The next page begins at the first
+    /// key that was not read, or at `after_keys` if all were.
     async fn read_matching(
         &self,
         store: &GroupStore,
         keys: Vec<TaskKey>,
-        next: Option<Vec<u8>>,
+        after_keys: Option<Vec<u8>>,
     ) -> Result<MatchingRows, StoreError> {
         let mut matches = Vec::new();
         let mut reader = YieldingReader::new(store);
         for key in keys {
             if matches.len() == PAGE_ROWS_MAX {
-                return Ok((matches, Some(key::task(key).to_vec())));
+                let next = Some(key::task(key).to_vec());
+                return Ok(ScanPage { rows: matches, next });
             }
             if let Some(state) = reader.state(key).await?
                 && self.matches_filter(&state)
@@ -225,7 +233,10 @@ impl PageOf {
                 matches.push((storage_key, key, state));
             }
         }
-        Ok((matches, next))
+        Ok(ScanPage {
+            rows: matches,
+            next: after_keys,
+        })
     }
 }
 
@@ -238,48 +249,38 @@ fn page(entries: Vec<DueCursor>, next: Option<DueCursor>) -> Dues {
 }
 
 impl PlacesOf {
-    /// Reads a page of the namespace's next due times or failure times, in time order, from whichever index is
-    /// cheapest. Each entry is a position in the index: a time and a task's key.
+    /// Reads a page of the namespace's next due times or failure times, in time order.
+    ///
+    /// The index of these times is shared by all namespaces, so a small namespace is cheaper to read task by task. Its
+    /// size is not known in advance, so this tries both ways with growing limits.
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Dues, Refusal> {
-        let limit = self.limit.min(LIST_TASKS_MAX);
-        let mut from = self.from;
-
-        // Return early if the failure index is empty, as it is in most groups. A namespace with few tasks skips this
-        // look at the index of all namespaces, because reading its own tasks is cheap anyway.
-        if self.timeline == Timeline::Failures
-            && !has_few_tasks(store, &self.namespace)?
-            && self.is_index_empty_from(store, from)?
-        {
+        if self.can_rule_out_failures(store)? {
             return Ok(Dues::default());
         }
 
-        // Start with a small scan: if the namespace owns nearly all tasks, the first rows of the index fill the page.
-        let scan_sizes = [SCAN_SIZES[0].min(limit + 1), SCAN_SIZES[0], SCAN_SIZES[1]];
+        // Start with a scan of just one page, which is enough if the namespace owns nearly all tasks.
+        let limit = self.limit.min(LIST_TASKS_MAX);
+        let [medium_scan, large_scan] = SCAN_SIZES;
+        let small_scan = medium_scan.min(limit + 1);
+
+        let mut from = self.from;
         let mut entries = Vec::new();
-        for rows_max in scan_sizes {
+        for rows_max in [small_scan, medium_scan, large_scan] {
             // If the namespace has no more tasks than the scan would read, read those tasks instead.
             if let Some(keys) = namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
-                entries.extend(self.positions_of(store, keys, from).await?);
+                entries.extend(self.times_of_tasks(store, keys, from).await?);
                 let next = entries.get(limit).copied();
                 entries.truncate(limit);
                 return Ok(page(entries, next));
             }
 
-            // Otherwise scan the index of all namespaces, and keep this namespace's entries.
-            let (positions, next) = self.scan_all_namespaces(store, from, rows_max)?;
-            let mut reader = YieldingReader::new(store);
-            for position in positions {
-                let state = reader.state(position.key).await?;
-                if !state.is_some_and(|state| is_in(&state, &self.namespace)) {
-                    continue;
-                }
-                if entries.len() == limit {
-                    return Ok(page(entries, Some(position)));
-                }
-                entries.push(position);
+            let scanned = self.scan_all_namespaces(store, from, rows_max)?;
+            let first_left_over = self.add_own_entries(store, scanned.rows, &mut entries, limit).await?;
+            if first_left_over.is_some() {
+                return Ok(page(entries, first_left_over));
             }
 
-            match next {
+            match scanned.next {
                 Some(next) => from = next,
                 None => return Ok(page(entries, None)),
             }
@@ -288,15 +289,44 @@ impl PlacesOf {
         Ok(page(entries, Some(from)))
     }
 
-    /// Whether the index of all namespaces is known to have no entry in the requested range, starting at `from`.
-    fn is_index_empty_from(&self, store: &GroupStore, from: DueCursor) -> Result<bool, StoreError> {
-        let (positions, next) = self.scan_all_namespaces(store, from, 1)?;
-        Ok(positions.is_empty() && next.is_none())
+    /// Whether failures are requested, and a quick look shows that the group has none in the requested range. Most
+    /// groups have none.
+    fn can_rule_out_failures(&self, store: &GroupStore) -> Result<bool, StoreError> {
+        // For a namespace with few tasks the look saves nothing, because reading those tasks is cheap.
+        if self.timeline != Timeline::Failures || has_few_tasks(store, &self.namespace)? {
+            return Ok(false);
+        }
+
+        let scanned = self.scan_all_namespaces(store, self.from, 1)?;
+        Ok(scanned.rows.is_empty() && scanned.next.is_none())
     }
 
-    /// Reads the given tasks, and returns their next due times or failure times (as `self.timeline` selects) as sorted
-    /// cursors, starting at `from`.
-    async fn positions_of(
+    /// Appends the `candidates` that belong to this namespace to `entries`, until it has `limit` entries. Returns the
+    /// first one that did not fit, if any.
+    async fn add_own_entries(
+        &self,
+        store: &GroupStore,
+        candidates: Vec<DueCursor>,
+        entries: &mut Vec<DueCursor>,
+        limit: usize,
+    ) -> Result<Option<DueCursor>, StoreError> {
+        let mut reader = YieldingReader::new(store);
+        for candidate in candidates {
+            let state = reader.state(candidate.key).await?;
+            if !state.is_some_and(|state| is_in(&state, &self.namespace)) {
+                continue;
+            }
+            if entries.len() == limit {
+                return Ok(Some(candidate));
+            }
+            entries.push(candidate);
+        }
+        Ok(None)
+    }
+
+    /// Reads the given tasks, and returns the times of their next runs or of their failures, as `self.timeline`
+    /// selects. The result is sorted, and covers the range from `from` up to `self.before_ms`.
+    async fn times_of_tasks(
         &self,
         store: &GroupStore,
         keys: Vec<TaskKey>,
@@ -313,6 +343,7 @@ impl PlacesOf {
             let position = |at_ms| DueCursor { at_ms, key };
             match self.timeline {
                 Timeline::Dues => {
+                    // A task also has other kinds of timers, such as those of retries.
                     let timers = timers_of(&state).into_iter();
                     let run_starts = timers.filter(|(_, entry)| entry.kind == TimerKind::Fire);
                     positions.extend(run_starts.map(|(at_ms, _)| position(at_ms)));
@@ -327,41 +358,46 @@ impl PlacesOf {
         Ok(positions)
     }
 
-    /// Scans up to `rows_max` rows of the due index or the failure index (as `self.timeline` selects), which cover all
-    /// namespaces. Returns their positions, and the cursor to continue from.
-    fn scan_all_namespaces(
-        &self,
-        store: &GroupStore,
-        from: DueCursor,
-        rows_max: usize,
-    ) -> Result<(Vec<DueCursor>, Option<DueCursor>), StoreError> {
-        // Each scan reads one extra row, which is where the next scan begins.
-        let cursor = |(at_ms, key)| DueCursor { at_ms, key };
+    /// Scans up to `rows_max` rows of the index that `self.timeline` selects. The index covers all namespaces.
+    fn scan_all_namespaces(&self, store: &GroupStore, from: DueCursor, rows_max: usize) -> Result<Times, StoreError> {
         match self.timeline {
-            Timeline::Dues => {
-                // The due index has no timer below its low-water mark.
-                let from = from.max(DueCursor::at(store.low_water_ms()));
-                let scanned = store.dues_bounded((from.at_ms, from.key), self.before_ms, rows_max + 1)?;
-                let extra_row = scanned.found.get(rows_max).map(|&(at_ms, key, _)| (at_ms, key));
-                let next = extra_row.or(scanned.stopped_at).map(cursor);
-
-                // The index also has other timers, such as those of retries.
-                let mut positions = Vec::new();
-                for (at_ms, key, entry) in scanned.found.into_iter().take(rows_max) {
-                    if entry.kind == TimerKind::Fire {
-                        positions.push(DueCursor { at_ms, key });
-                    }
-                }
-                Ok((positions, next))
-            }
-            Timeline::Failures => {
-                let scanned = store.failed_fires_bounded((from.at_ms, from.key), self.before_ms, rows_max + 1)?;
-                let extra_row = scanned.found.get(rows_max).copied();
-                let next = extra_row.or(scanned.stopped_at).map(cursor);
-
-                let positions = scanned.found.into_iter().take(rows_max).map(cursor).collect();
-                Ok((positions, next))
-            }
+            Timeline::Dues => scan_run_starts(store, from, self.before_ms, rows_max),
+            Timeline::Failures => scan_failures(store, from, self.before_ms, rows_max),
         }
     }
+}
+
+/// A page of times, each with its task.
+type Times = ScanPage<DueCursor, DueCursor>;
+
+/// Scans up to `rows_max` of the group's timers, and returns those that start a new run. Other timers, such as those of
+/// retries, are left out.
+fn scan_run_starts(store: &GroupStore, from: DueCursor, before_ms: u64, rows_max: usize) -> Result<Times, StoreError> {
+    // The index has no timer before its low-water mark, so skip that part.
+    let from = from.max(DueCursor::at(store.low_water_ms()));
+    let timers = scan::due_index(store, (from.at_ms, from.key), before_ms, rows_max)?;
+
+    let mut run_starts = Vec::new();
+    for (at_ms, key, timer) in timers.rows {
+        if timer.kind == TimerKind::Fire {
+            run_starts.push(DueCursor { at_ms, key });
+        }
+    }
+    Ok(ScanPage {
+        rows: run_starts,
+        next: timers.next.map(to_cursor),
+    })
+}
+
+/// Scans up to `rows_max` of the times at which the group's runs have failed.
+fn scan_failures(store: &GroupStore, from: DueCursor, before_ms: u64, rows_max: usize) -> Result<Times, StoreError> {
+    let failures = scan::failure_index(store, (from.at_ms, from.key), before_ms, rows_max)?;
+    Ok(ScanPage {
+        rows: failures.rows.into_iter().map(to_cursor).collect(),
+        next: failures.next.map(to_cursor),
+    })
+}
+
+fn to_cursor((at_ms, key): (u64, TaskKey)) -> DueCursor {
+    DueCursor { at_ms, key }
 }

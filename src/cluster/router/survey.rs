@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::router::scan;
 use xcron_core::apply::{TimerKind, View, timers_of};
 use xcron_core::directory::Directory;
 use xcron_core::features::overdue::assess::{Assessment, OverdueContext, may_owe};
@@ -109,17 +110,17 @@ fn read_facet_index(
     from: &IndexPosition,
     limit: usize,
 ) -> Result<CandidatePage, StoreError> {
-    // Read one extra row, which is where the next page begins.
-    let Some(rows) = store.with_facet_bounded(facet, &from.row_key, limit + 1)? else {
-        // The store keeps no index for this facet. That is never so for the facets of unfinished work.
+    let Some(page) = scan::facet_index(store, facet, &from.row_key, limit)? else {
+        // The store keeps no index for this facet. That does not happen with those in `WorkIndex::ALL`.
         return Ok((Vec::new(), None));
     };
-    // Without an extra row, more may still follow: a scan stops early if it meets many deleted rows.
-    let next_row = rows.found.get(limit).map(|(row, _)| row.clone()).or(rows.stopped_at);
-    let next = next_row.map(|row_key| IndexPosition { row_key, due: None });
 
-    let page = rows.found.iter().take(limit);
-    let candidates = page.map(|&(_, key)| WorkCandidate { key, timer: None }).collect();
+    let candidates = page
+        .rows
+        .iter()
+        .map(|&(_, key)| WorkCandidate { key, timer: None })
+        .collect();
+    let next = page.next.map(|row_key| IndexPosition { row_key, due: None });
     Ok((candidates, next))
 }
 
@@ -130,23 +131,22 @@ fn read_due_index(
     before_ms: u64,
     limit: usize,
 ) -> Result<CandidatePage, StoreError> {
-    // The index has no timer below its low-water mark.
-    let lowest = (store.low_water_ms(), TaskKey([0; 16]));
-    let (from_ms, from_key) = from.due.unwrap_or(lowest).max(lowest);
+    // The index has no timer before its low-water mark, so never start earlier than that.
+    let lowest_task_key = TaskKey([0; 16]);
+    let index_start = (store.low_water_ms(), lowest_task_key);
+    let (from_ms, from_key) = from.due.unwrap_or(index_start).max(index_start);
     if from_ms >= before_ms {
         return Ok((Vec::new(), None));
     }
 
-    // Read one extra row, which is where the next page begins.
-    let rows = store.dues_bounded((from_ms, from_key), before_ms, limit + 1)?;
-    let extra_row = rows.found.get(limit).map(|&(at_ms, key, _)| (at_ms, key));
-    let next = extra_row.or(rows.stopped_at).map(|row| IndexPosition {
+    let page = scan::due_index(store, (from_ms, from_key), before_ms, limit)?;
+    let next = page.next.map(|row| IndexPosition {
         row_key: Vec::new(),
         due: Some(row),
     });
 
     let mut candidates = Vec::new();
-    for (at_ms, key, entry) in rows.found.into_iter().take(limit) {
+    for (at_ms, key, entry) in page.rows {
         if starts_run(entry.kind) {
             let timer = Some((at_ms, entry.target));
             candidates.push(WorkCandidate { key, timer });
@@ -169,8 +169,8 @@ impl SurveyedTask {
     /// Loads a task, so that its overdue and failed runs can be assessed. Returns `None` if the task does not exist, or
     /// if its state shows that it has neither.
     pub async fn read(store: &GroupStore, key: TaskKey, now_ms: u64) -> Result<Option<Self>, StoreError> {
-        // Store reads are synchronous, so yield now and then. Otherwise a long scan would delay the runs on this
-        // thread.
+        // Callers load many tasks in a row, and store reads are synchronous. Yield now and then, so that the other
+        // work on this thread is not delayed.
         tokio::task::coop::consume_budget().await;
         let Some(state) = store.state(key)? else {
             return Ok(None);

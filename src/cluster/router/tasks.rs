@@ -1,5 +1,6 @@
 //! Implements the API's [`Tasks`] interface by routing each call to the right groups.
 
+use std::slice;
 use std::time::Duration;
 
 use crate::peer::BoxFuture;
@@ -41,24 +42,22 @@ impl Tasks for Router {
         Duration::from_micros((1 << self.0.replicas.groups().kv().backlog()) / 2)
     }
 
-    /// Validates the parent tasks that a write names in `needs`, and sends the write to its group. An "unknown
-    /// calendar" rejection becomes a retryable error if the group may just not have received the calendar yet.
+    /// Validates the parent tasks that a write names in `needs`, and sends the write to its Raft group.
+    ///
+    /// The rare steps are boxed, so that the future of an ordinary write stays small.
     fn write(&self, request: Request) -> BoxFuture<'_, CallResult<Written>> {
         Box::pin(async move {
             if must_check_parents(&request) {
                 Box::pin(self.check_needs(&request)).await?;
             }
 
-            // This calls the inherent `Router::write`, which finds the leader, and not this trait method.
-            let mut result = self.write(&request).await;
+            let mut result = self.route_write(&request).await;
+
+            // A new calendar takes a moment to reach every group, so "unknown calendar" may be a temporary error.
             if calendars::lacks_calendar(&result) {
-                Box::pin(
-                    self.make_calendar_errors_retryable(
-                        std::slice::from_ref(&request),
-                        std::slice::from_mut(&mut result),
-                    ),
-                )
-                .await;
+                let requests = slice::from_ref(&request);
+                let results = slice::from_mut(&mut result);
+                Box::pin(self.make_calendar_errors_retryable(requests, results)).await;
             }
             result
         })
@@ -67,8 +66,7 @@ impl Tasks for Router {
     /// Validates the parent tasks that the writes name in `needs`, and sends each write to its Raft group. Returns one
     /// result per request.
     ///
-    /// A new calendar takes a moment to be copied to every group. An "unknown calendar" rejection becomes retryable if
-    /// that copy may still be on its way.
+    /// The rare steps are boxed, so that the future of an ordinary batch stays small.
     fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(async move {
             let parent_checks = if requests.iter().any(must_check_parents) {
@@ -78,8 +76,10 @@ impl Tasks for Router {
                 Vec::new()
             };
 
-            // This calls the inherent `Router::write_all`. A request whose parent check has failed gets that error.
-            let mut results = self.write_all(requests, &parent_checks).await;
+            // A request whose parent check has failed is not sent, and gets that error.
+            let mut results = self.route_writes(requests, &parent_checks).await;
+
+            // A new calendar takes a moment to reach every group, so "unknown calendar" may be a temporary error.
             if results.iter().any(calendars::lacks_calendar) {
                 Box::pin(self.make_calendar_errors_retryable(requests, &mut results)).await;
             }
@@ -135,11 +135,12 @@ impl Tasks for Router {
         from: Cursor,
         consistency: Consistency,
     ) -> BoxFuture<'r, CallResult<Page>> {
-        // An older release cannot filter by namespace, so its page may have tasks of other namespaces too.
+        // While a node runs an older release, fall back to requests that cannot filter by namespace. The page may then
+        // have tasks of other namespaces too.
         if !self.supports(Feature::NamespaceLists) {
             return match index_for_older_release(namespace.as_str(), facet, consistency) {
                 Some(facet) => self.find(FoundBy::Facet(facet), from),
-                // Scan all tasks if no index fits, or for a linearizable read, because `find` may return stale rows.
+                // No index fits, or the read must be linearizable, which `find` is not. Scan all tasks instead.
                 None => self.page(from, consistency),
             };
         }
@@ -213,7 +214,7 @@ impl Tasks for Router {
     }
 
     fn check_needs<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, CallResult<()>> {
-        Box::pin(async { self.check_all_needs(std::slice::from_ref(request)).await.remove(0) })
+        Box::pin(async { self.check_all_needs(slice::from_ref(request)).await.remove(0) })
     }
 
     fn group_count(&self) -> u16 {

@@ -6,39 +6,46 @@ use std::fmt::Write;
 
 use crate::metrics::registry::CONTENT_TYPE;
 
-/// Metrics that are recorded in milliseconds or microseconds and also exported in seconds, because Prometheus prefers
-/// base units. Each entry has the deprecated name, its unit, the units per second, and the new name.
-const RENAMED: [(&str, &str, f64, &str); 5] = [
-    (
-        "xcron_api_batch_pause_ms",
-        "milliseconds",
-        1e3,
-        "xcron_api_batch_pause_seconds",
-    ),
-    (
-        "xcron_api_give_way_ms",
-        "milliseconds",
-        1e3,
-        "xcron_api_give_way_seconds",
-    ),
-    (
-        "xcron_clock_offset_ms",
-        "milliseconds",
-        1e3,
-        "xcron_clock_offset_seconds",
-    ),
-    (
-        "xcron_fires_behind_ms",
-        "milliseconds",
-        1e3,
-        "xcron_fires_behind_seconds",
-    ),
-    (
-        "xcron_log_latest_sync_us",
-        "microseconds",
-        1e6,
-        "xcron_log_latest_sync_seconds",
-    ),
+/// A metric that is recorded in milliseconds or microseconds, and exported in seconds under a new name, because
+/// Prometheus prefers base units.
+struct RenamedMetric {
+    old_name: &'static str,
+    old_unit: &'static str,
+    units_per_second: f64,
+    new_name: &'static str,
+}
+
+const RENAMED: [RenamedMetric; 5] = [
+    RenamedMetric {
+        old_name: "xcron_api_batch_pause_ms",
+        old_unit: "milliseconds",
+        units_per_second: 1e3,
+        new_name: "xcron_api_batch_pause_seconds",
+    },
+    RenamedMetric {
+        old_name: "xcron_api_give_way_ms",
+        old_unit: "milliseconds",
+        units_per_second: 1e3,
+        new_name: "xcron_api_give_way_seconds",
+    },
+    RenamedMetric {
+        old_name: "xcron_clock_offset_ms",
+        old_unit: "milliseconds",
+        units_per_second: 1e3,
+        new_name: "xcron_clock_offset_seconds",
+    },
+    RenamedMetric {
+        old_name: "xcron_fires_behind_ms",
+        old_unit: "milliseconds",
+        units_per_second: 1e3,
+        new_name: "xcron_fires_behind_seconds",
+    },
+    RenamedMetric {
+        old_name: "xcron_log_latest_sync_us",
+        old_unit: "microseconds",
+        units_per_second: 1e6,
+        new_name: "xcron_log_latest_sync_seconds",
+    },
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,24 +78,15 @@ impl PageFormat {
         let mut page = String::with_capacity(encoded.len());
 
         for family in families(encoded) {
-            let renamed = RENAMED.iter().find(|(old_name, ..)| *old_name == family.name);
-            let Some(&(old_name, unit, units_per_second, new_name)) = renamed else {
+            let Some(renamed) = RENAMED.iter().find(|metric| metric.old_name == family.name) else {
                 self.write(&mut page, family.name, family.help, family.kind, &family.series);
                 continue;
             };
 
-            // The renamed metrics are recorded in milliseconds or microseconds, and exported in seconds.
-            let help = family.help.replace(unit, "seconds");
-            let series: Vec<_> = family
-                .series
-                .iter()
-                .filter_map(|line| line_in_seconds(line, old_name, new_name, units_per_second))
-                .collect();
-            self.write(&mut page, new_name, &help, family.kind, &series);
-
+            self.write_in_seconds(&mut page, &family, renamed);
             if include_deprecated {
-                let help = format!("{} Deprecated: use {new_name}.", family.help);
-                self.write(&mut page, old_name, &help, family.kind, &family.series);
+                let help = format!("{} Deprecated: use {}.", family.help, renamed.new_name);
+                self.write(&mut page, renamed.old_name, &help, family.kind, &family.series);
             }
         }
 
@@ -98,11 +96,22 @@ impl PageFormat {
         page
     }
 
-    /// Appends one metric to `page`: its `HELP` and `TYPE` lines, and then its series. An empty `name` stands for any
-    /// series that came before the input's first `HELP` line, which are copied without those two lines.
+    /// Appends a renamed metric to `page` under its new name, with its values converted to seconds.
+    fn write_in_seconds(self, page: &mut String, family: &Family<'_>, renamed: &RenamedMetric) {
+        let help = family.help.replace(renamed.old_unit, "seconds");
+        let series: Vec<_> = family
+            .series
+            .iter()
+            .filter_map(|line| line_in_seconds(line, renamed))
+            .collect();
+        self.write(page, renamed.new_name, &help, family.kind, &series);
+    }
+
+    /// Appends one metric to `page`: its `HELP` and `TYPE` lines, and then its series. If `name` is empty, only the
+    /// series are written.
     fn write(self, page: &mut String, name: &str, help: &str, kind: &str, series: &[impl AsRef<str>]) {
-        // Unlike OpenMetrics, the Prometheus format has no `info` type, and repeats the series' suffix in the HELP and
-        // TYPE lines.
+        // The series of a counter `calls` is named `calls_total`. OpenMetrics leaves that suffix out of the HELP and
+        // TYPE lines, but Prometheus needs it there. Prometheus also has no `info` type, and uses a gauge instead.
         let (suffix, kind) = match (self, kind) {
             (Self::Prometheus, "counter") => ("_total", kind),
             (Self::Prometheus, "info") => ("_info", "gauge"),
@@ -118,8 +127,8 @@ impl PageFormat {
     }
 }
 
-/// Splits the registry's output into metric families, each starting at a `# HELP` line. Series before the first such
-/// line form a family without a name.
+/// Splits the registry's output into metric families, each starting at a `# HELP` line. The first family has no
+/// name. It holds any series that come before the first such line.
 fn families(encoded: &str) -> Vec<Family<'_>> {
     let mut families = Vec::new();
     let mut current = Family::default();
@@ -127,8 +136,10 @@ fn families(encoded: &str) -> Vec<Family<'_>> {
     for line in encoded.lines() {
         if let Some(rest) = line.strip_prefix("# HELP ") {
             families.push(std::mem::take(&mut current));
+            // `rest` is "<name> <help text>".
             (current.name, current.help) = rest.split_once(' ').unwrap_or((rest, ""));
         } else if let Some(rest) = line.strip_prefix("# TYPE ") {
+            // `rest` is "<name> <kind>".
             current.kind = rest.rsplit(' ').next().unwrap_or_default();
         } else if !line.starts_with('#') {
             current.series.push(line);
@@ -140,10 +151,10 @@ fn families(encoded: &str) -> Vec<Family<'_>> {
 }
 
 /// Rewrites one series of a renamed metric with its new name, and with its value in seconds.
-fn line_in_seconds(line: &str, old_name: &str, new_name: &str, units_per_second: f64) -> Option<String> {
-    let (labels, value) = line.strip_prefix(old_name)?.rsplit_once(' ')?;
-    let seconds = value.parse::<f64>().ok()? / units_per_second;
-    Some(format!("{new_name}{labels} {seconds}"))
+fn line_in_seconds(line: &str, renamed: &RenamedMetric) -> Option<String> {
+    let (labels, value) = line.strip_prefix(renamed.old_name)?.rsplit_once(' ')?;
+    let seconds = value.parse::<f64>().ok()? / renamed.units_per_second;
+    Some(format!("{}{labels} {seconds}", renamed.new_name))
 }
 
 #[cfg(test)]

@@ -11,20 +11,23 @@ pub(super) fn with_checksum(random: &str) -> String {
     format!("{PREFIX}{random}{:08x}", crc32fast::hash(random.as_bytes()))
 }
 
-/// Whether `key` looks like a generated key that has been corrupted: either its checksum matches but its prefix is
-/// wrong, or it has the prefix and nearly all hexadecimal digits but a wrong checksum.
+/// Whether `key` looks like a generated key that has been corrupted. An intact one has the form
+/// `xcron-key-<64 random hex digits><checksum>`. A key that a user has chosen does not count as damaged.
 pub(super) fn is_damaged(key: &str) -> bool {
     let Some((prefix, rest)) = key.split_at_checked(PREFIX.len()) else {
         return false;
     };
 
-    let intact_key = with_checksum(rest.get(..RANDOM_DIGITS).unwrap_or_default());
+    // Rebuild the key from its random part, and compare.
+    let random_part = rest.get(..RANDOM_DIGITS).unwrap_or_default();
+    let intact_key = with_checksum(random_part);
     if key == intact_key {
         return false;
     }
 
-    let digits = rest.bytes().filter(u8::is_ascii_hexdigit).count();
-    let looks_generated = prefix == PREFIX && digits >= RANDOM_DIGITS;
+    // The key differs, so it is either damaged or chosen by a user. It is damaged if most of it looks generated.
+    let hex_digits = rest.bytes().filter(u8::is_ascii_hexdigit).count();
+    let looks_generated = prefix == PREFIX && hex_digits >= RANDOM_DIGITS;
     let only_prefix_differs = intact_key[PREFIX.len()..] == *rest;
     looks_generated || only_prefix_differs
 }

@@ -22,11 +22,14 @@ thread_local! {
 impl ClusterSecret {
     /// Returns the value of a callback's `webhook-signature` header. It has one signature for each key, so that a
     /// receiver accepts both the old and the new key during a rotation.
+    ///
+    /// `namespace` and `name` select the signing secret. `id`, `timestamp` and `body` are what is signed.
     pub fn sign_callback(&self, namespace: &str, name: &str, id: &str, timestamp: &str, body: &[u8]) -> String {
         LAST_DERIVED.with_borrow_mut(|cached| {
             let keys = self.keys.borrow();
             // Deriving the secrets costs more than signing, so each thread keeps those that it used last.
-            if cached.keys != keys.signing || cached.namespace != namespace || cached.name != name {
+            let is_cached = cached.keys == keys.signing && cached.namespace == namespace && cached.name == name;
+            if !is_cached {
                 *cached = DerivedSecrets {
                     keys: keys.signing.clone(),
                     namespace: namespace.to_owned(),

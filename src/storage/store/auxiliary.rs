@@ -86,9 +86,8 @@ impl GroupStore {
         self.scan_rows(&[&start[..], from].concat(), &[&start[..], to].concat(), limit)
     }
 
-    /// Reads and decodes up to `limit` auxiliary rows (replicated data outside the tasks) with keys in `first..end`.
-    /// These rows share `Table::Facet` with the secondary indexes. An undecodable row is reported as corruption
-    /// (`Torn`).
+    /// Reads and decodes up to `limit` rows of type `R` whose keys are in `first..end`. Fails if a row cannot be
+    /// decoded, because the store is then corrupt.
     fn scan_rows<R: AuxRow>(
         &self,
         first: &[u8],
@@ -102,10 +101,10 @@ impl GroupStore {
             });
         }
 
+        // Auxiliary rows are stored in the table of the secondary indexes.
         let rows = self.kv().scan_bounded(Table::Facet, first, end, limit)?;
 
-        // If the scan has stopped early, the caller gets a position to resume from: the key without the prefix that all
-        // rows of this kind share.
+        // A scan that stops early returns the key to resume from. Callers expect that key without its common prefix.
         let prefix = key::auxiliary_start(self.group(), R::KIND);
         let resume_position_of = |row_key: Bytes| row_key.get(prefix.len()..).map(<[u8]>::to_vec);
         let decode = |(row_key, value): Row| Some((key::parse_auxiliary(&row_key)?, R::decode(&value).ok()?));

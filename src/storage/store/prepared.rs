@@ -80,6 +80,11 @@ impl Rows {
         }
     }
 
+    #[inline]
+    pub(super) fn state_only(state: &[u8]) -> Self {
+        Self::new(state, &[])
+    }
+
     pub(super) fn state(&self) -> &[u8] {
         &self.bytes[..self.state_bytes]
     }
@@ -99,6 +104,26 @@ impl Entries {
     fn namespace_usage_and_limit(&self, reservation: Reserve<'_>) -> (usize, usize) {
         let own = self.namespaces.get(reservation.namespace).copied().unwrap_or(0);
         (own, reservation.bytes_max.saturating_sub(self.bytes - own) / 4 * 3)
+    }
+
+    /// Adds or replaces a task's entry, and charges its size to the namespace in `reservation`.
+    fn insert(&mut self, key: TaskKey, rows: Rows, reservation: Reserve<'_>) {
+        self.remove(key);
+
+        // The entries of a namespace share one copy of its name.
+        let namespace: Arc<str> = match self.namespaces.get_key_value(reservation.namespace) {
+            Some((name, _)) => name.clone(),
+            None => reservation.namespace.into(),
+        };
+        self.bytes += rows.weight();
+        *self.namespaces.entry(namespace.clone()).or_default() += rows.weight();
+
+        let entry = Entry {
+            rows,
+            namespace,
+            until_ms: reservation.until_ms,
+        };
+        self.tasks.insert(key, entry);
     }
 
     fn remove(&mut self, key: TaskKey) {
@@ -155,22 +180,7 @@ impl Prepared {
             return false;
         }
 
-        entries.remove(key);
-
-        // The entries of a namespace share one copy of its name.
-        let namespace: Arc<str> = match entries.namespaces.get_key_value(reservation.namespace) {
-            Some((name, _)) => name.clone(),
-            None => reservation.namespace.into(),
-        };
-        entries.bytes += rows.weight();
-        *entries.namespaces.entry(namespace.clone()).or_default() += rows.weight();
-
-        let entry = Entry {
-            rows,
-            namespace,
-            until_ms: reservation.until_ms,
-        };
-        entries.tasks.insert(key, entry);
+        entries.insert(key, rows, reservation);
         self.has_any.store(true, Ordering::SeqCst);
         true
     }
@@ -189,8 +199,8 @@ impl Prepared {
     /// Evicts the entries that expired before `now_ms`, and releases unused memory.
     pub(super) fn expire(&self, now_ms: u64) {
         let mut entries = self.entries.lock();
-        // Installing a snapshot clears the cache through this method. A read that is under way may then have the old
-        // rows, and must not cache them afterwards.
+        // Keep reads that are under way from caching their rows afterwards. Installing a snapshot calls this method to
+        // clear the cache, and those rows would then be stale.
         self.invalidations.fetch_add(1, Ordering::SeqCst);
 
         let expired: Vec<_> = entries
@@ -204,6 +214,7 @@ impl Prepared {
         }
 
         let remaining = entries.tasks.len();
+        // Leave room for the map to grow again.
         entries.tasks.shrink_to(2 * remaining);
         self.has_any.store(remaining > 0, Ordering::SeqCst);
     }

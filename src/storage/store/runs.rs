@@ -16,28 +16,13 @@ use xcron_core::features::runs::{HourCounts, RunRow, RunUsage, namespace_of};
 impl GroupStore {
     /// Recomputes each namespace's usage counters for runs and output from the restored rows. Does blocking I/O.
     pub fn recount_runs(&self, meta: &mut GroupMeta) -> Result<(), StoreError> {
-        let mut run_usage = BTreeMap::<String, RunUsage>::new();
-        self.for_each_row(|key, row: RunRow| run_usage.entry(namespace_of(&key)).or_default().add_run(&key, &row))?;
-        self.for_each_row(|key, row: HourCounts| run_usage.entry(namespace_of(&key)).or_default().add_hour(row.hour))?;
-
-        // A namespace has one list of runs per outcome, such as failed. The time up to which a list was pruned cannot
-        // be recounted, so carry it over from the old counters.
-        let mut keys_to_delete = Vec::new();
-        self.for_each_row(|key, old_usage: RunUsage| {
-            let usage = run_usage.entry(namespace_of(&key)).or_default();
-            for (list, old_list) in usage.lists.iter_mut().zip(old_usage.lists) {
-                list.truncated_ms = list.truncated_ms.max(old_list.truncated_ms);
-            }
-            keys_to_delete.push(key);
-        })?;
-
-        let mut output_usage = BTreeMap::<String, OutputUsage>::new();
-        self.for_each_row(|key, row: KeptOutput| output_usage.entry(namespace_of(&key)).or_default().0 += row.bytes)?;
-        self.for_each_row(|key, _: OutputUsage| keys_to_delete.push(key))?;
+        let mut old_counters = Vec::new();
+        let run_usage = self.measure_run_usage(&mut old_counters)?;
+        let output_usage = self.measure_output_usage(&mut old_counters)?;
 
         // Replace all counters in one commit.
         let mut batch = Batch::new(self, meta.state);
-        batch.restore_usage(keys_to_delete, run_usage)?;
+        batch.restore_usage(old_counters, run_usage)?;
         for (namespace, usage) in output_usage {
             // A row about the whole group is stored under the group's own key, its `home`.
             let row_key = OutputUsage::row(&namespace, self.home());
@@ -47,6 +32,46 @@ impl GroupStore {
         let (state, mut changes) = batch.finish();
         meta.state = state;
         self.commit(meta, &mut changes)
+    }
+
+    /// Adds up each namespace's stored runs and hourly counts. Appends the keys of the counter rows that the result
+    /// replaces to `old_counters`.
+    fn measure_run_usage(&self, old_counters: &mut Vec<AuxKey>) -> Result<BTreeMap<String, RunUsage>, StoreError> {
+        let mut by_namespace = BTreeMap::<String, RunUsage>::new();
+        self.for_each_row(|key, run: RunRow| {
+            let usage = by_namespace.entry(namespace_of(&key)).or_default();
+            usage.add_run(&key, &run);
+        })?;
+        self.for_each_row(|key, counts: HourCounts| {
+            let usage = by_namespace.entry(namespace_of(&key)).or_default();
+            usage.add_hour(counts.hour);
+        })?;
+
+        // The remaining rows do not show up to which time a list of runs was pruned. Copy that from the old counters.
+        self.for_each_row(|key, old_usage: RunUsage| {
+            let usage = by_namespace.entry(namespace_of(&key)).or_default();
+            for (list, old_list) in usage.lists.iter_mut().zip(old_usage.lists) {
+                list.truncated_ms = list.truncated_ms.max(old_list.truncated_ms);
+            }
+            old_counters.push(key);
+        })?;
+        Ok(by_namespace)
+    }
+
+    /// Adds up the bytes of each namespace's stored output. Appends the keys of the counter rows that the result
+    /// replaces to `old_counters`.
+    fn measure_output_usage(
+        &self,
+        old_counters: &mut Vec<AuxKey>,
+    ) -> Result<BTreeMap<String, OutputUsage>, StoreError> {
+        let mut by_namespace = BTreeMap::<String, OutputUsage>::new();
+        self.for_each_row(|key, output: KeptOutput| {
+            let OutputUsage(total_bytes) = by_namespace.entry(namespace_of(&key)).or_default();
+            *total_bytes += output.bytes;
+        })?;
+
+        self.for_each_row(|key, _: OutputUsage| old_counters.push(key))?;
+        Ok(by_namespace)
     }
 
     /// Calls `visit` with every auxiliary row of type `R`, reading one page at a time.

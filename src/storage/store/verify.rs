@@ -58,6 +58,28 @@ fn counter_checksum(key: &[u8], value: &[u8]) -> Option<u64> {
     Some(hash(key, &[]).wrapping_mul(counted_tasks))
 }
 
+/// Whether the store has an index row for each task with this facet.
+fn is_indexed(facet: Facet) -> bool {
+    match facet {
+        Facet::Label(_)
+        | Facet::FailedAt(_)
+        | Facet::Paused
+        | Facet::Running
+        | Facet::Retrying
+        | Facet::Target(_)
+        | Facet::Failed => true,
+        Facet::Pending(_) | Facet::Jobs(_) | Facet::Calendar(_) => false,
+    }
+}
+
+/// Whether the store keeps a count of the tasks with this facet.
+fn is_counted(facet: Facet) -> bool {
+    match facet {
+        Facet::Target(_) | Facet::Failed | Facet::Pending(_) | Facet::Jobs(_) | Facet::Calendar(_) => true,
+        Facet::Label(_) | Facet::FailedAt(_) | Facet::Paused | Facet::Running | Facet::Retrying => false,
+    }
+}
+
 impl RowCheck {
     pub fn new(group: GroupId, state: GroupState) -> Self {
         let mut expected = Sums::default();
@@ -73,24 +95,24 @@ impl RowCheck {
         }
     }
 
-    /// Adds one row to the check. `view` is the snapshot that the row comes from.
-    ///
-    /// The row counts twice: in the digest by which replicas are compared, and in its table's checksum. In the end,
-    /// each checksum must equal the one predicted from the group's metadata and task states.
+    /// Adds one row to the digest by which replicas are compared, and to the checksum of its table. `view` is the
+    /// snapshot that the row comes from.
     pub fn add_row(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<(), KvError> {
         self.add_to_digest(table, key, value);
 
-        // `Table::Facet` holds the secondary indexes, and also the auxiliary rows (replicated data outside the tasks).
-        // The latter share one checksum with the task states.
-        let (checksum_table, row_checksum) = if table == Table::Facet && key::is_auxiliary(key) {
-            let row_checksum = key::parse_auxiliary(key).map(|key| key.digest(value));
-            (Table::State, row_checksum)
+        // Auxiliary rows, such as responses, are stored in the table of the indexes (`Facet`). But the group's stored
+        // checksum covers them together with the task states, so they count towards that table.
+        let is_auxiliary = table == Table::Facet && key::is_auxiliary(key);
+        let checksum_table = if is_auxiliary { Table::State } else { table };
+        let row_checksum = if is_auxiliary {
+            key::parse_auxiliary(key).map(|key| key.digest(value))
         } else {
-            (table, self.check_row(view, table, key, value)?)
+            self.check_row(view, table, key, value)?
         };
 
         match row_checksum {
             Some(row_checksum) => add(&mut self.actual_checksums[checksum_table as usize], row_checksum),
+            // The row cannot be decoded.
             None => self.unreadable = Some(table),
         }
         Ok(())
@@ -159,36 +181,35 @@ impl RowCheck {
         }
     }
 
-    /// Adds the index rows and counters that a task must have to the checksum that this integrity check expects. A
-    /// facet is a property by which tasks are listed or counted.
-    ///
-    /// Only the keys are checked, so the expected values are empty.
+    /// Records the index rows and counters that a task must have, so that the check notices if one is missing. A facet
+    /// is a property by which tasks are listed or counted, such as a label.
     fn expect_facets(&mut self, view: &dyn ReadKv, key: TaskKey, state: &TaskState) -> Result<(), KvError> {
         // The index of ids omits deleted tasks.
         if let Some(id) = listed_id(state) {
-            self.expect(Table::Facet, &key::id(self.group, id), &[]);
+            self.expect_index_key(&key::id(self.group, id));
         }
 
-        for facet in facets_of(state).collect::<BTreeSet<_>>() {
-            let (has_row, is_counted) = match facet {
-                Facet::Label(_) | Facet::FailedAt(_) | Facet::Paused | Facet::Running | Facet::Retrying => {
-                    (true, false)
-                }
-                // A callback target that very many tasks share is neither indexed nor counted.
-                Facet::Target(_) if self.is_common(view, facet)? => (false, false),
-                Facet::Target(_) | Facet::Failed => (true, true),
-                Facet::Pending(_) | Facet::Jobs(_) | Facet::Calendar(_) => (false, true),
-            };
-
-            if has_row {
-                self.expect(Table::Facet, &key::facet(self.group, facet, key), &[]);
+        let distinct_facets: BTreeSet<_> = facets_of(state).collect();
+        for facet in distinct_facets {
+            // A callback target that very many tasks share is neither indexed nor counted.
+            if matches!(facet, Facet::Target(_)) && self.is_common(view, facet)? {
+                continue;
             }
-            if is_counted {
-                self.expect(Table::Facet, &key::facet_count(self.group, facet), &[]);
+
+            if is_indexed(facet) {
+                self.expect_index_key(&key::facet(self.group, facet, key));
+            }
+            if is_counted(facet) {
+                self.expect_index_key(&key::facet_count(self.group, facet));
             }
         }
 
         Ok(())
+    }
+
+    /// Records that the table of indexes must have a row with this key. The row's value is not part of the hash.
+    fn expect_index_key(&mut self, key: &[u8]) {
+        self.expect(Table::Facet, key, &[]);
     }
 
     /// Whether so many tasks share the callback target `facet` that the store no longer indexes them. Caches the
@@ -202,6 +223,7 @@ impl RowCheck {
         let count = row.and_then(|row| FacetCount::decode(&row));
         let is_common = count.is_some_and(|count| count.is_common);
 
+        // Bound the memory of the cache by emptying it when it is full.
         if self.common_targets.len() == TARGETS_KEPT {
             self.common_targets.clear();
         }

@@ -23,8 +23,9 @@ struct Part {
 }
 
 impl Router {
-    /// A write that has an error at its place in `checked` gets that.
-    pub(in crate::router) async fn write_all(
+    /// Sends each write to the leader of its group. A write that has an error at its index in `checked` is not sent,
+    /// and gets that error as its result.
+    pub(in crate::router) async fn route_writes(
         &self,
         requests: &[Request],
         checked: &[CallResult<()>],

@@ -48,9 +48,10 @@ fn supports_saved_output(group: &Group) -> bool {
 
 impl Replicas {
     /// Replaces the output that this leader holds in memory for a running job, with the task's secrets redacted.
+    /// `lines` is the number of lines that the job has written so far, if it has reported one.
     ///
-    /// Returns `false` if the task is gone, the job is not running, another worker has claimed it, or this node keeps
-    /// no output.
+    /// Returns whether the output was stored. It is not if the task is gone, `sender` is not running the job, or this
+    /// node keeps no output.
     pub(super) fn put_output(
         &self,
         group: &Group,
@@ -83,19 +84,19 @@ impl Replicas {
         Ok(true)
     }
 
-    /// Lists a task's running jobs (runs that the receiver has accepted, and will report on later), each with its
-    /// latest output if this node has any. Returns `None` if the task does not exist.
+    /// Lists a task's running jobs, each with its latest output if this node has any. Returns `None` if the task does
+    /// not exist.
     pub(super) fn read_output(&self, group: &Group, id: &TaskId) -> Result<Option<Vec<RunningOutput>>, Refusal> {
         let Some(TaskView { state, .. }) = look_up(group, id)? else {
             return Ok(None);
         };
 
         let mut jobs = Vec::new();
-        for (unfinished_run, job) in state.running_jobs().take(LIVE_OUTPUTS_LISTED) {
-            let run_id = state.run(unfinished_run.fire).id(id.key());
+        for (run, job) in state.running_jobs().take(LIVE_OUTPUTS_LISTED) {
+            let public_run_id = state.run(run.fire).id(id.key());
             jobs.push(RunningOutput {
-                run: run_id,
-                attempt: unfinished_run.attempts,
+                run: public_run_id,
+                attempt: run.attempts,
                 text: self.live_text(id.key(), job),
             });
         }
@@ -108,15 +109,18 @@ impl Replicas {
         Some(self.live_text(ticket.key, job)?.output)
     }
 
-    /// Commits the in-memory output of the running jobs among `runs`, so that it outlasts their cancellation.
+    /// Saves the output of runs that are about to be cancelled. A running job's output is only in memory, so it would
+    /// be lost otherwise.
     pub(super) async fn save_output(&self, group: &Group, view: &TaskView, runs: &[FireKey]) -> Result<(), Refusal> {
         let Some(outputs) = self.0.jobs.live_outputs() else {
             return Ok(());
         };
+        // The output is optional, so the cancellation goes ahead without it.
         if !supports_saved_output(group) || self.is_disk_nearly_full() {
             return Ok(());
         }
 
+        // Skip the runs that are not jobs, and the jobs that have no output.
         for run in runs {
             if let Some(job) = view.state.jobs.get(*run)
                 && let Some(op) = outputs.save_op(view.task.id.key(), job)

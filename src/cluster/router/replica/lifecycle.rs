@@ -63,36 +63,77 @@ fn needs_fence(request: &Request) -> bool {
     )
 }
 
-/// Replaces `fence` with a new one for `task`.
-fn renew_fence(fence: &mut Option<SendFence>, group: &Group, generation: u64, task: TaskKey) {
-    // The assignment sets the new fence before it drops the old one, so no attempt can start in between.
-    *fence = group.bar(generation, task);
+/// The fences of one API call, while it waits for the attempts in flight to finish.
+struct PendingFences<'a> {
+    group: &'a Group,
+    /// The leader generation for which the fences are set.
+    generation: u64,
+    /// The fence of each write, by the write's index in the call.
+    fences: Vec<Option<SendFence>>,
+    /// The indexes of the writes that have no fence yet, or whose task had an attempt in flight at the last check.
+    waiting_writes: Vec<usize>,
 }
 
-fn has_lost_leadership(group: &Group, generation: u64) -> bool {
-    group.leads().is_none_or(|lead| lead.generation != generation)
+impl<'a> PendingFences<'a> {
+    /// Starts without any fence, for a call with `write_count` writes.
+    fn new(group: &'a Group, write_count: usize, waiting_writes: Vec<usize>) -> Self {
+        let generation = group.leads().map_or(NO_LEADERSHIP, |lead| lead.generation);
+        let mut fences = Vec::new();
+        fences.resize_with(write_count, || None);
+
+        Self {
+            group,
+            generation,
+            fences,
+            waiting_writes,
+        }
+    }
+
+    /// Sets a new fence for each waiting write. A write stops waiting once its fence finds no attempt in flight.
+    ///
+    /// A fence looks for attempts only at the moment when it is set, so checking again takes a new one.
+    fn renew(&mut self, writes: &[(TaskKey, &Request)]) {
+        for &index in &self.waiting_writes {
+            let (task, _) = writes[index];
+            // The assignment sets the new fence before it drops the old one, so no attempt can start in between.
+            self.fences[index] = self.group.bar(self.generation, task);
+        }
+
+        let fences = &self.fences;
+        self.waiting_writes
+            .retain(|&index| fences[index].as_ref().is_none_or(SendFence::is_in_flight));
+    }
+
+    /// Whether a write is still waiting, and this node is still the leader that set the fences.
+    fn should_wait(&self) -> bool {
+        !self.waiting_writes.is_empty()
+            && self
+                .group
+                .leads()
+                .is_some_and(|lead| lead.generation == self.generation)
+    }
 }
 
 impl Replicas {
-    /// Sets a fence on each task that one of `writes` deletes, or whose failure it marks as resolved, and waits briefly
-    /// for the task's attempts in flight.
+    /// Sets a fence on each task that one of `writes` deletes, or whose failure it marks as resolved. Then waits
+    /// briefly for those tasks' attempts in flight.
     ///
     /// A fence stops this leader from starting the task's callbacks, so that the response can say reliably whether one
-    /// was sent. A fence holds only for one generation (one leader's time in office).
+    /// was sent.
     ///
-    /// `is_pending` says whether the write at an index still lacks a result; the others are ignored. All writes share
-    /// the deadline `waits_until`, which is set when the call first has to wait.
+    /// Only the writes whose index passes `is_pending` are considered. `deadline` is shared by the whole API call, and
+    /// is set when the call first has to wait.
     pub(super) async fn set_fences(
         &self,
         group: &Group,
         writes: &[(TaskKey, &Request)],
         is_pending: impl Fn(usize) -> bool,
-        waits_until: &mut Option<Duration>,
+        deadline: &mut Option<Duration>,
     ) -> SendFences {
-        let mut waiting_writes: Vec<usize> = (0..writes.len())
+        let writes_to_fence: Vec<usize> = (0..writes.len())
             .filter(|&index| needs_fence(writes[index].1) && is_pending(index))
             .collect();
-        if waiting_writes.is_empty() {
+        if writes_to_fence.is_empty() {
             let cluster_supports_fences = self.0.hints.supports(Feature::Lifecycle);
             return if cluster_supports_fences {
                 SendFences::not_needed()
@@ -101,45 +142,46 @@ impl Replicas {
             };
         }
 
-        // A fenced write is logged in a newer format. Unlike the check above, this one also requires that each member
-        // of the group is known to read that format.
-        let group_supports_fences = self.0.hints.may_record(group);
-        if !group_supports_fences {
+        // A fenced write is logged in a format that release 0.1.0 cannot read.
+        let all_members_read_format = self.0.hints.may_record(group);
+        if !all_members_read_format {
             return SendFences::unsupported();
         }
 
-        let generation = group.leads().map_or(NO_LEADERSHIP, |lead| lead.generation);
-        let mut fences = Vec::new();
-        fences.resize_with(writes.len(), || None);
-
-        let mut is_last_check = false;
-        loop {
-            // A fence knows only whether an attempt was in flight when it was set, so each check sets a new one. A
-            // write keeps waiting while its fence cannot be set, or finds an attempt in flight.
-            waiting_writes.retain(|&index| {
-                let (task, _) = writes[index];
-                renew_fence(&mut fences[index], group, generation, task);
-                fences[index].as_ref().is_none_or(SendFence::is_in_flight)
-            });
-            if waiting_writes.is_empty() || is_last_check || has_lost_leadership(group, generation) {
-                break;
-            }
-
-            let now = self.0.clock.monotonic();
-            let deadline = *waits_until.get_or_insert(now + Duration::from_millis(DELETE_WAIT_MS));
-            is_last_check = now >= deadline;
-
-            // Before the last check, wait for pending proposals with a Raft read barrier: on a slow disk the attempt's
-            // result may be among them. The delete would be committed after them anyway.
-            if is_last_check && self.barrier(group).await.is_err() {
-                break;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        let mut pending = PendingFences::new(group, writes.len(), writes_to_fence);
+        pending.renew(writes);
+        self.wait_for_attempts(&mut pending, writes, deadline).await;
 
         SendFences {
-            generation: Some(generation),
-            fences,
+            generation: Some(pending.generation),
+            fences: pending.fences,
+        }
+    }
+
+    /// Polls until the fenced tasks have no attempt in flight. Gives up at `deadline`, or when this node stops leading.
+    /// If there is no deadline yet, the first wait sets it.
+    async fn wait_for_attempts(
+        &self,
+        pending: &mut PendingFences<'_>,
+        writes: &[(TaskKey, &Request)],
+        deadline: &mut Option<Duration>,
+    ) {
+        while pending.should_wait() {
+            let now = self.0.clock.monotonic();
+            let give_up_at = *deadline.get_or_insert(now + Duration::from_millis(DELETE_WAIT_MS));
+
+            if now >= give_up_at {
+                // On a slow disk, the attempt's result may be in the log but not applied yet. So wait for a Raft read
+                // barrier, and check one last time. The write would have to wait for those log entries anyway.
+                if self.barrier(pending.group).await.is_ok() {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                    pending.renew(writes);
+                }
+                return;
+            }
+
+            tokio::time::sleep(POLL_INTERVAL).await;
+            pending.renew(writes);
         }
     }
 }

@@ -33,7 +33,7 @@ impl SearchBudget {
     /// Runs `work` with a small budget of search steps, and charges the steps to the batch. Returns `None` if the
     /// budget runs out.
     pub(super) fn quickly<T>(&mut self, work: impl FnOnce() -> T) -> Option<T> {
-        let budget = if self.is_over() {
+        let budget = if self.is_used_up() {
             PLAIN_STEPS_MAX
         } else {
             QUICK_STEPS_MAX
@@ -53,7 +53,18 @@ impl SearchBudget {
         must
     }
 
-    fn is_over(&self) -> bool {
+    /// Returns how much longer the batch may wait for the search thread, or `None` if its time is up. The first call
+    /// starts the timer.
+    fn start_or_continue_waiting(&mut self, now: Duration) -> Option<Duration> {
+        let waits_since = *self.waits_since.get_or_insert(now);
+        WAIT_MAX.checked_sub(now.saturating_sub(waits_since))
+    }
+
+    fn use_up(&mut self) {
+        self.steps = self.steps.max(BATCH_STEPS_MAX);
+    }
+
+    fn is_used_up(&self) -> bool {
         self.steps >= BATCH_STEPS_MAX
     }
 }
@@ -75,11 +86,10 @@ impl Replicas {
         }
     }
 
-    /// Turns a client's write into a log operation or a response, if its schedule's due times are expensive to find.
-    /// `unrecorded_sends` says which of the task's callbacks may have been sent without showing in its state yet.
+    /// Like [`Self::decide`], but always runs on the search thread. This is for a write whose schedule takes a long
+    /// search to find its next due time. The work is charged to `budget`, which a batch of writes shares.
     ///
-    /// The work runs on the search thread, which namespaces share fairly. Fails if the batch has used up its search
-    /// steps or its time to wait for that thread.
+    /// The outer error means that the budget is used up, and that the write was not looked at.
     pub(super) async fn decide_off_thread(
         &self,
         group: &Group,
@@ -87,17 +97,17 @@ impl Replicas {
         unrecorded_sends: Option<Sends>,
         budget: &mut SearchBudget,
     ) -> Result<Decided, Refusal> {
-        let now = self.0.clock.monotonic();
-        let waited = now.saturating_sub(*budget.waits_since.get_or_insert(now));
-        let permit = match WAIT_MAX.checked_sub(waited) {
-            Some(time_left) if !budget.is_over() => {
+        let time_left = budget.start_or_continue_waiting(self.0.clock.monotonic());
+        let permit = match time_left {
+            Some(time_left) if !budget.is_used_up() => {
+                // Namespaces take turns on the search thread.
                 self.0.searches.turn_within(request.id.namespace(), time_left).await
             }
             _ => None,
         };
         let Some(permit) = permit else {
-            // Mark the budget as used up, so that the batch's remaining expensive writes fail quickly too.
-            budget.steps = budget.steps.max(BATCH_STEPS_MAX);
+            // Make the batch's remaining expensive writes fail quickly too.
+            budget.use_up();
             return Err(self.too_many_searches());
         };
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::router::alerts::alert_rows;
+use crate::router::alerts::alert_rows as read_all_rows;
 use crate::router::replica::Replicas;
 use crate::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
@@ -52,40 +52,61 @@ async fn keep(group: LedGroup, share: u64) -> Result<Infallible, StoreError> {
 }
 
 /// Drops the oldest output of each namespace that has more than `bytes_max` of it in the group.
-///
-/// Output that explains an open failure (a failed run that still needs attention) is spared, up to half of that limit.
 async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
-    let store = group.store();
     let all_namespaces = &[];
-    let usage_by_namespace = alert_rows::<OutputUsage>(store, all_namespaces).await?;
+    let usage_by_namespace = read_all_rows::<OutputUsage>(group.store(), all_namespaces).await?;
+
     for (usage_key, OutputUsage(bytes)) in usage_by_namespace {
-        // The keys of a namespace's output rows all begin with the sort key of its usage row.
-        let namespace_prefix = &usage_key.order;
-        let mut surplus_bytes = bytes.saturating_sub(bytes_max);
-        let mut spared = SparedOutputs::default();
-        let mut next = Some(Vec::new());
-
-        for _ in 0..SCANS_MAX {
-            let from = match next {
-                Some(from) if surplus_bytes > 0 => from,
-                _ => break,
-            };
-            let rows = store.rows_bounded::<KeptOutput>(namespace_prefix, &from, RUNS_REMOVED_AT_ONCE)?;
-            // The next scan begins where this one gave up early, or else at its last row, which is not counted again.
-            let last_row = rows.found.last();
-            next = rows
-                .stopped_at
-                .or_else(|| last_row.map(|(row, _)| key::auxiliary_position(row)));
-
-            let dropped = choose_dropped(store, rows.found, &mut surplus_bytes, &mut spared, bytes_max / 2)?;
-            if !dropped.is_empty() && !group.commit(drop_op(store, &usage_key, dropped)).await {
-                // The commit has failed, for example because this node no longer leads. A later pass tries again.
-                return Ok(());
-            }
-            tokio::task::yield_now().await;
+        let eviction = Eviction::new(bytes, bytes_max);
+        match prune_namespace(group, &usage_key, eviction).await? {
+            PruneOutcome::Finished => {}
+            // This node may no longer lead the group. If it does, a later pass tries again.
+            PruneOutcome::CommitFailed => break,
         }
     }
     Ok(())
+}
+
+enum PruneOutcome {
+    Finished,
+    CommitFailed,
+}
+
+/// Scans one namespace's output, oldest first, and drops what `eviction` chooses until enough bytes are freed.
+/// `usage_key` is the key of the row that has the namespace's total.
+async fn prune_namespace(
+    group: &LedGroup,
+    usage_key: &AuxKey,
+    mut eviction: Eviction,
+) -> Result<PruneOutcome, StoreError> {
+    let store = group.store();
+    // The keys of a namespace's output rows all begin with the sort key of its usage row.
+    let namespace_prefix = &usage_key.order;
+    let mut next = Some(Vec::new());
+
+    for _ in 0..SCANS_MAX {
+        if eviction.has_freed_enough() {
+            break;
+        }
+        let Some(from) = next else { break };
+
+        let scanned = store.rows_bounded::<KeptOutput>(namespace_prefix, &from, RUNS_REMOVED_AT_ONCE)?;
+        // Resume where the scan stopped early, or else at its last row.
+        let last_row = scanned.found.last();
+        next = scanned
+            .stopped_at
+            .or_else(|| last_row.map(|(row_key, _)| key::auxiliary_position(row_key)));
+
+        let attempts = eviction.choose(store, scanned.found)?;
+        if !attempts.is_empty() {
+            let is_committed = group.commit(drop_op(store, usage_key, attempts)).await;
+            if !is_committed {
+                return Ok(PruneOutcome::CommitFailed);
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(PruneOutcome::Finished)
 }
 
 /// The operation that drops the output of `attempts`, in the newest form that all of the group's replicas can read.
@@ -99,41 +120,70 @@ fn drop_op(store: &GroupStore, usage_key: &AuxKey, attempts: Vec<(TaskKey, Attem
     Op::Tracking(Box::new(TrackingOp::DropOutput { namespace, attempts }))
 }
 
-/// Chooses the attempts among `rows` that lose their output, until `surplus_bytes` are freed.
-///
-/// Output that explains an open failure (a failed run that still needs attention) goes to `spared` instead, where it
-/// may displace older output.
-fn choose_dropped(
-    store: &GroupStore,
-    rows: Vec<(AuxKey, KeptOutput)>,
-    surplus_bytes: &mut u64,
-    spared: &mut SparedOutputs,
+/// Chooses which of a namespace's outputs to drop, during one round of pruning.
+struct Eviction {
+    bytes_to_free: u64,
+    spared: SparedOutputs,
     spared_bytes_max: u64,
-) -> Result<Vec<(TaskKey, AttemptKey)>, StoreError> {
-    let mut dropped = Vec::new();
-    for (row, output) in rows {
-        if *surplus_bytes == 0 {
-            break;
-        }
-        // A scan begins with the last row of the previous scan, if that row was spared.
-        if spared.rows.back().is_some_and(|(last, _)| *last == row) {
-            continue;
-        }
+}
 
-        // A row's `home` is the key of its task.
-        let state = store.state(row.home)?;
-        let evicted = if state.is_some_and(|state| state.explains_open_failure(output.attempt)) {
-            spared.add(row, output, spared_bytes_max)
-        } else {
-            vec![(row, output)]
-        };
-
-        for (row, output) in evicted {
-            dropped.push((row.home, output.attempt));
-            *surplus_bytes = surplus_bytes.saturating_sub(output.bytes);
+impl Eviction {
+    /// Plans to reduce `used_bytes` to `bytes_max`. Spared output may take up half of that limit.
+    fn new(used_bytes: u64, bytes_max: u64) -> Self {
+        Self {
+            bytes_to_free: used_bytes.saturating_sub(bytes_max),
+            spared: SparedOutputs::default(),
+            spared_bytes_max: bytes_max / 2,
         }
     }
-    Ok(dropped)
+
+    fn has_freed_enough(&self) -> bool {
+        self.bytes_to_free == 0
+    }
+
+    /// Goes through `rows` until enough bytes are freed, and returns the attempts whose output must be dropped.
+    ///
+    /// The output of a failed run that still needs attention is spared, as long as there is room for it.
+    fn choose(
+        &mut self,
+        store: &GroupStore,
+        rows: Vec<(AuxKey, KeptOutput)>,
+    ) -> Result<Vec<(TaskKey, AttemptKey)>, StoreError> {
+        let mut attempts = Vec::new();
+        for (row_key, output) in rows {
+            if self.has_freed_enough() {
+                break;
+            }
+            // Consecutive scans overlap by one row, which must not be spared twice.
+            if self.spared.ends_with(&row_key) {
+                continue;
+            }
+
+            let to_drop = if explains_open_failure(store, task_of(&row_key), output.attempt)? {
+                // Sparing this output may push out older ones, which are dropped instead.
+                self.spared.add(row_key, output, self.spared_bytes_max)
+            } else {
+                vec![(row_key, output)]
+            };
+
+            for (dropped_key, dropped) in to_drop {
+                attempts.push((task_of(&dropped_key), dropped.attempt));
+                self.bytes_to_free = self.bytes_to_free.saturating_sub(dropped.bytes);
+            }
+        }
+        Ok(attempts)
+    }
+}
+
+/// Returns the task that a row of output belongs to.
+fn task_of(row_key: &AuxKey) -> TaskKey {
+    row_key.home
+}
+
+/// Whether the attempt's output shows why a run failed, and that run still needs attention.
+fn explains_open_failure(store: &GroupStore, task: TaskKey, attempt: AttemptKey) -> Result<bool, StoreError> {
+    let state = store.state(task)?;
+    Ok(state.is_some_and(|state| state.explains_open_failure(attempt)))
 }
 
 /// The outputs that one round of pruning has passed over, because they explain a namespace's open failures.
@@ -144,6 +194,11 @@ struct SparedOutputs {
 }
 
 impl SparedOutputs {
+    /// Whether this row is the one that was spared last.
+    fn ends_with(&self, row_key: &AuxKey) -> bool {
+        self.rows.back().is_some_and(|(last, _)| last == row_key)
+    }
+
     /// Spares one more output. Returns the oldest outputs, if they must make room for it.
     fn add(&mut self, row: AuxKey, kept: KeptOutput, bytes_max: u64) -> Vec<(AuxKey, KeptOutput)> {
         self.rows.push_back((row, kept));

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use crate::raft::Group;
 use crate::router::replica::{ReplicaParts, Replicas};
+use crate::router::runs::read::lists_by_verdict;
+use crate::router::scan;
 use crate::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
@@ -14,7 +16,7 @@ use xcron_core::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
 use xcron_core::op::{Op, Reply};
 use xcron_core::task::Verdict;
 use xcron_runtime::failure::Failure;
-use xcron_storage::store::{GroupStore, StoreError, key};
+use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::GroupCount;
 use xcron_types::limits::{RUNS_KEPT_BYTES_MAX, RUNS_KEPT_MAX, RUNS_KEPT_MS, RUNS_REMOVED_AT_ONCE};
 
@@ -93,6 +95,37 @@ impl RetentionLimits {
         let by_bytes = list.bytes.saturating_sub(self.bytes).div_ceil(average.max(1));
         by_bytes.max(list.runs.saturating_sub(self.runs))
     }
+
+    /// Returns the next batch of runs to remove from `list`, or `None` if the list is within these limits. Expired runs
+    /// go first. After them, only as many runs go as the limits on count and bytes demand.
+    fn next_removal(self, list: &ListUsage) -> Option<Removal> {
+        if list.runs == 0 {
+            return None;
+        }
+
+        let has_expired_runs = list.oldest_ms < self.since_ms;
+        if has_expired_runs {
+            return Some(Removal {
+                runs_max: RUNS_REMOVED_AT_ONCE,
+                before_ms: self.since_ms,
+            });
+        }
+
+        let surplus = usize::try_from(self.surplus(list)).unwrap_or(usize::MAX);
+        if surplus == 0 {
+            return None;
+        }
+        Some(Removal {
+            runs_max: surplus.min(RUNS_REMOVED_AT_ONCE),
+            before_ms: u64::MAX,
+        })
+    }
+}
+
+/// A batch to remove from a list: up to `runs_max` of the oldest runs that ended before `before_ms`.
+struct Removal {
+    runs_max: usize,
+    before_ms: u64,
 }
 
 impl Replicas {
@@ -107,34 +140,42 @@ impl Replicas {
 /// Maintains one group for as long as this node leads it. The loop has two duties:
 ///
 /// - At every poll, it turns on the features that all members support, which matters after a rolling upgrade.
-/// - Once per `PRUNE_INTERVAL`, it makes sure that finished runs are recorded, and removes those that exceed the
-///   retention limits.
+/// - Once per `PRUNE_INTERVAL`, it removes the finished runs that exceed the retention limits.
 async fn upgrade_and_prune(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
     let poll_interval = poll_interval(&parts);
-    let mut next_pass = Duration::ZERO;
+    let mut next_prune_at = Duration::ZERO;
 
     loop {
         tokio::time::sleep(poll_interval).await;
         enable_supported_features(&parts, &group).await;
-        if parts.clock.monotonic() < next_pass || !may_prune(&parts, &group) {
+
+        if parts.clock.monotonic() < next_prune_at || !may_prune(&parts, &group) {
             continue;
         }
-
-        // Turn on the list of runs explicitly with `RunsOp::Start`. Otherwise, runs that are skipped or cancelled
-        // before the group's first attempt would not be listed.
-        if !group.store().is_recording() && !group.commit(Op::Runs(RunsOp::Start)).await {
+        let records_runs = ensure_runs_are_recorded(&group).await;
+        if !records_runs {
             continue;
         }
 
         let retention = RetentionLimits::per_group(parts.groups.count(), parts.clock.wall_ms());
         prune(&group, |_| retention).await?;
+        next_prune_at = parts.clock.monotonic() + PRUNE_INTERVAL;
 
-        next_pass = parts.clock.monotonic() + PRUNE_INTERVAL;
-        // A group that awaits an upgrade keeps polling, and `next_pass` spaces out its pruning. Others can sleep.
+        // Unless the group is waiting for an upgrade, there is no need to poll before the next pruning.
         if !needs_frequent_upgrade_checks(&group) {
             tokio::time::sleep(PRUNE_INTERVAL).await;
         }
     }
+}
+
+/// Makes the group record its finished runs, unless it does so already. Returns `false` if the commit fails.
+///
+/// The group's first attempt also turns recording on, but runs that are skipped or cancelled earlier would be missed.
+async fn ensure_runs_are_recorded(group: &LedGroup) -> bool {
+    if group.store().is_recording() {
+        return true;
+    }
+    group.commit(Op::Runs(RunsOp::Start)).await
 }
 
 fn poll_interval(parts: &ReplicaParts) -> Duration {
@@ -177,8 +218,8 @@ pub async fn halve_runs(group: &Group) -> Result<(), StoreError> {
     prune(group, half).await
 }
 
-/// Removes the oldest entries from each namespace's lists of runs in this group. `limits_of` gives a list's retention
-/// limits.
+/// Removes the oldest finished runs and hourly counts of every namespace in the group. `limits_of` returns the
+/// retention limits for a list of runs, given its current size.
 pub(super) async fn prune(
     group: &impl PrunableGroup,
     limits_of: impl Fn(&ListUsage) -> RetentionLimits,
@@ -186,17 +227,19 @@ pub(super) async fn prune(
     let first_page = Vec::new();
     let mut next = Some(first_page);
     while let Some(from) = next {
-        let page = read_usage_page(group.store(), &from)?;
+        let page = scan::rows_from::<RunUsage>(group.store(), &from, NAMESPACES_AT_ONCE)?;
         next = page.next;
 
-        for (key, usage) in page.namespaces {
+        // Each namespace has one usage row, with the sizes of its lists of runs.
+        for (key, usage) in page.rows {
             let namespace = namespace_of(&key);
-            for ((_, verdict), list) in Verdict::ALL.into_iter().zip(usage.lists) {
+            for (verdict, list) in lists_by_verdict(&usage) {
                 prune_list(group, &namespace, verdict, list, limits_of(&list)).await?;
             }
 
-            // The hourly counts have only a limit of age, which does not depend on a list's size.
-            let cutoff_hour = limits_of(&ListUsage::default()).since_ms / HOUR_MS;
+            // Hourly counts expire at the same age as runs. That age is the same for any list, even an empty one.
+            let empty_list = ListUsage::default();
+            let cutoff_hour = limits_of(&empty_list).since_ms / HOUR_MS;
             if has_hourly_counts_before(&usage, cutoff_hour) {
                 prune_counts(group, namespace, cutoff_hour).await?;
             }
@@ -210,28 +253,16 @@ fn has_hourly_counts_before(usage: &RunUsage, cutoff_hour: u64) -> bool {
     usage.hours > 0 && usage.first_hour < cutoff_hour
 }
 
-/// The sizes of the lists of runs, for up to `NAMESPACES_AT_ONCE` namespaces.
-struct UsagePage {
-    namespaces: Vec<(AuxKey, RunUsage)>,
-    /// The position of the next page, if there is one.
-    next: Option<Vec<u8>>,
-}
-
-fn read_usage_page(store: &GroupStore, from: &[u8]) -> Result<UsagePage, StoreError> {
-    // The empty prefix selects all namespaces. The extra row is where the next page begins.
-    let rows = store.rows_bounded::<RunUsage>(&[], from, NAMESPACES_AT_ONCE + 1)?;
-    let mut namespaces = rows.found;
-    let next = match namespaces.get(NAMESPACES_AT_ONCE) {
-        Some((first_unread, _)) => Some(key::auxiliary_position(first_unread)),
-        None => rows.stopped_at,
-    };
-    namespaces.truncate(NAMESPACES_AT_ONCE);
-    Ok(UsagePage { namespaces, next })
-}
-
 fn read_list_usage(store: &GroupStore, namespace: &str, verdict: Verdict) -> Result<ListUsage, StoreError> {
     let usage: Option<RunUsage> = store.row(&RunUsage::key_of(namespace, store.home()))?;
     Ok(usage.unwrap_or_default().lists[verdict as usize])
+}
+
+/// Returns how many rounds of pruning a list gets in one pass. The limit keeps a list that grows as fast as it is
+/// pruned from starving the others.
+fn rounds_max(list: &ListUsage) -> u64 {
+    let batches = list.runs.div_ceil(RUNS_REMOVED_AT_ONCE as u64);
+    (batches + 1) * ROUNDS_PER_BATCH_MAX
 }
 
 /// Removes the oldest of a namespace's finished runs with one `verdict`, such as failed, until their list is within
@@ -244,50 +275,47 @@ async fn prune_list(
     limits: RetentionLimits,
 ) -> Result<(), StoreError> {
     let store = group.store();
-    // Each search adapts this length of time to the density of the runs, and the next search starts from the result.
+    // Each search adjusts this time span to how close together the runs are, which saves the next search some work.
     let mut search_span_ms = 1;
 
-    // Limit the rounds by the list's current size, so that a list that keeps growing cannot starve the others. Allow
-    // several rounds per batch, because a search may return only part of one.
-    let full_batches = list.runs.div_ceil(RUNS_REMOVED_AT_ONCE as u64);
-    let rounds_max = (full_batches + 1) * ROUNDS_PER_BATCH_MAX;
-    for _ in 0..rounds_max {
-        let has_expired_runs = list.oldest_ms < limits.since_ms;
-        let surplus = usize::try_from(limits.surplus(&list)).unwrap_or(usize::MAX);
-        if list.runs == 0 || (!has_expired_runs && surplus == 0) {
+    for _ in 0..rounds_max(&list) {
+        let Some(removal) = limits.next_removal(&list) else {
             break;
-        }
-
-        // Expired runs go first. After them, only as many go as the limits of size demand.
-        let (wanted, cutoff_ms) = if has_expired_runs {
-            (RUNS_REMOVED_AT_ONCE, limits.since_ms)
-        } else {
-            (surplus.min(RUNS_REMOVED_AT_ONCE), u64::MAX)
         };
-        // Wait for this namespace's turn, so that it cannot hold up the pruning of the others.
+
+        // Namespaces take turns, so that this one cannot hold up the pruning of the others.
         let _turn = group.turn(namespace).await;
         let search = OldestRunSearch {
             store,
             prefix: RunRow::prefix(namespace, verdict),
-            wanted,
+            wanted: removal.runs_max,
         };
-        let (keys, all_removed_before_ms) = search.find(list.oldest_ms, cutoff_ms, &mut search_span_ms).await?;
+        let oldest = search
+            .find(list.oldest_ms, removal.before_ms, &mut search_span_ms)
+            .await?;
 
         let remove = RemoveRuns {
             namespace: namespace.to_owned(),
             verdict,
             // The operation does nothing if another removal has changed this counter meanwhile.
             removals: list.removals,
-            keys,
-            before_ms: all_removed_before_ms,
+            keys: oldest.keys,
+            before_ms: oldest.complete_before_ms,
         };
-        if !group.propose(RunsOp::RemoveRuns(Box::new(remove))).await {
+        let is_removed = group.propose(RunsOp::RemoveRuns(Box::new(remove))).await;
+        if !is_removed {
             break;
         }
 
         list = read_list_usage(store, namespace, verdict)?;
     }
     Ok(())
+}
+
+struct OldestRuns {
+    keys: Vec<AuxKey>,
+    /// Every run that ended before this time is in `keys`.
+    complete_before_ms: u64,
 }
 
 /// Searches for the oldest runs of a list. Scans return the newest runs first, so the search looks for time ranges that
@@ -299,26 +327,20 @@ struct OldestRunSearch<'s> {
 }
 
 impl OldestRunSearch<'_> {
-    /// Finds up to `wanted` of the oldest runs that ended in `since_ms..before_ms`. Returns their keys, and the time
-    /// before which no other runs remain.
+    /// Finds up to `self.wanted` of the oldest runs that ended in `since_ms..before_ms`.
     ///
-    /// The store can scan runs only from newest to oldest. So this looks for time ranges at the old end that are small
-    /// enough to read completely. `span_ms` is the length of the next range to try, which doubles while the runs fit,
-    /// and is halved when they do not.
-    async fn find(
-        &self,
-        mut since_ms: u64,
-        mut before_ms: u64,
-        span_ms: &mut u64,
-    ) -> Result<(Vec<AuxKey>, u64), StoreError> {
+    /// The store scans runs only from newest to oldest, so a scan that is cut short misses the oldest ones. This
+    /// therefore reads short time ranges completely, starting at `since_ms`. `span_ms` is the length of the next range.
+    /// It is doubled after a range that was read completely, and halved after one with too many runs.
+    async fn find(&self, mut since_ms: u64, mut before_ms: u64, span_ms: &mut u64) -> Result<OldestRuns, StoreError> {
         let mut keys = Vec::new();
         while since_ms < before_ms && keys.len() < self.wanted {
             let still_wanted = self.wanted - keys.len();
             let end_ms = before_ms.min(since_ms.saturating_add(*span_ms));
-            let mut in_range = self.between(since_ms, end_ms, still_wanted + 1).await?;
+            let mut in_range = self.keys_between(since_ms, end_ms, still_wanted + 1).await?;
 
             if in_range.len() <= still_wanted {
-                // The whole range fits. Go on after it, with a longer one.
+                // The range was read completely. Continue after it, with a longer one.
                 keys.append(&mut in_range);
                 since_ms = end_ms;
                 *span_ms = span_ms.saturating_mul(2);
@@ -332,17 +354,26 @@ impl OldestRunSearch<'_> {
                 *span_ms = 1;
             }
 
-            // Stop once half of the `RUNS_REMOVED_AT_ONCE` keys that one log entry can remove are found. The other half
-            // is not worth more scans.
-            if self.wanted == RUNS_REMOVED_AT_ONCE && 2 * keys.len() >= self.wanted {
+            if self.is_good_enough(keys.len()) {
                 break;
             }
         }
-        Ok((keys, since_ms))
+
+        Ok(OldestRuns {
+            keys,
+            complete_before_ms: since_ms,
+        })
+    }
+
+    /// Whether to stop early with `found` runs. When a full batch is wanted, half of one is enough, because the rest is
+    /// not worth more scans.
+    fn is_good_enough(&self, found: usize) -> bool {
+        let wants_full_batch = self.wanted == RUNS_REMOVED_AT_ONCE;
+        wants_full_batch && 2 * found >= self.wanted
     }
 
     /// Returns the keys of up to `limit` runs that ended in `since_ms..end_ms`.
-    async fn between(&self, since_ms: u64, end_ms: u64, limit: usize) -> Result<Vec<AuxKey>, StoreError> {
+    async fn keys_between(&self, since_ms: u64, end_ms: u64, limit: usize) -> Result<Vec<AuxKey>, StoreError> {
         let position = |at_ms| [&self.prefix[..], &RunRow::boundary(at_ms)].concat();
         // The newest runs sort first, so the scan goes from `end_ms` back to `since_ms`.
         let mut next = Some(position(end_ms));
@@ -354,6 +385,7 @@ impl OldestRunSearch<'_> {
         {
             let rows = self.store.rows_between::<RunRow>(&from, &end, limit - keys.len())?;
             keys.extend(rows.found.into_iter().map(|(key, _)| key));
+            // A scan stops early if it meets many deleted rows.
             next = rows.stopped_at;
             tokio::task::yield_now().await;
         }
@@ -361,31 +393,41 @@ impl OldestRunSearch<'_> {
     }
 }
 
-/// Removes a namespace's hourly run counts before `first_hour`. Rows that do not fit into one log entry are left for
+/// Removes a namespace's hourly run counts before `cutoff_hour`. Rows that do not fit into one log entry are left for
 /// the next pass.
-async fn prune_counts(group: &impl PrunableGroup, namespace: String, first_hour: u64) -> Result<(), StoreError> {
-    let prefix = namespace_prefix(&namespace);
-
+async fn prune_counts(group: &impl PrunableGroup, namespace: String, cutoff_hour: u64) -> Result<(), StoreError> {
     // Read one row more than can be removed, to learn the first hour that remains.
-    let mut rows = Vec::new();
+    let mut oldest = oldest_hours(group.store(), &namespace, RUNS_REMOVED_AT_ONCE + 1).await?;
+
+    let expired_count = oldest.partition_point(|(_, hour)| *hour < cutoff_hour);
+    let removed_count = expired_count.min(RUNS_REMOVED_AT_ONCE);
+    let first_remaining_hour = oldest.get(removed_count).map_or(cutoff_hour, |(_, hour)| *hour);
+    oldest.truncate(removed_count);
+
+    let remove = RemoveCounts {
+        namespace,
+        keys: oldest.into_iter().map(|(key, _)| key).collect(),
+        first_hour: first_remaining_hour,
+    };
+    // If the proposal fails, the next pass finds the same rows again.
+    group.propose(RunsOp::RemoveCounts(Box::new(remove))).await;
+    Ok(())
+}
+
+/// Returns the key and the hour of a namespace's `limit` oldest rows of hourly run counts.
+async fn oldest_hours(store: &GroupStore, namespace: &str, limit: usize) -> Result<Vec<(AuxKey, u64)>, StoreError> {
+    let prefix = namespace_prefix(namespace);
+    let mut hours = Vec::new();
     let mut next = Some(Vec::new());
-    while rows.len() <= RUNS_REMOVED_AT_ONCE
+
+    while hours.len() < limit
         && let Some(from) = next
     {
-        let limit = RUNS_REMOVED_AT_ONCE + 1 - rows.len();
-        let scanned = group.store().rows_bounded::<HourCounts>(&prefix, &from, limit)?;
-        rows.extend(scanned.found.into_iter().map(|(key, row)| (key, row.hour)));
+        let scanned = store.rows_bounded::<HourCounts>(&prefix, &from, limit - hours.len())?;
+        hours.extend(scanned.found.into_iter().map(|(key, row)| (key, row.hour)));
+        // A scan stops early if it meets many deleted rows.
         next = scanned.stopped_at;
         tokio::task::yield_now().await;
     }
-
-    let expired_count = rows.partition_point(|(_, hour)| *hour < first_hour);
-    let kept = rows.split_off(expired_count.min(RUNS_REMOVED_AT_ONCE));
-    let remove = RemoveCounts {
-        namespace,
-        keys: rows.into_iter().map(|(key, _)| key).collect(),
-        first_hour: kept.first().map_or(first_hour, |(_, hour)| *hour),
-    };
-    group.propose(RunsOp::RemoveCounts(Box::new(remove))).await;
-    Ok(())
+    Ok(hours)
 }

@@ -1,12 +1,12 @@
 //! Reads the runs and the counts of one namespace in one group, with bounded work.
 
 use crate::router::runs::{Buckets, FoundRuns, ListedRun, Period, RunKind, RunSelection, RunStage, RunsOf, add_counts};
+use crate::router::scan;
 use xcron_core::apply::View;
-use xcron_core::auxiliary::AuxKey;
 use xcron_core::features::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunSummary, RunUsage, excerpt};
 use xcron_core::secondary_index::Facet;
 use xcron_core::target::Target;
-use xcron_core::task::{AttemptKey, LiveFire, TaskState, Verdict};
+use xcron_core::task::{AttemptKey, FireKey, LiveFire, LongJob, Task, TaskState, Verdict};
 use xcron_storage::store::{GroupStore, StoreError, key};
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::LIST_TASKS_MAX;
@@ -26,43 +26,68 @@ impl RunSelection {
     }
 
     /// Whether the filter may reject rows, so that a scan must read more rows than it returns.
-    fn is_sparse(&self) -> bool {
+    fn may_reject_rows(&self) -> bool {
         self.task.is_some() || !self.labels.is_empty() || self.target.is_some()
     }
+}
+
+/// Pairs each verdict, such as failed, with the size and age of the namespace's list of runs that ended that way.
+pub(super) fn lists_by_verdict(usage: &RunUsage) -> impl Iterator<Item = (Verdict, ListUsage)> + use<> {
+    let verdicts = Verdict::ALL.map(|(_name, verdict)| verdict);
+    verdicts.into_iter().zip(usage.lists)
 }
 
 /// Reads one page of the group's runs that match the request.
 pub(in crate::router) async fn runs(store: &GroupStore, request: &RunsOf) -> Result<FoundRuns, StoreError> {
     let mut page = FoundRuns::default();
-    let limit = request.limit.clamp(1, LIST_TASKS_MAX);
-    let rows_max = request.rows.clamp(1, ROWS_PER_YIELD);
+    let page_size = request.limit.clamp(1, LIST_TASKS_MAX);
+    let scan_limit = request.rows.clamp(1, ROWS_PER_YIELD);
+    let selection = &request.selection;
 
-    match request.selection.kind {
+    match selection.kind {
         RunKind::Finished(wanted_verdict) => {
-            let usage: Option<RunUsage> = store.row(&RunUsage::key_of(&request.selection.namespace, store.home()))?;
-            // Without a filter every row matches, so one page of rows is enough.
-            let rows_per_list = if request.selection.is_sparse() { rows_max } else { limit };
-
-            // Each verdict has its own stored list.
-            for ((_, verdict), list) in Verdict::ALL.into_iter().zip(usage.unwrap_or_default().lists) {
-                if wanted_verdict.is_none_or(|wanted| wanted == verdict) {
-                    page.truncated_ms = page.truncated_ms.max(list.truncated_ms);
-                    add_finished(store, request, verdict, list, rows_per_list, &mut page).await?;
-                }
-            }
+            // If every row matches, scanning one page of rows is enough.
+            let rows_per_list = if selection.may_reject_rows() {
+                scan_limit
+            } else {
+                page_size
+            };
+            add_finished(store, request, wanted_verdict, rows_per_list, &mut page).await?;
         }
-        RunKind::Running => add_in_progress(store, request, Facet::Running, limit, rows_max, &mut page).await?,
-        RunKind::Retrying => add_in_progress(store, request, Facet::Retrying, limit, rows_max, &mut page).await?,
+        RunKind::Running => add_in_progress(store, request, Facet::Running, page_size, scan_limit, &mut page).await?,
+        RunKind::Retrying => add_in_progress(store, request, Facet::Retrying, page_size, scan_limit, &mut page).await?,
     }
 
-    page.trim_and_set_cursor(limit);
+    page.trim_and_set_cursor(page_size);
     Ok(page)
+}
+
+/// Adds the matching finished runs to `page`. A namespace has one stored list of runs for each verdict, such as failed.
+/// Without a `wanted_verdict`, all lists are scanned.
+async fn add_finished(
+    store: &GroupStore,
+    request: &RunsOf,
+    wanted_verdict: Option<Verdict>,
+    rows_per_list: usize,
+    page: &mut FoundRuns,
+) -> Result<(), StoreError> {
+    let usage_key = RunUsage::key_of(&request.selection.namespace, store.home());
+    let usage = store.row::<RunUsage>(&usage_key)?.unwrap_or_default();
+
+    for (verdict, list) in lists_by_verdict(&usage) {
+        if wanted_verdict.is_none_or(|wanted| wanted == verdict) {
+            // Tell the client up to which time old runs may have been pruned.
+            page.truncated_ms = page.truncated_ms.max(list.truncated_ms);
+            add_from_list(store, request, verdict, list, rows_per_list, page).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Scans up to `rows_max` finished runs with one verdict, and adds those that match the filter to `page`.
 ///
 /// The group stores one list of runs for each namespace and verdict. `list_stats` has the size and age of that list.
-async fn add_finished(
+async fn add_from_list(
     store: &GroupStore,
     request: &RunsOf,
     verdict: Verdict,
@@ -74,25 +99,27 @@ async fn add_finished(
         return Ok(());
     }
 
-    // The newest runs sort first, so the scan goes from `until_ms`, or the cursor, back to `since_ms`.
-    let RunsOf { selection, from, .. } = request;
+    // A stored position begins with the list's prefix. The page's positions omit it, so that the runs of all lists can
+    // be merged in order of time.
+    let selection = &request.selection;
     let prefix = RunRow::prefix(&selection.namespace, verdict);
-    let first = [&prefix[..], from.max(&RunRow::boundary(selection.until_ms))].concat();
-    let since_ms = selection.since_ms.max(list_stats.oldest_ms);
-    let end = [&prefix[..], &RunRow::boundary(since_ms)].concat();
-    let mut scanned = store.rows_between::<RunRow>(&first, &end, rows_max + 1)?;
+    let with_prefix = |position: &[u8]| [&prefix[..], position].concat();
+    let without_prefix = |mut position: Vec<u8>| position.split_off(prefix.len());
 
-    // Positions omit the list's prefix, so that the runs of all verdicts can be merged.
-    let position_of = |key: &AuxKey| key::auxiliary_position(key).split_off(prefix.len());
-    let unread = scanned.found.split_off(scanned.found.len().min(rows_max));
-    // The page must end at the first row that was not examined, or it would have gaps.
-    page.cap_next_cursor(unread.first().map(|(key, _)| position_of(key)));
-    page.cap_next_cursor(scanned.stopped_at.map(|mut at| at.split_off(prefix.len())));
+    // The newest runs sort first. Start at the newest requested time, or at the cursor if that is further on.
+    let newest = RunRow::boundary(selection.until_ms);
+    let start = with_prefix(request.from.as_slice().max(newest.as_slice()));
+    let oldest = RunRow::boundary(selection.since_ms.max(list_stats.oldest_ms));
+    let end = with_prefix(&oldest);
+    let scanned = scan::rows_between::<RunRow>(store, &start, &end, rows_max)?;
 
-    for (key, RunRow { outcome, summary }) in scanned.found {
+    // The page must end where this scan has ended, or it would miss the list's next runs.
+    page.cap_next_cursor(scanned.next.map(without_prefix));
+
+    for (row_key, RunRow { outcome, summary }) in scanned.rows {
         if selection.includes(&summary.task, &summary.labels, summary.target) {
             page.runs.push(ListedRun {
-                position: position_of(&key),
+                position: without_prefix(key::auxiliary_position(&row_key)),
                 summary,
                 stage: RunStage::Finished(outcome),
             });
@@ -102,8 +129,8 @@ async fn add_finished(
     Ok(())
 }
 
-/// Scans the index of running or retrying tasks (`facet`), and adds their matching runs to `page`. All namespaces
-/// share that index.
+/// Adds matching runs to `page` from the tasks in the index `facet`, which is that of running or of retrying tasks.
+/// Stops once the page has `runs_max` runs, or `tasks_max` tasks have been read.
 async fn add_in_progress(
     store: &GroupStore,
     request: &RunsOf,
@@ -115,19 +142,21 @@ async fn add_in_progress(
     let tasks = if let Some(task) = &request.selection.task {
         vec![task.key()]
     } else {
-        // A cursor begins with the key of its task's state. The first page has an empty cursor.
-        let from = request.from.get(..STATE_KEY_BYTES).unwrap_or_default();
-        let Some(scanned) = store.with_facet_bounded(facet, from, tasks_max + 1)? else {
-            // `None` means that the store keeps no such index, but it always keeps these two.
+        // The cursor of a run begins with the position of its task. The first page has an empty cursor.
+        let first_task = request.from.get(..STATE_KEY_BYTES).unwrap_or_default();
+        // Read one extra task, at which the loop below ends the page.
+        let Some(scanned) = store.with_facet_bounded(facet, first_task, tasks_max + 1)? else {
+            // This cannot happen: the store always keeps these two indexes.
             return Ok(());
         };
-        // If the scan has given up early, the next page must resume there at the latest.
+        // If the scan has stopped early, the next page must begin there at the latest.
         page.cap_next_cursor(scanned.stopped_at);
         scanned.found.into_iter().map(|(_, key)| key).collect()
     };
 
     for (tasks_read, task) in tasks.into_iter().enumerate() {
         if tasks_read == tasks_max || page.runs.len() >= runs_max {
+            // The next page begins with this task.
             page.cap_next_cursor(Some(key::task(task).to_vec()));
             break;
         }
@@ -136,14 +165,14 @@ async fn add_in_progress(
         }
 
         if let Some(state) = store.state(task)? {
-            page.runs.extend(live_runs(store, request, task, &state)?);
+            page.runs.extend(runs_in_progress(store, request, task, &state)?);
         }
     }
     Ok(())
 }
 
 /// Returns one task's running or retrying runs that match the filter in `request`.
-fn live_runs(
+fn runs_in_progress(
     store: &GroupStore,
     request: &RunsOf,
     key: TaskKey,
@@ -161,54 +190,76 @@ fn live_runs(
         // A request for finished runs never reaches this function.
         RunKind::Retrying | RunKind::Finished(_) => state.retrying().collect(),
     };
-    let task = store.task(key)?;
+    let definition = store.task(key)?;
 
     let mut runs = Vec::new();
-    for live in candidates {
-        let fire = live.fire;
-        // The position is the run's sort key and cursor. Big-endian numbers sort correctly as bytes.
-        let position = [
-            &key::task(key)[..],
-            &fire.due_ms.to_be_bytes(),
-            &fire.number.to_be_bytes(),
-        ]
-        .concat();
-        if position < request.from || !(selection.since_ms..selection.until_ms).contains(&fire.due_ms) {
+    for run in candidates {
+        let position = position_in_listing(key, run.fire);
+        let is_in_time_range = (selection.since_ms..selection.until_ms).contains(&run.fire.due_ms);
+        if position < request.from || !is_in_time_range {
             continue;
         }
 
-        // A running job shows its latest message, and a retrying run the response to its last attempt.
-        let job = state.jobs.get(fire);
-        let last_attempt = AttemptKey {
-            fire,
-            number: live.attempts,
-        };
-        let text = match job {
-            Some(job) => job.message.clone(),
-            None => excerpt(store.row(&last_attempt.row(key))?),
-        };
-        let stage = RunStage::InProgress {
-            live: *live,
-            // A run keeps its id when the task is edited, so the revision in the id may be older than the task's.
-            revision: state.id_revision(live.fire),
-            progress: job.and_then(|job| job.progress),
-        };
-
-        if let Some(mut summary) = RunSummary::new(state, fire, task.as_ref(), &text) {
-            // A job can report before the response to its callback is recorded. No attempt is on record then, so show
-            // the time at which the job was accepted as the run's start.
-            summary.started_ms = summary.started_ms.or(job.map(|job| job.accepted_ms));
+        let job = state.jobs.get(run.fire);
+        if let Some(summary) = summarise(store, key, definition.as_ref(), state, run, job)? {
             runs.push(ListedRun {
                 position,
                 summary,
-                stage,
+                stage: stage_of(state, run, job),
             });
         }
     }
     Ok(runs)
 }
 
-/// Adds up a namespace's outcomes in the group, in buckets of `period.step_ms`.
+/// Returns the sort key of a run in progress, which also serves as a cursor. Runs sort by task, then by due time.
+fn position_in_listing(task: TaskKey, run: FireKey) -> Vec<u8> {
+    // Big-endian numbers sort correctly as bytes.
+    [
+        &key::task(task)[..],
+        &run.due_ms.to_be_bytes(),
+        &run.number.to_be_bytes(),
+    ]
+    .concat()
+}
+
+/// Summarises a run in progress for a listing. A running job shows its latest message, and any other run shows the
+/// response to its last attempt. Returns `None` if the state does not have the task's id.
+fn summarise(
+    store: &GroupStore,
+    task: TaskKey,
+    definition: Option<&Task>,
+    state: &TaskState,
+    run: &LiveFire,
+    job: Option<&LongJob>,
+) -> Result<Option<RunSummary>, StoreError> {
+    let last_attempt = AttemptKey {
+        fire: run.fire,
+        number: run.attempts,
+    };
+    let text = match job {
+        Some(job) => job.message.clone(),
+        None => excerpt(store.row(&last_attempt.row(task))?),
+    };
+
+    let Some(mut summary) = RunSummary::new(state, run.fire, definition, &text) else {
+        return Ok(None);
+    };
+    // A job can report before its first attempt is recorded. Its start is then the time at which it was accepted.
+    summary.started_ms = summary.started_ms.or(job.map(|job| job.accepted_ms));
+    Ok(Some(summary))
+}
+
+fn stage_of(state: &TaskState, run: &LiveFire, job: Option<&LongJob>) -> RunStage {
+    RunStage::InProgress {
+        live: *run,
+        // A run keeps its id when the task is edited, so the revision in the id may be older than the task's.
+        revision: state.id_revision(run.fire),
+        progress: job.and_then(|job| job.progress),
+    }
+}
+
+/// Counts how a namespace's runs in this group have ended during `period`, in buckets of `period.step_ms`.
 pub(in crate::router) async fn counts(store: &GroupStore, period: &Period) -> Result<Buckets, StoreError> {
     let Period {
         namespace,
@@ -216,21 +267,18 @@ pub(in crate::router) async fn counts(store: &GroupStore, period: &Period) -> Re
         until_ms,
         step_ms,
     } = period;
+
+    // The counts are stored in one row per hour. `order` returns the position of an hour's row.
     let end = HourCounts::order(namespace, until_ms.div_ceil(HOUR_MS));
     let mut next = Some(HourCounts::order(namespace, since_ms / HOUR_MS));
 
     let mut buckets = Buckets::new();
     while let Some(from) = next {
-        // Read one extra row, which is where the next page begins.
-        let mut rows = store.rows_between::<HourCounts>(&from, &end, STATES_PER_YIELD + 1)?;
-        next = match rows.found.get(STATES_PER_YIELD) {
-            Some((first_unread, _)) => Some(key::auxiliary_position(first_unread)),
-            None => rows.stopped_at,
-        };
-        rows.found.truncate(STATES_PER_YIELD);
+        let page = scan::rows_between::<HourCounts>(store, &from, &end, STATES_PER_YIELD)?;
+        next = page.next;
 
         // A row covers a whole hour, so some of its minutes may lie outside the period.
-        for (at_ms, counts) in rows.found.iter().flat_map(|(_, row)| row.by_minute()) {
+        for (at_ms, counts) in page.rows.iter().flat_map(|(_, row)| row.by_minute()) {
             if (*since_ms..*until_ms).contains(&at_ms) {
                 let bucket_ms = at_ms - at_ms % step_ms.max(&1);
                 add_counts(&mut buckets, bucket_ms, counts);

@@ -45,53 +45,76 @@ fn share_of_page(selection: &RunSelection, from: Vec<u8>, page_size: usize, grou
     }
 }
 
+/// The groups that may have more runs for a page, each with the position at which it continues.
+type GroupCursors = BTreeMap<GroupId, Vec<u8>>;
+
 impl Router {
     /// Collects one page of runs from the groups, in rounds. Each round asks only the groups that may still have a run
     /// for this page, and each continues from its own cursor.
     async fn list_runs(&self, selection: &RunSelection, from: Vec<u8>, limit: usize) -> CallResult<RunList> {
         self.require(Feature::Runs)?;
 
-        // The groups that may have more runs for this page, each with the position at which it continues.
-        let mut cursors: BTreeMap<GroupId, Vec<u8>> = if let Some(task) = &selection.task {
-            BTreeMap::from([(self.group_of(task), from)])
-        } else {
-            let all_group_ids = self.groups().count().iter();
-            all_group_ids.map(|group| (group, from.clone())).collect()
-        };
+        let mut cursors = self.initial_cursors(selection, from);
         let mut list = RunList::default();
         let began = self.0.clock.monotonic();
 
         for _ in 0..RUN_LIST_ROUNDS_MAX {
-            let group_count = cursors.len();
-            let requests = std::mem::take(&mut cursors)
-                .into_iter()
-                .map(|(group, from)| ListRuns(group, share_of_page(selection, from, limit, group_count)));
-
-            let gather = |group, page: FoundRuns| {
-                list.found.runs.extend(page.runs);
-                // Runs that ended before this time have been pruned from at least one group.
-                list.found.truncated_ms = list.found.truncated_ms.max(page.truncated_ms);
-                if let Some(next) = page.next {
-                    cursors.insert(group, next);
-                }
-            };
-            let unresponsive_groups = self.scatter(requests, GROUPS_AT_ONCE, gather).await;
-            list.missing.extend(unresponsive_groups);
+            cursors = self.fetch_more_runs(selection, cursors, limit, &mut list).await;
 
             // Trim to one page. A group whose cursor is past the page's end has nothing more to add.
             list.found.trim_and_set_cursor(limit);
             if let Some(page_end) = &list.found.next {
                 cursors.retain(|_, cursor| *cursor < *page_end);
             }
+
             if cursors.is_empty() || self.0.clock.monotonic().saturating_sub(began) >= PAGE_TIME {
                 break;
             }
         }
 
-        // End the page where the first unfinished group has stopped, so that it has no gaps.
+        // Some groups may still have unread runs. End the page before the first of those, so that it has no gaps.
         list.found.cap_next_cursor(cursors.into_values().min());
         list.found.trim_and_set_cursor(limit);
         Ok(list)
+    }
+
+    /// Returns a cursor at `from` for each group that can have selected runs: the selected task's group, or all groups.
+    fn initial_cursors(&self, selection: &RunSelection, from: Vec<u8>) -> GroupCursors {
+        if let Some(task) = &selection.task {
+            return BTreeMap::from([(self.group_of(task), from)]);
+        }
+
+        let all_group_ids = self.groups().count().iter();
+        all_group_ids.map(|group| (group, from.clone())).collect()
+    }
+
+    /// Asks each group in `cursors` for its share of a page, and adds the replies to `list`. Returns the new cursors of
+    /// the groups that have more runs.
+    async fn fetch_more_runs(
+        &self,
+        selection: &RunSelection,
+        cursors: GroupCursors,
+        page_size: usize,
+        list: &mut RunList,
+    ) -> GroupCursors {
+        let group_count = cursors.len();
+        let requests = cursors
+            .into_iter()
+            .map(|(group, from)| ListRuns(group, share_of_page(selection, from, page_size, group_count)));
+
+        let mut next_cursors = GroupCursors::new();
+        let on_reply = |group, reply: FoundRuns| {
+            list.found.runs.extend(reply.runs);
+            // Runs that ended before this time have been pruned from at least one group.
+            list.found.truncated_ms = list.found.truncated_ms.max(reply.truncated_ms);
+            if let Some(next) = reply.next {
+                next_cursors.insert(group, next);
+            }
+        };
+        let unresponsive_groups = self.scatter(requests, GROUPS_AT_ONCE, on_reply).await;
+
+        list.missing.extend(unresponsive_groups);
+        next_cursors
     }
 
     async fn count_runs(&self, period: &Period) -> CallResult<RunCounts> {

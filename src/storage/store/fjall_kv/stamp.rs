@@ -14,6 +14,7 @@ use crate::store::fjall_kv::memtable::{Memtable, RowKey};
 use crate::store::key::{self, Fact, Table};
 use crate::store::kv::KvError;
 use xcron_runtime::entropy::Entropy;
+use xcron_types::id::GroupId;
 
 /// The table that holds the stamp row. It must be flushed before the other tables.
 pub(super) const TABLE: Table = Table::State;
@@ -76,30 +77,33 @@ pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvErro
 /// Whether a checkpoint (the saved rows that were not yet flushed to table files) is stale, because the table files
 /// have a later commit for one of its groups.
 fn has_older_commit(checkpoint: &Memtable, layers: &Layers) -> Result<bool, KvError> {
-    // As in any LSM tree, the files of a table are its sorted runs.
-    let table_files = &layers.runs[Table::State as usize];
+    let state_files = &layers.runs[Table::State as usize];
 
-    // The groups' metadata rows, called facts, have a reserved prefix that sorts after all tasks.
+    // Skip the tasks: the groups' metadata rows have a reserved prefix that sorts after them.
     let first_metadata_key = RowKey::new(&key::RESERVED.to_be_bytes());
-    let metadata_rows = checkpoint.rows(Table::State, &first_metadata_key);
-    for (key, row) in metadata_rows {
-        // Each group's `Applied` row has the number of its last commit.
-        let Some(group) = key::parse_fact(Fact::Applied, &key.bytes) else {
+    for (row_key, row) in checkpoint.rows(Table::State, &first_metadata_key) {
+        // Look only at each group's `Applied` row, which has the number of the group's last commit.
+        let Some(group) = key::parse_fact(Fact::Applied, &row_key.bytes) else {
             continue;
         };
-        // `None` is the tombstone of a deleted row.
+        // `None` means that the row was deleted.
         let Some(checkpoint_row) = row else { continue };
+        let Some(flushed_row) = state_files.get(&row_key.bytes)? else {
+            continue;
+        };
 
-        let table_row = table_files.get(&key.bytes)?;
-        let is_older = table_row.is_some_and(|table_row| commits::last(checkpoint_row) < commits::last(&table_row));
-
-        // Installing a snapshot or removing the replica restarts the commit count at 1. Both write the `Installing`
-        // row, so a lower count is valid if the checkpoint has that row.
-        let installing = RowKey::new(&key::fact(Fact::Installing, group));
-        if is_older && checkpoint.get(Table::State, &installing).is_none() {
+        let is_older = commits::last(checkpoint_row) < commits::last(&flushed_row);
+        if is_older && !has_restarted_commit_numbers(checkpoint, group) {
             return Ok(true);
         }
     }
 
     Ok(false)
+}
+
+/// Whether the checkpoint shows that a group's commit numbers have restarted at 1. That happens when a snapshot is
+/// installed or the replica is removed, and both write the group's `Installing` row.
+fn has_restarted_commit_numbers(checkpoint: &Memtable, group: GroupId) -> bool {
+    let installing = RowKey::new(&key::fact(Fact::Installing, group));
+    checkpoint.get(Table::State, &installing).is_some()
 }

@@ -82,44 +82,53 @@ fn lock(state: &Path) -> Result<File, KvError> {
     Err(translate(state, fjall::Error::Locked))
 }
 
-/// Verifies the format marker, manifests and table files of the store in the directory `state`, and returns each
-/// table's manifest version. Up to `whole_bytes_max` of files are checksummed in full. The caller holds the store's
-/// lock.
-fn check_locked(state: &Path, whole_bytes_max: u64) -> Result<ManifestVersions, KvError> {
-    let marker = state.join("version");
+/// Verifies the format marker, manifests and table files of the store in `store_dir`, and returns each table's manifest
+/// version. Up to `whole_bytes_max` of files are checksummed in full. The caller holds the store's lock.
+fn check_locked(store_dir: &Path, whole_bytes_max: u64) -> Result<ManifestVersions, KvError> {
+    let marker = store_dir.join("version");
     if read_small(&marker)? != MARKER {
         return Err(damaged(&marker, &"it is not a valid store format marker"));
     }
 
     // Always checksum the metadata table in full: it lists the other tables, and fjall deletes any that it omits.
-    let (meta_version, meta_files) = read_manifest(&directory(state, METADATA_TABLE))?;
+    let (meta_version, meta_files) = read_manifest(&directory(store_dir, METADATA_TABLE))?;
     meta_files.iter().try_for_each(verify_checksum)?;
 
     let mut versions = ManifestVersions::new();
     versions.insert(METADATA_TABLE, meta_version);
     let mut files = Vec::new();
-    // A table's directory is named by its number, without a prefix.
-    for table in entry_numbers(&state.join("keyspaces"), "")? {
+    for table in table_numbers(store_dir)? {
         if table != METADATA_TABLE {
-            let (version, table_files) = read_manifest(&directory(state, table))?;
+            let (version, table_files) = read_manifest(&directory(store_dir, table))?;
             versions.insert(table, version);
             files.extend(table_files);
         }
     }
 
-    // Spend the checksum budget on the smallest files. Of the others, verify only the table of contents.
+    verify_files(files, whole_bytes_max)?;
+    Ok(versions)
+}
+
+/// Lists the store's tables. Each has a directory in `keyspaces`, whose name is just the table's number.
+fn table_numbers(store_dir: &Path) -> Result<Vec<u64>, KvError> {
+    entry_numbers(&store_dir.join("keyspaces"), "")
+}
+
+/// Checksums the smallest files in full, up to a total of `whole_bytes_max`. For the other files, verifies only the
+/// table of contents.
+fn verify_files(mut files: Vec<TableFile>, whole_bytes_max: u64) -> Result<(), KvError> {
     files.sort_by_key(|file| file.bytes);
+
     let mut total_bytes = 0;
     for file in &files {
         total_bytes += file.bytes;
         if total_bytes <= whole_bytes_max {
             verify_checksum(file)?;
         } else {
-            table_of_contents(&file.path)?;
+            verified_table_of_contents(&file.path)?;
         }
     }
-
-    Ok(versions)
+    Ok(())
 }
 
 /// Verifies the current manifest in the directory of a fjall keyspace, and returns its version number and the files
@@ -155,7 +164,7 @@ fn read_manifest(keyspace: &Path) -> Result<(u64, Vec<TableFile>), KvError> {
         return Err(damaged(&manifest_path, &reason));
     }
 
-    let contents = table_of_contents(&manifest_path)?;
+    let contents = verified_table_of_contents(&manifest_path)?;
     let Some(entries) = section(&manifest, &contents, b"tables").and_then(parse_files) else {
         return Err(damaged(&manifest_path, &"it has an unexpected layout"));
     };
@@ -198,6 +207,7 @@ fn verify_checksum(file: &TableFile) -> Result<(), KvError> {
     Ok(())
 }
 
+/// Computes the XXH3 checksum of a whole file, without loading all of it into memory.
 fn checksum_of(path: &Path) -> io::Result<u128> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
     let mut hasher = Xxh3::new();
@@ -216,7 +226,7 @@ fn checksum_of(path: &Path) -> io::Result<u128> {
 
 /// Reads and verifies the table of contents of a manifest or table file. This must happen before fjall opens the file,
 /// because fjall allocates memory from a count in the table of contents before it verifies the checksum.
-fn table_of_contents(path: &Path) -> Result<Vec<u8>, KvError> {
+fn verified_table_of_contents(path: &Path) -> Result<Vec<u8>, KvError> {
     let (tail_offset, tail) = read_tail(path).map_err(unreadable(path))?;
     verified_contents(&tail, tail_offset).ok_or_else(|| damaged(path, &"checksum mismatch in its table of contents"))
 }
@@ -236,9 +246,9 @@ fn read_tail(path: &Path) -> io::Result<(u64, Vec<u8>)> {
 fn verified_contents(tail: &[u8], tail_offset: u64) -> Option<Vec<u8>> {
     let (before_trailer, trailer) = tail.split_last_chunk::<TRAILER_BYTES>()?;
     let fields = &mut trailer.strip_prefix(TRAILER_START)?;
-    let checksum = u128::from_le_bytes(take(fields)?);
-    let position = u64::from_le_bytes(take(fields)?);
-    let length = u64::from_le_bytes(take(fields)?);
+    let checksum = u128::from_le_bytes(take_bytes(fields)?);
+    let position = u64::from_le_bytes(take_bytes(fields)?);
+    let length = u64::from_le_bytes(take_bytes(fields)?);
 
     let start = usize::try_from(position.checked_sub(tail_offset)?).ok()?;
     let contents = before_trailer.get(start..)?;
@@ -248,14 +258,15 @@ fn verified_contents(tail: &[u8], tail_offset: u64) -> Option<Vec<u8>> {
     Some(contents.to_vec())
 }
 
-fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+/// Removes the first `N` bytes from `rest`, and returns them. Returns `None` if there are fewer.
+fn take_bytes<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
 }
 
 /// Parses the file `current`: `manifest version u64 | manifest checksum u128 | XXH3`.
 fn parse_current(mut rest: &[u8]) -> Option<(u64, u128)> {
-    let version = u64::from_le_bytes(take(&mut rest)?);
-    let checksum = u128::from_le_bytes(take(&mut rest)?);
+    let version = u64::from_le_bytes(take_bytes(&mut rest)?);
+    let checksum = u128::from_le_bytes(take_bytes(&mut rest)?);
     (rest == [XXH3]).then_some((version, checksum))
 }
 
@@ -264,9 +275,9 @@ fn parse_current(mut rest: &[u8]) -> Option<(u64, u128)> {
 fn section<'a>(file: &'a [u8], contents: &[u8], wanted: &[u8]) -> Option<&'a [u8]> {
     let rest = &mut contents.get(8..)?;
     loop {
-        let position = usize::try_from(u64::from_le_bytes(take(rest)?)).ok()?;
-        let length = usize::try_from(u64::from_le_bytes(take(rest)?)).ok()?;
-        let name_bytes = usize::from(u16::from_le_bytes(take(rest)?));
+        let position = usize::try_from(u64::from_le_bytes(take_bytes(rest)?)).ok()?;
+        let length = usize::try_from(u64::from_le_bytes(take_bytes(rest)?)).ok()?;
+        let name_bytes = usize::from(u16::from_le_bytes(take_bytes(rest)?));
         let name = rest.split_off(..name_bytes)?;
 
         if name == wanted {
@@ -282,16 +293,16 @@ fn parse_files(mut rest: &[u8]) -> Option<Vec<(u64, u128)>> {
     let rest = &mut rest;
     let mut files = Vec::new();
 
-    let level_count = u8::from_le_bytes(take(rest)?);
+    let level_count = u8::from_le_bytes(take_bytes(rest)?);
     for _ in 0..level_count {
-        let run_count = u8::from_le_bytes(take(rest)?);
+        let run_count = u8::from_le_bytes(take_bytes(rest)?);
         for _ in 0..run_count {
-            let file_count = u32::from_le_bytes(take(rest)?);
+            let file_count = u32::from_le_bytes(take_bytes(rest)?);
             for _ in 0..file_count {
-                let number = u64::from_le_bytes(take(rest)?);
-                let _checksum_kind = u8::from_le_bytes(take(rest)?);
-                let checksum = u128::from_le_bytes(take(rest)?);
-                let _sequence_number = u64::from_le_bytes(take(rest)?);
+                let number = u64::from_le_bytes(take_bytes(rest)?);
+                let _checksum_kind = u8::from_le_bytes(take_bytes(rest)?);
+                let checksum = u128::from_le_bytes(take_bytes(rest)?);
+                let _sequence_number = u64::from_le_bytes(take_bytes(rest)?);
                 files.push((number, checksum));
             }
         }

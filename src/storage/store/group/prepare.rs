@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::store::error::StoreError;
 use crate::store::group::GroupStore;
 use crate::store::key::{self, Table};
+use crate::store::kv::Row;
 use crate::store::prepared::{self, PreparedRoom, Reserve};
 use xcron_core::features::calendars;
 use xcron_core::stored;
@@ -15,29 +16,93 @@ use xcron_types::id::TaskKey;
 const RANGE_SCAN_KEYS_MIN: usize = 4;
 /// A range scan pays off only while it reads fewer than this many rows for each wanted one.
 const SCANNED_ROWS_PER_KEY_MAX: usize = 3;
+/// An expiry time in the past. Such an entry stays cached only until expired entries are next evicted.
+const UNTIL_NEXT_EXPIRY: u64 = 0;
+
+/// Reads the rows of many tasks. It starts with range scans, and switches to point reads for good once a scan shows
+/// that the tasks are too far apart.
+struct BulkReader<'s> {
+    store: &'s GroupStore,
+    uses_range_scans: bool,
+}
+
+impl<'s> BulkReader<'s> {
+    fn new(store: &'s GroupStore) -> Self {
+        Self {
+            store,
+            uses_range_scans: true,
+        }
+    }
+
+    /// Returns each task's row in `table`, or `None` where it has none. `keys` are sorted, and all in one shard.
+    fn read(&mut self, table: Table, keys: &[TaskKey]) -> Result<Vec<Option<Bytes>>, StoreError> {
+        if self.uses_range_scans && keys.len() >= RANGE_SCAN_KEYS_MIN {
+            if let Some(rows) = self.try_range_scan(table, keys)? {
+                return Ok(pick_values(rows, keys));
+            }
+            self.uses_range_scans = false;
+        }
+
+        let point_reads = keys.iter().map(|key| self.store.kv.get(table, &key::task(*key)));
+        Ok(point_reads.collect::<Result<_, _>>()?)
+    }
+
+    /// Reads all rows from the first to the last of the sorted `keys`. Gives up and returns `None` if too many other
+    /// rows lie between them.
+    fn try_range_scan(&self, table: Table, keys: &[TaskKey]) -> Result<Option<Vec<Row>>, StoreError> {
+        let first = key::task(keys[0]);
+        let last = key::task(keys[keys.len() - 1]);
+        // The end of a scan is exclusive. Appending a zero byte gives the next possible key.
+        let after_last = [&last[..], &[0]].concat();
+
+        let limit = SCANNED_ROWS_PER_KEY_MAX * keys.len();
+        let scanned = self.store.kv.scan_bounded(table, &first, &after_last, limit)?;
+
+        let is_complete = scanned.found.len() < limit && scanned.stopped_at.is_none();
+        Ok(is_complete.then_some(scanned.found))
+    }
+}
+
+/// Returns the value of each task's row among `rows`, or `None` where it has none. Both lists are sorted by storage
+/// key, so one pass is enough.
+fn pick_values(rows: Vec<Row>, tasks: &[TaskKey]) -> Vec<Option<Bytes>> {
+    let mut rows = rows.into_iter().peekable();
+    let mut values = Vec::with_capacity(tasks.len());
+
+    for task in tasks {
+        let wanted = key::task(*task);
+        // Skip the rows of other tasks.
+        while rows.next_if(|(key, _)| **key < wanted[..]).is_some() {}
+
+        let row = rows.next_if(|(key, _)| **key == wanted);
+        values.push(row.map(|(_, value)| value));
+    }
+    values
+}
 
 impl GroupStore {
-    /// Prefetches the rows of these tasks into the cache `self.prepared`, so that their runs need not wait for the
-    /// disk. Does blocking I/O.
+    /// Prefetches the rows of these tasks into a cache, so that their runs need not wait for the disk. Does blocking
+    /// I/O.
     ///
     /// `reservation` has the cache's size limit, the rows' expiry time, and the namespace to charge. Prefetching stops
-    /// once that namespace's share of the cache is full. A commit that changes a task evicts its rows.
+    /// once that namespace's share of the cache is full.
     pub fn prepare(&self, mut keys: Vec<TaskKey>, reservation: Reserve<'_>) -> Result<(), StoreError> {
+        // Read in storage order, in which the tasks of a shard are adjacent.
         keys.sort_by_cached_key(|key| key::task(*key));
         keys.dedup();
 
-        // Start with range scans. `rows_of` clears this flag once the tasks prove too far apart for them.
-        let mut is_dense = true;
+        let cache = &self.prepared;
+        let mut reader = BulkReader::new(self);
         for shard_keys in keys.chunk_by(|key, next| key.shard() == next.shard()) {
-            // Read the counter first, so that the cache can reject rows that change during the read.
-            let invalidations = self.prepared.invalidations();
-            let states = self.rows_of(Table::State, shard_keys, &mut is_dense);
-            let tasks = self.rows_of(Table::Task, shard_keys, &mut is_dense);
+            // Note this counter before reading, so that the cache can reject the rows if a commit happens meanwhile.
+            let invalidations = cache.invalidations();
+            let states = reader.read(Table::State, shard_keys);
+            let definitions = reader.read(Table::Task, shard_keys);
 
-            for ((key, state), task) in shard_keys.iter().zip(states?).zip(tasks?) {
-                if let Some((state, task)) = state.zip(task) {
-                    let rows = prepared::Rows::new(&state, &task);
-                    self.prepared.try_insert(*key, rows, invalidations, reservation);
+            for ((key, state), definition) in shard_keys.iter().zip(states?).zip(definitions?) {
+                if let (Some(state), Some(definition)) = (state, definition) {
+                    let rows = prepared::Rows::new(&state, &definition);
+                    cache.try_insert(*key, rows, invalidations, reservation);
                 }
             }
 
@@ -49,44 +114,14 @@ impl GroupStore {
         Ok(())
     }
 
-    /// Reads the rows for the sorted `keys` of one shard, with a range scan if possible. If the scan meets too many
-    /// unrelated rows, clears `is_dense`, so that later calls use point reads.
-    fn rows_of(&self, table: Table, keys: &[TaskKey], is_dense: &mut bool) -> Result<Vec<Option<Bytes>>, StoreError> {
-        let row_keys = keys.iter().map(|key| key::task(*key));
-
-        if *is_dense && keys.len() >= RANGE_SCAN_KEYS_MIN {
-            let first = key::task(keys[0]);
-            let last = key::task(keys[keys.len() - 1]);
-            let after_last = [&last[..], &[0]].concat();
-            let limit = SCANNED_ROWS_PER_KEY_MAX * keys.len();
-            let scanned = self.kv.scan_bounded(table, &first, &after_last, limit)?;
-
-            *is_dense = scanned.found.len() < limit && scanned.stopped_at.is_none();
-            if *is_dense {
-                // Both lists are sorted, so one pass skips the unrelated rows and picks the wanted ones.
-                let mut rows = scanned.found.into_iter().peekable();
-                let values = row_keys.map(|wanted| {
-                    while rows.next_if(|(key, _)| **key < wanted[..]).is_some() {}
-                    rows.next_if(|(key, _)| **key == wanted).map(|(_, value)| value)
-                });
-                return Ok(values.collect());
-            }
-        }
-
-        let point_reads = row_keys.map(|key| self.kv.get(table, &key));
-        Ok(point_reads.collect::<Result<_, _>>()?)
-    }
-
     pub fn room_to_prepare(&self, reservation: Reserve<'_>) -> PreparedRoom {
         self.prepared.room(reservation)
     }
 
-    /// Loads a task in order to send its callback, and calls `read` with its definition, its state, and whether they
-    /// were prefetched. Returns `None` if the task does not exist. The definition and state may be of different
-    /// revisions.
+    /// Loads a task in order to send its callback, and returns the result of `read(definition, state, was_prefetched)`.
+    /// Returns `None` if the task does not exist. The definition and state may be of different revisions.
     ///
-    /// A state that was not prefetched is cached, because recording the attempt's outcome reads it again. Passing the
-    /// values to the closure `read` avoids copying a kilobyte twice, as returning them would.
+    /// The values are passed to a closure because they are large, and returning them would copy them twice.
     pub fn for_attempt<T>(
         &self,
         key: TaskKey,
@@ -98,6 +133,8 @@ impl GroupStore {
         let entry = cache.get(key);
         let prefetched = entry.as_ref().and_then(|rows| Some((rows.state(), rows.task()?)));
 
+        // On a miss, read from disk. Note the cache's invalidation counter first, so that the cache can later tell
+        // whether a commit has made these rows stale.
         let on_disk;
         let (state_row, task_row, invalidations_before_read) = if let Some((state, task)) = prefetched {
             (state, task, None)
@@ -114,19 +151,18 @@ impl GroupStore {
         calendars::attach(self, &mut task)?;
         let state = self.decoded(stored::decode_state(state_row))?;
 
-        // The rows came from the store. The cache rejects the state if a commit has happened since it was read.
+        // After a cache miss, cache the state, because recording the attempt's outcome reads it again.
         if let Some(invalidations) = invalidations_before_read {
             let reservation = Reserve {
                 namespace: task.id.namespace(),
-                // The entry is evicted when the attempt's outcome is committed, or else by the next expiry sweep.
-                until_ms: 0,
+                until_ms: UNTIL_NEXT_EXPIRY,
                 bytes_max: cache_bytes_max,
             };
-            let state_only = prepared::Rows::new(state_row, &[]);
-            cache.try_insert(key, state_only, invalidations, reservation);
+            cache.try_insert(key, prepared::Rows::state_only(state_row), invalidations, reservation);
         }
 
-        Ok(Some(read(task, state, prefetched.is_some())))
+        let was_prefetched = prefetched.is_some();
+        Ok(Some(read(task, state, was_prefetched)))
     }
 
     fn stored_rows(&self, key: TaskKey) -> Result<Option<(Bytes, Bytes)>, StoreError> {
