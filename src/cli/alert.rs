@@ -250,7 +250,7 @@ async fn set_rule(api: &Api, show: Show, name: &str, definition: &AlertRuleDefin
 
 /// Whether the rule is known to exist, and to match every task of its namespace.
 async fn stored_rule_covers_all_tasks(api: &Api, name: &str) -> bool {
-    let rule = api.lookup().get_alert_rule(name).await;
+    let rule = api.auxiliary_client().get_alert_rule(name).await;
     rule.is_ok_and(|rule| rule.definition.matches == AlertMatch::default())
 }
 
@@ -258,7 +258,7 @@ async fn stored_rule_covers_all_tasks(api: &Api, name: &str) -> bool {
 /// typo would keep the rule silent forever.
 async fn warn_of_unknown_tasks_or_labels(api: &Api, matches: AlertMatch) {
     for id in matches.tasks.iter().flatten() {
-        let task = api.lookup().tasks().get(id).await;
+        let task = api.auxiliary_client().tasks().get(id).await;
         if task.is_err_and(|error| error.code() == Some(&Code::TaskNotFound)) {
             complain(&format!("warning: there is no task {id} yet"));
         }
@@ -274,7 +274,7 @@ async fn warn_of_unknown_tasks_or_labels(api: &Api, matches: AlertMatch) {
     };
 
     // A page can be empty although more pages follow, so an empty page proves nothing unless it is the last.
-    let first_page = api.lookup().tasks().list().query(&filter).page_size(1).await;
+    let first_page = api.auxiliary_client().tasks().list().query(&filter).page_size(1).await;
     let is_empty = |page: TaskPage| page.next_page_token().is_none() && page.into_items().is_empty();
     if first_page.is_ok_and(is_empty) {
         complain("warning: no task has these labels yet");

@@ -180,7 +180,7 @@ impl Sources {
         api.refuse_curl()?;
 
         // Begin without retries, so that an unreachable node is reported at once.
-        let client_without_retries = api.lookup();
+        let client_without_retries = api.auxiliary_client();
         let now = client_without_retries.clock().await?.now;
         let caller: IdentityInCluster = client_without_retries.whoami().decode_as().await?;
         let namespace = target_namespace(&api, &caller, &destination)?;
@@ -237,7 +237,7 @@ fn target_namespace(
 ) -> anyhow::Result<Namespace> {
     const UNKNOWN_CLUSTER: &str = "one whose release does not tell its id";
 
-    let flag_or_env_namespace = api.told_namespace();
+    let flag_or_env_namespace = api.requested_namespace();
     let token_namespace = caller.identity.namespace.as_deref();
     let selected = flag_or_env_namespace.or(token_namespace);
     if let Some(namespace) = selected {

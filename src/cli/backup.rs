@@ -193,12 +193,12 @@ async fn save(api: &Api, location: &str, keep: Option<NonZeroUsize>, keys: &KeyF
     let manifest = create::save_parts(api.sdk(), &written).await?;
     written.finish(&manifest).await?;
     let Some(keep) = keep else {
-        create::record(api.lookup()).await;
+        create::record(api.auxiliary_client()).await;
         return Ok(format!("saved {manifest}\n"));
     };
     // No backup is given up for one that cannot be read back.
     verify::read_parts(&written, &written.manifest().await?, async |_| Ok(())).await?;
-    create::record(api.lookup()).await;
+    create::record(api.auxiliary_client()).await;
     print(&format!("saved {manifest}\nlocation {}\n", written.text))?;
     let pruned = rotation::prune(location, now_ms, &manifest.cluster, keep).await;
     pruned.context("the backup was saved, but old ones could not be removed")

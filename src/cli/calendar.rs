@@ -251,7 +251,7 @@ async fn import_file(
     let new = edit_flags.merged_calendar(&dates, &base);
     for line in dates.differences(&stored, &new) {
         // Use standard error if standard output carries JSON, YAML or the output of `--curl`.
-        let prints_curl_commands = api.only_prints();
+        let prints_curl_commands = api.prints_curl_commands();
         if show.is_for_people() && !prints_curl_commands {
             print(&(line + "\n"))?;
         } else {
@@ -281,7 +281,7 @@ impl EditFlags {
 
     /// Returns the stored calendar, and the calendar to apply the change to: a copy, or an empty one with `--replace`.
     async fn fetch_stored_and_base(&self, api: &Api) -> anyhow::Result<(CalendarDefinition, CalendarDefinition)> {
-        let request = api.lookup().get_calendar(segment(&self.name, "calendar")?);
+        let request = api.auxiliary_client().get_calendar(segment(&self.name, "calendar")?);
         match request.await.map_err(anyhow::Error::new) {
             Ok(calendar) if self.replace => Ok((calendar.definition, CalendarDefinition::default())),
             Ok(calendar) => Ok((calendar.definition.clone(), calendar.definition)),

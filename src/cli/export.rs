@@ -103,7 +103,7 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
                 location,
                 &args.point,
                 keys,
-                api.told_namespace(),
+                api.requested_namespace(),
                 &mut out,
             ))
         }
@@ -129,14 +129,14 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
 
 async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
     let api = args.online.api()?;
-    if let Some(namespace) = api.told_namespace() {
+    if let Some(namespace) = api.requested_namespace() {
         complain(&format!("not exported: all namespaces but {namespace}"));
     }
     if args.all {
         api.refuse_curl()?;
     }
     let mut are_limits_known = true;
-    if !api.only_prints() {
+    if !api.prints_curl_commands() {
         match limits_of_cluster(&api).await {
             Ok((lines, tokens)) => write_limits(&lines, tokens, args.all, out)?,
             Err(error) if args.all && Exit::of_error(&error) == Exit::NotFound => {

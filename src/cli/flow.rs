@@ -137,10 +137,10 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             rate,
             concurrency,
         } => {
-            let previous = if api.only_prints() {
+            let previous = if api.prints_curl_commands() {
                 None
             } else {
-                api.lookup().get_flow(&name).await.ok()
+                api.auxiliary_client().get_flow(&name).await.ok()
             };
 
             let limits = FlowLimits {
@@ -157,7 +157,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = client.pause_flow(&name, &PauseFlow { note }).raw().await?;
             let message = format!("paused {name}; due runs wait until 'xcron flow resume {name}'");
             show.done(&name, &response.body, &message)?;
-            if name.contains("://") && !api.only_prints() {
+            if name.contains("://") && !api.prints_curl_commands() {
                 note_other_flows(api, &name).await;
             }
             Ok(())
@@ -191,7 +191,12 @@ async fn note_other_flows(api: &Api, target: &str) {
     let mut is_complete = true;
     // Recurring tasks are listed by themselves, because pending orders can outnumber them by millions.
     for kind in ["periodic", "one_shot"] {
-        let request = api.lookup().tasks().list().param("target", target).param("kind", kind);
+        let request = api
+            .auxiliary_client()
+            .tasks()
+            .list()
+            .param("target", target)
+            .param("kind", kind);
         let listed = tokio::time::timeout(Duration::from_secs(3), request.page_size(TASKS_CHECKED).send()).await;
         let Ok(Ok(response)) = listed else {
             is_complete = false;
@@ -218,11 +223,11 @@ async fn note_other_flows(api: &Api, target: &str) {
 
 /// A limit or a pause for a misspelled name would hold nothing back.
 async fn note_if_unused(api: &Api, name: &str) {
-    if api.only_prints() {
+    if api.prints_curl_commands() {
         return;
     }
     let request = api
-        .lookup()
+        .auxiliary_client()
         .tasks()
         .list()
         .param(if name.contains("://") { "target" } else { "flow" }, name);

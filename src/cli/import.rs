@@ -122,7 +122,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
     let progress = progress();
     // On the test clock, the node's time decides what is past. If the node is unreachable, the import itself reports that.
     let reading = runtime
-        .block_on(api.lookup().clock().into_future())
+        .block_on(api.auxiliary_client().clock().into_future())
         .ok()
         .filter(|reading| reading.frozen);
     let frozen = reading.map(|reading| xcron_runtime::clock::FrozenClock::at(reading.now.as_millis()));
@@ -131,7 +131,11 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         Some("run" | "fire") => Overdue::Fire,
         _ => Overdue::Skip,
     };
-    let tally = runtime.block_on(import(api.lookup(), Parts::new(input, overdue, clock), &progress));
+    let tally = runtime.block_on(import(
+        api.auxiliary_client(),
+        Parts::new(input, overdue, clock),
+        &progress,
+    ));
     progress.finish_and_clear();
     let tally = tally?;
     for (loss, (count, first)) in &tally.losses {

@@ -69,7 +69,7 @@ pub(super) struct Online {
 /// The API of a node.
 pub(super) struct Api {
     sdk: Client,
-    lookup: Client,
+    auxiliary_client: Client,
     url: String,
     ca_file: Option<PathBuf>,
     builder: Builder,
@@ -140,7 +140,7 @@ impl Online {
         if let Some(namespace) = &namespace {
             builder = builder.namespace(namespace.clone());
         }
-        let lookup = builder.clone().no_idempotency_keys().build()?;
+        let auxiliary_client = builder.clone().no_idempotency_keys().build()?;
         if self.curl {
             builder = builder.no_idempotency_keys().transport(Curl {
                 ca_file: ca_file.clone(),
@@ -152,7 +152,7 @@ impl Online {
         Ok(Api {
             sdk: builder.clone().build()?,
             builder,
-            lookup,
+            auxiliary_client,
             url: endpoint_url(&profile.api),
             ca_file,
             namespace,
@@ -210,8 +210,8 @@ impl Api {
     }
 
     /// The client for what a command needs besides its own request. It ignores `--curl` and `--idempotency-key`.
-    pub(super) fn lookup(&self) -> &Client {
-        &self.lookup
+    pub(super) fn auxiliary_client(&self) -> &Client {
+        &self.auxiliary_client
     }
 
     /// The node's time. It is read once, so that all durations of a command count from the same instant.
@@ -220,7 +220,7 @@ impl Api {
             return Ok(*now);
         }
 
-        let now = match self.lookup.clock().await {
+        let now = match self.auxiliary_client.clock().await {
             Ok(reading) => reading.now,
             // `--curl` works without a node, and the oldest releases have no route for their clock.
             Err(error) if self.is_only_printed || error.code() == Some(&Code::NotFound) => {
@@ -243,7 +243,7 @@ impl Api {
     pub(super) async fn with_failover(&self) -> anyhow::Result<Client> {
         let scheme = self.url.split_once("://").map_or("http", |(scheme, _)| scheme);
         let nodes = self
-            .lookup
+            .auxiliary_client
             .cluster()
             .await
             .map(|cluster| cluster.nodes)
@@ -270,12 +270,12 @@ impl Api {
     }
 
     /// The namespace, if a flag or the environment names one.
-    pub(super) fn told_namespace(&self) -> Option<&str> {
+    pub(super) fn requested_namespace(&self) -> Option<&str> {
         self.namespace.as_ref().map(Namespace::as_str)
     }
 
     /// Whether requests are printed instead of sent.
-    pub(super) fn only_prints(&self) -> bool {
+    pub(super) fn prints_curl_commands(&self) -> bool {
         self.is_only_printed
     }
 

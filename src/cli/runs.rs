@@ -257,7 +257,9 @@ impl Args {
     async fn note_retrying_runs(&self, api: &Api) {
         const ADVICE: &str = "see 'xcron runs --status retrying'";
 
-        let request = api.lookup().list_runs(&self.in_progress_filter(RunStatus::Retrying));
+        let request = api
+            .auxiliary_client()
+            .list_runs(&self.in_progress_filter(RunStatus::Retrying));
         let runs = match Items::read(request, "runs", IN_PROGRESS_SHOWN).await {
             Ok(runs) if !runs.rows.is_empty() => runs,
             // Every Raft group has responded, and none has such a run.

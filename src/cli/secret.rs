@@ -88,7 +88,7 @@ async fn find_secrets(args: &Args, name: &str) -> anyhow::Result<Vec<String>> {
 
 fn compute(file: &SecretFile, api: &Api, name: &str) -> anyhow::Result<Vec<String>> {
     let secret = cluster_secret(file).context("cannot compute the secret locally (to ask a node, pass --api)")?;
-    Ok(secret.signing_texts(api.told_namespace().unwrap_or(DEFAULT), name))
+    Ok(secret.signing_texts(api.requested_namespace().unwrap_or(DEFAULT), name))
 }
 
 async fn request(api: &Api, name: &str) -> anyhow::Result<Vec<String>> {

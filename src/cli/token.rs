@@ -98,7 +98,7 @@ async fn execute(Args { command, online, show }: Args) -> anyhow::Result<()> {
             let new = NewToken {
                 name,
                 scope,
-                namespace: api.told_namespace().map(Namespace::parse).transpose()?,
+                namespace: api.requested_namespace().map(Namespace::parse).transpose()?,
                 expires_in: expires,
             };
             let response = api.sdk().create_token(&new).send().await?;

@@ -175,7 +175,7 @@ impl<V: View> Batch<'_, V> {
     /// Ends the batch. Returns the new state of the group and everything to write.
     #[inline(never)] // Lets `cluster` reuse the copy that `storage` has compiled.
     pub fn finish(mut self) -> (GroupState, Changes) {
-        self.close_counts();
+        self.flush_counts();
         let mut changes = Changes {
             // Sized for orders, because growing a vector from nothing costs twice as much as allocating it.
             tasks: Vec::with_capacity(self.loaded_tasks.len()),

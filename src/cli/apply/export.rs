@@ -22,7 +22,7 @@ const TASKS_MAX: usize = 100_000;
 /// Writes the namespace's resources and pending tasks as a YAML file for `xcron apply`. With `owner`, only that owner's
 /// tasks are included.
 pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) -> anyhow::Result<()> {
-    let client = api.lookup();
+    let client = api.auxiliary_client();
     let (tasks, omitted_count) = fetch_exportable_tasks(client, owner).await?;
 
     // Assemble the document as JSON text. A `serde_json::Value` could reorder fields and change the digits of numbers.

@@ -297,7 +297,7 @@ impl Restore {
 
 /// Fails if the node reports that it already belongs to a cluster.
 async fn check_node_has_no_cluster(api: &Api) -> anyhow::Result<()> {
-    let Ok(status) = api.lookup().cluster().await else {
+    let Ok(status) = api.auxiliary_client().cluster().await else {
         return Ok(());
     };
 
@@ -360,7 +360,7 @@ async fn send_step(
 
     let mut retries = 0;
     loop {
-        let error = match api.lookup().restore_cluster(request).await {
+        let error = match api.auxiliary_client().restore_cluster(request).await {
             Ok(response) => return Ok(response.founded),
             Err(error) => error,
         };

@@ -79,7 +79,7 @@ pub(crate) async fn wait_until_replicated(api: &Api) -> anyhow::Result<()> {
     let waited = async {
         loop {
             // The node does not respond while it reads its disk.
-            let (line, is_done) = match api.lookup().cluster().await.map_err(anyhow::Error::from) {
+            let (line, is_done) = match api.auxiliary_client().cluster().await.map_err(anyhow::Error::from) {
                 Ok(status) => progress(&status),
                 Err(error) if Exit::of_error(&error) == Exit::Unavailable => ("the node is starting".to_owned(), false),
                 Err(error) => (format!("no cluster status yet: {error:#}"), false),

@@ -28,7 +28,7 @@ enum Prefer {
 
 /// `xcron cluster drain`: moves all replicas off a live node, which then exits.
 pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -> anyhow::Result<()> {
-    let cluster = api.lookup().cluster_with_names().await?;
+    let cluster = api.auxiliary_client().cluster_with_names().await?;
     let id = resolve_node_id(&cluster, name_or_id, Prefer::LiveNode)?;
 
     let response = api.sdk().drain_node(&id).raw().await?;
@@ -46,7 +46,7 @@ pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -
 
 /// `xcron cluster remove`: removes a dead node, so that the other nodes take over its replicas.
 pub(super) async fn remove(api: &Api, show: Show, name_or_id: &str, wait: bool) -> anyhow::Result<()> {
-    let cluster = api.lookup().cluster_with_names().await?;
+    let cluster = api.auxiliary_client().cluster_with_names().await?;
     let is_full_id = name_or_id.len() == ID_DIGITS && name_or_id.bytes().all(|digit| digit.is_ascii_hexdigit());
     let id = match resolve_node_id(&cluster, name_or_id, Prefer::DeadNode) {
         // Accept a full id that is not listed, because the node may have been removed already.
@@ -97,7 +97,7 @@ async fn wait_until_left(api: &Api, id: &str) -> anyhow::Result<()> {
 
     loop {
         sleep(POLL_INTERVAL).await;
-        let status = match api.lookup().cluster().await {
+        let status = match api.auxiliary_client().cluster().await {
             // Tolerate errors for a while: the node being polled may be the drained one, or may be restarting.
             Err(_) if failed_polls < FAILED_POLLS_MAX => {
                 failed_polls += 1;
@@ -127,7 +127,7 @@ async fn wait_until_replaced(api: &Api, show: Show, id: String) -> anyhow::Resul
     let mut printed_count = None;
 
     while leaderless_polls < FAILED_POLLS_MAX {
-        let status = api.lookup().cluster().await?;
+        let status = api.auxiliary_client().cluster().await?;
         if let Some(replicas) = status.replicas_on(&id) {
             leaderless_polls = 0;
             if printed_count != Some(replicas) && show.is_for_people() {

@@ -78,8 +78,8 @@ async fn wait_until_settled(api: &Api, timeout_ms: u64) -> anyhow::Result<Cluste
 }
 
 async fn read_status(api: &Api) -> anyhow::Result<ClusterStatus> {
-    api.lookup().ready().raw().await?;
-    Ok(api.lookup().cluster().await?)
+    api.auxiliary_client().ready().raw().await?;
+    Ok(api.auxiliary_client().cluster().await?)
 }
 
 /// Whether the group has fewer caught-up replicas than voters, or their number is unknown.

@@ -119,7 +119,7 @@ impl Foreign {
         }
         let mut paused = self.pause_new_jobs(&mut found.jobs, &updates);
 
-        if api.only_prints() {
+        if api.prints_curl_commands() {
             // Standard output has nothing but the commands.
             for (kind, entries) in [("note", &found.notes), ("not imported", &found.left)] {
                 for (place, text) in entries {
@@ -169,7 +169,7 @@ impl Foreign {
     }
 
     fn check_flags(&self, api: &Api, scheduler: Scheduler, is_dry_run: bool) -> anyhow::Result<()> {
-        if is_dry_run && api.only_prints() {
+        if is_dry_run && api.prints_curl_commands() {
             return Err(usage(
                 "--dry-run cannot be used with --curl, which changes nothing either",
             ));
@@ -226,7 +226,7 @@ impl Foreign {
         let existing = match self.existing(api, to).await {
             Ok(existing) => existing,
             // `--curl` also works without access to the cluster.
-            Err(error) if api.only_prints() => {
+            Err(error) if api.prints_curl_commands() => {
                 complain(&format!("warning: {error}, so these commands may duplicate them"));
                 Vec::new()
             }
@@ -283,7 +283,7 @@ impl Foreign {
             target: origin.filter(|origin| origin.starts_with("http") && !origin.contains("{id}")),
             ..Filter::default()
         };
-        let tasks = api.lookup().tasks().list().query(&filter).items();
+        let tasks = api.auxiliary_client().tasks().list().query(&filter).items();
         let tasks = tasks
             .try_filter_map(|task| std::future::ready(Ok(Existing::recognise(task.id, task.definition, to, &shells))));
         tasks
@@ -326,7 +326,7 @@ async fn preview(api: &Api, found: &mut Found) -> anyhow::Result<Vec<Preview>> {
         // The node judges the schedule, as it will when the task is created.
         let body = json!({ "schedule": job.task["schedule"], "count": SHOWN_DUES, "id": job.id });
         let request = api
-            .lookup()
+            .auxiliary_client()
             .tasks()
             .preview_schedule(&PreviewRequest::default())
             .json(body.to_string());
@@ -392,7 +392,7 @@ async fn create(api: &Api, jobs: &[Job], updates: &Updates, is_dry_run: bool) ->
 
     if is_dry_run {
         print("dry run: nothing was changed\n")?;
-    } else if created > 0 && !api.only_prints() {
+    } else if created > 0 && !api.prints_curl_commands() {
         print(&format!(
             "tasks imported: {created}; 'xcron task list --due' shows their next runs\n"
         ))?;

@@ -70,8 +70,8 @@ impl Revive {
 
         // An export may have tasks of all namespaces, but a token that is limited to one can revive only those. So
         // select the token's namespace, unless the user has named one.
-        let token_namespace = api.lookup().whoami().await?.namespace;
-        let requested_namespace = api.told_namespace();
+        let token_namespace = api.auxiliary_client().whoami().await?.namespace;
+        let requested_namespace = api.requested_namespace();
         let namespace = requested_namespace.or(token_namespace.as_deref());
         if let Some(namespace) = namespace {
             complain(&format!("note: only the namespace {namespace} is selected"));
@@ -174,7 +174,7 @@ impl Revive {
         let query = self.undelete_conditions(api, task).await?;
 
         // Use the client that ignores `--idempotency-key` and `--curl`, because this command sends many requests.
-        let client = api.lookup();
+        let client = api.auxiliary_client();
         // `undelete` requires a typed body, but `.json` replaces it with the definition as it was exported.
         let request = client
             .tasks()

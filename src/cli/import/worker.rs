@@ -226,7 +226,12 @@ fn subtable<'t>(parent: &'t mut toml::Table, name: &str) -> anyhow::Result<&'t m
 /// Reads the secret with which the worker verifies callbacks. Returns `None` if the current token may not read it.
 async fn read_signing_secret(api: &Api) -> anyhow::Result<Option<String>> {
     let secret_name = SIGNED_WITH;
-    match api.lookup().get_secret(secret_name).await.map_err(anyhow::Error::new) {
+    match api
+        .auxiliary_client()
+        .get_secret(secret_name)
+        .await
+        .map_err(anyhow::Error::new)
+    {
         Ok(response) => Ok(Some(response.secrets.join(" "))),
         Err(error) if Exit::of_error(&error) == Exit::Unauthorised => Ok(None),
         Err(error) => Err(error),
@@ -236,8 +241,13 @@ async fn read_signing_secret(api: &Api) -> anyhow::Result<Option<String>> {
 /// The shell command with which an admin saves the signing secret to `file`.
 async fn fetch_secret_command(api: &Api, file: &Path) -> String {
     // The current token may be bound to a namespace, which the admin's command must then name.
-    let token_namespace = api.lookup().whoami().await.ok().and_then(|token| token.namespace);
-    let flag = match api.told_namespace().or(token_namespace.as_deref()) {
+    let token_namespace = api
+        .auxiliary_client()
+        .whoami()
+        .await
+        .ok()
+        .and_then(|token| token.namespace);
+    let flag = match api.requested_namespace().or(token_namespace.as_deref()) {
         Some(name) => format!(" --namespace {name}"),
         None => String::new(),
     };

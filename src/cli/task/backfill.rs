@@ -51,7 +51,7 @@ impl Backfill {
         let to = parse_bound(api, id, "--to", &self.to).await?;
 
         // With `--curl`, the request is only printed, so it repeats no run.
-        if !api.only_prints()
+        if !api.prints_curl_commands()
             && let (DateOrTime::Time(from), DateOrTime::Time(to)) = (from, to)
         {
             warn_of_repeated_run(api, id, from..to).await;
@@ -137,7 +137,7 @@ async fn parse_bound(api: &Api, id: &str, flag: &str, text: &str) -> anyhow::Res
 
 /// Warns if the backfill repeats a run that is still in progress. Does nothing if the task cannot be read.
 async fn warn_of_repeated_run(api: &Api, id: &str, range: Range<Timestamp>) {
-    let Ok(task) = api.lookup().tasks().get(id).await else {
+    let Ok(task) = api.auxiliary_client().tasks().get(id).await else {
         return;
     };
     // If the task processes one period per run, such as a day, the server itself skips the periods in progress.

@@ -193,7 +193,7 @@ impl FilterFlags {
             ..RunFilter::default()
         };
 
-        let mut pages = api.lookup().list_runs(&filter).pages();
+        let mut pages = api.auxiliary_client().list_runs(&filter).pages();
         loop {
             match pages.try_next().await {
                 Ok(None) => return false,
@@ -346,7 +346,7 @@ async fn note_open(api: &Api, filter: &FailedFilter, is_meant: fn(&TrackedOutcom
         return;
     }
     let fires = api
-        .lookup()
+        .auxiliary_client()
         .list_open_failures(filter)
         .await
         .into_iter()
@@ -377,7 +377,7 @@ async fn last_attempt(api: &Api, run: &FailedFire, latest: &[Fire]) -> Option<At
         return found.log.last().cloned();
     }
 
-    match open_failure(api.lookup(), &run.task, run.outcome.fire_id.as_ref()?).await {
+    match open_failure(api.auxiliary_client(), &run.task, run.outcome.fire_id.as_ref()?).await {
         Ok(found) => found?.log.pop(),
         Err(error) => {
             complain(&escaped(&format!("cannot read a response of {}: {error}", run.task)));

@@ -40,7 +40,7 @@ impl Ids {
 /// The text between the outputs of two tasks. Formats that print one line for each task need none.
 fn separator_between_tasks(api: &Api, show: Show) -> &'static str {
     // With `--curl`, the output is a list of curl commands.
-    if api.only_prints() {
+    if api.prints_curl_commands() {
         return "";
     }
 

@@ -100,7 +100,7 @@ impl Logs {
 /// Fails unless the token has the scope `write`. For other tokens the API omits a job's output, so that the job would
 /// seem to have printed nothing.
 async fn require_write_scope(api: &Api) -> anyhow::Result<()> {
-    let token = api.lookup().whoami().await?;
+    let token = api.auxiliary_client().whoami().await?;
     if token.has(Scope::Write) {
         return Ok(());
     }

@@ -198,7 +198,12 @@ pub(super) async fn print_unfinished_periods(api: &Api, id: &str) {
 
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Waiting, PeriodState::Failed, PeriodState::Missed];
-    let Ok(page) = api.lookup().list_periods(id, &query).page_size(LABELS_SHOWN_MAX).await else {
+    let Ok(page) = api
+        .auxiliary_client()
+        .list_periods(id, &query)
+        .page_size(LABELS_SHOWN_MAX)
+        .await
+    else {
         return;
     };
 

@@ -165,7 +165,7 @@ async fn select_named_run(api: &Api, task_id: &str, id_or_period: &str) -> anyho
 /// share. While it is paused, a retry of their runs is accepted but not sent.
 async fn warn_of_paused_flows(api: &Api) {
     const NAMED_MAX: usize = 10;
-    let Ok(list) = api.lookup().list_flows().await else {
+    let Ok(list) = api.auxiliary_client().list_flows().await else {
         return;
     };
 
@@ -205,7 +205,7 @@ fn unknown_period_error(id: &str, name: &str) -> CliError {
 
 /// The task's open failures, except those that are already being retried.
 async fn open_failures(api: &Api, id: &str) -> anyhow::Result<Vec<TrackedOutcome>> {
-    let request = api.lookup().list_open_failures(&FailedFilter::default());
+    let request = api.auxiliary_client().list_open_failures(&FailedFilter::default());
     let page = request.param("task", id).await?;
 
     let failures = page.fires.into_iter().map(|fire| fire.outcome);
@@ -235,7 +235,7 @@ async fn unfinished_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRu
 
 /// The task's runs that await another attempt.
 async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>> {
-    let client = api.lookup();
+    let client = api.auxiliary_client();
     // The page size limits only the finished runs. The first page has all those in progress.
     let mut retrying = client.list_fires(id).page_size(1).await?.in_progress;
     // `Trigger::Result` marks a request that only announces another run's result, so leave those out.

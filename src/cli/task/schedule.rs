@@ -154,7 +154,7 @@ pub(crate) async fn look_up_zone(api: &Api, show: Show, id: &str) -> Option<Stri
     if !show.uses_zones() {
         return None;
     }
-    let task = api.lookup().tasks().get(id).await.ok()?;
+    let task = api.auxiliary_client().tasks().get(id).await.ok()?;
     zone(&task.definition.schedule).map(str::to_owned)
 }
 
@@ -175,7 +175,7 @@ pub(crate) async fn in_zone_of(
         return Err(usage(format!("tasks may have different time zones: {ADVICE}")));
     };
 
-    let schedule = api.lookup().tasks().get(id).await?.definition.schedule;
+    let schedule = api.auxiliary_client().tasks().get(id).await?.definition.schedule;
     let Some(zone) = zone(&schedule) else {
         return Err(usage(format!("the task has no time zone: {ADVICE}")));
     };

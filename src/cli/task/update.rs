@@ -61,7 +61,7 @@ impl Update {
         let mut required_revision = None;
         let mut running_jobs = Vec::new();
         if needs_stored_values(&patch) || replacement_body.is_some() {
-            let stored = api.lookup().tasks().get(id).await?;
+            let stored = api.auxiliary_client().tasks().get(id).await?;
             // A replacement body is sent as its difference from the stored one, so the task must not change meanwhile.
             if replacement_body.is_some() {
                 required_revision = Some(stored.revision);
@@ -160,7 +160,7 @@ fn complete_callback(patch: &mut TaskPatch, task: TaskInfo, new_body: Option<&Ra
 
 /// Warns if the update has cancelled any of the runs `running_before`. Prints nothing if the task cannot be read.
 async fn report_cancelled(api: &Api, id: &str, running_before: &[String]) {
-    let Ok(task) = api.lookup().tasks().get(id).await else {
+    let Ok(task) = api.auxiliary_client().tasks().get(id).await else {
         return;
     };
 
@@ -185,7 +185,7 @@ async fn report_merge(api: &Api, id: &str, patch: &RawJson) {
         return;
     }
 
-    let task = api.lookup().tasks().get(id).await;
+    let task = api.auxiliary_client().tasks().get(id).await;
     let kept_paths = task.map(|task| match &task.definition.callback.body {
         Some(merged) => body::kept(merged, patch),
         None => Vec::new(),

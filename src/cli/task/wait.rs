@@ -96,14 +96,13 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
 /// Builds the request that starts a manual run, optionally of one `period`. The option `identify` makes the node
 /// respond with the new run's id.
 fn start_request(client: &Client, id: &str, period: Option<RunPeriod>) -> anyhow::Result<Request<RunTaskResponse>> {
-    let request = if let Some(mut period) = period {
+    if let Some(mut period) = period {
         period.identify = true;
-        client.run_period(id, &period)
-    } else {
-        let body = serde_json::to_vec(&RunTaskRequest { identify: true })?;
-        client.tasks().run(id).json(body)
-    };
-    Ok(request.decode_as())
+        return Ok(client.run_period(id, &period).decode_as());
+    }
+
+    let body = serde_json::to_vec(&RunTaskRequest { identify: true })?;
+    Ok(client.tasks().run(id).json(body).decode_as())
 }
 
 /// Polls a run until it ends, and prints each change of its state. Fails unless the run succeeds. `trigger` is what

@@ -42,7 +42,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Records that a failed or cancelled run has succeeded after all: closes its open failure, drops a pending rerun,
     /// and raises recovery alerts.
-    pub(crate) fn late_success(
+    pub(crate) fn record_late_success(
         &mut self,
         key: TaskKey,
         run: RunRef,

@@ -3,7 +3,7 @@
 
 use crate::apply::failures::cancel_runs;
 use crate::apply::fire::finish_if_done;
-use crate::apply::write::{answered, is_done};
+use crate::apply::write::{is_duplicate_request, remember_request};
 use crate::apply::{Batch, TaskChange, View};
 use crate::op::ledger::{Action, LedgerOp};
 use crate::op::{Reply, Stamp};
@@ -20,8 +20,8 @@ impl<V: View> Batch<'_, V> {
         // An operation without a task only marks the group as upgraded, which the caller has done.
         let Some(key) = op.key else { return Ok(Reply::Done) };
         let state = self.load_state(key)?;
-        let is_duplicate_request = state.is_some_and(|state| is_done(state, op.stamp));
-        if is_duplicate_request {
+        let is_duplicate = state.is_some_and(|state| is_duplicate_request(state, op.stamp));
+        if is_duplicate {
             return Ok(Reply::Changed);
         }
 
@@ -45,7 +45,7 @@ impl<V: View> Batch<'_, V> {
 
         // Remember the request, so that a duplicate of it is recognised.
         if let Some(state) = self.state_mut(key) {
-            answered(state, op.stamp);
+            remember_request(state, op.stamp);
         }
         Ok(Reply::Done)
     }

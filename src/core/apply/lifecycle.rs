@@ -2,7 +2,7 @@
 //! `after` countdown. These wrap the basic operations in `write.rs`.
 
 use crate::apply::schedule::refresh_preconditions;
-use crate::apply::write::{answered, is_done, queue_scheduled_run};
+use crate::apply::write::{is_duplicate_request, queue_scheduled_run, remember_request};
 use crate::apply::{Batch, Tally, View};
 use crate::op::{Delete, LifecycleOp, Rearm, Replace, Reply, Seen, Stamp, Start};
 use crate::task::lifecycle::{Deletion, Restarts};
@@ -83,8 +83,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         };
 
-        if !is_done(state, request) {
-            answered(state, request);
+        if !is_duplicate_request(state, request) {
+            remember_request(state, request);
         }
         Ok(Reply::Done)
     }
@@ -176,8 +176,8 @@ impl<V: View> Batch<'_, V> {
         else {
             return Ok(Reply::Changed);
         };
-        let is_duplicate_request = is_done(state, stamp);
-        if is_duplicate_request {
+        let is_duplicate = is_duplicate_request(state, stamp);
+        if is_duplicate {
             return Ok(Reply::Done);
         }
 
@@ -197,7 +197,7 @@ impl<V: View> Batch<'_, V> {
         state.lifecycle.set_series(Some(series));
 
         // Remember the request, so that a duplicate of it is recognised.
-        answered(state, stamp);
+        remember_request(state, stamp);
 
         if old_due_ms != series.due_ms {
             record_moved_due_time(state, old_due_ms);
@@ -291,5 +291,5 @@ fn inherit_from_deleted(state: &mut TaskState, old: TaskState, create_request: S
 
     // Take over the list of answered requests, and add the one that has created this task.
     state.answered = old.answered;
-    answered(state, create_request);
+    remember_request(state, create_request);
 }

@@ -63,7 +63,7 @@ impl<V: View> Batch<'_, V> {
 
         let is_deleted = self.state_mut(key).is_some_and(|state| state.life == Life::Deleted);
         if is_deleted {
-            self.drop_details(key)?;
+            self.drop_stored_responses(key)?;
         }
         Ok(())
     }

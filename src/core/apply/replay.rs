@@ -2,7 +2,7 @@
 //! an amendment corrects the task before that, and a skip leaves the next one out.
 
 use crate::apply::fire::{cancel_results, finish_if_done, skip};
-use crate::apply::write::{answered, is_done, queue, skip_paused_due_times};
+use crate::apply::write::{is_duplicate_request, queue, remember_request, skip_paused_due_times};
 use crate::apply::{Batch, TaskChange, View};
 use crate::op::{Amend, Backfill, Redrive, Reply, SkipNext};
 use crate::reason::Reason;
@@ -18,7 +18,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = loaded.state_at_revision(backfill.revision).filter(has_room) else {
             return Ok(Reply::Changed);
         };
-        if is_done(state, backfill.stamp) {
+        if is_duplicate_request(state, backfill.stamp) {
             return Ok(Reply::Done);
         }
         for due_ms in &backfill.dues_ms {
@@ -29,7 +29,7 @@ impl<V: View> Batch<'_, V> {
             };
             queue(state, fire, backfill.stamp.at_ms);
         }
-        answered(state, backfill.stamp);
+        remember_request(state, backfill.stamp);
         Ok(Reply::Done)
     }
 
@@ -41,7 +41,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = loaded.state_at_revision(redrive.revision).filter(has_room) else {
             return Ok(Reply::Changed);
         };
-        if is_done(state, redrive.stamp) {
+        if is_duplicate_request(state, redrive.stamp) {
             return Ok(Reply::Done);
         }
         let (fire, revision) = (redrive.fire, redrive.fired_revision);
@@ -55,7 +55,7 @@ impl<V: View> Batch<'_, V> {
             .edit(|tracked| tracked.redriven.extend(is_tracking.then_some(failed)));
         let again = fire.again(failed.id_revision(), state.next_number());
         queue(state, again, redrive.stamp.at_ms);
-        answered(state, redrive.stamp);
+        remember_request(state, redrive.stamp);
         Ok(Reply::Done)
     }
 
@@ -79,7 +79,7 @@ impl<V: View> Batch<'_, V> {
         if state.life == Life::Pending {
             finish_if_done(state, amend.expire_ms);
         }
-        answered(state, amend.stamp);
+        remember_request(state, amend.stamp);
         loaded.definition = TaskChange::Put(amend.task.to_vec());
         loaded.refreshes_dispatcher = true;
         tally.updated += 1;
@@ -92,7 +92,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = loaded.state_at_revision(asked.revision) else {
             return Ok(Reply::Changed);
         };
-        if is_done(state, asked.stamp) {
+        if is_duplicate_request(state, asked.stamp) {
             return Ok(Reply::Done);
         }
         let next_ms = asked.passed.map_or(state.next_due_ms, |passed| passed.next_due_ms);
@@ -103,7 +103,7 @@ impl<V: View> Batch<'_, V> {
         state.next_due_ms = asked.next_due_ms;
         // It is not the next one of the schedule any more, and must not be corrected.
         (state.is_touched, state.moved_from_ms) = (asked.next_due_ms.is_some(), 0);
-        answered(state, asked.stamp);
+        remember_request(state, asked.stamp);
         finish_if_done(state, asked.expire_ms);
         loaded.refreshes_dispatcher |= state.claimed().is_none();
         Ok(Reply::Done)

@@ -5,7 +5,7 @@
 //! first operation that 0.2.0 cannot read, which is proposed only when no 0.2.0 node is left.
 
 use crate::apply::spent::{ScheduleSnapshot, track_schedule};
-use crate::apply::write::{answered, is_done};
+use crate::apply::write::{is_duplicate_request, remember_request};
 use crate::apply::{Batch, View};
 use crate::auxiliary::Freeze;
 use crate::auxiliary::{AuxKey, AuxRow, CausesKept, GroupTracking, LedgersKept};
@@ -216,13 +216,14 @@ impl<V: View> Batch<'_, V> {
     }
 
     fn resolve_by_person(&mut self, key: TaskKey, run: RunRef, note: &str, stamp: Stamp) -> Result<Reply, V::Error> {
-        let is_open =
-            |state: &&mut TaskState| !is_done(state, stamp) && state.failed.iter().any(|failed| failed.run() == run);
+        let is_open = |state: &&mut TaskState| {
+            !is_duplicate_request(state, stamp) && state.failed.iter().any(|failed| failed.run() == run)
+        };
         let Some(state) = self.load_state(key)?.filter(is_open) else {
             return Ok(Reply::Changed);
         };
         state.resolve(run, ResolvedBy::Person, stamp.at_ms, note);
-        answered(state, stamp);
+        remember_request(state, stamp);
         Ok(Reply::Done)
     }
 
@@ -297,7 +298,7 @@ impl<V: View> Batch<'_, V> {
             && attempt.result == AttemptResult::Delivered
             && let Some(run) = failed_run_of(state, attempt)
         {
-            self.late_success(before.key, run, (attempt.at_ms, attempt.reason), attempt.expire_ms)?;
+            self.record_late_success(before.key, run, (attempt.at_ms, attempt.reason), attempt.expire_ms)?;
         }
 
         // A task with a ledger records its failures there, rather than in the list of open failures.

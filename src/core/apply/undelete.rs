@@ -1,7 +1,7 @@
 //! Turns a tombstone (the record of a deleted task) back into its task. `features/undelete.rs` has the overview.
 
 use crate::apply::fire::{conclude, finish_if_done};
-use crate::apply::write::answered;
+use crate::apply::write::remember_request;
 use crate::apply::{Batch, Tally, TaskChange, View};
 use crate::features::undelete::{cleared_state, is_cancelled_by_delete};
 use crate::op::{Continuation, LifecycleOp, Op, Reply, Undelete};
@@ -50,7 +50,7 @@ impl<V: View> Batch<'_, V> {
         restore_progress(state, plan);
 
         // Remember the request, so that a duplicate of it is recognised.
-        answered(state, op.stamp);
+        remember_request(state, op.stamp);
 
         // Record the runs that may have been sent before the delete, or that were missed while the task was deleted.
         let first_new_outcome = state.outcomes.len();

@@ -20,7 +20,7 @@ impl<V: View> Batch<'_, V> {
         let mut state = TaskState::new(create.due_ms, create.target);
         state.delay_ms = delay_ms;
         if let Some(stamp) = create.stamp {
-            answered(&mut state, stamp);
+            remember_request(&mut state, stamp);
         }
         let has_period = extract.labels.contains(&WITH_PERIOD);
         state.extract = extract;
@@ -79,7 +79,7 @@ impl<V: View> Batch<'_, V> {
         state.next_due_ms = Some(replace.due_ms).filter(|due_ms| !has_come && *due_ms != TaskState::NO_DUE);
         state.delay_ms = delay_ms;
         state.expire_ms = None;
-        answered(state, replace.stamp);
+        remember_request(state, replace.stamp);
         loaded.definition = TaskChange::Put(replace.task.to_vec());
         loaded.refreshes_dispatcher = true;
         tally.updated += 1;
@@ -120,7 +120,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = found else {
             return Ok(Reply::Changed);
         };
-        if is_done(state, pause.stamp) {
+        if is_duplicate_request(state, pause.stamp) {
             return Ok(Reply::Done);
         }
         let since_ms = state.pause.as_ref().map_or(pause.stamp.at_ms, |held| held.at_ms);
@@ -129,7 +129,7 @@ impl<V: View> Batch<'_, V> {
             until_ms: pause.until_ms,
             note: pause.note.clone(),
         });
-        answered(state, pause.stamp);
+        remember_request(state, pause.stamp);
         loaded.refreshes_dispatcher |= state.claimed().is_none();
         Ok(Reply::Done)
     }
@@ -142,14 +142,14 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = found else {
             return Ok(Reply::Changed);
         };
-        if is_done(state, resume.stamp) {
+        if is_duplicate_request(state, resume.stamp) {
             return Ok(Reply::Done);
         }
         if !skip_paused_due_times(state, resume.passed, resume.stamp.at_ms, tally) {
             return Ok(Reply::Changed);
         }
         state.pause = None;
-        answered(state, resume.stamp);
+        remember_request(state, resume.stamp);
         finish_if_done(state, resume.expire_ms);
         Ok(Reply::Done)
     }
@@ -164,7 +164,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = found else {
             return Ok(Reply::Changed);
         };
-        if is_done(state, run.stamp) {
+        if is_duplicate_request(state, run.stamp) {
             return Ok(Reply::Done);
         }
         let fire = FireKey {
@@ -181,7 +181,7 @@ impl<V: View> Batch<'_, V> {
                     .drain(..tracked.manual_runs.len().saturating_sub(ANSWERED_KEPT));
             });
         }
-        answered(state, run.stamp);
+        remember_request(state, run.stamp);
         Ok(Reply::Done)
     }
 
@@ -197,7 +197,7 @@ impl<V: View> Batch<'_, V> {
         state.next_due_ms = Some(touch.due_ms);
         state.is_touched = true;
         state.moved_from_ms = state.moved_from_ms.max(touch.expected_ms);
-        answered(state, touch.stamp);
+        remember_request(state, touch.stamp);
         loaded.refreshes_dispatcher |= state.claimed().is_none();
         Ok(Reply::Done)
     }
@@ -259,12 +259,12 @@ pub(crate) fn queue(state: &mut TaskState, fire: FireKey, at_ms: u64) {
 }
 
 /// Whether this request was done already: the leader may decide it twice before the first decision is applied.
-pub(crate) fn is_done(state: &TaskState, stamp: Stamp) -> bool {
+pub(crate) fn is_duplicate_request(state: &TaskState, stamp: Stamp) -> bool {
     state.answer_to(stamp.request).is_some()
 }
 
 /// Remembers the request, so that a repetition gets the same answer and is not done again.
-pub(crate) fn answered(state: &mut TaskState, stamp: Stamp) {
+pub(crate) fn remember_request(state: &mut TaskState, stamp: Stamp) {
     // A leader's own operation: no client can repeat it.
     if stamp.request == 0 {
         return;

@@ -93,7 +93,9 @@ pub(in crate::task) async fn follow(
 /// Says that no run has matched, and which namespace was searched.
 fn print_no_matches(api: &Api, show: Show) -> anyhow::Result<()> {
     show.table(&[], &RUNS)?;
-    let namespace = api.told_namespace().unwrap_or("the token's namespace, or `default`,");
+    let namespace = api
+        .requested_namespace()
+        .unwrap_or("the token's namespace, or `default`,");
     complain(&format!(
         "note: only {namespace} was searched; --namespace selects another"
     ));

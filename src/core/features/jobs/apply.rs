@@ -5,7 +5,7 @@
 
 use crate::apply::failures::cancel_runs;
 use crate::apply::fire::{conclude, end_task, finish_if_done, put_back, record_new_attempt, take};
-use crate::apply::write::{answered, is_done};
+use crate::apply::write::{is_duplicate_request, remember_request};
 use crate::apply::{Batch, LoadedTask, Tally, View};
 use crate::features::jobs::{
     ACCEPTED, JobStanding, attempt_count, can_cancel, is_current, is_time_to_store_heartbeat, reason_of,
@@ -190,7 +190,7 @@ impl<V: View> Batch<'_, V> {
         // A worker can resume its heartbeats after its job was ended as lost. It must stop too.
         let must_stop = |execution: &Execution| execution.is_resumed() && fires.contains(&execution.fire);
         let has_effect = state.live.iter().any(is_selected) || state.tracking.resumed_workers().any(must_stop);
-        let is_repeated_request = is_done(state, stamp);
+        let is_repeated_request = is_duplicate_request(state, stamp);
         if is_repeated_request || !has_effect {
             return Ok(Reply::Changed);
         }
@@ -206,7 +206,7 @@ impl<V: View> Batch<'_, V> {
         });
 
         // Remember the request, so that a repetition is recognised.
-        answered(state, stamp);
+        remember_request(state, stamp);
         finish_if_done(state, expire_ms);
         // The dispatcher may be about to send one of the cancelled runs.
         loaded.refresh_dispatcher();

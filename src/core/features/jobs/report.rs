@@ -5,7 +5,6 @@ use crate::apply::failures::{end_early, failure};
 use crate::apply::tracking::execution_of;
 use crate::apply::write::queue;
 use crate::apply::{Batch, Tally, View};
-use crate::auxiliary::GroupTracking;
 use crate::features::jobs::apply::mark_job_running;
 use crate::features::jobs::ruling::classify_report;
 use crate::op::Reply;
@@ -60,7 +59,7 @@ impl<V: View> Batch<'_, V> {
             Ruling::Current if !is_stored => return Ok(Reply::Changed),
             Ruling::Late(_) if report.has_succeeded == Some(true) => {
                 let task_expiry_ms = report.expire_ms;
-                self.late_success(ticket.key, ticket.run(), (at_ms, Reason::JobSucceeded), task_expiry_ms)?;
+                self.record_late_success(ticket.key, ticket.run(), (at_ms, Reason::JobSucceeded), task_expiry_ms)?;
             }
             Ruling::Current | Ruling::Late(_) if report.sender.is_in_doubt => self.mark_run_in_doubt(report)?,
             _ => {}

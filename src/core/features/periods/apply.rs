@@ -3,7 +3,7 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::apply::fire::{conclude, skip};
-use crate::apply::write::{answered, is_done};
+use crate::apply::write::{is_duplicate_request, remember_request};
 use crate::apply::{Batch, Tally, View};
 use crate::auxiliary::{AuxKey, AuxRow};
 use crate::features::periods::advance::{record_outcomes_and_start_next, resolve};
@@ -34,7 +34,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = loaded.state_at_revision(seen_revision) else {
             return Ok(Reply::Changed);
         };
-        let is_repeated_request = is_done(state, op.stamp);
+        let is_repeated_request = is_duplicate_request(state, op.stamp);
         if is_repeated_request || !can_consume_due_time(state, &op.change) {
             return Ok(Reply::Changed);
         }
@@ -50,7 +50,7 @@ impl<V: View> Batch<'_, V> {
         state.ledger = Some(ledger);
 
         // Remember the request, so that a repetition is recognised.
-        answered(state, op.stamp);
+        remember_request(state, op.stamp);
 
         if matches!(op.change, Change::PutInDoubt(_)) {
             self.record_restore_time_once(restore_row, latest_restore, at_ms)?;

@@ -96,7 +96,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Writes the hourly counts that this batch has accumulated in memory to their rows.
-    pub(crate) fn close_counts(&mut self) {
+    pub(crate) fn flush_counts(&mut self) {
         for (namespace, hours) in std::mem::take(&mut self.counts) {
             for counts in hours {
                 let written = self.put_row(self.counts_key(&namespace, counts.hour), &counts);
@@ -173,7 +173,7 @@ impl<V: View> Batch<'_, V> {
     /// hour.
     fn remove_counts(&mut self, removal: &RemoveCounts) -> Result<Reply, V::Error> {
         // Flush the counts that this batch holds in memory first, so that they cannot bring a removed row back.
-        self.close_counts();
+        self.flush_counts();
 
         let prefix = namespace_prefix(&removal.namespace);
         let mut deleted_rows = 0;

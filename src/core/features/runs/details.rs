@@ -159,7 +159,7 @@ impl<V: View> Batch<'_, V> {
         }
     }
 
-    pub(crate) fn drop_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
+    pub(crate) fn drop_stored_responses(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let details = self.state_mut(key).map(|state| std::mem::take(&mut state.details));
         for attempt in details.into_iter().flatten() {
             self.set_detail(key, attempt, None)?;
@@ -178,7 +178,7 @@ impl<V: View> Batch<'_, V> {
 
         let is_expiring = state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
         if is_expiring && !state.details.is_empty() && self.replicas_are_newer_than_0_4()? {
-            self.drop_details(key)?;
+            self.drop_stored_responses(key)?;
         }
         Ok(())
     }
