@@ -33,7 +33,7 @@ echo 'post_hooks: []' >generator.yml
 rm -rf generated
 openapi-python-client generate --path openapi.json --config generator.yml --meta none --output-path generated --fail-on-warning
 python drive.py "$api"
-python calendars.py "$program" "$api"
+PYTHONPATH=$root/src/sdk/python/src python calendars.py "$program" "$api"
 python market_days.py "$program" "$api" "$root/doc"
 
 openapi-typescript openapi.json --output api.d.ts

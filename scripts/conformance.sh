@@ -6,7 +6,7 @@ XCRON_BIN=$(realpath -e "${1:?usage: scripts/conformance.sh PROGRAM [gate | full
 shift
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-export XCRON_BIN CARGO_TARGET_DIR PYTHONPATH=$CARGO_TARGET_DIR/sdk-python/site:$PWD/src/sdk/python/tests
+export XCRON_BIN CARGO_TARGET_DIR PYTHONPATH=$CARGO_TARGET_DIR/sdk-python/site:$PWD/src/sdk/python/tests:$PWD/scripts
 export PYTHONPYCACHEPREFIX=$CARGO_TARGET_DIR/sdk-python/cache PATH=$PATH:/usr/sbin
 unset XCRON_API XCRON_TOKEN XCRON_NAMESPACE
 

@@ -6,7 +6,7 @@ XCRON=$(realpath -e "${1:?usage: scripts/deployed.sh PROGRAM [PYTEST OPTION...]}
 shift
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-export XCRON DEPLOYED=$target/deployed PATH=$PATH:/usr/sbin
+export XCRON DEPLOYED=$target/deployed PATH=$PATH:/usr/sbin PYTHONPATH=$PWD/scripts
 
 [ "$EUID" = 0 ] || { echo 'NOT RUN: the deployment files need root' && exit; }
 for tool in debootstrap systemd-nspawn buildah podman etcd kube-apiserver kube-controller-manager kubectl helm docker-compose minio \

@@ -1,22 +1,25 @@
-"""Starts nodes and clusters on loopback, for the benchmarks, the campaigns and the upgrade tests."""
+"""Starts nodes and clusters on loopback, for the Python scripts and tests. It needs only the standard library."""
 
 import http.client
 import json
 import os
 import random
+import re
 import shutil
 import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
+from typing import Any, TypeVar
 
 ROOT = Path(__file__).resolve().parents[1]
 NODES_MAX = 5
-Process = subprocess.Popen[bytes]
+
+T = TypeVar("T")
 
 
 def free_address() -> str:
@@ -54,6 +57,52 @@ def call(api: str, path: str, body: str | None = None, token: str | None = None)
         return response.read()
 
 
+class Process(subprocess.Popen[bytes]):
+    """A node or another process, which appends its output to `log`. The other options are those of `Popen`."""
+
+    def __init__(self, command: Sequence[str | Path], log: Path, stdin: int = subprocess.DEVNULL, **options: Any) -> None:
+        self.log = log
+        with log.open("a") as output:
+            super().__init__(command, stdin=stdin, stdout=output, stderr=output, **options)
+
+    def require_running(self) -> None:
+        if self.poll() is not None:
+            raise self._failure(f"has ended with {self.returncode}")
+
+    def wait_until(self, condition: Callable[[], T | None], secs: float) -> T:
+        """Returns the first true result of `condition`. Fails at once if the process ends."""
+        deadline = time.monotonic() + secs
+        while True:
+            self.require_running()
+            if result := condition():
+                return result
+
+            if time.monotonic() > deadline:
+                raise self._failure(f"is not ready after {secs} s")
+            time.sleep(0.02)
+
+    def wait_for_url(self, secs: float) -> str:
+        """Returns the first URL in the log, which is where a node that was given port 0 listens."""
+        # The lookahead rejects a port that is only partly written.
+        url = re.compile(r"http://127\.0\.0\.1:[1-9]\d*(?=\D)")
+        return self.wait_until(lambda: url.search(self.log.read_text()), secs)[0]
+
+    def stop(self, secs: float | None = None) -> None:
+        """Asks the process to shut down, and waits until it has."""
+        self.terminate()
+        self.wait(secs)
+
+    def close(self) -> None:
+        """Kills the process if it still runs, and waits until it has ended."""
+        self.kill()
+        self.wait()
+        if self.stdin:
+            self.stdin.close()
+
+    def _failure(self, what: str) -> RuntimeError:
+        return RuntimeError(f"{self.args!r} {what}:\n{self.log.read_text()[-4_000:]}")
+
+
 class Cluster(ExitStack):
     """Nodes and other processes, which share a working folder and a log. They are killed at the end of the `with` block.
 
@@ -81,11 +130,8 @@ class Cluster(ExitStack):
     def spawn(self, line: str | list[str], **variables: str) -> Process:
         """Starts a process. A string is split at blanks."""
         command = line.split() if isinstance(line, str) else line
-        with self.log.open("a") as log:
-            process = subprocess.Popen(command, cwd=self.folder, env=os.environ | variables, stdout=log, stderr=log)
-
-        self.enter_context(process)
-        self.callback(process.kill)
+        process = Process(command, self.log, cwd=self.folder, env=os.environ | variables)
+        self.callback(process.close)
         return process
 
     def respawn(self, ended: Process) -> Process:
@@ -146,8 +192,7 @@ class Cluster(ExitStack):
 
     def is_ready(self) -> bool:
         for node in self.nodes:
-            if node.poll() is not None:
-                raise SystemExit(f"a node has ended with {node.returncode}:\n{self.log.read_text()[-2_000:]}")
+            node.require_running()
         return all(call(api, "/readyz") for api in self.apis[: len(self.nodes)])
 
     def is_as_planned(self) -> bool:

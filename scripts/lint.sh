@@ -25,6 +25,6 @@ check '*.sh' shellcheck
 check .ci/run shellcheck --external-sources
 check '.github/workflows/*' actionlint
 check '*.py' ruff check --no-cache
-check 'tests/drill/*.py' mypy --strict --cache-dir=/dev/null
+MYPYPATH=scripts check 'tests/drill/*.py' mypy --strict --cache-dir=/dev/null
 check 'scripts/*.py' mypy --strict --cache-dir=/dev/null
 check tests/clients/market_days.py mypy --strict --cache-dir=/dev/null

@@ -56,7 +56,7 @@ if ! type initdb mariadbd &>/dev/null || [ ! -d "$target/sdk-python/site" ]; the
     echo "NOT RUN: the Go SDK's drivers need PostgreSQL, MariaDB, and what scripts/sdk-python.sh builds" && exit
 fi
 export CARGO_TARGET_DIR=$target PYTHONPYCACHEPREFIX=$target/sdk-python/cache
-export PYTHONPATH=$target/sdk-python/site:$PWD/src/sdk/python/tests
+export PYTHONPATH=$target/sdk-python/site:$PWD/src/sdk/python/tests:$PWD/scripts
 # shellcheck disable=SC2016 # The inner shell expands these.
 "$target/sdk-python/venv/bin/python" tests/conformance/with_databases.py sh -ec '
     go test -C "$1" -vet=off -count=1 ./drivers

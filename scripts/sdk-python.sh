@@ -15,6 +15,7 @@ done
 [ -f "$program" ] && [ -x "$program" ] || { echo "$usage" >&2 && exit 2; }
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 tools=$(realpath -m "${CARGO_TARGET_DIR:-$PWD/target}/sdk-python")
+scripts=$PWD/scripts
 cd src/sdk/python
 
 not_run() {
@@ -43,7 +44,7 @@ work=$(mktemp -d) sdk=''
 trap 'rm -rf "$work"' EXIT
 
 generated=src/xcron/_generated
-python tools/generate.py "$program" "$work/generated"
+PYTHONPATH=$scripts python tools/generate.py "$program" "$work/generated"
 ruff check --quiet --config pyproject.toml --select F401,I,RUF022 --fix "$work/generated"
 ruff format --quiet --config pyproject.toml "$work/generated"
 if [ -n "$renew" ]; then
@@ -66,10 +67,10 @@ cp -r tests README.md pyproject.toml ../../../doc/tutorial.md "$work"
 # Usage: run_tests NAME ARGUMENT... It replaces its shell.
 run_tests() {
     cd "$work"
-    XCRON_BIN=$program PYTHONPATH=${sdk:+$sdk:}$work/site exec timeout 600 \
+    XCRON_BIN=$program PYTHONPATH=${sdk:+$sdk:}$work/site:$scripts exec timeout 600 \
         python -m pytest -q -p no:cacheprovider --basetemp "$work/$1" "${@:2}"
 }
-mypy --strict --cache-dir "$tools/mypy"
+MYPYPATH=$scripts mypy --strict --cache-dir "$tools/mypy"
 (run_tests own tests)
 tables=$(realpath ../../../tests/releases/test_sql_tables.py)
 (PYTHONDONTWRITEBYTECODE=1 run_tests tables "$tables")

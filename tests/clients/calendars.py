@@ -12,6 +12,7 @@ from itertools import groupby, product
 from zoneinfo import ZoneInfo
 
 import holidays
+from xcron.testing import DevNode
 
 PROGRAM, API = sys.argv[1:]
 SHIFT = date(2044, 1, 1) - date(2016, 1, 1)
@@ -68,20 +69,14 @@ def a_year_on_the_test_clock():
         "holidays": [str(day) for day in days if day in real],
         "workdays": [str(day) for day in days if day.weekday() > 4 and real.is_working_day(day)],
     }
-    command = [PROGRAM, "dev", "--clock", "2025-01-01T00:00:00+01:00", "--port", "0", "--until-stdin-ends"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as node:
-        api = node.stdout.readline().split()[3]
-
-        def call(method, path, body):
-            with urllib.request.urlopen(urllib.request.Request(api + path, json.dumps(body).encode(), method=method)) as response:
-                return [json.loads(line) for line in response]
-
-        call("PUT", "/v1/calendars/cn", calendar)
+    with DevNode("2025-01-01T00:00:00+01:00", program=PROGRAM) as node:
+        node.client.request("PUT", "/v1/calendars/cn", json=calendar)
         for name, rule in {"nightly": None, "clearing": {"name": "cn"}}.items():
             schedule = {"cron": "30 2 * * *", "timezone": zone.key, "calendar": rule}
-            call("PUT", f"/v1/tasks/{name}", {"schedule": schedule, "callback": {"url": f"{API}/healthz", "method": "GET"}})
+            callback = {"url": f"{API}/healthz", "method": "GET"}
+            node.client.request("PUT", f"/v1/tasks/{name}", json={"schedule": schedule, "callback": callback})
         start = datetime.now(UTC)
-        *attempts, _ = call("POST", "/v1/clock/advance", {"by": "365d"})
+        attempts = node.advance("365d")
         seconds = (datetime.now(UTC) - start).total_seconds()
     for name, wanted in {"nightly": days, "clearing": filter(real.is_working_day, days)}.items():
         found = [(datetime.fromisoformat(one["at"]), one["status"]) for one in attempts if one["task"] == name]

@@ -17,8 +17,7 @@ MIXED_SECS = 10 * 3
 
 
 def upgrade(world: World, app: Instance) -> None:
-    app.process.terminate()
-    app.process.wait(PATIENCE)
+    app.process.stop(PATIENCE)
 
     app.build = Build()
     world.start_apps()

@@ -19,6 +19,7 @@ from pathlib import Path
 
 import httpx
 import xcron
+from launcher import Process
 from support import PATIENCE, cluster, eventually, program, reserved_address, signed
 from xcron.testing import DevNode
 
@@ -92,12 +93,9 @@ class Instance:
             command = [part.format(**values) for part in STACK.command]
             own = {name: value.format(**values) for name, value in STACK.env.items()}
             environment = self.environment | own | self.build.env | {"PORT": port}
-            with self.log.open("a") as log:
-                options = {"cwd": self.build.apps, "env": environment, "stdout": log, "stderr": log}
-                self.process = subprocess.Popen(command, start_new_session=True, **options)
+            self.process = Process(command, self.log, cwd=self.build.apps, env=environment, start_new_session=True)
 
     def responds(self):
-        assert self.process.poll() is None, self.log.read_text()[-4000:]
         with suppress(httpx.TransportError):
             return HTTP.post(self.url + ("/xcron/timers" if STACK.has_timers else "/xcron/work")).status_code == 401
 
@@ -153,7 +151,7 @@ class World(ExitStack):
             app.start()
         for app in self.apps:
             # On a busy machine, a JVM takes minutes to start.
-            eventually(app.responds, 5 * PATIENCE)
+            app.process.wait_until(app.responds, 5 * PATIENCE)
 
     def post(self, path, **body):
         return HTTP.post(self.url + path, json=body)

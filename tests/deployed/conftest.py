@@ -1,9 +1,9 @@
 import json
 import os
-import subprocess
 
 import pytest
 from lab import DEPLOY, HOST, S3, TOOLS, XCRON, listening, publish, sh
+from launcher import Process
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -22,15 +22,13 @@ def spawn(tmp_path, monkeypatch):
     started = []
 
     def spawn(name, line, **variables):
-        with open(tmp_path / f"{name}.log", "a") as log:
-            command = ["bash", "-ec", line] if isinstance(line, str) else line
-            started.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=os.environ | variables))
+        command = ["bash", "-ec", line] if isinstance(line, str) else line
+        started.append(Process(command, tmp_path / f"{name}.log", env=os.environ | variables))
         return started[-1]
 
     yield spawn
     for process in reversed(started):
-        process.terminate()
-        process.wait()
+        process.stop()
 
 
 @pytest.fixture

@@ -111,8 +111,7 @@ class Pods:
             wanted = {pod["metadata"]["uid"]: pod for pod in json.loads(sh("kubectl get pods -o json"))["items"]}
             wanted = {uid: pod for uid, pod in wanted.items() if pod["spec"]["containers"][0]["image"] != MISSING_IMAGE}
             for uid in self.running.keys() - wanted.keys():
-                self.running[uid].process.terminate()
-                self.running[uid].process.wait()
+                self.running[uid].process.stop()
                 del self.running[uid]
             for uid in wanted.keys() - self.running.keys():
                 self.running[uid] = Pod(self.image, self.spawn, wanted[uid])

@@ -47,8 +47,7 @@ class Machine:
 
     def stop(self):
         if self.process.poll() is None:
-            self.process.terminate()
-            self.process.wait()
+            self.process.stop()
             sh(f"find {self.cgroups} -depth -type d -delete")
 
 

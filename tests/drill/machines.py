@@ -4,11 +4,15 @@ import os
 import shlex
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TypeVar
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts"))
+from launcher import Process
 
 # Generous, because the drill shares its processors with other tests.
 PATIENCE_SECS = 180
@@ -45,7 +49,7 @@ class Machine:
         self.etc, self.data = self.home / "etc", self.home / "data"
         self.home.mkdir()
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(self.home), "TMPDIR": str(self.home)}
-        self.services: dict[str, subprocess.Popen[bytes]] = {}
+        self.services: dict[str, Process] = {}
         cleanup.callback(self.power_off)
 
     def run(self, line: str, stdin: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
@@ -76,22 +80,15 @@ class Machine:
         self.start_node()
 
     def start(self, service: str, line: str, **variables: str) -> None:
-        with (self.folder / f"{self.host}-{service}.log").open("a") as log:
-            self.services[service] = subprocess.Popen(
-                [self.binary, *shlex.split(line)],
-                cwd=self.home,
-                env=self.environment | variables,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
+        command = [str(self.binary), *shlex.split(line)]
+        log = self.folder / f"{self.host}-{service}.log"
+        self.services[service] = Process(command, log, cwd=self.home, env=self.environment | variables)
 
     def log(self, service: str) -> str:
-        return (self.folder / f"{self.host}-{service}.log").read_text()
+        return self.services[service].log.read_text()
 
     def stop(self, service: str) -> None:
-        self.services[service].terminate()
-        self.services[service].wait(PATIENCE_SECS)
+        self.services[service].stop(PATIENCE_SECS)
         del self.services[service]
 
     def start_node(self) -> None:
@@ -120,8 +117,7 @@ class Machine:
     def power_off(self) -> None:
         while self.services:
             _, process = self.services.popitem()
-            process.kill()
-            process.wait()
+            process.close()
 
     def destroy(self) -> None:
         self.power_off()

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
-from machines import DrillError, Machine, eventually, require
+from machines import PATIENCE_SECS, DrillError, Machine, eventually, require
 from outside import Chat, Receiver, Watchdog
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -100,13 +100,7 @@ class OnTestClock(Scene):
         node = self.new_machine()
         self.nodes = [node]
         node.start("node", f"dev --clock {self.now.isoformat()} --port 0 --no-open")
-
-        def read_api() -> str:
-            found = re.findall(r"http://127\.0\.0\.1:\d+", node.log("node"))
-            require(found, "the node has printed no address")
-            return str(found[0])
-
-        self.api = node.environment["XCRON_API"] = eventually(read_api)
+        self.api = node.environment["XCRON_API"] = node.services["node"].wait_for_url(PATIENCE_SECS)
         node.wait_for("check --ready")
         for start in ("calendar set", "task create --id clearing", "task create --id statement"):
             self.xcron(self.clearing_command(start))

@@ -10,6 +10,7 @@ import time
 from contextlib import ExitStack, contextmanager
 
 import httpx
+from launcher import Process
 
 SECRET = "whsec_" + base64.b64encode(b"a secret for the tests").decode()
 TEST_ID = "7e577e577e577e57" + "0" * 16
@@ -38,27 +39,24 @@ class Node:
     def __init__(self, folder, address, *options):
         folder.mkdir()
         self.url, self.log = f"http://{address}", folder / "log"
-        self.command = ["serve", "--data", folder / "data", "--listen", address, "--groups", "4", *options]
+        self.command = [program(), "serve", "--data", folder / "data", "--listen", address, "--groups", "4", *options]
         self.start()
 
     def start(self):
-        with self.log.open("a") as log:
-            command = [program(), *self.command, "--until-stdin-ends"]
-            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log)
+        self.process = Process([*self.command, "--until-stdin-ends"], self.log, stdin=subprocess.PIPE)
 
     def kill(self):
-        self.process.kill()
-        self.process.communicate()
+        self.process.close()
 
     def responds(self, path):
-        assert self.process.poll() is None, self.log.read_text()
+        self.process.require_running()
         try:
             return httpx.get(self.url + path, trust_env=False, verify=False).is_success
         except httpx.TransportError:
             return False
 
     def wait_until_ready(self):
-        eventually(lambda: self.responds("/readyz"))
+        self.process.wait_until(lambda: self.responds("/readyz"), PATIENCE)
 
 
 def program():
@@ -76,7 +74,7 @@ def cluster(folder, size):
         for number, peer in enumerate(peers):
             options = ["--peer-listen", peer, "--secret-file", secret, "--join", ",".join(peers)] if size > 1 else []
             nodes.append(Node(folder / f"node-{number}", stack.enter_context(reserved_address()), *options))
-            stack.callback(lambda node=nodes[-1]: node.process.poll() is None and node.kill())
+            stack.callback(nodes[-1].kill)
         if size > 1:
             eventually(lambda: all(node.responds("/healthz") for node in nodes))
             init = [program(), "cluster", "init", "--api", nodes[0].url]

@@ -11,12 +11,14 @@ import subprocess
 import sys
 import tempfile
 import textwrap
-import time
 import urllib.request
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from graphlib import TopologicalSorter
 from pathlib import Path
 from typing import Any
+
+from launcher import Process
 
 Schema = dict[str, Any]
 
@@ -52,23 +54,11 @@ def fetch_document(program: str) -> Schema:
     environment = {name: value for name, value in os.environ.items() if not name.startswith("XCRON_")}
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     with tempfile.TemporaryDirectory() as folder:
-        log = Path(folder, "log")
         command = [program, "serve", "--data", f"{folder}/data", "--listen", "127.0.0.1:0", "--groups", "1"]
-        with (
-            log.open("w") as output,
-            subprocess.Popen(
-                [*command, "--until-stdin-ends"], stdin=subprocess.PIPE, stdout=output, stderr=output, env=environment
-            ) as node,
-        ):
-            deadline = time.monotonic() + 60
-            while not (url := re.search(r"http://127\.0\.0\.1:[1-9]\d*(?=\D)", log.read_text())):
-                if node.poll() is not None or time.monotonic() > deadline:
-                    node.kill()
-                    sys.exit(f"{program} did not start:\n{log.read_text()}")
-                time.sleep(0.05)
-            with direct.open(f"{url[0]}/openapi.json", timeout=30) as response:
-                document: Schema = json.load(response)
-                return document
+        node = Process([*command, "--until-stdin-ends"], Path(folder, "log"), stdin=subprocess.PIPE, env=environment)
+        with closing(node), direct.open(f"{node.wait_for_url(60)}/openapi.json", timeout=30) as response:
+            document: Schema = json.load(response)
+            return document
 
 
 def references(schema: Schema) -> list[str]:
