@@ -46,17 +46,17 @@ async fn wait_until_settled(api: &Api, timeout_ms: u64) -> anyhow::Result<Cluste
 
     loop {
         let reason = match read_status(api).await {
-            Ok(status) => match find_obstacle(&status) {
-                Some(reason) => reason,
-                None => {
+            Ok(status) => {
+                let Some(reason) = find_obstacle(&status) else {
                     clean_checks += 1;
                     if clean_checks >= CLEAN_CHECKS {
                         return Ok(status);
                     }
                     sleep(POLL_INTERVAL).await;
                     continue;
-                }
-            },
+                };
+                reason
+            }
             // The node that we poll may be restarting, so this is one more reason to wait.
             Err(error) if Exit::of_error(&error) == Exit::Unavailable => format!("{error:#}"),
             Err(error) => return Err(error),
