@@ -13,7 +13,7 @@ if ! command -v npm >/dev/null || ! node -e 'process.exit(parseInt(process.versi
 fi
 mkdir -p "$tools"
 rm -rf "$tools/assets" "$tools"/*.js
-cp -r tests/dashboard/* src/dashboard/assets "$tools"
+cp -R tests/dashboard/* src/dashboard/assets "$tools"
 cd "$tools"
 timeout 240 npm install --silent --no-audit --no-fund --no-package-lock --ignore-scripts ||
     { echo 'NOT RUN: the checks of the dashboard need the npm registry' && exit; }

@@ -26,7 +26,7 @@ write_examples() {
 }
 
 tar -C src/sdk/java --exclude target -c . | tar -C "$work" -x
-cp -r tests/conformance/apps/java "$work/app"
+cp -R tests/conformance/apps/java "$work/app"
 cd "$work"
 if [ -n "${INSTALL_ONLY:-}" ]; then
     wanted=$(cat pom.xml ./*/pom.xml | cksum)

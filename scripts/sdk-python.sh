@@ -49,7 +49,7 @@ ruff check --quiet --config pyproject.toml --select F401,I,RUF022 --fix "$work/g
 ruff format --quiet --config pyproject.toml "$work/generated"
 if [ -n "$renew" ]; then
     rm -rf "$generated"
-    cp -r "$work/generated" "$generated"
+    cp -R "$work/generated" "$generated"
     exit
 fi
 diff -ru --exclude __pycache__ "$generated" "$work/generated" ||
@@ -62,8 +62,8 @@ pip wheel --no-build-isolation --no-deps --no-index --no-cache-dir --wheel-dir "
 pip install --no-deps --no-index --no-compile --target "$work/site" "$work"/xcron-*.whl
 # For the conformance suite.
 rm -rf "$tools/site"
-cp -r "$work/site" "$tools/site"
-cp -r tests README.md pyproject.toml ../../../doc/tutorial.md "$work"
+cp -R "$work/site" "$tools/site"
+cp -R tests README.md pyproject.toml ../../../doc/tutorial.md "$work"
 # Usage: run_tests NAME ARGUMENT... It replaces its shell.
 run_tests() {
     cd "$work"

@@ -21,12 +21,12 @@ if ! cmp -s "$sdk/tests/stacks/package.json" node_modules/.installed; then
 fi
 
 rm -rf recipes conformance node_modules/xcron
-cp -r "$tools/conformance/node_modules/xcron" node_modules
-cp -r "$sdk/tests/stacks" recipes
+cp -R "$tools/conformance/node_modules/xcron" node_modules
+cp -R "$sdk/tests/stacks" recipes
 mv recipes/tsconfig.json .
 node "$sdk/scripts/examples.js" "$sdk/README.md" recipes --recipes
 cp recipes/postgresjs/orders.ts recipes/next
-cp -r "$apps" conformance
+cp -R "$apps" conformance
 cp node_modules/xcron/schema/drizzle-*.ts conformance
 cp recipes/next/next.config.mjs conformance/next
 
@@ -39,7 +39,7 @@ generate_prisma() {
 }
 generate_prisma conformance/postgresql postgresql
 generate_prisma conformance/mysql mysql
-cp -r conformance/postgresql/generated recipes/prisma
+cp -R conformance/postgresql/generated recipes/prisma
 
 tsc
 next build recipes/next

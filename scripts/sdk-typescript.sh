@@ -51,7 +51,7 @@ fi
 
 node scripts/examples.js README.md tests/readme
 node scripts/examples.js README.md tests/stacks --recipes
-cp -r "$sdk"/../../../{tests/conformance/apps/typescript,tests/deployed/provider.mjs,scripts/benchmarks/clients/*.mjs,tests/upgrade/shop.mjs} .
+cp -R "$sdk"/../../../{tests/conformance/apps/typescript,tests/deployed/provider.mjs,scripts/benchmarks/clients/*.mjs,tests/upgrade/shop.mjs} .
 eslint --max-warnings 0 . &
 lint=$!
 # This runs tsc.
@@ -60,7 +60,7 @@ cp "$work"/xcron-*.tgz "$tools"
 
 rm -rf "$tools/conformance"
 mkdir "$tools/conformance"
-cp -r typescript/*.cts tests/stacks/{serve.ts,knex} "$tools/conformance"
+cp -R typescript/*.cts tests/stacks/{serve.ts,knex} "$tools/conformance"
 (
     cd "$tools/conformance"
     echo '{"private": true, "type": "module"}' >package.json
@@ -71,10 +71,10 @@ cp -r typescript/*.cts tests/stacks/{serve.ts,knex} "$tools/conformance"
 # Enters a folder, and copies that installation of today's SDK into it.
 install_into() {
     cd "$1"
-    cp -r "$tools"/conformance/{package.json,node_modules} .
+    cp -R "$tools"/conformance/{package.json,node_modules} .
 }
 
-cp -r tests/. "$work/app"
+cp -R tests/. "$work/app"
 rm -r "$work/app/stacks"
 install_into "$work/app"
 if ! command -v initdb >/dev/null; then
