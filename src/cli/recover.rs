@@ -139,10 +139,7 @@ fn lacks(survey: &Survey, holds_firing: bool) -> String {
     }
     let mut lines = vec![String::new()];
     if !missing.is_empty() {
-        lines.push(format!(
-            "MISSING: all tasks of {} groups ({missing}). Their generations begin at 1 again.",
-            missing.len()
-        ));
+        lines.push(format!("MISSING: all tasks of {} groups ({missing}).", missing.len()));
     }
     if !has_directory {
         lines.push(
