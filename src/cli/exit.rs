@@ -202,7 +202,7 @@ fn problem_advice(code: &Code) -> Option<&'static str> {
             "see that task with 'xcron task show ID', change it with 'xcron task update ID', or choose another --id; \
              --revive takes the id of a deleted task"
         }
-        Code::Deleted => "choose another --id, or take this one back with --revive",
+        Code::Deleted => "choose another --id, or reuse this one for a new task with --revive",
         Code::Finished => "'xcron task run ID' runs it once more; 'xcron task update ID' gives it a new schedule",
         Code::Firing => "try again when the run has finished; 'xcron task explain ID' shows its progress",
         Code::Past => {

@@ -54,7 +54,7 @@ pub(super) struct Args {
     /// Read a stopped node's data directory instead of a cluster; it has only the groups that the node holds
     #[arg(long, value_name = "DIR", conflicts_with_all = ["api", "profile", "curl"])]
     data: Option<PathBuf>,
-    /// Read deleted tasks from a continuous backup instead, for 'xcron import --revive'
+    /// Read deleted tasks from a continuous backup instead, for 'xcron import --undelete'
     #[arg(long, value_name = "LOCATION", requires = "until", conflicts_with_all = NOT_WITH_BACKUP)]
     backup: Option<String>,
     #[command(flatten)]

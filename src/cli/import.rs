@@ -1,5 +1,5 @@
 //! `xcron import`: creates the tasks, flows, quotas, calendars, channels and alert rules of an export through the public API. It changes no existing definition.
-//! `import/foreign.rs` does the same for the jobs of another scheduler, and `import/revive.rs` undoes deletes.
+//! `import/foreign.rs` does the same for the jobs of another scheduler, and `import/undelete.rs` undoes deletes.
 //!
 //! Reads lines of `xcron export` from standard input or a file (`import/parts.rs`). A task that the node refuses, for example
 //! because another task has its id, is reported on standard error, and the exit code is 1. Counts and outcomes are not imported.
@@ -42,7 +42,7 @@ mod policies;
 mod position;
 mod reimport;
 mod requests;
-mod revive;
+mod undelete;
 mod worker;
 mod zone;
 
@@ -53,7 +53,7 @@ const EXAMPLES: &str = "\
 Examples:
   xcron import tasks.ndjson
   xcron export --all --data old/xcron-data | xcron import --overdue run
-  xcron import --revive deleted.ndjson --prefix order- --only-bulk --dry-run
+  xcron import --undelete deleted.ndjson --prefix order- --only-bulk --dry-run
   xcron import --from crontab crontab.txt --worker jobs.toml --dry-run
   xcron import --from crontab crontab.txt --worker jobs.toml --paused
   xcron import --from crontab crontab.txt --to http://127.0.0.1:9000/run/{id}
@@ -63,15 +63,15 @@ Recurring runs missed since the export are not backfilled.";
 
 /// Arguments of `xcron import`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES, group = clap::ArgGroup::new("previewable").args(["from", "revive"]))]
+#[command(after_help = EXAMPLES, group = clap::ArgGroup::new("previewable").args(["from", "undelete"]))]
 pub(super) struct Args {
     #[command(flatten)]
     online: Online,
     #[command(flatten)]
     foreign: Foreign,
     #[command(flatten)]
-    revive: revive::Revive,
-    /// With --from or --revive: show what would become of each task, and write nothing
+    undelete: undelete::Undelete,
+    /// With --from or --undelete: show what would become of each task, and write nothing
     #[arg(long, requires = "previewable", conflicts_with = "overdue")]
     dry_run: bool,
     /// What to do with an overdue one-shot task: skip it [default], or run it now. It may have run since the export
@@ -108,7 +108,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         return runtime.block_on(args.foreign.run(&api, scheduler, file, clock, args.dry_run));
     }
     api.refuse_curl()?;
-    if !args.revive.is_requested {
+    if !args.undelete.is_requested {
         api.refuse_namespace()?;
     }
     let input: Box<dyn Read> = match &args.file {
@@ -116,8 +116,8 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         None => Box::new(io::stdin()),
     };
     let input = BufReader::new(Utf8Stream::new(BufReader::new(input)));
-    if args.revive.is_requested {
-        return runtime.block_on(args.revive.run(&api, lines::Lines::new(input), args.dry_run));
+    if args.undelete.is_requested {
+        return runtime.block_on(args.undelete.run(&api, lines::Lines::new(input), args.dry_run));
     }
     let progress = progress();
     // On the test clock, the node's time decides what is past. If the node is unreachable, the import itself reports that.
@@ -145,7 +145,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         ));
     }
     if tally.taken > 0 {
-        complain("next: if those ids belong to tasks that were deleted by mistake, import again with --revive");
+        complain("next: if those ids belong to tasks that were deleted by mistake, import again with --undelete");
     }
     if tally.past > 0 {
         complain(match overdue {

@@ -195,7 +195,7 @@ class Drill:
         """Orders are placed and paid throughout, and some timers come due while they are deleted."""
         admin, since = self.admin, now()
         admin.xcron("task delete --prefix order- --yes", XCRON_TOKEN=self.shop.token)
-        revive = f"import --revive --prefix order- --deleted-since {since} --deleted-until {now()} --only-bulk"
+        revive = f"import --undelete --prefix order- --deleted-since {since} --deleted-until {now()} --only-bulk"
         self.wait_for_backup()
         deleted = admin.xcron(
             f"export --backup {admin.backup()} --header-key-file etc/header-keys --deleted-since {since}"

@@ -1,4 +1,4 @@
-//! Reads the line of a task for `xcron import --revive`.
+//! Reads the line of a task for `xcron import --undelete`.
 
 use std::collections::BTreeMap;
 

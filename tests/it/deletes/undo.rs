@@ -1,4 +1,4 @@
-//! Tests undoing deletes with `xcron import --revive`. Most tests use the test clock, which starts on Friday, 1 January
+//! Tests undoing deletes with `xcron import --undelete`. Most tests use the test clock, which starts on Friday, 1 January
 //! 2027.
 
 use std::process::Stdio;
@@ -30,7 +30,7 @@ impl<'s> Backup<'s> {
     #[track_caller]
     fn revive(&self, flags: &str, code: i32, part: &str) -> String {
         self.setup.types(
-            &format!("import --revive {} {flags}", self.place.path("export").display()),
+            &format!("import --undelete {} {flags}", self.place.path("export").display()),
             code,
             part,
         )
@@ -329,7 +329,7 @@ async fn a_continuous_backup_has_the_last_definition_of_a_task_that_lived_for_a_
     let deleted = prints(format!("export --backup {location} --deleted-since {since}")).await;
     std::fs::write(place.path("deleted"), deleted).expect("writable");
     types(
-        &format!("import --revive {}", place.path("deleted").display()),
+        &format!("import --undelete {}", place.path("deleted").display()),
         "1 revived",
     );
     types("task show t", "/last");

@@ -94,7 +94,7 @@ async fn an_undelete_doubts_only_the_run_that_was_sent() {
     std::fs::write(place.path("export"), node.types("export --all", 0, "")).expect("writable");
     node.call(Method::DELETE, "/v1/tasks/t", Value::Null).await;
     node.types(
-        &format!("import --revive {}", place.path("export").display()),
+        &format!("import --undelete {}", place.path("export").display()),
         0,
         "revived",
     );

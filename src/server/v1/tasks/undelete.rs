@@ -30,7 +30,7 @@ use xcron_types::v1::TaskSpec;
 pub(super) static UNDELETE: Operation = Operation {
     id: "undeleteTask",
     summary: "Undo the delete of a task",
-    description: "For `xcron import --revive`. The body is the exported definition, and the task continues from its state at the \
+    description: "For `xcron import --undelete`. The body is the exported definition, and the task continues from its state at the \
                   delete. Runs that may have been sent are in doubt, and are not sent again. An existing task is never changed, so \
                   the request is safe to repeat. Repeat it after `outdated`, which means that another write came in between.",
     problems: &[WRITES, DEFINITIONS, &[Code::Outdated]],

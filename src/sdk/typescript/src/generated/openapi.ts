@@ -1682,7 +1682,7 @@ export interface paths {
         put?: never;
         /**
          * Undo the delete of a task
-         * @description For `xcron import --revive`. The body is the exported definition, and the task continues from its state at the delete. Runs that may have been sent are in doubt, and are not sent again. An existing task is never changed, so the request is safe to repeat. Repeat it after `outdated`, which means that another write came in between.
+         * @description For `xcron import --undelete`. The body is the exported definition, and the task continues from its state at the delete. Runs that may have been sent are in doubt, and are not sent again. An existing task is never changed, so the request is safe to repeat. Repeat it after `outdated`, which means that another write came in between.
          */
         post: operations["undeleteTask"];
         delete?: never;

@@ -1,4 +1,4 @@
-//! `xcron import --revive`: undoes the deletes of the exported tasks (doc/undo-delete.md).
+//! `xcron import --undelete`: undoes the deletes of the exported tasks (doc/undo-delete.md).
 //!
 //! Each task is one atomic request, so an interrupted command leaves no task half revived, and can be repeated.
 
@@ -25,40 +25,41 @@ use xcron_types::v1::TaskSpec;
 
 const TASKS_AT_ONCE: usize = 32;
 
-/// The flags of `--revive`.
+/// The flags of `--undelete`.
 #[derive(Debug, clap::Args)]
-// Put the conflicts on the whole group, so that they apply to every flag in it. `requires = "revive"` is not enough,
+// Put the conflicts on the whole group, so that they apply to every flag in it. `requires = "undelete"` is not enough,
 // because clap waives `requires` when the required flag conflicts with a given one.
 #[group(conflicts_with_all = ["Foreign", "overdue"])]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
-pub(super) struct Revive {
+pub(super) struct Undelete {
     /// Undo the deletes of the exported tasks, and change nothing else. --namespace selects one namespace
-    #[arg(id = "revive", long)]
+    // Release 0.4.0 has only the name `--revive`, which means something else in `xcron task create`.
+    #[arg(id = "undelete", long, alias = "revive")]
     pub(super) is_requested: bool,
-    /// With --revive: only tasks whose id starts with this
-    #[arg(long, value_name = "TEXT", requires = "revive")]
+    /// With --undelete: only tasks whose id starts with this
+    #[arg(long, value_name = "TEXT", requires = "undelete")]
     prefix: Option<String>,
-    /// With --revive: only tasks with this label, such as team=billing; can be repeated
-    #[arg(long = "label", value_name = "NAME=VALUE", requires = "revive")]
+    /// With --undelete: only tasks with this label, such as team=billing; can be repeated
+    #[arg(long = "label", value_name = "NAME=VALUE", requires = "undelete")]
     labels: Vec<Label>,
-    /// With --revive: only tasks deleted at or after this time, or within a duration such as 30m
-    #[arg(long, value_name = "TIME", value_parser = past_timestamp, requires = "revive")]
+    /// With --undelete: only tasks deleted at or after this time, or within a duration such as 30m
+    #[arg(long, value_name = "TIME", value_parser = past_timestamp, requires = "undelete")]
     deleted_since: Option<TimeFlag>,
-    /// With --revive: only tasks deleted at or before this time
-    #[arg(long, value_name = "TIME", value_parser = past_timestamp, requires = "revive")]
+    /// With --undelete: only tasks deleted at or before this time
+    #[arg(long, value_name = "TIME", value_parser = past_timestamp, requires = "undelete")]
     deleted_until: Option<TimeFlag>,
-    /// With --revive: only tasks deleted by a filter, not those deleted by their id
-    #[arg(long, requires = "revive")]
+    /// With --undelete: only tasks deleted by a filter, not those deleted by their id
+    #[arg(long, requires = "undelete")]
     only_bulk: bool,
-    /// With --revive: also tasks that a second request has deleted too
-    #[arg(long, requires = "revive")]
+    /// With --undelete: also tasks that a second request has deleted too
+    #[arg(long, requires = "undelete")]
     include_deleted_again: bool,
-    /// With --revive: also tasks whose retention has passed, however and whenever they were deleted
-    #[arg(long, requires = "revive")]
+    /// With --undelete: also tasks whose retention has passed, however and whenever they were deleted
+    #[arg(long, requires = "undelete")]
     include_forgotten: bool,
 }
 
-impl Revive {
+impl Undelete {
     /// Undoes the deletes of the selected tasks in the export `lines`, several at a time, and reports each result.
     pub(super) async fn run(
         &self,
@@ -191,7 +192,7 @@ impl Revive {
 
         match result {
             // An unknown task is an ordinary result of this route, so 404 means that the route itself is missing.
-            Err(refused) if refused.status == 404 => bail!("--revive needs a cluster of release 0.4.0 or later"),
+            Err(refused) if refused.status == 404 => bail!("--undelete needs a cluster of release 0.4.0 or later"),
             Err(refused) if affects_all_tasks(&refused) => {
                 let exit = refused.status.try_into().map_or(Exit::Failed, Exit::of);
                 let error = CliError::new(exit, format!("stopped at task {}: {}", task.id, refused.detail));
@@ -342,7 +343,7 @@ impl Report {
             (
                 self.count_of(UndeleteResult::Forgotten),
                 "tasks that finished or were deleted too long ago to tell",
-                "--include-forgotten revives them",
+                "--include-forgotten brings them back",
             ),
         ];
 
