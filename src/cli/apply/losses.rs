@@ -35,7 +35,8 @@ pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], pla
         return Ok(());
     }
 
-    let mut may_have_dependent_tasks = false;
+    // Only the first tasks are read, so assume that other tasks depend on the remaining ones.
+    let mut may_have_dependent_tasks = deleted_tasks.len() > TASKS_MAX;
     for id in deleted_tasks.iter().take(TASKS_MAX) {
         let task = client.tasks().get(id).await?;
         // Only a task with a `period` can be needed by other tasks.

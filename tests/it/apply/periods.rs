@@ -240,6 +240,24 @@ fn a_file_whose_parent_is_gone_can_be_applied_again() {
 }
 
 #[test]
+fn a_plan_that_deletes_many_tasks_warns_of_a_child_of_the_last_one() {
+    let setup = Setup::new();
+    let without_period = json!({"period": null});
+    let mut tasks: Vec<_> = (0..200)
+        .map(|number| daily(&format!("a-{number}"), NOBODY, &without_period))
+        .collect();
+    tasks.push(daily("parent", NOBODY, &json!({})));
+    setup.ends(APPLY, &file(&tasks), 0, "201 created");
+
+    let child = daily("child", NOBODY, &json!({"needs": {"tasks": ["parent"]}}));
+    setup.ends("apply --owner other --yes", &file(&[child]), 0, "1 created");
+
+    let remaining = file(&[daily("new", NOBODY, &without_period)]);
+    let (_, plan) = setup.with_key("plan --owner o --prune", &remaining, "");
+    assert!(plan.contains("task child names the deleted task parent"), "{plan}");
+}
+
+#[test]
 fn a_rename_leaves_neither_two_tasks_nor_a_gap() {
     let setup = Setup::new();
     let from = |id, first| file(&[daily(id, NOBODY, &json!({"period": {"first": first}}))]);
