@@ -1,5 +1,5 @@
-//! Tests undoing deletes with `xcron import --undelete`. Most tests use the test clock, which starts on Friday, 1 January
-//! 2027.
+//! Tests undoing deletes with `xcron import --undelete`. Most tests use the test clock, which starts on Friday, 1
+//! January 2027.
 
 use std::process::Stdio;
 use std::time::Duration;
