@@ -9,35 +9,24 @@ use crate::features::overdue::expired::ExpiredFailures;
 use crate::op::alert::OverdueReport;
 use crate::op::{Reply, Resume};
 use crate::task::overdue::OverdueMarks;
-use crate::task::{Life, TaskState};
+use crate::task::{Life, RuleId, TaskState};
 use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
-    /// Marks overdue work as reported, and queues its alert events. Returns whether the report was applied.
+    /// Records in each task of `report` which of its overdue work has been reported, and queues the alert events.
     ///
-    /// The whole report is dropped if any of its tasks has had another overdue report since the leader read it. The
-    /// leader's next scan then finds the remaining tasks again.
+    /// Returns false, and changes nothing, if the report is outdated. The leader's next scan then makes a new one.
     pub(crate) fn report_overdue(&mut self, report: &OverdueReport) -> Result<bool, V::Error> {
-        for (key, marks) in &report.marks {
-            let stored = self.load_state(*key)?.and_then(|state| state.overdue.as_ref());
-            if stored.is_some_and(|stored| stored.version != marks.version) {
-                return Ok(false);
-            }
+        if self.is_overdue_report_outdated(report)? {
+            return Ok(false);
         }
 
-        for (key, marks) in &report.marks {
-            let Some(state) = self.state_mut(*key) else { continue };
-            replace_overdue_marks(state, marks);
-
-            // Remember which rules alerted, so that they report the recovery when a later run succeeds.
-            let has_runs_left = state.life == Life::Pending;
-            if has_runs_left {
-                state.alerted.edit(|alerted| {
-                    for rule in &marks.rules {
-                        alerted.rules.entry(*rule).or_default();
-                    }
-                });
-            }
+        for (task_key, reported_work) in &report.marks {
+            let Some(state) = self.state_mut(*task_key) else {
+                continue;
+            };
+            store_reported_work(state, reported_work);
+            remember_to_report_recovery(state, &reported_work.rules);
         }
 
         for (rule, events) in &report.events {
@@ -46,28 +35,54 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
+    /// Whether any task in `report` has had another overdue report since the leader built this one. Also loads the
+    /// tasks that it checks into the batch.
+    fn is_overdue_report_outdated(&mut self, report: &OverdueReport) -> Result<bool, V::Error> {
+        for (task_key, proposed) in &report.marks {
+            // Each applied report raises the stored version.
+            let stored = self.load_state(*task_key)?.and_then(|state| state.overdue.as_ref());
+            if stored.is_some_and(|stored| stored.version != proposed.version) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Resumes a task. If the pause had a planned end, also stores when it ended.
     ///
-    /// Runs that such a pause has held back become overdue counting from that time, instead of from their due times.
+    /// That time keeps a planned pause from raising overdue alerts. For example, if a task is paused until 12:00, a run
+    /// that was due at 09:00 is by default not overdue until 12:15.
     pub(crate) fn resume_and_note_end(&mut self, resume: &Resume) -> Result<Reply, V::Error> {
-        let (loaded, _) = self.load_task(resume.key)?;
-        let pause = loaded.state.as_ref().and_then(|state| state.pause.as_ref());
+        // Read the planned end first, because resuming removes the pause.
+        let state = self.load_state(resume.key)?;
+        let pause = state.and_then(|state| state.pause.as_ref());
         let planned_end_ms = pause.and_then(|pause| pause.until_ms);
 
         let reply = self.resume(resume)?;
 
-        // Write the time only if the pause has really ended, and no replica runs release 0.3.0, which cannot store it.
-        if let Some(planned_end_ms) = planned_end_ms
-            && self.replicas_are_newer_than_0_3()?
-            && let Some(state) = self.state_mut(resume.key)
-            && state.pause.is_none()
-        {
+        if let Some(planned_end_ms) = planned_end_ms {
             // A client may have resumed the task before the planned end.
             let actual_end_ms = planned_end_ms.min(resume.stamp.at_ms);
-            let marks = state.overdue.get_or_insert_default();
-            marks.resumed_ms = actual_end_ms;
+            self.store_pause_end(resume.key, actual_end_ms)?;
         }
         Ok(reply)
+    }
+
+    /// Stores that the task's pause ended at `end_ms`, so that overdue deadlines count from then. Does nothing if the
+    /// task is still paused.
+    fn store_pause_end(&mut self, key: TaskKey, end_ms: u64) -> Result<(), V::Error> {
+        // Release 0.3.0 cannot store this time.
+        if !self.replicas_are_newer_than_0_3()? {
+            return Ok(());
+        }
+
+        if let Some(state) = self.state_mut(key)
+            && state.pause.is_none()
+        {
+            let overdue_record = state.overdue.get_or_insert_default();
+            overdue_record.resumed_ms = end_ms;
+        }
+        Ok(())
     }
 
     /// If the task expires at `at_ms`, adds its unresolved failures to a counter of its namespace. They would otherwise
@@ -111,7 +126,7 @@ impl<V: View> Batch<'_, V> {
 }
 
 /// Replaces the task's record of which overdue work was reported with `marks`, and raises the record's version.
-fn replace_overdue_marks(state: &mut TaskState, marks: &OverdueMarks) {
+fn store_reported_work(state: &mut TaskState, marks: &OverdueMarks) {
     let stored: &mut OverdueMarks = state.overdue.get_or_insert_default();
 
     // Keep the stored `resumed_ms`, because a pause may have ended since the leader read the task.
@@ -120,4 +135,19 @@ fn replace_overdue_marks(state: &mut TaskState, marks: &OverdueMarks) {
     stored.resumed_ms = resumed_ms;
 
     stored.version = marks.version.wrapping_add(1);
+}
+
+/// Notes that `rules` have alerted about the task, so that they also report its recovery when a later run succeeds.
+fn remember_to_report_recovery(state: &mut TaskState, rules: &[RuleId]) {
+    let has_runs_left = state.life == Life::Pending;
+    if !has_runs_left {
+        return;
+    }
+
+    state.alerted.edit(|alerted| {
+        for rule in rules {
+            // Being a key of this map is what marks a rule as having alerted. An existing value stays as it is.
+            alerted.rules.entry(*rule).or_default();
+        }
+    });
 }

@@ -13,6 +13,8 @@ use xcron_schedule::steps;
 use xcron_types::id::TaskId;
 
 pub(super) const DEFAULT_OVERDUE_AFTER_MS: u64 = 15 * 60_000;
+/// The deadline of work that cannot become overdue for now.
+const NO_DEADLINE: u64 = u64::MAX;
 
 /// The facts outside a task that decide whether its work is overdue.
 #[derive(Clone, Debug, Default)]
@@ -92,40 +94,21 @@ pub fn may_owe(state: &TaskState, now_ms: u64) -> bool {
 }
 
 impl<'a> Assessment<'a> {
-    /// Collects the task's unfinished runs and periods, and computes when each becomes overdue.
-    ///
-    /// `task` is `None` for a deleted task. No deadline counts from before the task's creation or the cluster's
-    /// restore.
+    /// Collects the task's unfinished runs and periods, and computes when each becomes overdue. `task` is `None` for a
+    /// deleted task.
     pub fn new(task: Option<&'a Task>, state: &'a TaskState, context: &'a OverdueContext) -> Self {
-        let items = unfinished_work(task, state, context.now_ms);
-        let blocking_setting = if items.is_empty() {
-            None
-        } else {
-            setting_that_blocks_runs(task, &context.directory)
-        };
+        let mut items = unfinished_work(task, state, context.now_ms);
 
-        // By default, a running job may take until the task is due again.
-        let job_allowed_until_ms = task.map_or(0, |task| first_due_after_job_start_ms(task, state));
-        let earliest_ms = task.map_or(0, |task| task.created_ms).max(context.restored_ms);
-        let overdue_after_ms = task.and_then(|task| task.definition.overdue_after_ms);
-        let policy = task.and_then(|task| task.definition.retry);
-        let is_persistent = policy.is_some_and(|policy| policy.is_persistent());
+        // Say more precisely why each item is unfinished, where a setting explains it.
+        attribute_to_operator_setting(&mut items, task, &context.directory);
+        if task.is_some_and(has_persistent_retries) {
+            mark_retries_as_recovering(&mut items, state, context.now_ms);
+        }
 
+        let deadlines = Deadlines::new(task, state, context);
         let mut unfinished = Vec::with_capacity(items.len());
-        for mut item in items {
-            refine_cause(
-                &mut item,
-                blocking_setting.as_ref(),
-                is_persistent,
-                state,
-                context.now_ms,
-            );
-
-            let since_ms = item.due_ms.max(earliest_ms);
-            let deadline_ms = match overdue_after_ms {
-                Some(after_ms) => since_ms.saturating_add(after_ms),
-                None => default_deadline_ms(&item, state, since_ms, job_allowed_until_ms),
-            };
+        for item in items {
+            let deadline_ms = deadlines.deadline_ms(&item);
             unfinished.push((item, deadline_ms));
         }
 
@@ -160,53 +143,95 @@ impl<'a> Assessment<'a> {
     }
 }
 
-/// Replaces the general cause `Queued` or `Retrying` of `item` with a more specific one, if there is one.
-///
-/// `blocking_setting` is the freeze, hold or flow pause that stops the task's runs. `is_persistent` says whether the
-/// task has the persistent retry policy.
-fn refine_cause(
-    item: &mut UnfinishedWork,
-    blocking_setting: Option<&Cause>,
-    is_persistent: bool,
-    state: &TaskState,
-    now_ms: u64,
-) {
-    if let Some(blocking_setting) = blocking_setting
-        && matches!(item.cause, Cause::Queued | Cause::Retrying(_))
-    {
-        item.cause = blocking_setting.clone();
+/// If an operator has stopped the task's runs, for example by pausing its flow, names that setting as the cause of each
+/// item that is waiting to be sent.
+fn attribute_to_operator_setting(items: &mut [UnfinishedWork], task: Option<&Task>, directory: &Directory) {
+    if items.is_empty() {
+        return;
     }
+    let Some(setting) = setting_that_blocks_runs(task, directory) else {
+        return;
+    };
 
-    // A persistent run recovers by itself once its receiver works again, so nobody needs to retry it.
-    if is_persistent && let Cause::Retrying(reason) = item.cause {
-        let backoff_end_ms = long_backoff_end_ms(state, item.fire, now_ms);
-        item.cause = Cause::Recovering { reason, backoff_end_ms };
+    for item in items {
+        if matches!(item.cause, Cause::Queued | Cause::Retrying(_)) {
+            item.cause = setting.clone();
+        }
     }
 }
 
-/// When `item` becomes overdue if its task sets no `overdue_after`. `u64::MAX` means that it has no deadline for now.
-///
-/// A running job, and the work queued behind it, are never overdue before `job_allowed_until_ms`.
-fn default_deadline_ms(item: &UnfinishedWork, state: &TaskState, due_since_ms: u64, job_allowed_until_ms: u64) -> u64 {
-    // A wait for a parent task has its own limit, `needs.alert_after`. It is overdue as soon as that has raised
-    // an alert.
-    if let Cause::Parent { has_alerted, .. } = item.cause {
-        return if has_alerted { due_since_ms } else { u64::MAX };
-    }
+/// Whether the task has the `persistent` retry policy, under which a run recovers by itself once its receiver works
+/// again.
+fn has_persistent_retries(task: &Task) -> bool {
+    task.definition.retry.is_some_and(|policy| policy.is_persistent())
+}
 
-    let from_ms = due_since_ms.max(countdown_restart_ms(item, state));
-    let deadline_ms = from_ms.saturating_add(DEFAULT_OVERDUE_AFTER_MS);
-
-    match item.cause {
-        Cause::Queued | Cause::Running => deadline_ms.max(job_allowed_until_ms),
-        _ => deadline_ms,
+/// Changes the cause of each retrying item to `Recovering`, which tells the operator that it needs no manual retry.
+fn mark_retries_as_recovering(items: &mut [UnfinishedWork], state: &TaskState, now_ms: u64) {
+    for item in items {
+        if let Cause::Retrying(reason) = item.cause {
+            let backoff_end_ms = long_backoff_end_ms(state, item.fire, now_ms);
+            item.cause = Cause::Recovering { reason, backoff_end_ms };
+        }
     }
 }
 
-/// When the countdown to the default deadline of `item` restarts, or 0 if it does not.
+/// Computes when the unfinished runs and periods of one task become overdue.
+struct Deadlines<'a> {
+    state: &'a TaskState,
+    /// The task's `overdue_after` setting.
+    overdue_after_ms: Option<u64>,
+    /// The task's creation or the cluster's restore, whichever is later. No deadline counts from before this.
+    earliest_start_ms: u64,
+    /// Until when the task's running job may take by default, or 0 if it gets no extra time.
+    job_allowed_until_ms: u64,
+}
+
+impl<'a> Deadlines<'a> {
+    /// `task` is `None` for a deleted task, which gets the default deadlines.
+    fn new(task: Option<&Task>, state: &'a TaskState, context: &OverdueContext) -> Self {
+        let created_ms = task.map_or(0, |task| task.created_ms);
+        Self {
+            state,
+            overdue_after_ms: task.and_then(|task| task.definition.overdue_after_ms),
+            earliest_start_ms: created_ms.max(context.restored_ms),
+            job_allowed_until_ms: task.map_or(0, |task| first_due_after_job_start_ms(task, state)),
+        }
+    }
+
+    /// When `item` becomes overdue.
+    fn deadline_ms(&self, item: &UnfinishedWork) -> u64 {
+        let due_ms = item.due_ms.max(self.earliest_start_ms);
+        match self.overdue_after_ms {
+            Some(overdue_after_ms) => due_ms.saturating_add(overdue_after_ms),
+            None => self.default_deadline_ms(item, due_ms),
+        }
+    }
+
+    /// When `item` becomes overdue if its task sets no `overdue_after`. That is normally 15 minutes after `due_ms`.
+    fn default_deadline_ms(&self, item: &UnfinishedWork, due_ms: u64) -> u64 {
+        // Waiting for a parent task has its own time limit, which raises an alert when it is exceeded.
+        if let Cause::Parent { has_alerted, .. } = item.cause {
+            // `due_ms` is in the past, so as a deadline it makes the item overdue at once.
+            return if has_alerted { due_ms } else { NO_DEADLINE };
+        }
+
+        // A deliberate wait, such as a planned pause, does not count toward the 15 minutes.
+        let countdown_start_ms = due_ms.max(end_of_expected_wait_ms(item, self.state));
+        let deadline_ms = countdown_start_ms.saturating_add(DEFAULT_OVERDUE_AFTER_MS);
+
+        match item.cause {
+            // A running job may take longer, and so may the work that is queued behind it.
+            Cause::Queued | Cause::Running => deadline_ms.max(self.job_allowed_until_ms),
+            _ => deadline_ms,
+        }
+    }
+}
+
+/// The time until which `item` was expected to wait, or 0 if it was not.
 ///
-/// Deliberate waits do not make work overdue, so the countdown restarts at the end of a timed pause or a postponement.
-fn countdown_restart_ms(item: &UnfinishedWork, state: &TaskState) -> u64 {
+/// Work is expected to wait during a planned pause or a postponement, and while the queue ahead of it is moving.
+fn end_of_expected_wait_ms(item: &UnfinishedWork, state: &TaskState) -> u64 {
     let pause_end_or_progress_ms = match item.cause {
         Cause::Paused => state.pause.as_ref().and_then(|pause| pause.until_ms).unwrap_or(0),
         // A task that is working through its queue is not stuck.
@@ -295,25 +320,34 @@ fn next_run_if_due(state: &TaskState, now_ms: u64) -> Option<UnfinishedWork> {
     Some(UnfinishedWork::new(fire, state.start_ms(fire), cause))
 }
 
-/// When a client requested the run `live`, which is a backfill or the retry of a failed run. The lateness of such a run
-/// counts from the request, because its due time is in the past on purpose.
-///
-/// The request's time is not stored with the run, so it is estimated once the run has been sent.
+/// Estimates when a client requested `live`, a backfill or a manual retry. Such a run's due time is in the past on
+/// purpose, so its lateness counts from the request instead.
 fn requested_ms(state: &TaskState, live: &LiveFire) -> u64 {
+    // The run was queued when it was requested. That time is lost once the run is sent.
     if let Phase::Queued { at_ms } = live.phase {
         return at_ms;
     }
 
-    let oldest_attempt = state.attempts.iter().find(|attempt| attempt.fire == live.fire);
-    if let Some(attempt) = oldest_attempt
+    // The next best estimate is the run's first attempt, if the task's history still has it.
+    let oldest_kept_attempt = state.attempts.iter().find(|attempt| attempt.fire == live.fire);
+    if let Some(attempt) = oldest_kept_attempt
         && attempt.number == 1
     {
         return attempt.at_ms;
     }
 
-    // The first attempt has dropped out of the history. Use the last client request before the oldest remaining one.
-    let oldest_attempt_ms = oldest_attempt.map_or(u64::MAX, |attempt| attempt.at_ms);
+    // Otherwise, assume that it was the last client request before the attempts that remain.
+    let oldest_attempt_ms = oldest_kept_attempt.map(|attempt| attempt.at_ms);
+    match last_client_request_ms(state, oldest_attempt_ms) {
+        Some(request_ms) => request_ms.max(live.fire.due_ms),
+        None => live.fire.due_ms,
+    }
+}
+
+/// The time of the latest client request that the task remembers. Ignores requests after `until_ms`, if that is given.
+fn last_client_request_ms(state: &TaskState, until_ms: Option<u64>) -> Option<u64> {
     let request_times = state.answered.iter().map(|request| request.at_ms);
-    let last_request_ms = request_times.filter(|at_ms| *at_ms <= oldest_attempt_ms).max();
-    last_request_ms.unwrap_or(0).max(live.fire.due_ms)
+    request_times
+        .filter(|request_ms| until_ms.is_none_or(|until_ms| *request_ms <= until_ms))
+        .max()
 }

@@ -7,7 +7,7 @@ use crate::features::alerts::event;
 use crate::features::overdue::assess::Assessment;
 use crate::features::overdue::item::{Cause, RETRY_MANY, UnfinishedWork, command, namespace_command};
 use crate::features::periods::coarse::coarsened;
-use crate::task::{Delivery, Life, Task};
+use crate::task::{Delivery, Life, Outcome, Task};
 use xcron_schedule::local_time;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::TaskId;
@@ -47,32 +47,41 @@ impl Assessment<'_> {
 
     /// The finding for the task's failed periods and failed runs, if it has any.
     fn open_failures(&self) -> Option<HealthFinding> {
-        let mut failed_runs = Vec::new();
-        let mut unlisted_count = 0;
-
-        for outcome in self.state.listed_failures() {
-            // Failed periods are added separately below.
-            let is_period = outcome.fire.trigger.period().is_some();
-            if is_period {
-                continue;
-            }
-
-            // While a client retries a failure, it is in `listed_failures()` but not in `state.failed`.
-            let is_being_retried = !self.state.failed.contains(outcome);
-            let cause = if is_being_retried {
-                Cause::RetriedByClient(*outcome)
-            } else {
-                Cause::Failed(*outcome)
-            };
-            failed_runs.push(UnfinishedWork::new(outcome.fire, outcome.fire.due_ms, cause));
-
-            // Old failures are merged into one outcome with a count. Only one of them is listed.
-            unlisted_count += outcome.count.saturating_sub(1);
-        }
+        let failed_runs: Vec<UnfinishedWork> = self
+            .failures_without_period()
+            .map(|failure| self.as_unfinished_work(failure))
+            .collect();
 
         let mut failures = self.failed_periods();
         failures.extend(&failed_runs);
-        self.finding_with_unlisted(FindingKind::OpenFailures, &failures, unlisted_count)
+        self.finding_with_extra_count(FindingKind::OpenFailures, &failures, self.merged_failure_count())
+    }
+
+    /// The task's open failures, except those of periods, which [`Self::failed_periods`] returns.
+    fn failures_without_period(&self) -> impl Iterator<Item = &Outcome> {
+        let failures = self.state.listed_failures();
+        failures.filter(|failure| failure.fire.trigger.period().is_none())
+    }
+
+    /// Describes an open failure as unfinished work, whose cause says whether a client is retrying it.
+    fn as_unfinished_work(&self, failure: &Outcome) -> UnfinishedWork {
+        // A failure leaves `state.failed` while a client retries it.
+        let is_being_retried = !self.state.failed.contains(failure);
+        let cause = if is_being_retried {
+            Cause::RetriedByClient(*failure)
+        } else {
+            Cause::Failed(*failure)
+        };
+        UnfinishedWork::new(failure.fire, failure.fire.due_ms, cause)
+    }
+
+    /// The number of failed runs that no longer have a record of their own.
+    ///
+    /// To save space, a task merges old failures into one record with a count. A record with a count of 5 describes one
+    /// run, and so adds 4 here.
+    fn merged_failure_count(&self) -> u64 {
+        let failures = self.failures_without_period();
+        failures.map(|failure| failure.count.saturating_sub(1)).sum()
     }
 
     /// The periods that count as open failures. Other runs are no longer unfinished once they have failed.
@@ -153,49 +162,57 @@ impl Assessment<'_> {
 
     /// Builds one finding for `items`, with the details of the oldest. `None` if `items` is empty.
     fn finding(&self, kind: FindingKind, items: &[&UnfinishedWork]) -> Option<HealthFinding> {
-        let unlisted_count = 0;
-        self.finding_with_unlisted(kind, items, unlisted_count)
+        let extra_count = 0;
+        self.finding_with_extra_count(kind, items, extra_count)
     }
 
     /// Builds one health finding for `items`, with the details of the oldest. `None` if `items` is empty.
     ///
-    /// The finding's count also includes `unlisted_count` further runs, whose details the task no longer keeps.
-    fn finding_with_unlisted(
+    /// The finding's count also includes `extra_count` further runs, whose details the task no longer keeps.
+    fn finding_with_extra_count(
         &self,
         kind: FindingKind,
         items: &[&UnfinishedWork],
-        unlisted_count: u64,
+        extra_count: u64,
     ) -> Option<HealthFinding> {
         let oldest = items.first()?;
-        let id = self.task_id()?;
-        let definition = self.task.map(|task| &task.definition);
-        let count = items.len() as u64 + unlisted_count;
+        // The id is missing only in states that tests have built.
+        let task_id = self.task_id()?;
+        let count = items.len() as u64 + extra_count;
 
-        let advice = oldest.advice(id, self.state);
+        let advice = oldest.advice(task_id, self.state);
         let due = local_time(oldest.due_ms, self.task.and_then(|task| task.definition.timezone()));
         let message = format!(
             "Task {} has unfinished work since {due}. {}: {}",
-            id.id(),
+            task_id.id(),
             self.subject(items, count),
             advice.explanation
         );
 
-        let mut finding = HealthFinding::new(kind, Some(id.namespace()), message);
-        finding.task = Some(id.id().to_owned());
-        finding.name = self.sdk_timer_key().map(str::to_owned);
+        let mut finding = HealthFinding::new(kind, Some(task_id.namespace()), message);
         finding.count = count;
         finding.periods = period_labels(items);
         finding.recurring = self.state.is_recurring() || !finding.periods.is_empty();
+        self.fill_in_task_details(&mut finding, task_id);
 
-        finding.fire_id = Some(oldest.run(self.state).id(id.key()).to_string());
+        finding.fire_id = Some(oldest.run(self.state).id(task_id.key()).to_string());
         finding.since = Some(Timestamp::from_millis(oldest.due_ms));
 
         // In the API, `reason` says how the last attempt ended, and `cause` why the work is still unfinished.
         finding.reason = oldest.cause.reason().map(|reason| reason.name().into_owned());
         finding.cause = Some(advice.name.to_owned());
         finding.command = Some(advice.command);
+        Some(finding)
+    }
+
+    /// Sets the fields of `finding` that describe the task itself, rather than its unfinished work.
+    fn fill_in_task_details(&self, finding: &mut HealthFinding, task_id: &TaskId) {
+        finding.task = Some(task_id.id().to_owned());
+        // If an SDK has created the task as a timer, show the key by which the application knows that timer.
+        finding.name = self.sdk_timer_key().map(str::to_owned);
 
         // A deleted task has no definition, but can still have unfinished periods.
+        let definition = self.task.map(|task| &task.definition);
         if let Some(definition) = definition {
             finding.target = Some(event::target(&definition.callback.url));
             finding.has_deadline = definition.overdue_after_ms.is_some();
@@ -203,8 +220,7 @@ impl Assessment<'_> {
         }
 
         let task_labels = definition.map_or(&[][..], |definition| &definition.labels);
-        finding.alert_rules = matching_rules(&self.context.directory, id, task_labels);
-        Some(finding)
+        finding.alert_rules = matching_rules(&self.context.directory, task_id, task_labels);
     }
 }
 
@@ -315,25 +331,31 @@ impl Bucket {
     /// name.
     fn summary_texts(&self, kind: FindingKind) -> (&'static str, &'static str) {
         match kind {
-            // This kind is about a task's definition rather than its runs.
+            // `Task` means a problem with a task's definition. `Assessment::findings` reports only this one.
             FindingKind::Task => ("Further tasks whose schedule is coarser than their period", "task list"),
-            FindingKind::Overdue => {
-                // Suggest a retry only if attempts have failed. Assume that the unlisted tasks are like the
-                // listed ones.
-                let has_failed_attempts = self.listed.iter().any(|finding| finding.reason.is_some());
-                let subcommand = if has_failed_attempts {
-                    RETRY_MANY
-                } else {
-                    "task list --order due"
-                };
-                ("Overdue runs and periods of further tasks", subcommand)
-            }
+            FindingKind::Overdue => (
+                "Overdue runs and periods of further tasks",
+                self.subcommand_for_overdue_work(),
+            ),
             FindingKind::Retrying => ("Runs of further tasks that are being retried", RETRY_MANY),
             FindingKind::ExpiredFailures => (
                 "Failed runs whose tasks have expired (check their work in your own records before you resolve them)",
                 "task resolve --expired --note TEXT",
             ),
+            // This is `OpenFailures`. The remaining kinds, such as `Node`, are never summarised.
             _ => ("Open failures of further tasks", RETRY_MANY),
+        }
+    }
+
+    /// The `xcron` subcommand to suggest for the overdue tasks in a summary. A retry helps only if attempts have
+    /// failed. The tasks that are listed by name serve as a sample to decide that.
+    fn subcommand_for_overdue_work(&self) -> &'static str {
+        // A finding has a `reason` only if its work has failed before.
+        let has_failed_attempts = self.listed.iter().any(|finding| finding.reason.is_some());
+        if has_failed_attempts {
+            RETRY_MANY
+        } else {
+            "task list --order due"
         }
     }
 

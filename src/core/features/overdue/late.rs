@@ -26,7 +26,7 @@ const FINDINGS_MAX: usize = 20;
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct FinishedRun<'a> {
-    id: &'a TaskId,
+    task_id: &'a TaskId,
     state: &'a TaskState,
     fire: FireKey,
     finished_ms: u64,
@@ -38,9 +38,9 @@ pub struct FinishedRun<'a> {
 
 impl<'a> FinishedRun<'a> {
     /// `state` is that from before the attempt.
-    pub fn new(id: &'a TaskId, state: &'a TaskState, fire: FireKey, finished_ms: u64) -> Self {
+    pub fn new(task_id: &'a TaskId, state: &'a TaskState, fire: FireKey, finished_ms: u64) -> Self {
         Self {
-            id,
+            task_id,
             state,
             fire,
             finished_ms,
@@ -71,30 +71,34 @@ impl<'a> FinishedRun<'a> {
         self.period_due_ms().unwrap_or_else(|| self.state.start_ms(self.fire))
     }
 
-    /// When the period that this run processes was originally due. After an outage, the period gets its run late, so
-    /// this is earlier than the run's own due time.
+    /// When the schedule should have started the period that this run processes. After an outage, the period gets its
+    /// run late, so this is earlier than the run's own due time.
     ///
     /// `None` if the run processes no period, or if its lateness should count from its own due time.
     fn period_due_ms(&self) -> Option<u64> {
         let period_index = self.fire.trigger.period()?.index;
-        let period_dates = Dates::of(self.task?)?;
+        let task = self.task?;
+        let period_dates = Dates::of(task)?;
 
         // A period that waits for other tasks is due only once they are done.
-        let parent_tasks = &period_dates.rule.needs;
+        let parent_tasks = &task.definition.period.as_ref()?.needs;
         if !parent_tasks.is_empty() {
             return None;
         }
 
-        let due_ms = period_dates.due_ms_within_search_budget(period_index)?;
+        // A task cannot be late for a due time from before its creation.
+        let scheduled_ms = period_dates.due_ms_within_search_budget(period_index)?;
+        if scheduled_ms < self.created_ms {
+            return None;
+        }
 
-        // The original due time does not apply if it precedes the task's creation, or if a client has moved it.
-        let is_rescheduled_by_client = self.state.is_touched;
-        if due_ms < self.created_ms || is_rescheduled_by_client {
+        // `is_touched` is set when a client moves the task's due time, which overrides the schedule.
+        if self.state.is_touched {
             return None;
         }
 
         let jitter_ms = self.state.delay_ms;
-        Some(due_ms + jitter_ms)
+        Some(scheduled_ms + jitter_ms)
     }
 }
 
@@ -128,7 +132,9 @@ impl LateWork {
         };
 
         let Self(episodes_by_namespace) = self;
-        let episodes = episodes_by_namespace.entry(run.id.namespace().to_owned()).or_default();
+        let episodes = episodes_by_namespace
+            .entry(run.task_id.namespace().to_owned())
+            .or_default();
 
         // Take out the matching episode. Continue it if it is recent, and otherwise start a new one in its place.
         let position = episodes.iter().position(|episode| episode.includes(&finding));
@@ -137,7 +143,7 @@ impl LateWork {
             Some(earlier) if run.finished_ms < earlier.last_ms + EPISODE_GAP_MS => earlier,
             _ => Episode {
                 finding,
-                first_task: run.id.id().to_owned(),
+                first_task: run.task_id.id().to_owned(),
                 longest_ms: 0,
                 last_ms: 0,
             },
@@ -171,14 +177,19 @@ fn late_finding(
     labels: &[(String, String)],
     directory: &Directory,
 ) -> Option<HealthFinding> {
-    let mut finding = HealthFinding::new(FindingKind::FinishedLate, Some(run.id.namespace()), "");
-    finding.alert_rules = matching_rules(directory, run.id, labels);
+    let mut finding = HealthFinding::new(FindingKind::FinishedLate, Some(run.task_id.namespace()), "");
+    finding.alert_rules = matching_rules(directory, run.task_id, labels);
     if finding.alert_rules.is_empty() {
         return None;
     }
 
+    // One-shots are left unnamed, so that the many that are late after an outage share one finding per target.
     finding.recurring = run.state.is_recurring();
-    finding.task = finding.recurring.then(|| run.id.id().to_owned());
+    if finding.recurring {
+        let id_without_namespace = run.task_id.id();
+        finding.task = Some(id_without_namespace.to_owned());
+    }
+
     finding.target = Some(event::target(url));
     finding.has_deadline = run.overdue_after_ms.is_some();
     finding.cause = Some("finished_late".to_owned());

@@ -16,48 +16,67 @@ use xcron_types::id::TaskKey;
 
 const REMINDER_MS: u64 = 24 * 60 * 60_000;
 
+/// The state of a task's daily reminder at the time of a report.
+struct Reminder {
+    /// Whether this report includes a reminder.
+    is_due: bool,
+    /// The next reminder is due one day after this time.
+    next_counts_from_ms: u64,
+}
+
 impl Assessment<'_> {
-    /// Adds to `report` the task's overdue work that matching rules have not reported yet, and any daily reminder that
-    /// is due.
+    /// Adds to `report` the alerts for the task's newly overdue work, and a daily reminder if one is due. Also adds an
+    /// updated record of what has been reported, so that the same alerts are not raised again.
     pub fn report(&self, key: TaskKey, rules: &RuleSet, report: &mut OverdueReport) {
-        let now_ms = self.context.now_ms;
         let overdue: Vec<&UnfinishedWork> = self.overdue().collect();
         if overdue.is_empty() {
             return;
         }
 
-        let is_watching = |rule: &&GroupRule| rule.when.reports_overdue() && rule.matches(key, self.state);
-        let watching_rules: Vec<&GroupRule> = rules.rules.iter().filter(is_watching).collect();
-        if watching_rules.is_empty() {
+        let rules = self.rules_to_notify(key, rules);
+        let Some(first_rule) = rules.first() else { return };
+
+        let reported_before = self.state.overdue.as_deref().cloned().unwrap_or_default();
+        // All rules share one reminder time, which the first rule determines.
+        let reminder = self.reminder(&reported_before, first_rule, &overdue);
+        if !reminder.is_due && is_all_reported(&reported_before, &rules, &overdue) {
             return;
         }
 
-        // The task's marks record which work was reported, to which rules, and when they were last reminded.
-        let old_marks = self.state.overdue.as_deref().cloned().unwrap_or_default();
-        let mut marks = old_marks.clone();
-        marks.rules = watching_rules.iter().map(|rule| rule.id).collect();
-
-        // The first reminder is due a day after the first alert. All rules share one time, so use the first rule's.
-        if !self.has_reported_any_work(&old_marks) {
-            marks.reminded_ms = self.first_alert_ms(watching_rules[0], &overdue);
+        for rule in &rules {
+            self.add_events(rule, &reported_before, reminder.is_due, report);
         }
 
-        // Only overdue periods get reminders, because each period must be processed. Other runs alert once.
-        let is_reminder_due = marks.reminded_ms + REMINDER_MS <= now_ms && overdue.iter().any(|item| is_period(item));
-        let has_new_work = overdue.iter().any(|item| !old_marks.has_reported(item.fire));
-        if !is_reminder_due && !has_new_work && marks.rules == old_marks.rules {
-            return;
-        }
+        let reported_now = self.record_after_report(&reported_before, &rules, &reminder);
+        report.marks.push((key, reported_now));
+    }
 
-        for rule in watching_rules {
-            self.add_events(rule, &old_marks, is_reminder_due, report);
-        }
-        if is_reminder_due {
-            marks.reminded_ms = now_ms;
-        }
+    /// The alert rules that match the task and report overdue work.
+    fn rules_to_notify<'r>(&self, key: TaskKey, rules: &'r RuleSet) -> Vec<&'r GroupRule> {
+        let all_rules = rules.rules.iter();
+        all_rules
+            .filter(|rule| rule.when.reports_overdue() && rule.matches(key, self.state))
+            .collect()
+    }
 
-        self.mark_overdue_work_as_reported(&old_marks, &mut marks);
-        report.marks.push((key, marks));
+    /// Decides whether a reminder of the `overdue` work is due. The first is due a day after `rule` first alerted about
+    /// the work, and each further one a day after the previous one.
+    fn reminder(&self, reported_before: &OverdueMarks, rule: &GroupRule, overdue: &[&UnfinishedWork]) -> Reminder {
+        let now_ms = self.context.now_ms;
+        let last_notified_ms = if self.has_reported_any_work(reported_before) {
+            reported_before.reminded_ms
+        } else {
+            self.first_alert_ms(rule, overdue)
+        };
+
+        // Only periods get reminders, because every period must be processed eventually. Other runs alert once.
+        let has_day_passed = last_notified_ms + REMINDER_MS <= now_ms;
+        let is_due = has_day_passed && overdue.iter().any(|item| is_period(item));
+
+        Reminder {
+            is_due,
+            next_counts_from_ms: if is_due { now_ms } else { last_notified_ms },
+        }
     }
 
     /// Whether `marks` show any of the task's unfinished work as already reported.
@@ -65,24 +84,27 @@ impl Assessment<'_> {
         self.unfinished.iter().any(|(item, _)| marks.has_reported(item.fire))
     }
 
-    /// When `rule` first alerted about any of the `overdue` work. That is now, unless it has reported some of
-    /// the work as
-    /// failed before.
+    /// When `rule` first alerted about any of the `overdue` work. That is now, unless it has reported some of the work
+    /// as failed before.
     fn first_alert_ms(&self, rule: &GroupRule, overdue: &[&UnfinishedWork]) -> u64 {
         let failure_alert_times = overdue.iter().filter_map(|item| self.failure_alerted_ms(rule, item));
         failure_alert_times.fold(self.context.now_ms, u64::min)
     }
 
-    /// Records in `marks` that the overdue work has been reported.
-    ///
-    /// Unfinished work that `old_marks` show as reported stays marked even if it is not overdue now. Otherwise another
-    /// delay would raise a second alert for it.
-    fn mark_overdue_work_as_reported(&self, old_marks: &OverdueMarks, marks: &mut OverdueMarks) {
+    /// The task's record of reported work, as it must be once `rules` have been told of everything that is overdue now.
+    fn record_after_report(&self, before: &OverdueMarks, rules: &[&GroupRule], reminder: &Reminder) -> OverdueMarks {
+        let mut record = before.clone();
+        record.rules = rules.iter().map(|rule| rule.id).collect();
+        record.reminded_ms = reminder.next_counts_from_ms;
+
+        // Keep unfinished work that was reported before, even if it is not overdue now. Otherwise another delay would
+        // raise a second alert for it.
         let reported = self
             .unfinished
             .iter()
-            .filter(|(item, deadline_ms)| *deadline_ms <= self.context.now_ms || old_marks.has_reported(item.fire));
-        marks.set_reported(reported.map(|(item, _)| item.fire));
+            .filter(|(item, deadline_ms)| *deadline_ms <= self.context.now_ms || before.has_reported(item.fire));
+        record.set_reported(reported.map(|(item, _)| item.fire));
+        record
     }
 
     /// Adds up to two events for `rule` to `report`: an alert about the overdue work that the rule has not reported
@@ -130,44 +152,54 @@ impl Assessment<'_> {
         candidates.filter(|at_ms| *at_ms > after_ms).min()
     }
 
-    /// The time at which `rule` reported this item as a failure. `None` if it has not.
+    /// The time at which `rule` reported `item` as a failure. `None` if it has not.
     ///
-    /// The task does not store its past alerts, so this is inferred from the rule's threshold and the task's current
-    /// streak of failures.
+    /// The task does not store its past alerts, so the answer is inferred.
     fn failure_alerted_ms(&self, rule: &GroupRule, item: &UnfinishedWork) -> Option<u64> {
+        // A rule without this threshold reports no failures.
         let threshold = rule.when.failed_after?;
-        let raised_alert = |outcome: &Outcome| self.has_raised_failure_alert(outcome, threshold);
 
-        let alerted_ms = match &item.cause {
-            // Waiting too long for a parent task is reported as a failure too.
-            Cause::Parent { has_alerted: true, .. } => {
-                // The task records whether the rule has alerted, but not when. Use the current time instead.
-                let has_rule_alerted = self.state.alerted.by(rule.id).is_some();
-                if !has_rule_alerted {
-                    return None;
-                }
-                self.context.now_ms
-            }
-            Cause::Failed(outcome) | Cause::TaskOrPeriodRemoved(Some(outcome)) => {
-                if !raised_alert(outcome) {
-                    return None;
-                }
-                outcome.at_ms
-            }
-            // The period may have failed and be under retry now. Its failure is then only in the task's history.
-            _ if is_period(item) => {
-                let run = item.run(self.state);
-                let mut outcomes = self.state.outcomes.iter();
-                let failure = outcomes.find(|outcome| outcome.run() == run && raised_alert(outcome))?;
-                failure.at_ms
-            }
-            _ => return None,
+        // Waiting too long for a parent task is reported as a failure too.
+        let has_waited_too_long = matches!(item.cause, Cause::Parent { has_alerted: true, .. });
+        let alerted_ms = if has_waited_too_long {
+            self.parent_wait_alerted_ms(rule)?
+        } else {
+            self.failed_run_alerted_ms(item, threshold)?
         };
 
         // A rule cannot have reported a failure from before its creation.
         let rule_key = format!("{}/{}", rule.namespace, rule.name);
         let created_ms = self.context.directory.rules.get(&rule_key)?.created_ms;
         (created_ms <= alerted_ms).then_some(alerted_ms)
+    }
+
+    /// When `rule` reported that the task has waited too long for a parent task. `None` if it has not.
+    ///
+    /// The task records which rules have alerted, but not when, so the current time stands in.
+    fn parent_wait_alerted_ms(&self, rule: &GroupRule) -> Option<u64> {
+        let has_rule_alerted = self.state.alerted.by(rule.id).is_some();
+        has_rule_alerted.then_some(self.context.now_ms)
+    }
+
+    /// When a failed run of `item` raised an alert, under a rule that alerts after `threshold` failures in a row.
+    /// `None` if none did.
+    fn failed_run_alerted_ms(&self, item: &UnfinishedWork, threshold: u32) -> Option<u64> {
+        let raised_alert = |outcome: &Outcome| self.has_raised_failure_alert(outcome, threshold);
+
+        // An item that is failed right now carries its failure.
+        if let Cause::Failed(failure) | Cause::TaskOrPeriodRemoved(Some(failure)) = &item.cause {
+            return raised_alert(failure).then_some(failure.at_ms);
+        }
+
+        // A period that failed earlier may be running again. Its failure is then only in the task's history.
+        if is_period(item) {
+            let run_id = item.run(self.state);
+            let mut history = self.state.outcomes.iter();
+            let failure = history.find(|outcome| outcome.run() == run_id && raised_alert(outcome))?;
+            return Some(failure.at_ms);
+        }
+
+        None
     }
 
     /// Whether `outcome` has raised an alert under a rule that alerts after `threshold` failures in a row.
@@ -237,6 +269,13 @@ impl Assessment<'_> {
             reason: item.cause.reason(),
         }
     }
+}
+
+/// Whether earlier reports have covered all of the `overdue` work, and went to exactly these `rules`.
+fn is_all_reported(reported_before: &OverdueMarks, rules: &[&GroupRule], overdue: &[&UnfinishedWork]) -> bool {
+    let has_new_work = overdue.iter().any(|item| !reported_before.has_reported(item.fire));
+    let has_same_rules = rules.iter().map(|rule| &rule.id).eq(&reported_before.rules);
+    !has_new_work && has_same_rules
 }
 
 fn is_period(item: &UnfinishedWork) -> bool {

@@ -14,35 +14,36 @@ use crate::task::{FireKey, Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy,
 use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::REPLAYS_MAX;
 
-/// Records the task's new outcomes in its period ledger, and starts the next period. Returns the periods that have now
-/// succeeded.
+/// What [`advance_periods`] has done that its caller must follow up on.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The periods that have now succeeded.
+    pub(super) closed: Vec<ClosedPeriod>,
+    pub(super) has_cancelled_runs: bool,
+}
+
+/// Records the task's new outcomes in its period ledger, cancels the runs that are no longer needed, and starts the
+/// next period.
 ///
 /// The new outcomes are `state.outcomes[first_new_outcome..]`.
-pub(super) fn record_outcomes_and_start_next(
+pub(super) fn advance_periods(
     state: &mut TaskState,
     first_new_outcome: usize,
     at_ms: u64,
     metrics: &mut Tally,
-) -> Vec<ClosedPeriod> {
+) -> Progress {
     // Take the ledger out of the state, so that both can be changed at once.
     let Some(mut ledger) = state.ledger.take() else {
-        return Vec::new();
+        return Progress::default();
     };
     let before = ledger.clone();
+    let outcome_count_before = state.outcomes.len();
 
-    let mut closed = Vec::new();
-    for position in first_new_outcome..state.outcomes.len() {
-        closed.extend(record_outcome(&mut ledger, state, state.outcomes[position]));
-    }
-    closed.extend(close_late_successes(&mut ledger, &before, state, at_ms));
-    record_running_jobs(&mut ledger, state);
-    record_failures_that_may_be_done(&mut ledger, state);
+    // Record the results first, because they decide which runs are still needed and which period is next.
+    let closed = record_results(&mut ledger, &before, state, first_new_outcome, at_ms);
+    cancel_superseded_runs(&ledger, state, at_ms, metrics);
 
-    // Cancel the runs whose periods are done or have a newer run, but let running jobs finish.
-    let is_obsolete = |run: &LiveFire| !run.is_running() && is_superseded(&ledger, run.fire);
-    cancel_runs(state, is_obsolete, (at_ms, Reason::Cancelled), metrics);
-
-    // A job whose heartbeats have stopped may still be working, so other periods must wait for it.
+    // A job whose heartbeats have stopped may still be working, so the next period must wait for it.
     ledger.silent_job = blocking_silent_job(&ledger, state, at_ms);
     if state.life != Life::Deleted {
         start_next_period(&mut ledger, state, at_ms);
@@ -56,7 +57,45 @@ pub(super) fn record_outcomes_and_start_next(
     state.ledger = Some(ledger);
 
     finish_or_reopen_task(state, at_ms);
-    closed
+
+    // Each cancelled run has got an outcome, and no other step above adds one.
+    let has_cancelled_runs = state.outcomes.len() > outcome_count_before;
+    Progress {
+        closed,
+        has_cancelled_runs,
+    }
+}
+
+/// Updates `ledger` with what has happened to the task's runs and jobs. Returns the periods that have now succeeded.
+///
+/// `before` is an unchanged copy of `ledger`. The new outcomes are `state.outcomes[first_new_outcome..]`.
+fn record_results(
+    ledger: &mut PeriodLedger,
+    before: &PeriodLedger,
+    state: &mut TaskState,
+    first_new_outcome: usize,
+    at_ms: u64,
+) -> Vec<ClosedPeriod> {
+    let mut succeeded = Vec::new();
+    for position in first_new_outcome..state.outcomes.len() {
+        let outcome = state.outcomes[position];
+        succeeded.extend(record_outcome(ledger, state, outcome));
+    }
+
+    // A job can report success even after its run has been recorded as failed.
+    succeeded.extend(close_late_successes(ledger, before, state, at_ms));
+
+    record_running_jobs(ledger, state);
+
+    // A job can also report that its failed run may have done the work anyway.
+    record_failures_that_may_be_done(ledger, state);
+    succeeded
+}
+
+/// Cancels the runs whose periods are done or have a newer run. Running jobs are left to finish.
+fn cancel_superseded_runs(ledger: &PeriodLedger, state: &mut TaskState, at_ms: u64, metrics: &mut Tally) {
+    let should_cancel = |run: &LiveFire| !run.is_running() && is_superseded(ledger, run.fire);
+    cancel_runs(state, should_cancel, (at_ms, Reason::Cancelled), metrics);
 }
 
 /// Finishes a task that has no work left. Makes a finished task pending again if it has new work, such as a retried
@@ -91,15 +130,23 @@ fn close_late_successes(
 
     let mut closed = Vec::new();
     for entry in before.entries.values() {
-        // The id of a period's run does not depend on the task's revision.
-        let any_revision = 0;
-        let run_id = entry.fire().run(any_revision);
-        let resolution = state.tracking.resolution(run_id);
-        if resolution.is_some_and(|resolution| resolution.by == ResolvedBy::LateSuccess) {
+        if has_succeeded_late(state, entry) {
             closed.extend(close_period(ledger, entry.run, at_ms));
         }
     }
     closed
+}
+
+/// Whether the job of this period has reported success after its run was recorded as failed or cancelled.
+fn has_succeeded_late(state: &TaskState, period: &Entry) -> bool {
+    let latest_run: FireKey = period.fire();
+
+    // The id of a period's run does not depend on the task's revision.
+    let any_revision = 0;
+    let run_id = latest_run.run(any_revision);
+
+    let resolution = state.tracking.resolution(run_id);
+    resolution.is_some_and(|resolution| resolution.by == ResolvedBy::LateSuccess)
 }
 
 /// Marks the period of each running job as running. Most are already, but not those whose jobs a restored cluster has
@@ -141,31 +188,44 @@ fn is_superseded(ledger: &PeriodLedger, fire: FireKey) -> bool {
 
 /// Records how a run ended in the ledger entry of its period. Returns the period if the run's success has completed it.
 fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
-    let Some(run) = outcome.fire.trigger.period() else {
-        // An outcome without a period may be a skipped due time. A later due time must then start its periods.
-        ensure_due_time_after_skip(state, &outcome);
+    let Some(period) = outcome.fire.trigger.period() else {
+        // The ledger has nothing to record. But if a due time was skipped, its periods still need one that starts them.
+        add_due_time_if_last_was_skipped(state, &outcome);
         return None;
     };
 
     // Cancelling one run of a backfill cancels the whole backfill.
-    if outcome.reason == Reason::Cancelled && run.by == StartedBy::Backfill {
+    if outcome.reason == Reason::Cancelled && period.by == StartedBy::Backfill {
         cancel_waiting_backfill_periods(ledger, outcome.at_ms);
     }
 
+    // `Delivered` is the verdict of a run that has succeeded.
     if outcome.verdict == Verdict::Delivered {
-        let is_manual_retry = run.by == StartedBy::Redrive;
-        if is_manual_retry {
-            state.resolve(outcome.run(), ResolvedBy::Redrive, outcome.at_ms, NO_NOTE);
-        }
-        return close_period(ledger, run, outcome.at_ms);
+        resolve_failure_if_retried(state, period, &outcome);
+        return close_period(ledger, period, outcome.at_ms);
     }
 
-    // A failure counts only if this is still the period's current run.
-    let entry = entry_mut(ledger, outcome.fire)?;
-    if entry.stage == Stage::Live(outcome.fire) {
-        entry.stage = Stage::Failed(outcome);
-    }
+    mark_period_failed(ledger, outcome);
     None
+}
+
+/// If `success` is the outcome of a client's retry of `period`, marks the failure that was retried as resolved.
+fn resolve_failure_if_retried(state: &mut TaskState, period: PeriodRun, success: &Outcome) {
+    let is_manual_retry = period.by == StartedBy::Redrive;
+    if is_manual_retry {
+        // A retry has the same id as the run that failed.
+        let failed_run_id = success.run();
+        state.resolve(failed_run_id, ResolvedBy::Redrive, success.at_ms, NO_NOTE);
+    }
+}
+
+/// Marks the period of an unsuccessful run as failed. Does nothing unless that is still the period's current run.
+fn mark_period_failed(ledger: &mut PeriodLedger, failure: Outcome) {
+    if let Some(entry) = entry_mut(ledger, failure.fire)
+        && entry.stage == Stage::Live(failure.fire)
+    {
+        entry.stage = Stage::Failed(failure);
+    }
 }
 
 /// Marks the periods of a backfill that have not started yet as failed, with the reason `Cancelled`.
@@ -179,7 +239,7 @@ fn cancel_waiting_backfill_periods(ledger: &mut PeriodLedger, at_ms: u64) {
 
 /// Adds an extra due time if `outcome` skipped the schedule's final one, because no later due time would start the
 /// periods that it covered.
-fn ensure_due_time_after_skip(state: &mut TaskState, outcome: &Outcome) {
+fn add_due_time_if_last_was_skipped(state: &mut TaskState, outcome: &Outcome) {
     let was_skipped = matches!(outcome.reason, Reason::Paused | Reason::Asked);
     if was_skipped && state.next_due_ms.is_none() && state.life != Life::Deleted {
         state.next_due_ms = Some(outcome.at_ms.max(outcome.fire.due_ms) + 1);
@@ -222,20 +282,19 @@ pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: 
     })
 }
 
-/// Finds a period whose job has lost its heartbeat but may still be working. Other periods must wait until that job's
-/// deadline.
-///
-/// A job no longer counts once its period has been retried, because the period then has a different run.
+/// Finds a period's job that has stopped sending heartbeats but may still be working. Other periods must wait until
+/// that job's deadline.
 fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<SilentJob> {
     for job in &state.tracking.executions {
         let may_be_working = job.is_in_doubt && job.status == ExecutionStatus::Silent && job.deadline_ms > at_ms;
-        if may_be_working
-            && let Some(run) = job.fire.trigger.period()
-            && let Some(entry) = ledger.entries.get(&run.index)
-            && entry.fire() == job.fire
-        {
+        if !may_be_working {
+            continue;
+        }
+
+        // The job blocks nothing once its period is done or has been retried.
+        if let Some(period_index) = period_index_if_latest_run(ledger, job.fire) {
             return Some(SilentJob {
-                period_index: entry.run.index,
+                period_index,
                 deadline_ms: job.deadline_ms,
             });
         }
@@ -244,17 +303,18 @@ fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> 
     None
 }
 
-/// Queues a run for the next period that is ready.
-///
-/// Does nothing if the task is busy: it has too many unfinished runs, another period is about to be sent, or a job may
-/// still be working.
+/// The index of the unfinished period whose latest run is `run_key`. `None` if there is no such period.
+fn period_index_if_latest_run(ledger: &PeriodLedger, run_key: FireKey) -> Option<u32> {
+    let period = run_key.trigger.period()?;
+    let entry = ledger.entries.get(&period.index)?;
+
+    let latest_run_key = entry.fire();
+    (latest_run_key == run_key).then_some(entry.run.index)
+}
+
+/// Queues a run for the next period that is ready, unless the task is busy.
 fn start_next_period(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64) {
-    // Runs of periods have the same limit as other runs for past dates, such as backfills.
-    let has_too_many_runs = state.live.len() >= REPLAYS_MAX;
-    let is_busy = has_too_many_runs
-        || state.live.iter().any(|live| is_about_to_start(state, live, at_ms))
-        || state.active_jobs().next().is_some();
-    if is_busy || ledger.silent_job.is_some() {
+    if is_busy(ledger, state, at_ms) {
         return;
     }
 
@@ -267,13 +327,28 @@ fn start_next_period(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u6
 
     // The run is due no earlier than now, so the time spent waiting counts neither as lateness nor toward `max_age`.
     let due_ms = entry.not_before_ms.max(at_ms);
-    let fire = entry.run.fire(due_ms, state.next_number());
-    entry.stage = Stage::Live(fire);
-    queue(state, fire, fire.due_ms);
+    let run_number = state.next_number();
+    let run_key: FireKey = entry.run.fire(due_ms, run_number);
+
+    entry.stage = Stage::Live(run_key);
+    queue(state, run_key, run_key.due_ms);
 }
 
-/// The index of the waiting period that can start soonest, ignoring those that a parent task or a pause holds back. If
-/// several can start now, the oldest wins.
+/// Whether the task must not start another period now: it has too many unfinished runs, a period is about to be sent,
+/// or a job may still be working.
+fn is_busy(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> bool {
+    // Periods share the limit on replays, which are backfills and manual retries.
+    let has_too_many_runs = state.live.len() >= REPLAYS_MAX;
+    if has_too_many_runs || state.live.iter().any(|run| is_about_to_start(state, run, at_ms)) {
+        return true;
+    }
+
+    let has_running_job = state.active_jobs().next().is_some();
+    let has_job_without_heartbeat = ledger.silent_job.is_some();
+    has_running_job || has_job_without_heartbeat
+}
+
+/// The index of the ready period that can start soonest. If several can start now, the oldest wins.
 fn next_ready_period(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<u32> {
     // With `in_order`, no period may overtake an unfinished one.
     let last_allowed = if ledger.in_order {
@@ -282,16 +357,21 @@ fn next_ready_period(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Op
         u32::MAX
     };
 
-    // A long queue of ready periods has its tail stored in compressed form, as the backlog. There is no need to unpack
-    // that, because the head of the queue would be chosen first.
-    let next = ledger
-        .entries
-        .without_backlog()
+    // The backlog is the tail of a long queue of waiting periods. None of those can be next, so skip them.
+    let oldest_first = ledger.entries.without_backlog();
+    let ready = oldest_first
         .take_while(|entry| entry.run.index <= last_allowed)
-        .filter(|entry| matches!(entry.stage, Stage::Waiting(ParentStatus::Met | ParentStatus::Ignored)))
-        .filter(|entry| !is_held_by_pause(state, entry.run))
-        .min_by_key(|entry| entry.not_before_ms.max(at_ms))?;
+        .filter(|entry| is_ready(state, entry));
+
+    // All periods that can start now tie at `at_ms`, and `min_by_key` returns the first of a tie.
+    let next = ready.min_by_key(|entry| entry.not_before_ms.max(at_ms))?;
     Some(next.run.index)
+}
+
+/// Whether a period is waiting to start, and neither a parent task nor a pause holds it back.
+fn is_ready(state: &TaskState, entry: &Entry) -> bool {
+    let parents_allow_start = matches!(entry.stage, Stage::Waiting(ParentStatus::Met | ParentStatus::Ignored));
+    parents_allow_start && !is_held_by_pause(state, entry.run)
 }
 
 fn is_about_to_start(state: &TaskState, live: &LiveFire, at_ms: u64) -> bool {

@@ -6,12 +6,14 @@ use crate::apply::fire::{conclude, skip};
 use crate::apply::write::{is_duplicate_request, remember_request};
 use crate::apply::{Batch, Tally, View};
 use crate::auxiliary::{AuxKey, AuxRow};
-use crate::features::periods::advance::{record_outcomes_and_start_next, resolve};
+use crate::features::periods::advance::{advance_periods, resolve};
+use crate::features::periods::apply::parents::update_parent_statuses;
+use crate::features::periods::apply::time::operation_time_ms;
 use crate::features::periods::ledger::{
-    ClosedPeriod, DETAIL_ROWS, Entry, Mark, ParentStatus, PeriodLedger, RestoredLedgers, Stage, failure_without_attempt,
+    ClosedPeriod, DETAIL_ROWS, Entry, LedgerMetadata, Mark, PeriodLedger, Ranges, RestoredLedgers, Stage,
+    failure_without_attempt,
 };
 use crate::op::period::{Change, ConsumedDueTimes, DuePeriods, PeriodOp, Review, ScheduleAdvance};
-use crate::op::tracking::TrackingOp;
 use crate::op::{Op, Reply, Stamp};
 use crate::reason::Reason;
 use crate::task::{FireKey, Outcome, PeriodRun, TaskState};
@@ -19,50 +21,46 @@ use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::ANSWERED_KEPT;
 
+mod parents;
+mod time;
+
+/// The reply that makes the leader read the task again and repeat its decision.
+const DECIDE_AGAIN: Reply = Reply::Changed;
+
 impl<V: View> Batch<'_, V> {
     /// Applies a change to a task's ledger, which records the periods that are done.
     ///
-    /// Replies `Changed` and does nothing if the task has changed since the leader read it, so that the leader decides
-    /// again.
+    /// If the task has changed since the leader read it, this changes nothing and asks the leader to decide again.
     pub(crate) fn apply_period_op(&mut self, op: &PeriodOp) -> Result<Reply, V::Error> {
-        let at_ms = op.stamp.at_ms;
-        let generation = self.group.generation;
+        let leader_generation = self.group.generation;
         let (restore_row, latest_restore) = self.latest_restore()?;
 
-        let (seen_revision, seen_version) = op.seen;
+        let (seen_revision, _) = op.seen;
         let (loaded, metrics) = self.load_task(op.key)?;
         let Some(state) = loaded.state_at_revision(seen_revision) else {
-            return Ok(Reply::Changed);
+            return Ok(DECIDE_AGAIN);
         };
-        let is_repeated_request = is_duplicate_request(state, op.stamp);
-        if is_repeated_request || !can_consume_due_time(state, &op.change) {
-            return Ok(Reply::Changed);
-        }
-
-        // Take the ledger out of the state, so that both can be changed at once.
-        let Some(mut ledger) = state.ledger.take_if(|ledger| ledger.version == seen_version) else {
-            return Ok(Reply::Changed);
+        let Some(effects) = apply_unless_outdated(state, op, leader_generation, latest_restore.epoch, metrics) else {
+            return Ok(DECIDE_AGAIN);
         };
 
-        let ChangeEffects { closed, overdue_alerts } =
-            change_ledger(&mut ledger, state, op, generation, &latest_restore, metrics);
-        ledger.version = ledger.version.wrapping_add(1);
-        state.ledger = Some(ledger);
-
-        // Remember the request, so that a repetition is recognised.
-        remember_request(state, op.stamp);
-
+        // `PutInDoubt` follows a restore from a backup. Note its time, because the old cluster may have run until then.
         if matches!(op.change, Change::PutInDoubt(_)) {
-            self.record_restore_time_once(restore_row, latest_restore, at_ms)?;
+            self.record_restore_time_once(restore_row, latest_restore, op.stamp.at_ms)?;
         }
-
-        // Raise a single alert, with the first text and the number of overdue periods.
-        if let Some(text) = overdue_alerts.first() {
-            self.raise_overdue(op.key, text, overdue_alerts.len() as u64, at_ms)?;
-        }
-        self.store_closed_periods(op.key, closed)?;
+        self.raise_parent_wait_alert(op.key, &effects.parent_wait_alerts, op.stamp.at_ms)?;
+        self.store_closed_periods(op.key, effects.closed)?;
 
         Ok(reply_after_applying(&op.change))
+    }
+
+    /// Raises a single alert for the periods that have waited too long for a parent task. `texts` has one text for each
+    /// period. The alert shows the first of them, and their number.
+    fn raise_parent_wait_alert(&mut self, key: TaskKey, texts: &[String], at_ms: u64) -> Result<(), V::Error> {
+        match texts.first() {
+            Some(first_text) => self.raise_overdue(key, first_text, texts.len() as u64, at_ms),
+            None => Ok(()),
+        }
     }
 
     /// Records when the first ledger handled the group's latest restore from a backup. The old cluster may have run
@@ -95,14 +93,12 @@ impl<V: View> Batch<'_, V> {
         let at_ms = operation_time_ms(op, state);
         request_catch_up_if_resumed_or_rescheduled(state, op, at_ms);
 
-        let outcomes_before = state.outcomes.len();
-        let succeeded_periods = record_outcomes_and_start_next(state, first_new_outcome, at_ms, metrics);
+        let progress = advance_periods(state, first_new_outcome, at_ms, metrics);
 
-        // The step above adds outcomes only when it cancels runs. The dispatcher may be about to send one of those.
-        let has_cancelled_runs = state.outcomes.len() > outcomes_before;
-        loaded.refreshes_dispatcher |= has_cancelled_runs;
+        // The dispatcher may be about to send a cancelled run, so make it read the task again.
+        loaded.refreshes_dispatcher |= progress.has_cancelled_runs;
 
-        self.store_closed_periods(key, succeeded_periods)
+        self.store_closed_periods(key, progress.closed)
     }
 
     pub(crate) fn drop_ledger(&mut self, key: TaskKey, ledger: &PeriodLedger) -> Result<(), V::Error> {
@@ -153,201 +149,387 @@ impl<V: View> Batch<'_, V> {
 }
 
 /// The results of a change to a ledger that must be stored outside the task's state.
+#[derive(Default)]
 struct ChangeEffects {
     /// The periods that the change has closed.
     closed: Vec<ClosedPeriod>,
     /// The text of an alert for each period that has now waited too long for a parent task.
-    overdue_alerts: Vec<String>,
+    parent_wait_alerts: Vec<String>,
 }
 
-/// Applies the change in `op` to the task's `ledger` and `state`. `generation` is that of the current leader.
-fn change_ledger(
-    ledger: &mut PeriodLedger,
+/// Applies `op` to the task's ledger and state. Returns `None`, and changes nothing, if `op` is outdated.
+fn apply_unless_outdated(
     state: &mut TaskState,
     op: &PeriodOp,
-    generation: u64,
-    latest_restore: &RestoredLedgers,
+    leader_generation: u64,
+    restore_epoch: u32,
     metrics: &mut Tally,
-) -> ChangeEffects {
-    let at_ms = op.stamp.at_ms;
-
-    let mut closed = Vec::new();
-    let mut overdue_alerts = Vec::new();
-    match &op.change {
-        // The leader has worked out how an edit, a resume or the schedule's end affects the periods.
-        Change::Review(review) => closed = apply_review(ledger, state, review, at_ms, metrics),
-        // Periods have come due. `OpenRanges` is the same change in compressed form.
-        Change::Open(periods, due_times) => {
-            open_due_periods(ledger, state, Vec::new(), periods, *due_times, at_ms, metrics);
-        }
-        Change::OpenRanges(ranges, periods, due_times) => {
-            open_due_periods(ledger, state, ranges.unpack(), periods, *due_times, at_ms, metrics);
-        }
-        // After a restore or an import, the old cluster may have run any period that is due.
-        Change::PutInDoubt(periods) => {
-            add_periods(ledger, state, periods, at_ms, metrics);
-            put_in_doubt(ledger, state, at_ms, metrics);
-            ledger.handled_restore_epoch = latest_restore.epoch;
-            ledger.is_imported = false;
-        }
-        // A client has asked to run these periods.
-        Change::Start(entries) => add_requested_periods(ledger, state, entries, op.stamp, generation),
-        // A person has marked this period as done.
-        Change::Resolve(index, note) => {
-            let run = ledger.latest_run(*index);
-            closed.extend(resolve(ledger, *index, note, at_ms));
-            state.resolve(run.identity(), ResolvedBy::Person, at_ms, note);
-        }
-        // The leader has checked whether the tasks that these periods wait for are done.
-        Change::Parents(updates) => overdue_alerts = update_parent_statuses(ledger, updates),
+) -> Option<ChangeEffects> {
+    if is_outdated(state, op) {
+        return None;
     }
 
-    ChangeEffects { closed, overdue_alerts }
+    // Take the ledger out of the state, so that both can be changed at once.
+    let mut ledger = state.ledger.take()?;
+    let mut editor = LedgerEditor {
+        ledger: &mut ledger,
+        state: &mut *state,
+        metrics,
+        at_ms: op.stamp.at_ms,
+    };
+    let effects = editor.apply(op, leader_generation, restore_epoch);
+
+    // Raise the version, so that other operations which the leader based on the old ledger are rejected.
+    ledger.version = ledger.version.wrapping_add(1);
+    state.ledger = Some(ledger);
+
+    remember_request(state, op.stamp);
+    Some(effects)
 }
 
-/// Whether the due time that `change` uses up is still pending, and the task is not paused. Always true for a change
-/// that uses up no due time.
-fn can_consume_due_time(state: &TaskState, change: &Change) -> bool {
-    let (Change::Open(_, Some(consumed)) | Change::OpenRanges(_, _, Some(consumed))) = change else {
+/// Whether the task no longer is as the leader saw it when it decided on `op`.
+fn is_outdated(state: &TaskState, op: &PeriodOp) -> bool {
+    // A client may have sent its request twice, and the first copy may have been applied since.
+    if is_duplicate_request(state, op.stamp) {
         return true;
-    };
+    }
+
+    if let Some(due_times) = due_times_consumed_by(&op.change)
+        && !can_consume(state, due_times)
+    {
+        return true;
+    }
+
+    let (_, seen_version) = op.seen;
+    state
+        .ledger
+        .as_ref()
+        .is_none_or(|ledger| ledger.version != seen_version)
+}
+
+/// Changes a task's ledger and its state together, on behalf of one operation.
+struct LedgerEditor<'a> {
+    ledger: &'a mut PeriodLedger,
+    /// The task's state, from which `ledger` has been taken out.
+    state: &'a mut TaskState,
+    metrics: &'a mut Tally,
+    /// The time of the operation.
+    at_ms: u64,
+}
+
+impl LedgerEditor<'_> {
+    /// Applies the change in `op`. `restore_epoch` identifies the latest restore from a backup.
+    fn apply(&mut self, op: &PeriodOp, leader_generation: u64, restore_epoch: u32) -> ChangeEffects {
+        let mut effects = ChangeEffects::default();
+        match &op.change {
+            // Periods have come due.
+            Change::Open(periods, due_times) => self.open_periods(periods, *due_times),
+            // The same change, with the periods to run in compressed form.
+            Change::OpenRanges(compressed, periods, due_times) => {
+                self.open_compressed_periods(compressed, periods, *due_times);
+            }
+            // The leader has worked out how an edit, a resume or the schedule's end affects the periods.
+            Change::Review(review) => effects.closed = self.apply_review(review),
+            // After a restore or an import, the old cluster may have run any period that is due.
+            Change::PutInDoubt(periods) => self.handle_restore_or_import(periods, restore_epoch),
+            // A client has asked to run these periods.
+            Change::Start(entries) => self.add_requested_periods(entries, op.stamp, leader_generation),
+            // A person has marked this period as done.
+            Change::Resolve(index, note) => effects.closed.extend(self.resolve_by_person(*index, note)),
+            // The leader has checked whether the tasks that these periods wait for are done.
+            Change::Parents(updates) => effects.parent_wait_alerts = update_parent_statuses(self.ledger, updates),
+        }
+        effects
+    }
+
+    /// Adds the periods that have come due to the ledger, and moves the schedule past their `due_times`, if any.
+    fn open_periods(&mut self, periods: &DuePeriods, due_times: Option<ConsumedDueTimes>) {
+        if let Some(due_times) = due_times {
+            let starts_any_period = !periods.entries.is_empty();
+            self.consume_due_times(due_times, starts_any_period);
+        }
+        self.add_due_periods(periods);
+    }
+
+    /// Like [`Self::open_periods`], for an operation that lists the periods to run in `compressed`, to save space in
+    /// the log. `rest` has everything else, such as the missed periods.
+    fn open_compressed_periods(&mut self, compressed: &Ranges, rest: &DuePeriods, due_times: Option<ConsumedDueTimes>) {
+        let periods_to_run = compressed.unpack();
+
+        if let Some(due_times) = due_times {
+            let starts_any_period = !periods_to_run.is_empty() || !rest.entries.is_empty();
+            self.consume_due_times(due_times, starts_any_period);
+        }
+
+        for entry in periods_to_run {
+            self.ledger.insert(entry);
+        }
+        self.add_due_periods(rest);
+    }
+
+    /// Moves the schedule past one or more due times, so that they do not come due again. `starts_any_period` says
+    /// whether they have given any period a run.
+    fn consume_due_times(&mut self, due_times: ConsumedDueTimes, starts_any_period: bool) {
+        let first_due_ms = due_times.due_ms;
+
+        if let Some(advance) = due_times.schedule_advance {
+            advance_schedule(self.state, first_due_ms, advance);
+        } else {
+            // A pause or an edit has moved the schedule already, and has queued a run for the due time. Drop that run.
+            let queued_run = FireKey::scheduled(first_due_ms);
+            self.state.live.retain(|run| run.fire != queued_run);
+        }
+
+        if starts_any_period {
+            // `begun` is the count that `max_runs` limits. It rises by one, however many periods get a run.
+            self.state.begun += 1;
+        } else {
+            self.record_skipped_due_time(first_due_ms);
+        }
+    }
+
+    /// Records a skipped run for the due time `due_ms`, which had no period to start. The schedule must be past it
+    /// already.
+    fn record_skipped_due_time(&mut self, due_ms: u64) {
+        let count = 1;
+        skip(self.state, due_ms, count, Reason::NothingDue, self.at_ms, self.metrics);
+
+        // `skip` adds the due time to `dues_past`, but it was already counted when the schedule moved past it.
+        self.state.dues_past -= count;
+    }
+
+    /// Adds the periods that have come due to the ledger. Those in `periods.entries` will run, and those in
+    /// `periods.missed` will not.
+    fn add_due_periods(&mut self, periods: &DuePeriods) {
+        for entry in &periods.entries {
+            self.ledger.insert(entry.clone());
+        }
+        self.record_missed_periods(&periods.missed);
+
+        // `next` is the first period that is not due yet, and `end_ms` is when the period before it ends.
+        if let Some(position) = periods.new_position {
+            self.ledger.next = position.next;
+            self.ledger.end_ms = position.end_ms;
+        }
+    }
+
+    /// Marks the periods with these `indexes` as missed, and reports them together as one failure.
+    fn record_missed_periods(&mut self, indexes: &[u32]) {
+        let Some(first_index) = indexes.first() else { return };
+
+        for index in indexes {
+            self.ledger.set(*index, Mark::Missed);
+        }
+        // Missed periods have no times of their own. The ledger keeps only when it last missed any.
+        self.ledger.missed_ms = self.at_ms;
+
+        // A failure must name a run, so use the one that the first missed period would have had.
+        let run_never_sent = self.ledger.first_run(*first_index);
+        let failure = failure_without_attempt(run_never_sent, Reason::Missed, self.at_ms);
+        self.report_as_one_failure(failure, indexes.len());
+    }
+
+    /// Applies a review to the ledger, and returns the periods that it has closed as skipped.
+    ///
+    /// A review lists the changes to periods that follow from an edit, a resume, a calendar change or the end of the
+    /// schedule. The leader computes it when the ledger asks for one.
+    fn apply_review(&mut self, review: &Review) -> Vec<ClosedPeriod> {
+        // Another run may have done the work of these periods. They are added as failed, so that a person checks them.
+        for entry in review.in_doubt.iter().chain(&review.late_workdays) {
+            self.ledger.insert(entry.clone());
+        }
+        self.report_periods_in_doubt(&review.in_doubt);
+        self.report_late_workdays(&review.late_workdays);
+
+        self.add_due_periods(&review.due_periods);
+
+        // The review is done, so the ledger can stop asking for it.
+        let has_schedule_ended = review.has_ended;
+        clear_review_request(self.ledger, has_schedule_ended);
+
+        self.close_skipped_periods(&review.skipped)
+    }
+
+    /// Reports as one failure the periods that came due while the task's `period` setting was removed. The task kept
+    /// running meanwhile, so their work may be done.
+    fn report_periods_in_doubt(&mut self, periods: &[Entry]) {
+        if let Some(first_failure) = periods.iter().find_map(Entry::failure) {
+            self.report_as_one_failure(first_failure, periods.len());
+        }
+    }
+
+    /// Reports a failure for each past day off that has since been changed to a workday.
+    ///
+    /// A later run may have done that day's work: Monday's run also processes the weekend, for example. Each day is
+    /// reported separately, so that its alert can name the period of that run.
+    fn report_late_workdays(&mut self, workdays: &[Entry]) {
+        for failure in workdays.iter().filter_map(Entry::failure) {
+            let period_count = 1;
+            self.report_as_one_failure(failure, period_count);
+        }
+    }
+
+    /// Closes the periods with these `indexes` without a run, because the task's new definition begins at a later
+    /// period (`period.first`). Returns those that were not closed already.
+    fn close_skipped_periods(&mut self, indexes: &[u32]) -> Vec<ClosedPeriod> {
+        let mut closed = Vec::new();
+        for index in indexes {
+            closed.extend(resolve(self.ledger, *index, "Skipped by a later `first`.", self.at_ms));
+        }
+        closed
+    }
+
+    /// Closes the period `index` and its open failure, because a person has marked it as done. Returns `None` if the
+    /// period was closed already.
+    fn resolve_by_person(&mut self, index: u32, note: &str) -> Option<ClosedPeriod> {
+        let run_id = self.ledger.latest_run(index).identity();
+        let closed = resolve(self.ledger, index, note, self.at_ms);
+        self.state.resolve(run_id, ResolvedBy::Person, self.at_ms, note);
+        closed
+    }
+
+    /// Stops every period that is due or unfinished after a restore or an import, because the old cluster may have run
+    /// it. Such a period runs again only if a client asks for it.
+    fn handle_restore_or_import(&mut self, due_periods: &DuePeriods, restore_epoch: u32) {
+        self.add_due_periods(due_periods);
+        remove_period_runs(self.state);
+        self.fail_unfinished_periods();
+
+        // Record that the restore or import has been handled, so that the leader does not repeat this.
+        self.ledger.handled_restore_epoch = restore_epoch;
+        self.ledger.is_imported = false;
+    }
+
+    /// Marks every unfinished period as failed with the reason `Restored`, and reports them as one failure.
+    fn fail_unfinished_periods(&mut self) {
+        // `entries` holds only the unfinished periods, oldest first.
+        let unfinished = &mut self.ledger.entries;
+
+        // The failures list no attempts, because those of the old cluster are unknown.
+        for entry in unfinished.values_mut() {
+            entry.stage = Stage::Failed(failure_without_attempt(entry.run, Reason::Restored, self.at_ms));
+        }
+
+        let oldest_failure = unfinished.values().find_map(Entry::failure);
+        if let Some(oldest_failure) = oldest_failure {
+            let period_count = unfinished.len();
+            self.report_as_one_failure(oldest_failure, period_count);
+        }
+    }
+
+    /// Adds the periods that a client has asked to run to the ledger. `request` has the id and time of that request.
+    fn add_requested_periods(&mut self, entries: &[Entry], request: Stamp, leader_generation: u64) {
+        for mut entry in entries.iter().cloned() {
+            // Running a finished period again needs a new `webhook-id`, or the receiver would drop it as a duplicate.
+            // That id is derived from the round number.
+            if self.ledger.is_closed(entry.run.index) {
+                entry.run.round = self.unused_round(leader_generation);
+            }
+            self.ledger.insert(entry);
+        }
+
+        // The response to the client can name only one run, so remember the first.
+        let first_run = entries.first().map(|entry| entry.run);
+        self.state.remember_period_for_response(request, first_run);
+    }
+
+    /// Derives a round number that no earlier operation is likely to have used, and that is the same on all replicas.
+    fn unused_round(&self, leader_generation: u64) -> u32 {
+        // The ledger's version differs for each operation, but a restore from a backup sets it back. The generation,
+        // which rises with each new leader, and the time tell such repeated versions apart.
+        new_round([leader_generation, self.ledger.version.into(), self.at_ms])
+    }
+
+    /// Adds `first_failure` to the task's outcomes on behalf of `period_count` periods, so that they raise one alert.
+    fn report_as_one_failure(&mut self, first_failure: Outcome, period_count: usize) {
+        let outcome = Outcome {
+            count: period_count as u64,
+            revision: self.state.revision,
+            ..first_failure
+        };
+        conclude(self.state, outcome, self.metrics);
+    }
+}
+
+/// Removes the unfinished runs of all periods from the task, and ends their jobs.
+fn remove_period_runs(state: &mut TaskState) {
+    let unfinished_runs = &mut state.live;
+    let removed_runs: Vec<_> = unfinished_runs
+        .extract_if(.., |run| run.fire.trigger.period().is_some())
+        .collect();
+
+    for run in removed_runs {
+        // Treat the job as lost rather than cancelled: it may still be running, and a late success still counts.
+        state.end_job(run.fire, run.attempts, Reason::HeartbeatLost);
+    }
+}
+
+/// The due times that `change` moves the schedule past, if any.
+fn due_times_consumed_by(change: &Change) -> Option<ConsumedDueTimes> {
+    match change {
+        Change::Open(_, due_times) | Change::OpenRanges(_, _, due_times) => *due_times,
+        _ => None,
+    }
+}
+
+/// Whether the first of `due_times` is still pending, and the task is not paused.
+fn can_consume(state: &TaskState, due_times: ConsumedDueTimes) -> bool {
     if state.pause.is_some() {
         return false;
     }
 
-    let is_from_schedule = consumed.schedule_advance.is_some();
-    if is_from_schedule {
-        return state.next_due_ms == Some(consumed.due_ms);
+    // Usually the schedule has yet to advance past the due time, which must then still be its next one.
+    let first_due_ms = due_times.due_ms;
+    if due_times.schedule_advance.is_some() {
+        return state.next_due_ms == Some(first_due_ms);
     }
 
-    // The schedule is past this due time, because a pause or an edit has queued a run for it. That run must
-    // still exist.
-    let fire = FireKey::scheduled(consumed.due_ms);
-    state.live.iter().any(|live| live.fire == fire)
+    // Otherwise, a pause or an edit has turned the due time into a queued run. That run must still exist.
+    let queued_run = FireKey::scheduled(first_due_ms);
+    state.live.iter().any(|run| run.fire == queued_run)
 }
 
 /// The reply to a change that has taken effect.
 ///
 /// If a client's write finds the ledger outdated, the leader first proposes *maintenance* in its place, which only
-/// brings the ledger up to date. `Changed` then makes the leader process the write again.
+/// brings the ledger up to date. The leader must then decide on the write again.
 fn reply_after_applying(change: &Change) -> Reply {
     if change.is_maintenance() {
-        Reply::Changed
+        DECIDE_AGAIN
     } else {
         Reply::Done
     }
 }
 
-/// When `op` happened. Replicas must not read a clock, so the time comes from the operation or from the task's state.
-fn operation_time_ms(op: &Op<'_>, state: &TaskState) -> u64 {
-    match timestamp_ms(op) {
-        // `op` has no time, or 0. It is applied already, so the latest activity of the task is that of `op`.
-        None | Some(0) => latest_activity_ms(state),
-        Some(at_ms) => at_ms,
-    }
-}
-
-/// The time that the leader has written into `op`. `None` for operations whose time is read from the task's state.
-fn timestamp_ms(op: &Op<'_>) -> Option<u64> {
-    match op {
-        Op::Period(op) => Some(op.stamp.at_ms),
-        Op::Ledger(op) => Some(op.stamp.at_ms),
-        Op::Resume(resume) => Some(resume.stamp.at_ms),
-        Op::Tracking(op) => match **op {
-            TrackingOp::Release { at_ms, .. } => Some(at_ms),
-            TrackingOp::Report(ref report) => Some(report.at_ms),
-            _ => None,
-        },
-        _ => None,
-    }
-}
-
-/// The time of the task's newest outcome, attempt or client request. 0 if it has none.
-fn latest_activity_ms(state: &TaskState) -> u64 {
-    let outcome_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
-    let attempt_ms = state.attempts.last().map_or(0, |attempt| attempt.at_ms);
-    let request_ms = state.answered.last().map_or(0, |request| request.at_ms);
-    outcome_ms.max(attempt_ms).max(request_ms)
-}
-
 /// If `op` has resumed the task or changed its schedule, asks the leader to start the task's past periods at once. They
-/// would otherwise wait for the next due time. The request is stored in the ledger's metadata.
+/// would otherwise wait for the next due time.
 fn request_catch_up_if_resumed_or_rescheduled(state: &mut TaskState, op: &Op<'_>, at_ms: u64) {
     let Some(ledger) = &mut state.ledger else { return };
-    // A ledger written by release 0.3.0 has no metadata, so its periods wait for the next due time.
+    // A ledger written by release 0.3.0 has no metadata to hold the request, so its periods wait.
     let Some(metadata) = &mut ledger.metadata else { return };
 
-    let catches_up = match op {
-        Op::Resume(_) => true,
-        // If this same edit has added `period`, the task waits for its first due time, as a new task does.
-        Op::ChangeSchedule(..) => !metadata.was_period_added_or_removed_by(state.revision),
-        _ => false,
-    };
-
-    if catches_up && state.pause.is_none() {
+    if calls_for_catch_up(op, metadata, state.revision) && state.pause.is_none() {
+        // Ask the leader to review the ledger, and to start the past periods as part of that review.
         metadata.review_requested_ms = Some(at_ms);
         metadata.catches_up_at_once = true;
+
         // Raise the version, so that operations which the leader decided before this request are rejected.
         ledger.version = ledger.version.wrapping_add(1);
     }
 }
 
-/// Adds the periods that have come due to the ledger, and moves the schedule past their `due_times`, if any.
-///
-/// The periods to run are those in `due_periods.entries` and in `unpacked_entries`. The latter are the periods that the
-/// operation carried in compressed form.
-fn open_due_periods(
-    ledger: &mut PeriodLedger,
-    state: &mut TaskState,
-    unpacked_entries: Vec<Entry>,
-    due_periods: &DuePeriods,
-    due_times: Option<ConsumedDueTimes>,
-    at_ms: u64,
-    metrics: &mut Tally,
-) {
-    if let Some(due_times) = due_times {
-        let starts_any_period = !due_periods.entries.is_empty() || !unpacked_entries.is_empty();
-        consume_due_times(state, due_times, starts_any_period, at_ms, metrics);
+/// Whether `op` resumes a task, or changes the schedule of a task that already had the `period` setting.
+/// `current_revision` is the task's revision after `op`.
+fn calls_for_catch_up(op: &Op<'_>, metadata: &LedgerMetadata, current_revision: u32) -> bool {
+    match op {
+        Op::Resume(_) => true,
+        Op::ChangeSchedule(..) => {
+            // A task that has only just got its `period` waits for its first due time, as a new task does.
+            let has_just_got_period = metadata.was_period_added_or_removed_by(current_revision);
+            !has_just_got_period
+        }
+        _ => false,
     }
-
-    for entry in unpacked_entries {
-        ledger.insert(entry);
-    }
-    add_periods(ledger, state, due_periods, at_ms, metrics);
-}
-
-/// Uses up `due_times`, so that they do not come due again. Together they count as one run towards `max_runs` if they
-/// start any period, and are recorded as skipped otherwise.
-fn consume_due_times(
-    state: &mut TaskState,
-    due_times: ConsumedDueTimes,
-    starts_any_period: bool,
-    at_ms: u64,
-    metrics: &mut Tally,
-) {
-    if let Some(advance) = due_times.schedule_advance {
-        advance_schedule(state, due_times.due_ms, advance);
-    } else {
-        // The schedule is past this due time already, because a pause or an edit has queued a run for it. Drop
-        // that run.
-        let queued_run = FireKey::scheduled(due_times.due_ms);
-        state.live.retain(|run| run.fire != queued_run);
-    }
-
-    if starts_any_period {
-        state.begun += 1;
-    } else {
-        record_nothing_due(state, due_times.due_ms, at_ms, metrics);
-    }
-}
-
-/// Records a skipped run for the due time `due_ms`, which had no period to start. The schedule must be past it already.
-fn record_nothing_due(state: &mut TaskState, due_ms: u64, at_ms: u64, metrics: &mut Tally) {
-    let count = 1;
-    skip(state, due_ms, count, Reason::NothingDue, at_ms, metrics);
-
-    // `skip` adds the due time to `dues_past`, but it was already counted when the schedule moved past it.
-    state.dues_past -= count;
 }
 
 /// Moves the task's next due time on from `due_ms`.
@@ -358,79 +540,6 @@ fn advance_schedule(state: &mut TaskState, due_ms: u64, advance: ScheduleAdvance
     // The calendar may have changed since the leader computed the next due time, so have that time checked again.
     state.calendar_ms = state.calendar_ms.min(due_ms.saturating_sub(1));
     state.forget_move();
-}
-
-/// Adds the periods that have come due to the ledger. Those in `due_periods.missed` get no run, and are reported
-/// together as one failure.
-fn add_periods(
-    ledger: &mut PeriodLedger,
-    state: &mut TaskState,
-    due_periods: &DuePeriods,
-    at_ms: u64,
-    metrics: &mut Tally,
-) {
-    for entry in &due_periods.entries {
-        ledger.insert(entry.clone());
-    }
-    for index in &due_periods.missed {
-        ledger.set(*index, Mark::Missed);
-    }
-
-    // `next` is the first period that is not due yet, and `end_ms` is when the period before it ends.
-    if let Some(position) = due_periods.new_position {
-        ledger.next = position.next;
-        ledger.end_ms = position.end_ms;
-    }
-
-    if let Some(oldest) = due_periods.missed.first() {
-        ledger.missed_ms = at_ms;
-        let unsent_run = ledger.first_run(*oldest);
-        let failure = failure_without_attempt(unsent_run, Reason::Missed, at_ms);
-        record_combined_failure(state, failure, due_periods.missed.len(), metrics);
-    }
-}
-
-/// Applies a review to the task's ledger, and returns the periods that it has closed as skipped.
-///
-/// A review lists the changes to periods that follow from an edit, a resume, a calendar change or the end of the
-/// schedule. The leader computes it.
-fn apply_review(
-    ledger: &mut PeriodLedger,
-    state: &mut TaskState,
-    review: &Review,
-    at_ms: u64,
-    metrics: &mut Tally,
-) -> Vec<ClosedPeriod> {
-    add_possibly_done_periods(ledger, state, review, metrics);
-    add_periods(ledger, state, &review.due_periods, at_ms, metrics);
-    clear_review_request(ledger, review.has_ended);
-
-    // The task's new definition begins at a later period (`period.first`), so the ones before it need no run.
-    let mut closed = Vec::new();
-    for index in &review.skipped {
-        closed.extend(resolve(ledger, *index, "Skipped by a later `first`.", at_ms));
-    }
-    closed
-}
-
-/// Records as failed the periods of `review` whose work another run may have done, so that a person checks them.
-fn add_possibly_done_periods(ledger: &mut PeriodLedger, state: &mut TaskState, review: &Review, metrics: &mut Tally) {
-    for entry in review.in_doubt.iter().chain(&review.late_workdays) {
-        ledger.insert(entry.clone());
-    }
-
-    // These periods came due while the task had no `period`, so its plain runs may have done them. They share
-    // one alert.
-    if let Some(oldest) = review.in_doubt.iter().find_map(Entry::failure) {
-        record_combined_failure(state, oldest, review.in_doubt.len(), metrics);
-    }
-
-    // These past days off have been changed to workdays. Another period may have covered them, as Monday's run covers
-    // a Sunday. Each gets its own alert, which names that other period.
-    for missed in review.late_workdays.iter().filter_map(Entry::failure) {
-        let period_count = 1;
-        record_combined_failure(state, missed, period_count, metrics);
-    }
 }
 
 /// Clears the request for a review, and the inputs that the review has handled.
@@ -446,63 +555,6 @@ fn clear_review_request(ledger: &mut PeriodLedger, has_schedule_ended: bool) {
     }
     metadata.catches_up_at_once = false;
     metadata.runs_without_period_ms = Vec::new();
-}
-
-/// Records a single outcome for `count` failed periods starting with `oldest`, so that they raise only one alert.
-fn record_combined_failure(state: &mut TaskState, oldest: Outcome, count: usize, metrics: &mut Tally) {
-    let outcome = Outcome {
-        count: count as u64,
-        revision: state.revision,
-        ..oldest
-    };
-    conclude(state, outcome, metrics);
-}
-
-/// Stops every unfinished period after a restore or an import, because the old cluster may have run it.
-///
-/// Each period is marked as failed with an unknown result. It runs again only if a client asks for that specific
-/// period.
-fn put_in_doubt(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u64, metrics: &mut Tally) {
-    // Remove the unfinished runs of all periods.
-    let period_runs: Vec<_> = state
-        .live
-        .extract_if(.., |live| live.fire.trigger.period().is_some())
-        .collect();
-    for live in period_runs {
-        // Treat the job as lost rather than cancelled: it may still be running, and a late success still counts.
-        state.end_job(live.fire, live.attempts, Reason::HeartbeatLost);
-    }
-
-    // `entries` holds only unfinished periods. Their failures list no attempts, because the old cluster's are unknown.
-    for entry in ledger.entries.values_mut() {
-        entry.stage = Stage::Failed(failure_without_attempt(entry.run, Reason::Restored, at_ms));
-    }
-
-    if let Some(oldest) = ledger.entries.values().find_map(Entry::failure) {
-        record_combined_failure(state, oldest, ledger.entries.len(), metrics);
-    }
-}
-
-/// Adds the periods that a client has asked to run to the ledger.
-fn add_requested_periods(
-    ledger: &mut PeriodLedger,
-    state: &mut TaskState,
-    entries: &[Entry],
-    stamp: Stamp,
-    generation: u64,
-) {
-    for mut entry in entries.iter().cloned() {
-        // Running a finished period again needs a new `webhook-id`, or the receiver would drop it as a duplicate. That
-        // id is derived from the round number.
-        if ledger.is_closed(entry.run.index) {
-            let unique_seed = [generation, ledger.version.into(), stamp.at_ms];
-            entry.run.round = new_round(unique_seed);
-        }
-        ledger.insert(entry);
-    }
-
-    // The response to the client can name only one run, so remember the first.
-    state.remember_period_for_response(stamp, entries.first().map(|entry| entry.run));
 }
 
 impl TaskState {
@@ -522,43 +574,4 @@ pub(super) fn new_round(parts: [u64; 3]) -> u32 {
     u32::try_from(xxh3_64(parts.map(u64::to_be_bytes).as_flattened()) >> 32)
         .unwrap_or(0)
         .max(1)
-}
-
-/// Stores whether the parent tasks (those listed in `needs`) still block a waiting period. Returns the text of an alert
-/// if the wait has just become overdue.
-fn update_parent_status(entry: &mut Entry, parents: &ParentStatus) -> Option<String> {
-    let was_overdue = matches!(
-        entry.stage,
-        Stage::Waiting(ParentStatus::Unmet { is_overdue: true, .. })
-    );
-    entry.stage = Stage::Waiting(parents.clone());
-
-    let ParentStatus::Unmet {
-        task,
-        unmet,
-        is_overdue,
-    } = parents
-    else {
-        return None;
-    };
-    if was_overdue || !is_overdue {
-        return None;
-    }
-
-    let awaited = match &unmet.period {
-        Some(period) => format!("period {period} of {task}"),
-        None => format!("{task}, which is deleted, is unreachable or has no period"),
-    };
-    Some(format!("Period {} is still waiting for {awaited}.", entry.run.label()))
-}
-
-/// Calls [`update_parent_status`] for each period index in `updates`, and returns the texts of the alerts.
-fn update_parent_statuses(ledger: &mut PeriodLedger, updates: &[(u32, ParentStatus)]) -> Vec<String> {
-    let mut overdue_alerts = Vec::new();
-    for (index, parents) in updates {
-        if let Some(entry) = ledger.entries.get_mut(index) {
-            overdue_alerts.extend(update_parent_status(entry, parents));
-        }
-    }
-    overdue_alerts
 }

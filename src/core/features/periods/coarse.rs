@@ -12,29 +12,33 @@ const SAMPLED_GAPS: usize = 7;
 /// Runs that end this close together were started by one due time.
 const SAME_DUE_MS: u64 = 12 * 3_600_000;
 
-/// Detects an edit that has made the task due less often than once per period. Returns the usual number of periods for
-/// each due time: for example 7, if a task with daily periods now has a weekly schedule.
+/// Detects an edit that has made the task due less often than once per period, probably by mistake.
 ///
-/// `None` if the schedule keeps up with the periods. Also `None` if the coarse schedule looks intended, because the
-/// task has run since the edit, or ran several periods at once before it.
+/// Returns the usual number of periods for each due time: for example 7, if a task with daily periods now has a weekly
+/// schedule. Returns `None` if there is no sign of such an edit.
 pub fn coarsened(task: &Task, state: &TaskState) -> Option<usize> {
+    let is_active_period_task = state.life == Life::Pending && state.ledger.is_some();
     let is_unedited = state.revision == 1;
-    if state.life != Life::Pending || state.ledger.is_none() || is_unedited {
+    if !is_active_period_task || is_unedited || is_schedule_probably_intended(state) {
         return None;
     }
 
+    // Searching the schedule can be expensive, so give up after a few steps.
+    let next_due_ms = state.next_due_ms?;
+    let periods_per_due_time = steps::quickly(|| median_periods_per_due_time(task, next_due_ms)).flatten()?;
+
+    (periods_per_due_time > 1).then_some(periods_per_due_time)
+}
+
+/// Whether the task's history suggests that its schedule is no mistake. That is so if the task has already run on this
+/// schedule, or if its earlier schedule was coarse too.
+fn is_schedule_probably_intended(state: &TaskState) -> bool {
     let is_period_run = |run: &&Outcome| run.attempts > 0 && run.fire.trigger.period().is_some();
-    let runs = state.outcomes.iter().filter(is_period_run);
-    let scheduled: Vec<&Outcome> = runs.filter(|run| run.fire.trigger.is_scheduled()).collect();
-    let has_run_since_edit = scheduled.last().is_some_and(|run| run.revision == state.revision);
+    let period_runs = state.outcomes.iter().filter(is_period_run);
+    let scheduled_runs: Vec<&Outcome> = period_runs.filter(|run| run.fire.trigger.is_scheduled()).collect();
 
-    if has_run_since_edit || usually_ran_several_periods_at_once(&scheduled) {
-        return None;
-    }
-
-    // Give up if the schedule takes too many steps to search.
-    let median = steps::quickly(|| median_periods_per_due_time(task, state.next_due_ms?))?;
-    median.filter(|periods| *periods > 1)
+    let has_run_since_edit = scheduled_runs.last().is_some_and(|run| run.revision == state.revision);
+    has_run_since_edit || usually_ran_several_periods_at_once(&scheduled_runs)
 }
 
 /// Whether `runs` show that the schedule was coarse already, so that each due time started several periods in a row.

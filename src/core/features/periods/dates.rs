@@ -26,23 +26,27 @@ pub struct Dates<'t> {
 }
 
 impl<'t> Dates<'t> {
-    /// Prepares the date calculations for `task`. Returns `None` if the task has no `period`.
-    ///
-    /// If the task names a calendar, the caller must first load its dates into `attached`. Otherwise no timetable can
-    /// be built, and the result is `None` too.
+    /// Prepares the date calculations for `task`. Returns `None` if the task has no `period`, or if its schedule or
+    /// time zone cannot be evaluated.
     pub fn of(task: &'t Task) -> Option<Self> {
         let definition = &task.definition;
         let rule = definition.period.as_deref()?;
+
+        // A definition stores only its calendar's name. The caller must have loaded the dates into `attached`.
         let business_calendar = match &definition.bounds.calendar {
             Some(calendar) if rule.unit == Unit::BusinessDay => calendar.attached.as_deref(),
             _ => None,
         };
 
+        // This fails if the task names a calendar whose dates have not been loaded.
+        let timetable = task.timetable().ok()?;
+        let clock = LocalClock::new(definition.timezone().unwrap_or("UTC")).ok()?;
+
         Some(Self {
             rule,
+            timetable,
+            clock,
             created_ms: task.created_ms,
-            timetable: task.timetable().ok()?,
-            clock: LocalClock::new(definition.timezone().unwrap_or("UTC")).ok()?,
             business_calendar,
             end_at_ms: definition.bounds.end_ms,
         })
@@ -73,26 +77,25 @@ impl<'t> Dates<'t> {
         })
     }
 
-    /// Returns the first period that lies beyond the end of the task's schedule, and so never needs a run.
-    ///
-    /// Returns `None` while the schedule continues, and until the leader has checked a newly imported ledger.
+    /// Returns the first period that lies beyond the end of the task's schedule, and so never needs a run. `None` if
+    /// the schedule has not ended, or if that is not known yet.
     pub(super) fn first_period_after_end(&self, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
         let timetable = self.timetable.as_ref()?;
-        if !state.is_schedule_over() || ledger.is_imported {
+
+        // `is_imported` is set only from an import until the leader has checked the imported periods.
+        let awaits_import_check = ledger.is_imported;
+        if !state.is_schedule_over() || awaits_import_check {
             return None;
         }
 
-        // Every period before this one has come due, and so needs a run however the schedule ended.
-        let first_unreached = ledger.next;
-
-        let has_max_runs = timetable.runs_max != 0;
-        let runs_started = state.begun;
-        if has_max_runs && runs_started >= timetable.runs_max.into() {
-            return Some(first_unreached);
+        let first_never_due = ledger.next;
+        if has_reached_max_runs(timetable, state) {
+            return Some(first_never_due);
         }
 
-        let end_by_date = self.first_period_after_end_date(timetable, ledger);
-        Some(end_by_date.max(first_unreached))
+        // A period that has come due needs a run, even if it lies after the end date.
+        let first_after_end_date = self.first_period_after_end_date(timetable, ledger);
+        Some(first_after_end_date.max(first_never_due))
     }
 
     /// Returns the first period beyond the date on which the schedule has ended. The schedule ends at `end_at`, or
@@ -306,22 +309,24 @@ impl<'t> Dates<'t> {
         passed.filter(|index| self.needs_first_run(ledger, *index))
     }
 
-    /// Computes the periods that become due with the due time `due_ms`, and which of them get a run or are missed.
+    /// Computes the periods that come due at `due_ms`, and which of them get a run or are missed.
     ///
     /// At most `runs_max` get a run. For example, if five have come due during an outage and `runs_max` is 3, the
-    /// oldest two are missed. Workdays that were added to the calendar too late are always missed, even without a due
-    /// time.
+    /// oldest two are missed.
     pub(super) fn due_periods(&self, ledger: &PeriodLedger, due_ms: Option<u64>, runs_max: usize) -> DuePeriods {
+        // If a past day off has been changed to a workday, the schedule will not go back to it, so it is missed. That
+        // is all there is to report without a due time.
         let mut due_periods = DuePeriods {
             missed: self.workdays_added_too_late(ledger).collect(),
             ..DuePeriods::default()
         };
         let Some(due_ms) = due_ms else { return due_periods };
 
-        let last_due = self.period_at(due_ms);
-        let mut left_to_miss = self.count_periods_to_miss(ledger, last_due, runs_max);
+        let newest_index = self.period_at(due_ms);
+        let mut left_to_miss = self.count_periods_to_miss(ledger, newest_index, runs_max);
 
-        for entry in self.consecutive_entries(ledger, last_due, due_ms) {
+        for entry in self.newly_due_oldest_first(ledger, newest_index, due_ms) {
+            // Move the ledger past this period, whether or not it gets a run.
             let index = entry.run.index;
             due_periods.new_position = Some(LedgerPosition {
                 next: index + 1,
@@ -344,21 +349,26 @@ impl<'t> Dates<'t> {
         due_periods
     }
 
-    /// Of the newly due periods up to `last_due`, counts those that cannot get a run, because they exceed `runs_max` or
-    /// the ledger's limit on unfinished periods.
-    fn count_periods_to_miss(&self, ledger: &PeriodLedger, last_due: u32, runs_max: usize) -> usize {
-        let newly_due = ledger.next..=last_due;
+    /// Of the newly due periods up to `newest_index`, counts those that cannot get a run, because they exceed
+    /// `runs_max` or the ledger's limit on unfinished periods.
+    fn count_periods_to_miss(&self, ledger: &PeriodLedger, newest_index: u32, runs_max: usize) -> usize {
+        let newly_due = ledger.next..=newest_index;
         let runs_needed = newly_due.filter(|index| self.needs_first_run(ledger, *index)).count();
 
         let free_entries = PERIODS_UNFINISHED_MAX.saturating_sub(ledger.entries.len());
         runs_needed.saturating_sub(runs_max.min(free_entries))
     }
 
-    /// Builds an entry for each newly due period up to `last_due`, oldest first, skipping days off.
+    /// Builds an entry for each newly due period up to `newest_index`, oldest first, skipping days off.
     ///
     /// Each period starts exactly where the previous one ended, even if the task's time zone has changed since.
-    fn consecutive_entries(&self, ledger: &PeriodLedger, last_due: u32, due_ms: u64) -> impl Iterator<Item = Entry> {
-        let newly_due = (ledger.next..=last_due).filter(move |index| self.has_or_needs_run(ledger, *index));
+    fn newly_due_oldest_first(
+        &self,
+        ledger: &PeriodLedger,
+        newest_index: u32,
+        due_ms: u64,
+    ) -> impl Iterator<Item = Entry> {
+        let newly_due = (ledger.next..=newest_index).filter(move |index| self.has_or_needs_run(ledger, *index));
         let mut previous_end_ms = ledger.end_ms;
 
         newly_due.map(move |index| {
@@ -373,26 +383,36 @@ impl<'t> Dates<'t> {
     }
 }
 
-/// Returns the ledger entry of the period that the run `fire` processes. `None` for a task without `period`.
-///
-/// The entry is computed if no complete one is stored, as for a test call, a preview or an imported period.
-pub(crate) fn period_of_run(task: &Task, state: &TaskState, fire: FireKey) -> Option<Entry> {
-    let known_index = fire.trigger.period().map(|period| period.index);
-    if let Some(index) = known_index
-        && let Some(ledger) = &state.ledger
-        && let Some(stored) = ledger.entries.at(index)
-        && stored.has_start_and_end()
-    {
-        return Some(stored.clone());
+/// Returns the ledger entry of the period that the run `run_key` processes. `None` for a task without `period`.
+pub(crate) fn period_of_run(task: &Task, state: &TaskState, run_key: FireKey) -> Option<Entry> {
+    match stored_entry_of_run(state, run_key) {
+        Some(stored) if stored.has_start_and_end() => Some(stored.clone()),
+        // A test call or a preview has no stored entry, and an imported entry lacks its start and end times.
+        _ => compute_entry_of_run(task, state, run_key),
     }
+}
 
-    let dates = Dates::of(task)?;
-    let index = known_index.unwrap_or_else(|| dates.period_at(fire.due_ms));
+/// The entry that the task's ledger stores for the period of the run `run_key`, if there is one.
+fn stored_entry_of_run(state: &TaskState, run_key: FireKey) -> Option<&Entry> {
+    let period = run_key.trigger.period()?;
+    state.ledger.as_ref()?.entries.at(period.index)
+}
+
+/// Computes a ledger entry for the period of the run `run_key` from the task's definition.
+fn compute_entry_of_run(task: &Task, state: &TaskState, run_key: FireKey) -> Option<Entry> {
+    // There are no period dates for a task without `period`.
+    let period_dates = Dates::of(task)?;
+
+    // A run that names no period, such as a test call, processes the period of its due time.
+    let index = match run_key.trigger.period() {
+        Some(period) => period.index,
+        None => period_dates.period_at(run_key.due_ms),
+    };
 
     // A task that is only being previewed may have no ledger yet.
-    let empty_ledger = PeriodLedger::new(dates.rule.unit, index);
+    let empty_ledger = PeriodLedger::new(period_dates.rule.unit, index);
     let ledger = state.ledger.as_deref().unwrap_or(&empty_ledger);
-    Some(dates.new_entry(ledger, index, fire.due_ms))
+    Some(period_dates.new_entry(ledger, index, run_key.due_ms))
 }
 
 /// The business day that lies `count` business days before `date`, using the calendar as it was at `calendar_ms`. For a
@@ -405,6 +425,13 @@ fn business_days_back(calendar: &Calendar, calendar_ms: u64, date: Day, count: u
     } else {
         version.shifted(date, -i64::from(count))
     }
+}
+
+/// Whether the task has started as many scheduled runs as its `max_runs` allows.
+fn has_reached_max_runs(timetable: &Timetable, state: &TaskState) -> bool {
+    let has_max_runs = timetable.runs_max != 0;
+    let runs_started = state.begun;
+    has_max_runs && runs_started >= u64::from(timetable.runs_max)
 }
 
 /// Whether the schedule would have no further due time even if its end were lifted. False if a short search cannot

@@ -1,6 +1,8 @@
 //! Adapts a period ledger (a task's record of which periods are done) to a new task definition or an import, and
 //! upgrades ledgers written by release 0.3.0.
 
+use std::ops::Range;
+
 use crate::apply::fire::finish_if_done;
 use crate::apply::{Batch, Tally, View};
 use crate::auxiliary::{AuxRow, LedgersKept};
@@ -16,34 +18,16 @@ use xcron_types::limits::LEDGER_KEPT_MS;
 
 impl<V: View> Batch<'_, V> {
     /// Converts the task's period ledger from the format of release 0.3.0, once every replica can read the new format.
-    ///
-    /// The new format adds metadata, and keeps the ledger of a deleted task in the separate field `retired_ledger`.
     pub(crate) fn upgrade_ledger_format(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let state = self.load_state(key)?;
         let ledger = state.as_deref().and_then(TaskState::any_ledger);
-        if ledger.is_none_or(PeriodLedger::is_upgraded) || !self.replicas_are_newer_than_0_3()? {
-            return Ok(());
-        }
+        let has_old_format = ledger.is_some_and(|ledger| !ledger.is_upgraded());
 
-        let task = self.definition(key)?;
-        let Some(state) = self.state_mut(key) else {
-            return Ok(());
-        };
-        let Some(mut ledger) = state.ledger.take() else {
-            return Ok(());
-        };
-
-        let metadata = ledger.metadata.get_or_insert_default();
-        if let Some(task) = &task {
-            fill_upgraded_metadata(metadata, task, state);
-        }
-
-        if state.life == Life::Deleted {
-            state.retired_ledger = Some(ledger);
-        } else {
-            // The new format derives the task's list of failures from the ledger.
-            state.failed = ledger.failures();
-            state.ledger = Some(ledger);
+        if has_old_format && self.replicas_are_newer_than_0_3()? {
+            let task = self.definition(key)?;
+            if let Some(state) = self.state_mut(key) {
+                convert_old_ledger(state, task.as_ref());
+            }
         }
         Ok(())
     }
@@ -57,7 +41,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Makes the task's ledger (its record of which periods are done) match the definition that was just written. A
-    /// task with `period` gets a ledger in use. A task without `period` keeps any ledger that it had, but out of use.
+    /// task with `period` gets an active ledger. A task without `period` keeps any ledger that it had, but inactive.
     pub(crate) fn define_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let Some(mut task) = self.definition(key)? else {
             return Ok(());
@@ -69,11 +53,13 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = &mut loaded.state else { return Ok(()) };
         let at_ms = latest_write_ms(&task, state);
 
-        let unusable_ledger = if task.definition.period.is_some() {
+        // Either branch returns the previous ledger if it cannot be kept, as when daily periods become monthly.
+        let discarded_ledger = if let Some(rule) = &mut task.definition.period {
+            let initial_ledger = take_initial_ledger(rule, restore_epoch);
             activate_ledger(
                 state,
-                &mut task.definition,
-                restore_epoch,
+                &task.definition,
+                initial_ledger,
                 replicas_can_store_metadata,
                 at_ms,
             )
@@ -81,7 +67,8 @@ impl<V: View> Batch<'_, V> {
             deactivate_ledger(state, at_ms, metrics)
         };
 
-        if let Some(ledger) = unusable_ledger {
+        // A ledger has rows outside the task's state, which must be deleted with it.
+        if let Some(ledger) = discarded_ledger {
             self.drop_ledger(key, &ledger)?;
         }
         Ok(())
@@ -94,23 +81,25 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Stores an imported period ledger under `id`. Returns false, and stores nothing, if the id already has a ledger
-    /// that has recorded periods or has another unit.
+    /// that the import must not replace.
     pub(crate) fn import_ledger(
         &mut self,
         id: &TaskId,
         mut imported: Box<PeriodLedger>,
         at_ms: u64,
     ) -> Result<bool, V::Error> {
-        // This ledger did not come from a backup, so exempt it from the checks that follow the latest restore.
-        imported.handled_restore_epoch = self.latest_restore_epoch()?;
+        exempt_from_restore_check(&mut imported, self.latest_restore_epoch()?);
 
-        // A ledger is stored in a task's state, so an id without a task gets the state of a deleted one.
-        let (loaded, _) = self.load_task(id.key())?;
-        let state = loaded.state.get_or_insert_with(|| tombstone(id));
+        // Edit the batch's working copy of the task, which the batch writes to the store when it ends.
+        let (working_copy, _) = self.load_task(id.key())?;
+        // A ledger lives in a task's state, so an id without a task gets the state of a deleted one.
+        let state = working_copy.state.get_or_insert_with(|| tombstone(id));
 
-        match state.ledger.as_mut().or(state.retired_ledger.as_mut()) {
+        // The id may have an active ledger, or a retired one from a task that was deleted or has lost its `period`.
+        let existing = state.ledger.as_mut().or(state.retired_ledger.as_mut());
+        match existing {
             // The leader checks this too, but the ledger can change before the import is applied.
-            Some(existing) if !existing.is_unused() || existing.unit != imported.unit => return Ok(false),
+            Some(existing) if !can_be_replaced(existing, &imported) => return Ok(false),
             Some(existing) => import_into_unused_ledger(existing, *imported, at_ms),
             None => store_as_retired(state, imported, at_ms),
         }
@@ -118,6 +107,49 @@ impl<V: View> Batch<'_, V> {
         state.renew_ledger_retention_if_deleted(at_ms);
         Ok(true)
     }
+}
+
+/// Converts the task's ledger from the format of release 0.3.0. `task` is `None` for a deleted task.
+///
+/// The new format adds metadata, and keeps the ledger of a deleted task in the separate field `retired_ledger`.
+fn convert_old_ledger(state: &mut TaskState, task: Option<&Task>) {
+    // The old format uses `state.ledger` even for a deleted task.
+    let Some(mut ledger) = state.ledger.take() else { return };
+
+    // Having metadata is what marks a ledger as converted.
+    let metadata = ledger.metadata.get_or_insert_default();
+    if let Some(task) = task {
+        fill_upgraded_metadata(metadata, task, state);
+    }
+
+    if state.life == Life::Deleted {
+        state.retired_ledger = Some(ledger);
+    } else {
+        // The new format derives the task's list of failures from the ledger.
+        state.failed = ledger.failures();
+        state.ledger = Some(ledger);
+    }
+}
+
+/// Whether an import may replace the `existing` ledger: it has recorded no period yet, and has the same unit, such as
+/// days.
+fn can_be_replaced(existing: &PeriodLedger, imported: &PeriodLedger) -> bool {
+    existing.is_unused() && existing.unit == imported.unit
+}
+
+/// Keeps a new ledger from being treated as restored from a backup, which would stop its unfinished periods.
+///
+/// `restore_epoch` identifies the latest restore. The leader stops the periods of each ledger that has a lower number.
+fn exempt_from_restore_check(ledger: &mut PeriodLedger, restore_epoch: u32) {
+    ledger.handled_restore_epoch = restore_epoch;
+}
+
+/// Takes out of `rule` the ledger that a task starts with if it has none yet. That is an empty ledger, or one that the
+/// client has imported.
+fn take_initial_ledger(rule: &mut PeriodRule, restore_epoch: u32) -> Option<Box<PeriodLedger>> {
+    let mut ledger = rule.initial.ledger.take()?;
+    exempt_from_restore_check(&mut ledger, restore_epoch);
+    Some(ledger)
 }
 
 /// Returns the task's calendar name and time zone, for [`LedgerMetadata::calendar`]. `None` unless the
@@ -132,81 +164,99 @@ fn calendar_of(definition: &Definition) -> Option<(String, String)> {
     Some((calendar.name.clone(), timezone.to_owned()))
 }
 
-/// Puts a ledger (the record of which periods are done) into use for a task with `period`.
+/// Gives a task with `period` an active ledger (its record of which periods are done). The task continues its previous
+/// ledger if it can, and otherwise starts with `initial_ledger`.
 ///
-/// The task continues its previous ledger if it can. Otherwise it takes the initial ledger out of `definition`, which
-/// is empty or the client's import. Returns the previous ledger if that has another unit, and so must be discarded.
+/// Returns the previous ledger if that must be discarded.
 fn activate_ledger(
     state: &mut TaskState,
-    definition: &mut Definition,
-    restore_epoch: u32,
+    definition: &Definition,
+    initial_ledger: Option<Box<PeriodLedger>>,
     replicas_can_store_metadata: bool,
     at_ms: u64,
 ) -> Option<Box<PeriodLedger>> {
-    let rule = definition.period.as_mut()?;
+    let rule = definition.period.as_deref()?;
     let activation = Activation {
-        was_in_use: state.ledger.is_some(),
-        was_retired: state.retired_ledger.is_some(),
+        had_active_ledger: state.ledger.is_some(),
+        had_retired_ledger: state.retired_ledger.is_some(),
+        replicas_can_store_metadata,
         at_ms,
     };
 
-    let mut ledger = state.ledger.take().or(state.retired_ledger.take());
-    let discarded = ledger.take_if(|previous| previous.unit != rule.unit);
+    // A ledger of days, for example, is of no use to a task whose periods are now months.
+    let (reusable, discarded) = match take_active_or_retired_ledger(state) {
+        Some(previous) if previous.unit == rule.unit => (Some(previous), None),
+        unusable => (None, unusable),
+    };
 
-    if let Some(mut initial) = rule.initial.ledger.take() {
-        // This ledger did not come from a backup, so exempt it from the checks that follow the latest restore.
-        initial.handled_restore_epoch = restore_epoch;
-        install_unless_periods_are_recorded(&mut ledger, initial);
-    }
-
-    if let Some(mut ledger) = ledger {
+    if let Some(mut ledger) = choose_ledger(reusable, initial_ledger) {
         ledger.in_order = rule.in_order;
         reset_parent_waits(&mut ledger, rule);
-        if replicas_can_store_metadata || ledger.is_upgraded() {
-            record_activation(&mut ledger, state, definition, &activation);
-        }
+        update_metadata(&mut ledger, state, definition, &activation);
         state.ledger = Some(ledger);
     }
 
     discarded
 }
 
+fn take_active_or_retired_ledger(state: &mut TaskState) -> Option<Box<PeriodLedger>> {
+    state.ledger.take().or(state.retired_ledger.take())
+}
+
 /// Describes a write of a definition with `period`: what ledger the task had before it, and when it happened.
 struct Activation {
-    was_in_use: bool,
+    had_active_ledger: bool,
     /// Whether the task had a ledger out of use, because it was deleted or had no `period`.
-    was_retired: bool,
+    had_retired_ledger: bool,
+    /// False while a replica may still run release 0.3.0.
+    replicas_can_store_metadata: bool,
     at_ms: u64,
 }
 
-/// Records in the ledger's metadata what the leader must follow up on after a write of a definition with `period`.
-/// Creates the metadata if the ledger has none.
-fn record_activation(ledger: &mut PeriodLedger, state: &TaskState, definition: &Definition, activation: &Activation) {
+/// Updates the ledger's metadata after a definition with `period` was written. The metadata tells the leader what it
+/// must follow up on.
+fn update_metadata(ledger: &mut PeriodLedger, state: &TaskState, definition: &Definition, activation: &Activation) {
+    // Adding metadata converts a ledger to a format that release 0.3.0 cannot read.
+    if ledger.metadata.is_none() && !activation.replicas_can_store_metadata {
+        return;
+    }
+
     let metadata = ledger.metadata.get_or_insert_default();
     metadata.calendar = calendar_of(definition);
 
-    // When the schedule ends, the leader reports the periods left without a run and clears this field. Do not ask for
-    // that report twice.
-    let was_end_reported =
-        activation.was_in_use && state.is_schedule_over() && metadata.unhandled_schedule_end.is_none();
-    if !was_end_reported {
+    // The leader must handle the end of the schedule once, by reporting the periods that it leaves without a run.
+    let is_end_already_handled = activation.had_active_ledger && has_handled_schedule_end(metadata, state);
+    if !is_end_already_handled {
         metadata.unhandled_schedule_end = Some(end_of(&definition.bounds));
     }
 
-    if !activation.was_in_use {
-        // A task that continues a retired ledger skips from where that stopped to its own `period.first`.
-        let requested_first = definition.period.as_ref().and_then(|rule| rule.first);
-        let skip_nothing = ledger.next..0;
-        metadata.skipped_periods = match requested_first {
-            Some(first) if activation.was_retired => ledger.next..first,
-            _ => skip_nothing,
-        };
+    let is_newly_active = !activation.had_active_ledger;
+    if is_newly_active {
+        metadata.skipped_periods = periods_to_skip(ledger.next, definition, activation);
         metadata.activated_or_retired_revision = state.revision;
     }
 
-    // Ask the leader to work out which periods may have run while this ledger was not recording them.
-    if activation.was_retired || ledger.is_imported {
+    // Periods may have run unrecorded while the ledger was out of use or being imported. Ask the leader to find them.
+    if activation.had_retired_ledger || ledger.is_imported {
         metadata.review_requested_ms = Some(activation.at_ms);
+    }
+}
+
+/// Whether the task's schedule has ended, and the leader has reported the periods that this left without a run.
+fn has_handled_schedule_end(metadata: &LedgerMetadata, state: &TaskState) -> bool {
+    state.is_schedule_over() && metadata.unhandled_schedule_end.is_none()
+}
+
+/// The periods that a task skips when it takes an earlier ledger back into use. `next_index` is where that stopped.
+///
+/// For example, if the ledger stopped before 3 March and the definition sets `period.first` to 10 March, the task skips
+/// 3 to 9 March.
+fn periods_to_skip(next_index: u32, definition: &Definition, activation: &Activation) -> Range<u32> {
+    let requested_first = definition.period.as_ref().and_then(|rule| rule.first);
+    match requested_first {
+        Some(first) if activation.had_retired_ledger => next_index..first,
+        // An empty range. Its bounds are stored, so they must be the same in every release.
+        _ => next_index..0,
     }
 }
 
@@ -254,14 +304,20 @@ fn store_as_retired(state: &mut TaskState, mut imported: Box<PeriodLedger>, at_m
     state.retired_ledger = Some(imported);
 }
 
-/// Makes `initial` the task's ledger, unless the `current` one has recorded any period. A ledger in the format of
-/// release 0.3.0 always stays, because it must behave as in that release.
-fn install_unless_periods_are_recorded(current: &mut Option<Box<PeriodLedger>>, initial: Box<PeriodLedger>) {
-    match current {
-        Some(old) if old.is_upgraded() && old.is_unused() => replace_periods(old, *initial),
-        Some(_) => {}
-        None => *current = Some(initial),
+/// Chooses the ledger that a task continues with: its `previous` one if it has one, and otherwise `initial`.
+///
+/// A previous ledger that has recorded nothing yet takes over the periods of `initial`, which may be an import.
+fn choose_ledger(previous: Option<Box<PeriodLedger>>, initial: Option<Box<PeriodLedger>>) -> Option<Box<PeriodLedger>> {
+    let Some(mut ledger) = previous else { return initial };
+
+    // A ledger that is not upgraded must behave as in release 0.3.0, which never takes over periods.
+    if let Some(initial) = initial
+        && ledger.is_upgraded()
+        && ledger.is_unused()
+    {
+        replace_periods(&mut ledger, *initial);
     }
+    Some(ledger)
 }
 
 /// Makes the waiting periods check their parent tasks again, because `needs` may have changed.
@@ -291,32 +347,33 @@ fn end_of(bounds: &Bounds) -> (u64, u32) {
     (bounds.end_ms.unwrap_or(0), bounds.runs_max)
 }
 
-/// Replaces the periods of `ledger`, which must have recorded none yet, with those of `source`. Whatever describes the
-/// task rather than its periods stays as it is.
-fn replace_periods(ledger: &mut PeriodLedger, source: PeriodLedger) {
-    // Take everything from `source`, and then put back the fields that must stay.
-    let old = std::mem::replace(ledger, source);
-    let source_metadata = ledger.metadata.take();
-    ledger.metadata = Some(with_period_history(old.metadata.unwrap_or_default(), source_metadata));
-    ledger.in_order = old.in_order;
-    ledger.id_reserved_until_ms = old.id_reserved_until_ms;
+/// Overwrites `ledger`, which must have recorded no period yet, with `replacement`. The fields that describe the task
+/// rather than its periods keep their values.
+fn replace_periods(ledger: &mut PeriodLedger, mut replacement: PeriodLedger) {
+    replacement.in_order = ledger.in_order;
+    replacement.id_reserved_until_ms = ledger.id_reserved_until_ms;
 
-    // A new version makes operations that were decided on the old ledger fail.
-    ledger.version = old.version.wrapping_add(1);
+    // Metadata describes the task too, except for its facts about past periods.
+    let mut metadata = ledger.metadata.take().unwrap_or_default();
+    if let Some(replacement_metadata) = replacement.metadata.take() {
+        add_period_history(&mut metadata, replacement_metadata);
+    }
+    replacement.metadata = Some(metadata);
 
     // If the leader has yet to check the ledger after a restore or an import, that check is still needed.
-    ledger.handled_restore_epoch = old.handled_restore_epoch;
-    ledger.is_imported |= old.is_imported;
+    replacement.handled_restore_epoch = ledger.handled_restore_epoch;
+    replacement.is_imported |= ledger.is_imported;
+
+    // Raise the version, so that operations which the leader based on the old ledger are rejected.
+    replacement.version = ledger.version.wrapping_add(1);
+    *ledger = replacement;
 }
 
-/// Returns `metadata` with the facts about past periods that `source` has: the dates that were holidays, and the runs
-/// that no ledger recorded.
-fn with_period_history(mut metadata: LedgerMetadata, source: Option<LedgerMetadata>) -> LedgerMetadata {
-    if let Some(source) = source {
-        metadata.former_holidays = source.former_holidays;
-        for range_ms in source.runs_without_period_ms {
-            metadata.add_runs_without_period(range_ms);
-        }
+/// Gives `metadata` the facts about past periods that `source` has: the dates that were holidays, and the runs that no
+/// ledger recorded.
+fn add_period_history(metadata: &mut LedgerMetadata, source: LedgerMetadata) {
+    metadata.former_holidays = source.former_holidays;
+    for range_ms in source.runs_without_period_ms {
+        metadata.add_runs_without_period(range_ms);
     }
-    metadata
 }
