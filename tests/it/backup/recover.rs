@@ -126,6 +126,10 @@ async fn recover_names_what_its_node_lacks_and_its_advice_brings_it_back() {
     for number in (0..TASKS).step_by(2) {
         sink.wait_for(&format!("t{number}"), 1).await;
     }
+    // A fencing receiver would refuse a generation that had started again at 1.
+    for arrival in sink.arrivals() {
+        assert!(arrival.generation > 1_000, "{arrival:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
