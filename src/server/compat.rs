@@ -11,7 +11,7 @@ use crate::compat::envelope::{Data, Success};
 use crate::compat::request::{CreateBody, CreateRequest, in_seconds};
 use crate::compat::schema::{CreateTask, TaskIdBody};
 use crate::http::call::{random_id, show, write};
-use crate::http::error::Words;
+use crate::http::error::ErrorWording;
 use crate::http::{ApiError, Context, Incoming, Input, JsonBytes, Operation, Output, QueryFirst, Routes, Signature};
 use crate::openapi::ignored;
 use xcron_core::intent::{Condition, Intent};
@@ -49,7 +49,7 @@ static QUERY: Operation = Operation {
 };
 
 /// The names that errors use under `/xcron/`.
-const WORDS: Words = Words {
+const WORDS: ErrorWording = ErrorWording {
     done: "",
     id: "task_id",
     instant: "format",
@@ -100,7 +100,7 @@ async fn create(
             Some(id) => format!("Its task_id is {id}, so it is safe to retry the request"),
             None => "Set your own task_id to make the request safe to retry".to_owned(),
         };
-        let words = Words {
+        let words = ErrorWording {
             done: "stored",
             if_unknown,
             ..WORDS
@@ -108,7 +108,7 @@ async fn create(
         let id = id.map_or_else(|| random_id(&api, &namespace), |id| id.within(&namespace));
         match write(
             &api,
-            context.limit,
+            context.timeout,
             None,
             id.clone(),
             Intent::Create(definition),
@@ -138,12 +138,12 @@ async fn delete(
     json: JsonBytes<TaskIdBody>,
 ) -> Result<Success, ApiError> {
     let id = request::id(&json.bytes)?.within(&namespace);
-    let words = Words {
+    let words = ErrorWording {
         done: "deleted",
         if_unknown: "It is safe to retry the request".to_owned(),
         ..WORDS
     };
-    let written = write(&api, context.limit, None, id, Intent::Delete(Condition::None), &words).await?;
+    let written = write(&api, context.timeout, None, id, Intent::Delete(Condition::None), &words).await?;
     Ok(Success::new(written.fired.map(Data::deleted), context.id))
 }
 
@@ -156,7 +156,7 @@ async fn get(
     QueriedId(id): QueriedId,
 ) -> Result<Success, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
-    let view = show(&api, context.limit, id.within(&namespace), consistency, "task_id").await?;
+    let view = show(&api, context.timeout, id.within(&namespace), consistency, "task_id").await?;
     Ok(Success::new(Some(Data::task(&view, visibility)?), context.id))
 }
 

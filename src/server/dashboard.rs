@@ -155,7 +155,7 @@ impl Host for Visitor {
     fn reserve(&self, page: Response) -> BoxFuture<'_, Result<Response, String>> {
         let bodies = &self.context.bodies;
         Box::pin(async move {
-            let page = bodies.answers().keep_if_fits(bodies.tenant, page).await;
+            let page = bodies.response_memory().keep_if_fits(bodies.tenant, page).await;
             page.map_err(|error| error.message)
         })
     }

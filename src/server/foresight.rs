@@ -14,7 +14,7 @@ use xcron_core::target::Target;
 use xcron_core::task::{Life, Task};
 use xcron_outbound::deliver::Deliver;
 use xcron_runtime::metrics::Gauge;
-use xcron_storage::store::StoreError;
+use xcron_storage::store::{Due, StoreError};
 use xcron_types::id::{GroupId, TaskId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::language::Language;
@@ -47,7 +47,8 @@ pub struct Foresight {
 /// The positions at which the scan for blocked callback hosts continues in one Raft group.
 #[derive(Default)]
 struct ScanCursor {
-    due: Option<(u64, TaskKey)>,
+    /// `None` starts the scan over.
+    due: Option<DuePosition>,
     recurring: Vec<u8>,
 }
 
@@ -194,36 +195,45 @@ impl Foresight {
         blocked.iter().map(|(target, (id, _))| (*target, id.key())).collect()
     }
 
-    /// Checks whether the settings block `target`, the callback target of the task `key`, and updates the list of
-    /// blocked targets. Returns `true` if the target is blocked and the task is still pending.
-    async fn check_and_record(&self, groups: &Groups, target: Target, key: TaskKey) -> bool {
-        let blocked_task = self.read_if_blocked(groups, key).await;
-
-        // Remove the old entry in any case. It is added again below if the target is still blocked.
-        let mut blocked = self.blocked.lock();
-        let is_new = blocked.remove(&target).is_none();
-        let Some((id, host)) = blocked_task else { return false };
-
-        let blocked_in_namespace = blocked
-            .values()
-            .filter(|(other, _)| other.namespace() == id.namespace())
-            .count();
-        let has_room = blocked_in_namespace < BLOCKED_PER_NAMESPACE_MAX && blocked.len() < BLOCKED_MAX;
-        if has_room {
-            if is_new {
-                tracing::warn!(
-                    task = id.as_str(),
-                    host,
-                    "this task's target is blocked: see fire.allow_targets"
-                );
-            }
-            blocked.insert(target, (id, host));
-        }
+    /// Checks whether the settings block `target` (a scheme, host and port), and updates the list of blocked targets.
+    ///
+    /// The check uses the callback URL of one task with that target, `sample_task`. Returns `true` if that URL is
+    /// blocked, and `false` if it is allowed or the task is no longer pending.
+    async fn check_and_record(&self, groups: &Groups, target: Target, sample_task: TaskKey) -> bool {
+        let Some((task_id, host)) = self.blocked_host_of_pending_task(groups, sample_task).await else {
+            self.blocked.lock().remove(&target);
+            return false;
+        };
+        self.list_as_blocked(target, task_id, host);
         true
     }
 
+    /// Puts `target` on the list of blocked targets, unless the list is full. Logs a warning if it is new there.
+    fn list_as_blocked(&self, target: Target, task_id: TaskId, host: String) {
+        let mut blocked = self.blocked.lock();
+        // Take out the target's old entry, so that it does not count against the limits.
+        let old_entry = blocked.remove(&target);
+
+        let blocked_in_namespace = blocked
+            .values()
+            .filter(|(other_task, _host)| other_task.namespace() == task_id.namespace())
+            .count();
+        if blocked_in_namespace >= BLOCKED_PER_NAMESPACE_MAX || blocked.len() >= BLOCKED_MAX {
+            return;
+        }
+
+        if old_entry.is_none() {
+            tracing::warn!(
+                task = task_id.as_str(),
+                host,
+                "this task's target is blocked: see fire.allow_targets"
+            );
+        }
+        blocked.insert(target, (task_id, host));
+    }
+
     /// Returns the task's id and its callback's host, if the task is pending and that host is blocked.
-    async fn read_if_blocked(&self, groups: &Groups, key: TaskKey) -> Option<(TaskId, String)> {
+    async fn blocked_host_of_pending_task(&self, groups: &Groups, key: TaskKey) -> Option<(TaskId, String)> {
         let store = groups.get(groups.group_of(key))?.store().clone();
         if store.state(key).ok()??.life != Life::Pending {
             return None;
@@ -245,34 +255,54 @@ fn next_targets(group: &Group, cursor: &mut ScanCursor) -> Result<Vec<(Target, T
     Ok(targets)
 }
 
-/// Reads the next page of the group's index of due times, and adds the tasks that have a run there to `targets`.
-/// Advances `cursor.due`, which becomes `None` at the end of the index, so that the next call starts over.
+/// Reads the next page of the group's index of due times, and advances `cursor`. Adds each task that has a run on that
+/// page to `targets`.
 fn scan_by_due_time(
     group: &Group,
     cursor: &mut ScanCursor,
     targets: &mut Vec<(Target, TaskKey)>,
 ) -> Result<(), StoreError> {
-    let store = group.store();
+    let page = read_due_page(group, cursor.due)?;
+    cursor.due = page.next;
 
-    // No due time is earlier than the store's low-water mark.
-    let lowest_key = TaskKey([0; 16]);
-    let index_start = (store.low_water_ms(), lowest_key);
-    let from = cursor.due.unwrap_or(index_start).max(index_start);
-    let dues = store.dues_bounded(from, u64::MAX, DUE_ROWS)?;
-
-    cursor.due = match dues.found.get(DUE_ROWS - 1) {
-        // The page is full. Continue at its last row, which is harmless to read twice.
-        Some((at_ms, key, _)) => Some((*at_ms, *key)),
-        // The read has reached either its work limit, or the end of the index.
-        None => dues.stopped_at,
-    };
-
-    for (_, key, entry) in dues.found {
-        if entry.kind == TimerKind::Fire {
-            targets.push((entry.target, key));
+    for (_due_ms, task_key, timer) in page.rows {
+        // The index also has timers for other purposes, such as retries and expiry.
+        let starts_run = timer.kind == TimerKind::Fire;
+        if starts_run {
+            targets.push((timer.target, task_key));
         }
     }
     Ok(())
+}
+
+/// A place in the index of due times, which is sorted by due time in milliseconds and then by task.
+type DuePosition = (u64, TaskKey);
+
+struct DuePage {
+    rows: Vec<Due>,
+    /// Where the next page starts. `None` at the end of the index.
+    next: Option<DuePosition>,
+}
+
+/// Reads one page of the group's index of due times, starting at `from`, or at the beginning if that is `None`.
+fn read_due_page(group: &Group, from: Option<DuePosition>) -> Result<DuePage, StoreError> {
+    let store = group.store();
+
+    // No due time is earlier than the store's low-water mark.
+    let lowest_task_key = TaskKey([0; 16]);
+    let index_start = (store.low_water_ms(), lowest_task_key);
+    let from = from.unwrap_or(index_start).max(index_start);
+    let end_of_time_ms = u64::MAX;
+    let scan = store.dues_bounded(from, end_of_time_ms, DUE_ROWS)?;
+
+    let last_row_of_full_page = scan.found.get(DUE_ROWS - 1);
+    let next = match last_row_of_full_page {
+        // The next page repeats this row, which is harmless.
+        Some((due_ms, task_key, _timer)) => Some((*due_ms, *task_key)),
+        // The store sets `stopped_at` if it gave up among many deleted rows. Otherwise the index has ended.
+        None => scan.stopped_at,
+    };
+    Ok(DuePage { rows: scan.found, next })
 }
 
 /// Reads the next page of the group's recurring tasks, and adds the pending ones to `targets`. Advances

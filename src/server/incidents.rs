@@ -16,7 +16,7 @@ use crate::v1::health::build_health_report;
 use xcron_cluster::router::{Consistency, Failed, KnownDirectory};
 use xcron_core::directory::Directory;
 use xcron_core::features::alerts::event::excerpt;
-use xcron_core::features::alerts::incidents::{Evidence, IncidentUpdate, Notice, Observations};
+use xcron_core::features::alerts::incidents::{Evidence, IncidentLog, IncidentUpdate, Notice, Observations};
 use xcron_core::features::alerts::rows::MailboxId;
 use xcron_core::features::alerts::rule::Rule;
 use xcron_core::features::alerts::rules::rule_id;
@@ -36,7 +36,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A channel that gets incidents from a rule.
 struct Subscription<'d> {
-    mailbox: MailboxId,
+    /// Identifies the stored queue of the rule's events and messages for the channel.
+    mailbox_id: MailboxId,
     rule_name: &'d str,
     rule: &'d Rule,
 }
@@ -53,15 +54,15 @@ fn subscriptions(directory: &Directory) -> Vec<Subscription<'_>> {
     for (key, rule) in &directory.rules {
         let (namespace, rule_name) = parts_of(key);
         for channel_name in &rule.channels {
-            let mailbox = MailboxId {
+            let mailbox_id = MailboxId {
                 namespace: namespace.to_owned(),
                 channel: channel_name.clone(),
                 rule: rule_id(key, rule),
             };
-            let channel = directory.channels.get(&mailbox.channel_key());
+            let channel = directory.channels.get(&mailbox_id.channel_key());
             if channel.is_some_and(|channel| rule.sends_incidents(channel.kind)) {
                 subscriptions.push(Subscription {
-                    mailbox,
+                    mailbox_id,
                     rule_name,
                     rule,
                 });
@@ -129,7 +130,8 @@ fn has_new_events(api: &ApiState) -> bool {
         return false;
     };
     let subscriptions = subscriptions(&directory);
-    let mut mailboxes = (subscriptions.iter()).filter_map(|subscription| api.alerts.led_mailbox(&subscription.mailbox));
+    let mut mailboxes =
+        (subscriptions.iter()).filter_map(|subscription| api.alerts.led_mailbox(&subscription.mailbox_id));
     mailboxes.any(|(mailbox, _)| mailbox.message.is_none() && !mailbox.pending.is_empty())
 }
 
@@ -141,10 +143,7 @@ pub(crate) async fn review(api: &ApiState) {
     }
 }
 
-/// Compares the stored incidents of each subscription with the health report, and queues the notices that are due.
-///
-/// A subscription is one alert rule and one of its channels. Its mailbox holds the pending events and the outgoing
-/// message, and only the leader of the mailbox's Raft group reviews it.
+/// Reviews each mailbox that this node is responsible for. A mailbox queues one alert rule's events for one channel.
 async fn review_all(api: &ApiState) {
     let Some(directory) = api.directory.known() else {
         return;
@@ -153,42 +152,59 @@ async fn review_all(api: &ApiState) {
         return;
     }
 
-    let mut to_review = Vec::new();
-    let mut event_transfers = Vec::new();
-    for subscription in subscriptions(&directory) {
-        let id = &subscription.mailbox;
-        let Some((mailbox, _)) = api.alerts.led_mailbox(id) else {
+    let mailboxes = mailboxes_ready_for_review(api, &directory);
+
+    // While an operator has put all runs on hold, as after a restore, events stay pending. The review still takes
+    // place, so that problems in the health report are not missed.
+    let are_runs_on_hold = directory.holds_firing();
+    if !are_runs_on_hold {
+        // This comes before the review, so that the health report that it reads is at least as new as the events.
+        submit_pending_events_for_review(api, &mailboxes).await;
+    }
+
+    let review = Review::new(api, &directory);
+    for mailbox in &mailboxes {
+        review.review_mailbox(&mailbox.subscription).await;
+    }
+}
+
+/// A mailbox that this node can review now.
+struct ReadyMailbox<'d> {
+    subscription: Subscription<'d>,
+    has_pending_events: bool,
+}
+
+/// Lists the mailboxes whose Raft group this node leads, and that have room for a new message.
+fn mailboxes_ready_for_review<'d>(api: &ApiState, directory: &'d Directory) -> Vec<ReadyMailbox<'d>> {
+    let mut ready = Vec::new();
+    for subscription in subscriptions(directory) {
+        let Some((mailbox, _incidents)) = api.alerts.led_mailbox(&subscription.mailbox_id) else {
             // This node does not lead the mailbox's Raft group, or cannot read its store.
             continue;
         };
+
         // A mailbox holds one message at a time, so the previous one must be sent first.
-        if mailbox.message.is_some() {
-            continue;
+        if mailbox.message.is_none() {
+            ready.push(ReadyMailbox {
+                subscription,
+                has_pending_events: !mailbox.pending.is_empty(),
+            });
         }
+    }
+    ready
+}
 
-        // While all runs are on hold, as after a restore, events stay pending. The review still takes place, so that
-        // problems in the health report are not missed.
-        let must_transfer_events = !mailbox.pending.is_empty() && !directory.holds_firing();
-        if must_transfer_events {
+/// Moves the pending events of each mailbox to its stored incidents, where the next review finds them.
+async fn submit_pending_events_for_review(api: &ApiState, mailboxes: &[ReadyMailbox<'_>]) {
+    let mut writes = Vec::new();
+    for mailbox in mailboxes {
+        if mailbox.has_pending_events {
+            let id = &mailbox.subscription.mailbox_id;
             let raft_op = SharedOp::TakeEvents(id.clone());
-            event_transfers.push(api.alerts.edit_incidents(&id.namespace, raft_op));
+            writes.push(api.alerts.edit_incidents(&id.namespace, raft_op));
         }
-        to_review.push(subscription);
     }
-
-    // Move the pending events from the mailboxes to their incidents now. The health report is read afterwards, so that
-    // it is at least as new as the events.
-    join_all(event_transfers).await;
-
-    let review = Review {
-        api,
-        directory: &directory,
-        team_findings: OnceCell::new(),
-        operator_findings: OnceCell::new(),
-    };
-    for subscription in &to_review {
-        review.review_mailbox(subscription).await;
-    }
+    join_all(writes).await;
 }
 
 struct Review<'a> {
@@ -200,43 +216,77 @@ struct Review<'a> {
     operator_findings: OnceCell<Vec<HealthFinding>>,
 }
 
-impl Review<'_> {
-    /// Compares the incidents stored in a mailbox (one rule's queue for one channel) with the health report. Stores the
-    /// updated incidents, and queues a notice for the channel if one is due.
+/// The state of the cluster, with only the details that one alert rule may report.
+struct VisibleHealth<'a> {
+    findings: &'a [HealthFinding],
+    /// The id and the address of each node that does not respond.
+    absent_nodes: Vec<(String, String)>,
+}
+
+impl<'a> Review<'a> {
+    fn new(api: &'a ApiState, directory: &'a Directory) -> Self {
+        Self {
+            api,
+            directory,
+            team_findings: OnceCell::new(),
+            operator_findings: OnceCell::new(),
+        }
+    }
+
+    /// Brings the incidents of one mailbox up to date with the cluster's health, and queues a notice if it is time to
+    /// tell the channel. An incident is one cause of trouble, such as a failing task.
     async fn review_mailbox(&self, subscription: &Subscription<'_>) {
-        let Subscription {
-            mailbox: id,
-            rule_name,
-            rule,
-        } = subscription;
+        let Subscription { mailbox_id, rule, .. } = subscription;
         let api = self.api;
-        let includes_cluster_problems = rule.covers_cluster(&id.namespace);
-        let findings = self.findings(includes_cluster_problems).await;
-        let absent_nodes = absent_nodes(api, includes_cluster_problems).await;
-        let Some((mailbox, stored_incidents)) = api.alerts.led_mailbox(id) else {
+
+        let health = self.health_visible_to(subscription).await;
+        let Some((mailbox, old_incidents)) = api.alerts.led_mailbox(mailbox_id) else {
             // This node no longer leads the mailbox's Raft group, or cannot read its store.
             return;
         };
+        let facts = self.collect_facts(subscription, &old_incidents, &health).await;
 
-        // Collect the current facts about each incident: health findings, new events, and the state of its task.
-        let mut evidence = Evidence::new(id, rule_name, rule, self.directory, findings);
-        evidence.absent_nodes = &absent_nodes;
-        let mut observations = stored_incidents.observe(&evidence);
-        self.add_task_states(id, &mut observations).await;
-
-        // Update the incidents from those facts. That yields a notice if the channel is due to hear of them.
-        let mut updated_incidents = stored_incidents.clone();
-        let mut notice = updated_incidents.review(observations, &mailbox, rule.digest_ms, api.clock.wall_ms());
+        // `review` updates the incidents in place, and returns the notice if one is due.
+        let mut new_incidents = old_incidents.clone();
+        let mut notice = new_incidents.review(facts, &mailbox, rule.digest_ms, api.clock.wall_ms());
         if let Some(notice) = &mut notice {
-            self.add_receiver_responses(id, notice).await;
+            self.add_receiver_responses(mailbox_id, notice).await;
         }
 
-        // If the write fails, the next review comes to the same conclusions.
-        if notice.is_some() || updated_incidents != stored_incidents {
-            let update = IncidentUpdate::new(id.clone(), updated_incidents, notice.as_ref());
+        // A failed write needs no handling, because the next review comes to the same conclusions.
+        if notice.is_some() || new_incidents != old_incidents {
+            let update = IncidentUpdate::new(mailbox_id.clone(), new_incidents, notice.as_ref());
             let raft_op = SharedOp::UpdateIncidents(Box::new(update));
-            api.alerts.edit_incidents(&id.namespace, raft_op).await;
+            api.alerts.edit_incidents(&mailbox_id.namespace, raft_op).await;
         }
+    }
+
+    /// Reads the cluster's health. Only a rule that covers the whole cluster gets the details about its nodes.
+    async fn health_visible_to(&self, subscription: &Subscription<'_>) -> VisibleHealth<'_> {
+        let covers_cluster = subscription.rule.covers_cluster(&subscription.mailbox_id.namespace);
+        let findings = self.findings(covers_cluster).await;
+        let absent_nodes = absent_nodes(self.api, covers_cluster).await;
+        VisibleHealth { findings, absent_nodes }
+    }
+
+    /// Collects the current facts about each incident, from the cluster's health, new events and the state of its task.
+    async fn collect_facts(
+        &self,
+        subscription: &Subscription<'_>,
+        incidents: &IncidentLog,
+        health: &VisibleHealth<'_>,
+    ) -> Observations {
+        let Subscription {
+            mailbox_id,
+            rule_name,
+            rule,
+        } = subscription;
+        let mut evidence = Evidence::new(mailbox_id, rule_name, rule, self.directory, health.findings);
+        evidence.absent_nodes = &health.absent_nodes;
+
+        let mut facts = incidents.observe(&evidence);
+        self.add_task_states(mailbox_id, &mut facts).await;
+        facts
     }
 
     /// Returns the findings of the health report for all namespaces. The report is costly, so each of its two variants

@@ -132,6 +132,13 @@ pub(crate) enum Unidentified {
 #[derive(Clone, Debug)]
 pub(crate) struct Identified(pub(crate) Result<Caller, Unidentified>);
 
+impl Identified {
+    /// Returns the caller, or `None` if the request has failed authentication.
+    pub(crate) fn caller(&self) -> Option<&Caller> {
+        self.0.as_ref().ok()
+    }
+}
+
 impl fmt::Debug for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Access")

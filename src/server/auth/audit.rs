@@ -16,7 +16,6 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use xcron_core::access::Scope;
 use xcron_types::audit::AuditEntry;
 use xcron_types::id::Namespace;
 use xcron_types::instant::rfc3339_ms;
@@ -140,7 +139,7 @@ impl Audit {
     }
 
     /// The token's name, with the person if it may name one.
-    pub(crate) fn who(&self, token: &Arc<str>, person: Option<&http::HeaderValue>) -> Arc<str> {
+    pub(crate) fn caller_label(&self, token: &Arc<str>, person: Option<&http::HeaderValue>) -> Arc<str> {
         let may_name = self
             .0
             .sign_on
@@ -155,9 +154,9 @@ impl Audit {
         )
     }
 
-    /// Whether writes that need this scope are recorded even if they are not refused.
-    pub(crate) fn logs_all_writes_for(&self, needed: Option<Scope>) -> bool {
-        needed >= Some(Scope::Operate) || self.0.logs_task_writes.load(Ordering::Relaxed)
+    /// Whether every write to a task gets an entry, as the setting `audit_writes` asks.
+    pub(crate) fn logs_all_task_writes(&self) -> bool {
+        self.0.logs_task_writes.load(Ordering::Relaxed)
     }
 
     /// The newest entries as JSON, the latest first.

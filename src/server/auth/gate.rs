@@ -9,7 +9,7 @@ use http::{HeaderValue, Uri};
 use url::form_urlencoded;
 
 use crate::auth::access::party::Party;
-use crate::auth::access::{Identified, Unidentified, admit};
+use crate::auth::access::{Caller, Identified, Unidentified, admit};
 use crate::auth::audit::Audit;
 use crate::auth::audit::Change;
 use crate::auth::audit::PERSON;
@@ -17,6 +17,7 @@ use crate::auth::audit::RequestDetails;
 use crate::auth::audit::recurring::{self, RecurringTrail};
 use crate::auth::audit::trail::{self, Trail};
 use crate::http::context::{Context, Server};
+use crate::http::error::ApiError;
 use crate::http::operation::Operation;
 use crate::http::signature::Endpoint;
 use xcron_core::access::Scope;
@@ -47,100 +48,132 @@ enum AuditPolicy {
 }
 
 impl AuditPolicy {
-    /// Chooses which requests to `operation` get an audit entry.
-    ///
-    /// Operators' actions always get one. Writes to tasks can be very frequent, so by default they get one only if they
-    /// change a recurring task or override a run's outcome. The setting `audit_writes` logs them all.
+    /// Chooses which requests to `operation` get an audit entry, mainly by the token scope that it needs.
     fn of(operation: &Operation, audit: &Audit) -> Self {
-        let scope = operation.scope;
-        let needs_more_than_read_access = scope > Some(Scope::Read);
-        let is_write = operation.method != "GET" && needs_more_than_read_access;
-        // Reads that need `admin` are audited too, because an export contains the headers of callbacks.
-        let is_auditable = is_write || scope == Some(Scope::Admin);
-        let may_override_outcome = OVERRIDING_OPERATIONS.contains(&operation.id);
-        if !is_auditable && !may_override_outcome {
-            return Self::Never;
-        }
-
-        let is_always_logged = is_auditable && audit.logs_all_writes_for(scope);
+        let is_write = operation.method != "GET";
         let writes_many_tasks = matches!(operation.id, "batch" | "bulk");
-        if is_always_logged {
-            Self::Always
-        } else if writes_many_tasks {
-            Self::EachRecurringTask
-        } else if may_override_outcome {
-            Self::IfOverrideOrRecurringTask
-        } else {
-            Self::IfRecurringTask
+
+        match operation.scope {
+            // Even an admin's reads are logged, because an export contains the headers of callbacks.
+            Some(Scope::Admin) => Self::Always,
+            Some(Scope::Operate) if is_write => Self::Always,
+            Some(Scope::Write) if is_write && audit.logs_all_task_writes() => Self::Always,
+
+            // Writes to tasks can be very frequent. By default, they are logged only if they override the recorded
+            // outcome of a run, or change a recurring task.
+            _ if OVERRIDING_OPERATIONS.contains(&operation.id) => Self::IfOverrideOrRecurringTask,
+            Some(Scope::Write) if is_write && writes_many_tasks => Self::EachRecurringTask,
+            Some(Scope::Write) if is_write => Self::IfRecurringTask,
+
+            _ => Self::Never,
         }
     }
 }
 
-/// Runs the handler `next` if the caller may use the endpoint, and writes the request's audit entries.
+/// Runs `handler` if the caller may use the endpoint, and writes the request's audit entries.
 ///
-/// A refusal is always passed to the audit log. For other requests, the operation's [`AuditPolicy`] decides.
-pub(crate) async fn pass<Fut: Future<Output = Response>>(
+/// The steps that write entries are boxed, so that this future stays small for the many requests without an entry.
+pub(crate) async fn authorize_and_audit<Fut: Future<Output = Response>>(
     endpoint: &Endpoint,
     context: &Context,
     mut request: Request,
-    next: impl FnOnce(Request) -> Fut,
+    handler: impl FnOnce(Request) -> Fut,
 ) -> Response {
-    let Server { audit, clock, .. } = &*context.server;
-    let operation = &endpoint.operation;
-
     if let Err(error) = admit(endpoint, &mut request) {
-        let response = error.refusal(operation.path, context.id);
-        let request_details = Box::pin(describe_request(endpoint, context, &mut request)).await;
-        audit.record_refused(
-            &request_details,
-            response.status().as_u16(),
-            error.code.name(),
-            clock.wall_ms(),
-        );
-        return response;
+        return Box::pin(refuse_and_log(endpoint, context, &mut request, error)).await;
     }
 
-    // The futures below are boxed, so that this function's own future stays small for requests without an entry.
-    let policy = AuditPolicy::of(operation, audit);
+    let policy = AuditPolicy::of(&endpoint.operation, &context.server.audit);
     match policy {
-        AuditPolicy::Never => next(request).await,
-        AuditPolicy::Always => {
-            let result_on_success = result_if_no_action_noted(operation, &request);
-            let trail = Box::pin(start_trail(endpoint, context, &mut request)).await;
-            Box::pin(trail.run_and_log(result_on_success, next(request))).await
-        }
+        AuditPolicy::Never => handler(request).await,
+        AuditPolicy::Always => Box::pin(run_and_log_always(endpoint, context, request, handler)).await,
         AuditPolicy::EachRecurringTask => {
-            // Only the handler knows which of the tasks are recurring, so it writes the entries itself.
-            let trail = Box::pin(start_trail(endpoint, context, &mut request)).await;
-            Box::pin(RecurringTrail::run_handler(trail, next(request))).await
+            Box::pin(run_and_log_each_recurring_task(endpoint, context, request, handler)).await
         }
         AuditPolicy::IfOverrideOrRecurringTask => {
-            let request_details = Box::pin(describe_request(endpoint, context, &mut request)).await;
-            let (response, recurring_task) = Box::pin(recurring::run_and_detect_write(next(request))).await;
-
-            // A handler that overrides a run's outcome, as by resolving a failure, attaches a `Change` to its response.
-            let has_overridden = response.extensions().get::<Change>().is_some();
-            if !has_overridden && recurring_task.is_none() {
-                return response;
-            }
-            Box::pin(record_completed(&context.server, request_details, response)).await
+            Box::pin(run_and_log_if_override_or_recurring(
+                endpoint, context, request, handler,
+            ))
+            .await
         }
         AuditPolicy::IfRecurringTask => {
-            // This is the busiest path and rarely needs an entry, so the request is described only afterwards, from a
-            // cheap copy.
+            // This is the busiest path and rarely needs an entry, so it runs the handler without a box.
             let saved_request = SavedRequest::of(&request);
-            // Pinning the handler here keeps `run_and_detect_write` from holding several copies of it.
-            let (response, recurring_task) = recurring::run_and_detect_write(pin!(next(request))).await;
+            let (response, recurring_task) = recurring::run_and_detect_write(pin!(handler(request))).await;
             let Some(task) = recurring_task else { return response };
-
-            let mut request_details =
-                Box::pin(describe_request(endpoint, context, &mut saved_request.into_request())).await;
-            // A create has no task id in its path, so use the task that the handler has written.
-            request_details.task = Some(task.id().to_owned());
-            request_details.namespace = Namespace::parse(task.namespace()).ok();
-            Box::pin(record_completed(&context.server, request_details, response)).await
+            Box::pin(log_task_write(endpoint, context, saved_request, task, response)).await
         }
     }
+}
+
+/// Returns the response for a caller who may not use the endpoint, and passes the refusal to the audit log.
+async fn refuse_and_log(endpoint: &Endpoint, context: &Context, request: &mut Request, error: ApiError) -> Response {
+    let response = error.refusal(endpoint.operation.path, context.id);
+
+    let request_details = describe_request(endpoint, context, request).await;
+    let Server { audit, clock, .. } = &*context.server;
+    let status = response.status().as_u16();
+    audit.record_refused(&request_details, status, error.code.name(), clock.wall_ms());
+    response
+}
+
+/// Runs `handler`, and writes an audit entry for each action that it notes, or a single entry if it notes none.
+async fn run_and_log_always<Fut: Future<Output = Response>>(
+    endpoint: &Endpoint,
+    context: &Context,
+    mut request: Request,
+    handler: impl FnOnce(Request) -> Fut,
+) -> Response {
+    let default_result = result_if_no_action_noted(&endpoint.operation, &request);
+    let trail = start_trail(endpoint, context, &mut request).await;
+    Box::pin(trail.run_and_log(default_result, handler(request))).await
+}
+
+/// Runs a handler that writes many tasks. Only the handler knows which of them are recurring, so it gets access to the
+/// request's audit trail, and writes the entries itself.
+async fn run_and_log_each_recurring_task<Fut: Future<Output = Response>>(
+    endpoint: &Endpoint,
+    context: &Context,
+    mut request: Request,
+    handler: impl FnOnce(Request) -> Fut,
+) -> Response {
+    let trail = start_trail(endpoint, context, &mut request).await;
+    Box::pin(RecurringTrail::run_handler(trail, handler(request))).await
+}
+
+/// Runs `handler`, and writes an audit entry if it has overridden a run's outcome or written a recurring task.
+async fn run_and_log_if_override_or_recurring<Fut: Future<Output = Response>>(
+    endpoint: &Endpoint,
+    context: &Context,
+    mut request: Request,
+    handler: impl FnOnce(Request) -> Fut,
+) -> Response {
+    let request_details = describe_request(endpoint, context, &mut request).await;
+    let (response, recurring_task) = Box::pin(recurring::run_and_detect_write(handler(request))).await;
+
+    // A handler that overrides a run's outcome, as by resolving a failure, attaches a `Change` to its response.
+    let has_overridden = response.extensions().get::<Change>().is_some();
+    if !has_overridden && recurring_task.is_none() {
+        return response;
+    }
+    record_completed(&context.server, request_details, response).await
+}
+
+/// Writes the audit entry for a finished request that has written `task`. Returns the `response` unchanged.
+async fn log_task_write(
+    endpoint: &Endpoint,
+    context: &Context,
+    saved_request: SavedRequest,
+    task: TaskId,
+    response: Response,
+) -> Response {
+    let mut request = saved_request.into_request();
+    let mut request_details = describe_request(endpoint, context, &mut request).await;
+
+    // The URL of a create has no task id, so use the task that the handler has written.
+    request_details.task = Some(task.id().to_owned());
+    request_details.namespace = Namespace::parse(task.namespace()).ok();
+    record_completed(&context.server, request_details, response).await
 }
 
 /// Creates the [`Trail`] that collects the actions of `request` for the audit log.
@@ -203,41 +236,50 @@ fn parameter(request: &Request, wanted: &str) -> Option<String> {
     pairs.find(|(name, _)| name == wanted).map(|(_, value)| value.into())
 }
 
-/// Collects the fields that all audit entries of a request share, such as caller, path and namespace.
+/// Collects the fields that all audit entries of a request have in common, such as caller, path and namespace.
 async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut Request) -> RequestDetails {
-    let operation = &endpoint.operation;
-    // Everyday work on a namespace's tasks needs at most the scope `write`. Changing its settings needs a higher one.
-    let is_on_tasks = endpoint.signature.has_namespace() && operation.scope <= Some(Scope::Write);
     let named_in_url = names_in_url(endpoint, request).await;
 
-    let anonymous = Identified(Err(Unidentified::NoToken));
-    let identified = request.extensions().get().unwrap_or(&anonymous);
-    let Identified(token_check) = identified;
-    let caller = token_check.as_ref().ok();
+    let identity = identity_of(request);
+    let caller = identity.caller();
     // Several people may use one token, so a sign-on proxy can name the user in a header.
     let person = request.headers().get(PERSON);
-    // The log's space is divided among parties: groups of callers, such as all tokens of one namespace.
-    let party = Party::of(identified, request.uri().query().unwrap_or_default());
-
-    let token_namespace = caller.and_then(|caller| caller.namespace.as_ref());
-    let namespace = match (named_in_url.namespace, token_namespace) {
-        (Some(name), _) => Namespace::parse(&name).ok(),
-        (None, Some(namespace)) => Some(namespace.clone()),
-        (None, None) if is_on_tasks => Some(Namespace::default()),
-        (None, None) => None,
-    };
 
     RequestDetails {
-        who: caller.map(|caller| context.server.audit.who(&caller.name, person)),
-        share: log_partition_name(&party, operation, is_on_tasks).into(),
+        who: caller.map(|caller| context.server.audit.caller_label(&caller.name, person)),
+        share: share_of_audit_log(endpoint, identity, request.uri()).into(),
         from: context.client,
-        method: operation.method,
+        method: endpoint.operation.method,
         path: loggable_path(endpoint, request.uri()),
         request: context.id,
-        namespace,
-        action: action(operation),
+        namespace: affected_namespace(endpoint, named_in_url.namespace.as_deref(), caller),
+        action: action(&endpoint.operation),
         task: named_in_url.task,
     }
+}
+
+/// Returns the result of authenticating the request. A request without such a result counts as one without a token.
+fn identity_of(request: &Request) -> &Identified {
+    static WITHOUT_TOKEN: Identified = Identified(Err(Unidentified::NoToken));
+    request.extensions().get().unwrap_or(&WITHOUT_TOKEN)
+}
+
+/// Returns the namespace that a request acts on: the one in its URL, or else the one that its token is limited to.
+/// Without either, work on tasks is in the default namespace.
+fn affected_namespace(endpoint: &Endpoint, named_in_url: Option<&str>, caller: Option<&Caller>) -> Option<Namespace> {
+    let token_namespace = caller.and_then(|caller| caller.namespace.as_ref());
+    match (named_in_url, token_namespace) {
+        (Some(name), _) => Namespace::parse(name).ok(),
+        (None, Some(namespace)) => Some(namespace.clone()),
+        (None, None) if is_work_on_tasks(endpoint) => Some(Namespace::default()),
+        (None, None) => None,
+    }
+}
+
+/// Whether the endpoint is for everyday work on a namespace's tasks. Changing its settings needs a higher scope.
+fn is_work_on_tasks(endpoint: &Endpoint) -> bool {
+    let needs_higher_scope = matches!(endpoint.operation.scope, Some(Scope::Operate | Scope::Admin));
+    endpoint.signature.has_namespace() && !needs_higher_scope
 }
 
 /// The task and the namespace that a request's URL names.
@@ -266,17 +308,18 @@ async fn names_in_url(endpoint: &Endpoint, request: &mut Request) -> NamesInUrl 
     NamesInUrl { task, namespace }
 }
 
-/// Names the share (per-caller partition) of the audit log that an entry belongs to.
+/// Names the share of the audit log's space that a request's entries use, such as "namespace shop, tasks".
 ///
-/// When the log is full, its largest share loses entries first. Frequent requests get separate shares, so that a flood
-/// of them cannot evict an entry such as a token's creation.
-fn log_partition_name(party: &Party, operation: &Operation, is_on_tasks: bool) -> String {
-    if is_on_tasks {
-        format!("{party}, tasks")
-    } else if operation.id == "backupLog" {
-        format!("{party}, backups")
+/// When the log is full, its largest share loses entries first. Each group of callers has its own share. Its frequent
+/// requests have separate ones, so that a flood of them cannot evict an entry such as a token's creation.
+fn share_of_audit_log(endpoint: &Endpoint, identity: &Identified, uri: &Uri) -> String {
+    let caller_group = Party::of(identity, uri.query().unwrap_or_default());
+    if is_work_on_tasks(endpoint) {
+        format!("{caller_group}, tasks")
+    } else if endpoint.operation.id == "backupLog" {
+        format!("{caller_group}, backups")
     } else {
-        party.to_string()
+        caller_group.to_string()
     }
 }
 

@@ -26,10 +26,14 @@ fn copy_properties_from<T: JsonSchema>(
     schema
 }
 
-/// The names that [`OPTIONS`] lists directly under `prefix`. For example, the prefix `callback.` gives `headers` for
-/// the option `callback.headers`.
-fn option_names_with_path_prefix(prefix: &'static str) -> impl Iterator<Item = &'static str> {
-    let names = OPTIONS.iter().filter_map(move |path| path.strip_prefix(prefix));
+/// The names of the [`OPTIONS`] that are not nested in another field, such as `retry`.
+fn top_level_option_names() -> impl Iterator<Item = &'static str> {
+    OPTIONS.iter().copied().filter(|path| !path.contains('.'))
+}
+
+/// The names of the [`OPTIONS`] directly under `callback`, such as `headers` for `callback.headers`.
+fn callback_option_names() -> impl Iterator<Item = &'static str> {
+    let names = OPTIONS.iter().filter_map(|path| path.strip_prefix("callback."));
     names.filter(|name| !name.contains('.'))
 }
 
@@ -63,11 +67,11 @@ impl JsonSchema for CreateTask {
                 "callback": generator.subschema_for::<CreateTaskCallback>(),
             },
         });
+
         // xcron also accepts optional fields of the `/v1` API here, such as `retry`, so copy their schemas from there.
         // `delivery` is added by name, because it is parsed separately from the other options.
-        let no_prefix = "";
-        let top_level_options = option_names_with_path_prefix(no_prefix).chain(["delivery"]);
-        copy_properties_from::<TaskSpec>(schema, top_level_options, generator)
+        let same_as_in_v1 = top_level_option_names().chain(["delivery"]);
+        copy_properties_from::<TaskSpec>(schema, same_as_in_v1, generator)
     }
 }
 
@@ -89,7 +93,7 @@ impl JsonSchema for CreateTaskCallback {
                 "description": "A JSON object, sent byte for byte. Default: `{}`.",
             }},
         });
-        let same_as_in_v1 = option_names_with_path_prefix("callback.").chain(["url"]);
+        let same_as_in_v1 = callback_option_names().chain(["url"]);
         copy_properties_from::<Callback>(schema, same_as_in_v1, generator)
     }
 }

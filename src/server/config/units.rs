@@ -85,9 +85,11 @@ impl Config {
                 continue;
             };
 
-            // A value at its upper bound is small only because of the setting that bounds it, which gets the warning.
-            let is_at_upper_bound = value == *number.range.end();
-            if value > 0 && value < threshold.minimum && !is_at_upper_bound {
+            // Some settings are capped by another one: `header_timeout_ms` cannot exceed `request_timeout_ms`. If both
+            // are 5, only `request_timeout_ms` needs the warning.
+            let is_capped = value == *number.range.end();
+            let is_suspiciously_small = value > 0 && value < threshold.minimum;
+            if is_suspiciously_small && !is_capped {
                 let Threshold { unit, likely_unit, .. } = threshold;
                 warnings.push(format!(
                     "{key} is only {value} {unit}; if you mean more, add a unit, as in {value}{likely_unit}"

@@ -95,7 +95,7 @@ impl Bodies {
         }
     }
 
-    pub(crate) fn answers(&self) -> ResponseMemory {
+    pub(crate) fn response_memory(&self) -> ResponseMemory {
         self.shared.responses.clone()
     }
 

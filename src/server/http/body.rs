@@ -82,12 +82,12 @@ pub(crate) async fn read_body(
         headers.contains_key(EXPECT),
         context.bodies.begin()
     ));
-    match within(context.limit, whole).await {
+    match within(context.timeout, whole).await {
         Some(whole) => Ok(whole?),
         // The body is over the limit already. A timeout of the rest does not change that.
         None if is_too_large => Err(BodyError::TooLarge(bytes_max).into()),
         None => {
-            let within_ms = context.limit.unwrap_or_default().as_millis();
+            let within_ms = context.timeout.unwrap_or_default().as_millis();
             let message = format!("the request body did not arrive within {within_ms} ms; nothing was done");
             Err(ApiError::new(Code::RequestTimeout, message))
         }

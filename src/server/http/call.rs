@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::ApiState;
 use crate::auth::audit::recurring;
 use crate::auth::audit::trail::AuditedWrite;
-use crate::http::error::{ApiError, Words, read_error};
+use crate::http::error::{ApiError, ErrorWording, read_error};
 use xcron_cluster::router::Consistency;
 use xcron_core::intent::{self, Intent, Written};
 use xcron_core::task::TaskView;
@@ -69,7 +69,7 @@ pub(crate) async fn write(
     key: Option<u128>,
     id: TaskId,
     intent: Intent,
-    words: &Words,
+    words: &ErrorWording,
 ) -> Result<Written, ApiError> {
     if recurring::is_watched() && recurring::is_about_recurring_task(api, limit, &id, &intent).await {
         recurring::note(&id);

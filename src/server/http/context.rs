@@ -31,7 +31,7 @@ pub(crate) struct Context {
     /// It seems to have come through a proxy, trusted or not.
     pub(crate) is_forwarded: bool,
     /// Longest time for each step of the request. `None` without a server, as in tests.
-    pub(crate) limit: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     /// The memory for the bodies of all requests.
     pub(crate) bodies: Bodies,
     pub(crate) server: Arc<Server>,
@@ -68,7 +68,7 @@ impl Context {
             client: None,
             is_secure: false,
             is_forwarded: false,
-            limit: None,
+            timeout: None,
             bodies: Bodies::new(Arc::new(SystemClock::default())),
             server: Arc::new(Server::none()),
         })
@@ -84,7 +84,7 @@ impl Context {
 }
 
 /// Adds the id of a request to its response, and logs the response.
-pub(crate) fn finish(id: Uuid, client: Option<SocketAddr>, response: &mut Response) {
+pub(crate) fn add_request_id_and_log(id: Uuid, client: Option<SocketAddr>, response: &mut Response) {
     tracing::debug!(request = %id, ?client, status = response.status().as_u16(), "responded");
     let id =
         HeaderValue::from_str(id.hyphenated().encode_lower(&mut Uuid::encode_buffer())).expect("digits and hyphens");

@@ -136,7 +136,7 @@ impl From<Invalid> for ApiError {
 
 /// The words that an operation uses in its error messages.
 #[derive(Clone, Debug)]
-pub(crate) struct Words {
+pub(crate) struct ErrorWording {
     /// What the operation does to the task: `stored`, `changed`, `deleted`.
     pub(crate) done: &'static str,
     /// Name of the field with the task's id.
@@ -149,7 +149,7 @@ pub(crate) struct Words {
     pub(crate) if_unknown: String,
 }
 
-impl Words {
+impl ErrorWording {
     /// The error for a write that was rejected, not done, or has an unknown result.
     pub(crate) fn error(&self, failed: Failed) -> ApiError {
         let Self { done, if_unknown, .. } = self;

@@ -40,18 +40,19 @@ pub(crate) async fn within_share<Fut: Future<Output = Response>>(
     // Charge the request's body to the same tenant.
     request.context.bodies.tenant = tenant;
 
-    let response_memory = request.context.bodies.answers();
-    let timeout = request.context.limit;
-    let handler = handler(request);
+    let response_memory = request.context.bodies.response_memory();
+    let timeout = request.context.timeout;
+    let response_future = handler(request);
 
     if BULK_READ_OPERATIONS.contains(&operation.id) {
         // Reading many tasks takes much memory before there is any response, so reserve the worst case first.
-        Box::pin(response_memory.reserve_then_run(tenant, timeout, handler)).await
+        Box::pin(response_memory.reserve_then_run(tenant, timeout, response_future)).await
     } else if operation.method == "GET" {
         // A read has no side effects, so it can still be refused once the size of its response is known.
-        response_memory.keep_if_fits(tenant, handler.await).await
+        let response = response_future.await;
+        response_memory.keep_if_fits(tenant, response).await
     } else {
         // A write cannot be undone, so it can be refused only before it runs.
-        response_memory.run_unless_full(tenant, handler).await
+        response_memory.run_unless_full(tenant, response_future).await
     }
 }

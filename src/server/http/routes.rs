@@ -116,7 +116,7 @@ impl<S: RouteState> Route<S> {
             )
         });
         let next = |request| self.admitted(&state, &context, request);
-        let response = gate::pass(&self.endpoint, &context, request, next).await;
+        let response = gate::authorize_and_audit(&self.endpoint, &context, request, next).await;
         if let Some((began, parent)) = span {
             tracing::debug!(
                 target: "xcron::spans",

@@ -77,29 +77,50 @@ pub(super) async fn watch(api: &ApiState, node: NodeId) -> Infallible {
     }
 }
 
-/// Sends each alert channel an alarm when the Raft group that normally sends its alerts has had no leader for a while,
-/// and an all-clear once it has one again.
+/// What this node knows at one check for Raft groups without a leader.
+struct LeaderCheck<'a> {
+    api: &'a ApiState,
+    node: NodeId,
+    directory: &'a Directory,
+    status: &'a ClusterStatus,
+    now: Duration,
+}
+
+/// Checks all alert channels concurrently for an outage, and notifies them if needed. A channel has an outage while the
+/// Raft group that sends its alerts has no leader.
 ///
-/// `outages` is the result of the previous call. Returns the outages that are still going on, by channel key.
+/// Takes the outages of the previous check, and returns the current ones. Both maps are indexed by channel key.
 async fn update_outages(
     api: &ApiState,
     node: NodeId,
     directory: &Directory,
-    mut outages: BTreeMap<String, Outage>,
+    mut previous_outages: BTreeMap<String, Outage>,
 ) -> BTreeMap<String, Outage> {
     let observed = api.cluster.observe().await;
-    let status = &observed.status;
-    let now = api.clock.monotonic();
+    let check = &LeaderCheck {
+        api,
+        node,
+        directory,
+        status: &observed.status,
+        now: api.clock.monotonic(),
+    };
 
-    let mut updates = Vec::new();
-    for (key, subscription) in one_subscription_per_channel(directory) {
-        let previous = outages.remove(&key);
-        updates.push(async move {
-            let outage = update_channel_outage(api, node, directory, status, &subscription, previous, now).await?;
-            Some((key, outage))
+    let mut channel_checks = Vec::new();
+    for (channel_key, subscription) in one_subscription_per_channel(directory) {
+        let previous = previous_outages.remove(&channel_key);
+        channel_checks.push(async move {
+            let outage = check_and_notify_channel(check, &subscription, previous).await;
+            (channel_key, outage)
         });
     }
-    join_all(updates).await.into_iter().flatten().collect()
+
+    let mut current_outages = BTreeMap::new();
+    for (channel_key, outage) in join_all(channel_checks).await {
+        if let Some(outage) = outage {
+            current_outages.insert(channel_key, outage);
+        }
+    }
+    current_outages
 }
 
 /// Picks one subscription for each channel, by channel key, so that a channel gets one message however many rules name
@@ -107,10 +128,10 @@ async fn update_outages(
 fn one_subscription_per_channel(directory: &Directory) -> BTreeMap<String, Subscription<'_>> {
     // The preferred rules sort last, so they replace the others in the map.
     let mut all_subscriptions = subscriptions(directory);
-    all_subscriptions.sort_by_key(|subscription| subscription.rule.covers_cluster(&subscription.mailbox.namespace));
+    all_subscriptions.sort_by_key(|subscription| subscription.rule.covers_cluster(&subscription.mailbox_id.namespace));
     all_subscriptions
         .into_iter()
-        .map(|subscription| (subscription.mailbox.channel_key(), subscription))
+        .map(|subscription| (subscription.mailbox_id.channel_key(), subscription))
         .collect()
 }
 
@@ -118,16 +139,20 @@ fn one_subscription_per_channel(directory: &Directory) -> BTreeMap<String, Subsc
 /// all-clear if one is due.
 ///
 /// `previous` is the outage that the last check found. Returns the ongoing outage, or `None` if the group has a leader.
-async fn update_channel_outage(
-    api: &ApiState,
-    node: NodeId,
-    directory: &Directory,
-    status: &ClusterStatus,
+async fn check_and_notify_channel(
+    check: &LeaderCheck<'_>,
     subscription: &Subscription<'_>,
     previous: Option<Outage>,
-    now: Duration,
 ) -> Option<Outage> {
-    let home_group = api.alerts.home_group(&subscription.mailbox.namespace);
+    let LeaderCheck {
+        api,
+        node,
+        directory,
+        status,
+        now,
+    } = *check;
+
+    let home_group = api.alerts.home_group(&subscription.mailbox_id.namespace);
     if has_leader(status, home_group) {
         // Only a channel that has heard of the outage needs the all-clear.
         if let Some(outage) = previous
@@ -174,7 +199,7 @@ fn alarm_text(status: &ClusterStatus, subscription: &Subscription<'_>, outage_du
         minutes(outage_duration)
     );
 
-    if subscription.rule.covers_cluster(&subscription.mailbox.namespace) {
+    if subscription.rule.covers_cluster(&subscription.mailbox_id.namespace) {
         let total = status.node_ids().len();
         let mut lines = vec![format!("\nNodes that respond: {responding} of {total}")];
         lines.extend(status.problems.iter().cloned());
@@ -209,7 +234,7 @@ async fn send_outage_notice(
     text: String,
     open_incidents: u64,
 ) -> bool {
-    let key = subscription.mailbox.channel_key();
+    let key = subscription.mailbox_id.channel_key();
     let Some(channel) = directory.channels.get(&key) else {
         return false;
     };
@@ -217,7 +242,7 @@ async fn send_outage_notice(
     let now_ms = api.clock.wall_ms();
     let mut message = AlertMessage {
         id: message_id(&key, now_ms),
-        namespace: subscription.mailbox.namespace.clone(),
+        namespace: subscription.mailbox_id.namespace.clone(),
         rule: subscription.rule_name.to_owned(),
         created_ms: now_ms,
         events: EventDigest::default(),

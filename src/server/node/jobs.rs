@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::config::{Config, NODE_ORIGINS};
+use crate::config::{Config, NODE_ORIGINS as NODES_PLACEHOLDER};
 use crate::node::world::World;
 use xcron_cluster::admin::{Cluster, ClusterCalls};
 use xcron_cluster::gossip::{ClusterView, Member};
@@ -64,19 +64,30 @@ fn configured_or_node_origins<P>(config: &Config, world: &World<P>) -> Origins {
     let clock = world.clock.clone();
     // A node on loopback serves only its own machine, so its address needs no warning.
     let may_be_unreachable = !listens_on_loopback(config);
-    let warning_limit = LogLimit::<()>::default();
+    let log_rate_limit = LogLimit::default();
 
     Arc::new(move || {
-        // Without `public_url`, this node refuses to create tasks that need report URLs. It can still get here for a
-        // task that another node created, or if the setting was removed later. Warn, but not on every call.
-        if may_be_unreachable && let Some(omitted) = warning_limit.line((), clock.monotonic()) {
-            tracing::warn!(
-                omitted,
-                "public_url is not set on this node, so report URLs use the nodes' own addresses, which receivers may not reach"
-            );
+        if may_be_unreachable {
+            warn_of_missing_public_url(&log_rate_limit, clock.monotonic());
         }
         node_origins(&view.borrow(), scheme)
     })
+}
+
+/// Logs a rate-limited warning that report URLs are built without `public_url`.
+///
+/// A node without that setting refuses to create tasks that need such URLs. It can still have to run one, if another
+/// node has created it or the setting was removed later.
+fn warn_of_missing_public_url(rate_limit: &LogLimit<()>, now: Duration) {
+    // The limit applies per key. There is only one message here, so the key is empty.
+    let message_key = ();
+    let Some(suppressed_since_last_warning) = rate_limit.line(message_key, now) else {
+        return;
+    };
+    tracing::warn!(
+        omitted = suppressed_since_last_warning,
+        "public_url is not set on this node, so report URLs use the nodes' own addresses, which receivers may not reach"
+    );
 }
 
 fn node_origins(view: &ClusterView, scheme: &str) -> Vec<String> {
@@ -135,7 +146,7 @@ impl MemberOrigins {
     /// unable to reach the nodes directly.
     pub(super) fn new<P>(config: &Config, world: &World<P>) -> Option<Arc<Self>> {
         let template = config.shared_origins();
-        if !config.is_set_up() || !template.iter().any(|origin| origin == NODE_ORIGINS) {
+        if !config.is_set_up() || !template.iter().any(|origin| origin == NODES_PLACEHOLDER) {
             return None;
         }
 
@@ -187,20 +198,13 @@ impl MemberOrigins {
     /// Expands `template`. For example, `[load balancer, {nodes}]` becomes `[load balancer, this node, peer]`.
     fn current(&self) -> Vec<String> {
         let view = self.view.borrow().clone();
-        // All entries of the template but the one placeholder are fixed origins. The members get the remaining room.
-        let fixed_origin_count = self.template.len().saturating_sub(1);
-        let members_max = REPORT_ORIGINS_MAX.saturating_sub(fixed_origin_count);
 
         let mut origins = Vec::new();
-        for origin in &self.template {
-            if origin == NODE_ORIGINS {
-                let known = self.known.lock();
-                let member_origins = members_best_first(&view)
-                    .into_iter()
-                    .filter_map(|member| known.get(&incarnation_key(member)).cloned());
-                origins.extend(member_origins.take(members_max));
+        for entry in &self.template {
+            if entry == NODES_PLACEHOLDER {
+                self.append_member_origins(&view, &mut origins);
             } else {
-                origins.push(origin.clone());
+                origins.push(entry.clone());
             }
         }
 
@@ -214,5 +218,19 @@ impl MemberOrigins {
         origins.retain(|origin| seen.insert(origin.clone()));
         origins.truncate(REPORT_ORIGINS_MAX);
         origins
+    }
+
+    /// Appends the known origins of the cluster's members, best first. Leaves room for the fixed origins in `template`,
+    /// such as that of a load balancer.
+    fn append_member_origins(&self, view: &ClusterView, origins: &mut Vec<String>) {
+        // The template consists of the fixed origins and exactly one placeholder.
+        let fixed_origin_count = self.template.len().saturating_sub(1);
+        let members_max = REPORT_ORIGINS_MAX.saturating_sub(fixed_origin_count);
+
+        let known = self.known.lock();
+        let member_origins = members_best_first(view)
+            .into_iter()
+            .filter_map(|member| known.get(&incarnation_key(member)).cloned());
+        origins.extend(member_origins.take(members_max));
     }
 }

@@ -21,11 +21,11 @@ const CHECKS_BEFORE_READY_WITHOUT_LEADERS: u32 = 20;
 const CHECKING: &str = "it is checking that no dead node still votes";
 
 /// The reason why a newly joined node is not ready yet, or `None` if it is not waiting.
-pub(super) type Awaited = Mutex<Option<String>>;
+pub(super) type UnreadyReason = Mutex<Option<String>>;
 
 /// Decides at startup whether this node is new, and so must stay unready until dead Raft voters have been replaced.
 /// Marks a joining node on disk, so that the wait continues after a restart.
-pub(super) fn begin<P>(world: &World<P>) -> Result<Awaited, IdentityError> {
+pub(super) fn begin<P>(world: &World<P>) -> Result<UnreadyReason, IdentityError> {
     let is_joining = world.identity.stage == Stage::Joining;
     if is_joining {
         world.identity_store.mark_newcomer(true)?;
@@ -34,58 +34,74 @@ pub(super) fn begin<P>(world: &World<P>) -> Result<Awaited, IdentityError> {
     Ok(Mutex::new(waits.then(|| CHECKING.to_owned())))
 }
 
-/// Keeps a newly joined node unready until all dead Raft voters are replaced, by setting `unready_reason`.
+/// Makes a newly joined node ready once all dead Raft voters are replaced, by clearing its `unready_reason`.
 ///
-/// A marker on disk makes the wait continue after a restart. It is removed when the wait is over, so that a later node
-/// failure does not make this node unready again. Returns only if removing the marker fails.
-pub(super) async fn delay_readiness(node: &Node, unready_reason: &Awaited) -> IdentityError {
+/// This runs beside the node's other background work, and completes only with an error that must stop the node.
+pub(super) async fn delay_readiness(node: &Node, unready_reason: &UnreadyReason) -> IdentityError {
+    // At startup, only a newly joined node is given a reason to be unready.
     let is_newly_joined = unready_reason.lock().is_some();
-    if !is_newly_joined {
-        return std::future::pending().await;
+    if is_newly_joined {
+        wait_for_dead_voters_to_be_replaced(node, unready_reason).await;
+        if let Err(error) = remove_newcomer_marker(node).await {
+            return error;
+        }
+        *unready_reason.lock() = None;
     }
-
-    wait_for_dead_voters_to_be_replaced(node, unready_reason).await;
-
-    let store = node.identity_store.clone();
-    if let Err(error) = node.groups.blocking().run(move || store.mark_newcomer(false)).await {
-        return error;
-    }
-
-    *unready_reason.lock() = None;
     std::future::pending().await
+}
+
+/// Removes the marker on disk that makes a new node wait again after a restart. Otherwise the later failure of another
+/// node could make this one unready.
+async fn remove_newcomer_marker(node: &Node) -> Result<(), IdentityError> {
+    let store = node.identity_store.clone();
+    let is_newcomer = false;
+    node.groups
+        .blocking()
+        .run(move || store.mark_newcomer(is_newcomer))
+        .await
 }
 
 /// Polls the Raft groups until several checks in a row confirm that no group has a dead voter left to replace. Updates
 /// `unready_reason` after each check.
-///
-/// A group without a leader cannot be checked. If only such groups remain for a long time, this clears `unready_reason`
-/// so that the node becomes ready, but keeps polling.
-async fn wait_for_dead_voters_to_be_replaced(node: &Node, unready_reason: &Awaited) {
-    // Both count consecutive checks that found no dead voter. A check is conclusive if it covered every group.
-    let mut conclusive_checks = 0;
-    let mut checks_without_dead_voter = 0_u32;
-
-    while conclusive_checks < CONCLUSIVE_CHECKS_MIN {
+async fn wait_for_dead_voters_to_be_replaced(node: &Node, unready_reason: &UnreadyReason) {
+    let mut streaks = CheckStreaks::default();
+    while streaks.conclusive < CONCLUSIVE_CHECKS_MIN {
         tokio::time::sleep(POLL_INTERVAL).await;
-        match node.cluster.takeover().await {
-            // A dead node still votes.
-            Takeover::Pending(reason) => {
-                conclusive_checks = 0;
-                checks_without_dead_voter = 0;
-                *unready_reason.lock() = Some(reason);
-                continue;
-            }
-            Takeover::Done => conclusive_checks += 1,
-            // Some group has no leader.
-            _ => conclusive_checks = 0,
-        }
+        let voter_replacement = node.cluster.takeover().await;
+        streaks.record(&voter_replacement);
 
-        checks_without_dead_voter = checks_without_dead_voter.saturating_add(1);
-        let reason = if checks_without_dead_voter < CHECKS_BEFORE_READY_WITHOUT_LEADERS {
+        let reason = if let Takeover::Pending(dead_voter_message) = voter_replacement {
+            Some(dead_voter_message)
+        } else if streaks.without_dead_voter < CHECKS_BEFORE_READY_WITHOUT_LEADERS {
             Some(CHECKING.to_owned())
         } else {
+            // Some groups have long had no leader, and so cannot be checked. Become ready anyway, but keep polling.
             None
         };
         *unready_reason.lock() = reason;
+    }
+}
+
+/// How many of the latest checks for dead Raft voters have passed in a row.
+#[derive(Default)]
+struct CheckStreaks {
+    /// The checks that found no dead voter, even if they had to skip groups without a leader.
+    without_dead_voter: u32,
+    /// The checks that found no dead voter, and covered every group.
+    conclusive: u32,
+}
+
+impl CheckStreaks {
+    /// Extends or resets each streak with the result of one more check.
+    fn record(&mut self, voter_replacement: &Takeover) {
+        let has_dead_voter = matches!(voter_replacement, Takeover::Pending(_));
+        self.without_dead_voter = if has_dead_voter {
+            0
+        } else {
+            self.without_dead_voter.saturating_add(1)
+        };
+
+        let is_conclusive = matches!(voter_replacement, Takeover::Done);
+        self.conclusive = if is_conclusive { self.conclusive + 1 } else { 0 };
     }
 }

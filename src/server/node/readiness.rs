@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::node::metrics::AllMetrics;
-use crate::node::newcomer::Awaited;
+use crate::node::newcomer::UnreadyReason;
 use xcron_cluster::admin::Cluster;
 use xcron_cluster::gossip::{ClusterView, Health};
 use xcron_cluster::raft::{Group, Groups};
@@ -85,7 +85,7 @@ pub(super) struct Watched {
 
 impl Watched {
     /// Runs for as long as it is polled. `ready` is called when the node is ready for the first time.
-    pub(super) async fn judge(self, verdicts: &Verdicts, awaited: &Awaited, ready: impl FnOnce()) -> Infallible {
+    pub(super) async fn judge(self, verdicts: &Verdicts, awaited: &UnreadyReason, ready: impl FnOnce()) -> Infallible {
         let (mut judge, mut ready) = (Judge::default(), Some(ready));
         let (mut last_round, mut was_halted) = (self.clock.monotonic(), false);
         loop {
@@ -121,7 +121,7 @@ impl Watched {
         }
     }
 
-    fn belonging(&self, awaited: &Awaited) -> Belonging {
+    fn belonging(&self, awaited: &UnreadyReason) -> Belonging {
         let mut belonging = Belonging::default();
         (belonging.reached, belonging.members) = self.cluster.contact();
         belonging.awaited.clone_from(&awaited.lock());

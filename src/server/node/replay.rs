@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::node::restore::RestoreError;
 use xcron_cluster::raft::recover;
 use xcron_core::apply::GroupState;
-use xcron_core::backup::log::LogRead;
+use xcron_core::backup::log::{LogRead, LogSlice};
 use xcron_core::backup::{BackupPart, BrokenBackup};
 use xcron_core::task::TaskView;
 use xcron_storage::store::fjall_kv::FjallKv;
@@ -25,6 +25,40 @@ struct ReplayedGroup {
     meta: GroupMeta,
     /// The index of the last log entry that the store contains.
     applied_index: u64,
+}
+
+impl ReplayedGroup {
+    /// Applies the log entries of `slice` that the store does not have yet, and verifies the resulting state.
+    ///
+    /// For example, if the store is at index 12 and the slice has the entries 11 to 15, this applies 13 to 15.
+    fn replay(
+        &mut self,
+        slice: &LogSlice,
+        on_delete: Option<&mut (dyn FnMut(TaskView) + '_)>,
+    ) -> Result<(), RestoreError> {
+        let index_before_slice = slice.after;
+        if self.applied_index < index_before_slice {
+            return Err(BrokenBackup::Gap.into());
+        }
+        if self.applied_index > slice.last() {
+            // The store is newer than the whole slice, so even the slice's digest is outdated.
+            return Ok(());
+        }
+
+        let applied_count = usize::try_from(self.applied_index - index_before_slice).expect("it is within the slice");
+        let new_entries = &slice.entries[applied_count..];
+        if !new_entries.is_empty() {
+            let first_new_index = self.applied_index + 1;
+            recover::replay_entries_with(&self.store, &mut self.meta, first_new_index, new_entries, on_delete)?;
+        }
+        self.applied_index = slice.last();
+
+        // The digest is the hash that the original group's state had after the slice's last entry.
+        if slice.digest.is_some_and(|digest| digest != self.meta.state.digest) {
+            return Err(BrokenBackup::Digest(self.store.group()).into());
+        }
+        Ok(())
+    }
 }
 
 impl Replaying {
@@ -75,28 +109,7 @@ impl Replaying {
         }
 
         for (group, slice) in self.groups.iter_mut().zip(&read.slices) {
-            let ReplayedGroup {
-                store,
-                meta,
-                applied_index,
-            } = group;
-
-            // The slice starts after the log index `slice.after`. If that is beyond the store, entries are missing.
-            let already_applied = applied_index.checked_sub(slice.after).ok_or(BrokenBackup::Gap)?;
-            let already_applied = usize::try_from(already_applied).unwrap_or(usize::MAX);
-            let Some(entries) = slice.entries.get(already_applied..) else {
-                // The store is past the end of the slice, so the slice's digest does not apply either.
-                continue;
-            };
-
-            if !entries.is_empty() {
-                recover::replay_entries_with(store, meta, *applied_index + 1, entries, on_delete.as_deref_mut())?;
-            }
-            *applied_index = slice.last();
-
-            if slice.digest.is_some_and(|digest| digest != meta.state.digest) {
-                return Err(BrokenBackup::Digest(store.group()).into());
-            }
+            group.replay(slice, on_delete.as_deref_mut())?;
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::http::waiting::Restores;
 use crate::node::restore::{Restoring, UPLOAD_PREFIX};
 use xcron_cluster::admin::init::{Founded, Init, InitError};
-use xcron_core::backup::{FINGERPRINT_NAME, RestoreStep, fingerprints, is_other_secret};
+use xcron_core::backup::{FINGERPRINT_NAME, Provenance, RestoreStep, fingerprints, is_other_secret};
 use xcron_runtime::secret::{ClusterSecret, PEM_REFUSAL};
 use xcron_storage::identity::{DataDirectory, Identity, IdentityError, Stage};
 use xcron_types::id::{GroupCount, NodeId};
@@ -58,9 +58,26 @@ struct Destination {
 #[derive(Debug)]
 struct Upload {
     id: u32,
-    next_step: u32,
-    steps: mpsc::Sender<RestoreStep>,
-    result: Arc<OnceLock<Result<Founded, InitError>>>,
+    next_step_number: u32,
+    /// Passes the steps to the thread that restores them.
+    step_sender: mpsc::Sender<RestoreStep>,
+    result: Arc<RestoreResultSlot>,
+}
+
+/// Empty until the restore has ended. Then it holds the new cluster, or the reason for the failure.
+type RestoreResultSlot = OnceLock<Result<Founded, InitError>>;
+
+impl Upload {
+    /// Passes `step` to the restore if it is the next one. Any other step, such as a repeated one, only asks for the
+    /// result. Returns the new cluster once the restore has finished, and `None` until then.
+    async fn accept_step(&mut self, step_number: u32, step: RestoreStep) -> Result<Option<Founded>, InitError> {
+        if step_number == self.next_step_number {
+            // Sending fails if the restore has already ended. Its result, returned below, gives the reason.
+            drop(self.step_sender.send(step).await);
+            self.next_step_number += 1;
+        }
+        self.result.get().cloned().transpose()
+    }
 }
 
 fn failed(cause: impl std::fmt::Display) -> InitError {
@@ -72,31 +89,44 @@ fn fingerprints_as_in_backups(secret: &ClusterSecret) -> Vec<String> {
     fingerprints(&secret.signing_texts(xcron_types::id::DEFAULT, FINGERPRINT_NAME))
 }
 
-/// Whether one of the secret's keys is common knowledge. That happens if the secret is a PEM file: every line counts as
-/// a key, including the `BEGIN` line.
-fn has_guessable_key(secret: &ClusterSecret) -> bool {
+/// Whether the secret was read from a PEM or SSH key file. Every line of the file counts as a key, so a well-known line
+/// such as `BEGIN` gives it away.
+fn is_from_pem_or_ssh_file(secret: &ClusterSecret) -> bool {
     secret.fingerprints().iter().any(|key| key.public)
 }
 
-/// Checks that this node may restore a backup whose cluster secret has the fingerprints `backup_fingerprints`.
+/// Checks that a node with the cluster secret `secret` may restore a backup.
 ///
-/// Signatures of callbacks derive from the secret. So a different `secret` needs the operator's consent
-/// (`allows_other_secret`), and must not be guessable.
+/// A secret can consist of several keys, as during a rotation. `backup_fingerprints` identifies each key of the cluster
+/// that made the backup.
 fn check_secret(
     secret: &ClusterSecret,
     backup_fingerprints: &[String],
     allows_other_secret: bool,
 ) -> Result<(), InitError> {
-    if !is_other_secret(backup_fingerprints, &fingerprints_as_in_backups(secret)) {
+    let own_fingerprints = fingerprints_as_in_backups(secret);
+    if !is_other_secret(backup_fingerprints, &own_fingerprints) {
         return Ok(());
     }
+
+    // Another secret changes the signatures of all callbacks, so it needs the operator's consent.
     if !allows_other_secret {
         return Err(failed(OTHER_SECRET));
     }
-    if has_guessable_key(secret) {
+    // Each line of such a file would count as a key, even the `BEGIN` line that everybody knows.
+    if is_from_pem_or_ssh_file(secret) {
         return Err(failed(format!("the new cluster secret is refused: {PEM_REFUSAL}")));
     }
     Ok(())
+}
+
+/// Opens the store in `config.data` for a restore. The restored cluster will start with its runs on hold.
+fn open_restore(config: &Config, node: NodeId, provenance: Provenance) -> Result<Restoring, InitError> {
+    let mut restoring = Restoring::begin(config).map_err(failed)?;
+    restoring.set_node(node);
+    restoring.set_provenance(provenance);
+    restoring.hold_firing();
+    Ok(restoring)
 }
 
 fn is_upload(file_name: &str) -> bool {
@@ -167,14 +197,13 @@ impl Uploads {
         Some(data.adopt(&data_path, identity))
     }
 
-    /// Starts the upload `id` of a backup. Checks its first `step`, and spawns the thread that receives and restores
-    /// the other steps. The restored cluster starts with its runs on hold.
-    fn begin(self: &Arc<Self>, id: u32, step: RestoreStep) -> Result<Upload, InitError> {
+    /// Checks the first step of the backup upload `id`, and starts the thread that restores the further steps.
+    fn begin(self: &Arc<Self>, id: u32, first_step: RestoreStep) -> Result<Upload, InitError> {
         let RestoreStep::Begin {
             groups,
             provenance,
             allows_other_secret,
-        } = step
+        } = first_step
         else {
             // The client is continuing an upload that this node no longer knows.
             return Err(failed(
@@ -194,30 +223,40 @@ impl Uploads {
             groups,
             ..config
         };
-        let (steps, step_receiver) = mpsc::channel(STEPS_QUEUED_MAX);
-        let result = Arc::<OnceLock<_>>::default();
+        Ok(self.spawn_restore(id, config, node, provenance))
+    }
+
+    /// Starts a thread that restores a backup into `config.data`, and returns the upload that feeds it.
+    fn spawn_restore(self: &Arc<Self>, id: u32, config: Config, node: NodeId, provenance: Provenance) -> Upload {
+        let (step_sender, step_receiver) = mpsc::channel(STEPS_QUEUED_MAX);
+        let result_slot = Arc::new(RestoreResultSlot::new());
+        let upload = Upload {
+            id,
+            // Step 0 has begun the upload.
+            next_step_number: 1,
+            step_sender,
+            result: result_slot.clone(),
+        };
 
         let uploads = self.clone();
-        let result_slot = result.clone();
         let runtime = Handle::current();
+        // `receive` is async but does blocking I/O, so it gets a thread of its own.
         tokio::task::spawn_blocking(move || {
-            let outcome = Restoring::begin(&config).map_err(failed).and_then(|mut restoring| {
-                restoring.set_node(node);
-                restoring.set_provenance(provenance);
-                restoring.hold_firing();
-                runtime.block_on(uploads.receive(restoring, step_receiver, &config))
-            });
-            // Only leftovers are removed: a successful restore has already moved its data out of the subdirectory.
+            let result = match open_restore(&config, node, provenance) {
+                Ok(restoring) => runtime.block_on(uploads.receive(restoring, step_receiver, &config)),
+                Err(error) => Err(error),
+            };
+            // Only leftovers are removed: a successful restore has already moved its data out of the directory.
             drop(std::fs::remove_dir_all(&config.data));
-            result_slot.get_or_init(|| outcome);
+            result_slot.get_or_init(|| result);
         });
+        upload
+    }
 
-        Ok(Upload {
-            id,
-            next_step: 1,
-            steps,
-            result,
-        })
+    /// Returns the cluster that this node is a member of. Call this only if there is one, because the underlying call
+    /// would otherwise create it.
+    async fn existing_cluster(&self) -> Result<Founded, InitError> {
+        self.init.found().await
     }
 
     /// Writes the uploaded parts, verifies them, and bootstraps the cluster. Does blocking I/O although it is async, so
@@ -280,25 +319,17 @@ impl Restores for Uploads {
             self.wait_for_startup().await;
 
             let mut current = self.current.lock().await;
-            let Some(upload) = current.as_mut().filter(|upload| upload.id == id) else {
-                // An unknown id begins a new upload, unless the node is already a member of a cluster.
-                if self.has_cluster() {
-                    // `found` creates a cluster only if there is none. Here it just returns the existing one.
-                    let existing = self.init.found().await?;
-                    return Err(InitError::Member(existing.cluster));
-                }
-
-                *current = Some(self.begin(id, step)?);
-                return Ok(None);
-            };
-
-            // Only the expected step is applied. Any other, such as a repeated one, just asks for the result.
-            if step_number == upload.next_step {
-                // Sending fails if the restore has already ended. Its result, returned below, gives the reason.
-                drop(upload.steps.send(step).await);
-                upload.next_step += 1;
+            if let Some(upload) = current.as_mut().filter(|upload| upload.id == id) {
+                return upload.accept_step(step_number, step).await;
             }
-            upload.result.get().cloned().transpose()
+
+            // An unknown id begins a new upload, unless the node is already a member of a cluster.
+            if self.has_cluster() {
+                let existing = self.existing_cluster().await?;
+                return Err(InitError::Member(existing.cluster));
+            }
+            *current = Some(self.begin(id, step)?);
+            Ok(None)
         })
     }
 }

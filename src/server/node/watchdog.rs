@@ -53,27 +53,25 @@ async fn find_obstacle(node: &Node, api: &ApiState, readiness: &Verdicts) -> Opt
     find_obstacle_in_health_report(api).await
 }
 
-/// Builds the cluster's health report, and returns a reason from it to withhold the watchdog call, if there is one.
-///
-/// Sleeps before it returns a reason, because the caller checks again soon and the report is costly to build.
+/// Returns a problem in the cluster's health report that must stop the calls to `watchdog_url`, if there is one. An
+/// external monitor expects those calls, and alerts the operator when they stop.
 async fn find_obstacle_in_health_report(api: &ApiState) -> Option<&'static str> {
-    let only_namespace = None;
-    let sees_cluster = true;
-    let report = Box::pin(build_health_report(
-        api,
-        only_namespace,
-        sees_cluster,
-        UrlVisibility::Masked,
-    ))
-    .await;
-
-    // The alert rules in the cluster's settings say which channels reach the operator.
+    let report = Box::pin(health_report_of_whole_cluster(api)).await;
     let cluster_settings = api.directory.known().unwrap_or_default();
     let obstacle = critical_health_or_stuck_alerts(&report, &cluster_settings);
+
+    // After a problem, the caller checks again soon. Slow that down, because the report is costly to build.
     if obstacle.is_some() {
         sleep(HEALTH_REPORT_BACKOFF).await;
     }
     obstacle
+}
+
+/// Builds the health report for all namespaces, including the problems of the cluster and its nodes.
+fn health_report_of_whole_cluster(api: &ApiState) -> impl Future<Output = HealthReport> {
+    let only_namespace = None;
+    let sees_cluster = true;
+    build_health_report(api, only_namespace, sees_cluster, UrlVisibility::Masked)
 }
 
 /// Returns a reason to withhold the watchdog call, so that the external monitor alerts: the report is critical, or

@@ -88,21 +88,31 @@ fn split_nullable_map(schema: &mut Map<String, Value>) {
         return;
     }
 
-    // Everything but the description moves into the inner schema.
-    let mut map = std::mem::take(schema);
-    schema.extend(map.remove_entry("description"));
-
-    // A map with nullable values belongs to a merge patch, where a null removes an entry. The patch may therefore have
-    // more entries than its result, so the limit on the number of entries must not apply to it.
-    let value_schema = map.get("additionalProperties");
-    // A nullable type is written as a pair, such as `["string", "null"]`.
-    let has_nullable_values = value_schema.is_some_and(|values| values["type"][1] == "null");
-    if has_nullable_values {
-        map.remove("maxProperties");
+    // The whole schema becomes the first alternative. Only its description stays at the outer level.
+    let mut map_schema = std::mem::take(schema);
+    if let Some((key, description)) = map_schema.remove_entry("description") {
+        schema.insert(key, description);
     }
 
-    map.insert("type".to_owned(), "object".into());
-    schema.insert("anyOf".to_owned(), json!([map, {"type": "null"}]));
+    remove_size_limit_from_merge_patch(&mut map_schema);
+    map_schema.insert("type".to_owned(), "object".into());
+    schema.insert("anyOf".to_owned(), json!([map_schema, {"type": "null"}]));
+}
+
+/// Removes the limit on the number of entries from the schema of a map, if that map is part of a JSON merge patch.
+///
+/// In a merge patch, a null value removes an entry. A valid patch can therefore have more entries than its result.
+fn remove_size_limit_from_merge_patch(map_schema: &mut Map<String, Value>) {
+    // Only the maps of merge patches allow null values.
+    let value_schema = map_schema.get("additionalProperties");
+    if value_schema.is_some_and(is_nullable) {
+        map_schema.remove("maxProperties");
+    }
+}
+
+/// Whether the schema's type is a pair that ends with `null`, such as `["string", "null"]`.
+fn is_nullable(schema: &Value) -> bool {
+    schema["type"][1] == "null"
 }
 
 /// Marks the string fields that are timestamps: their names are `at` or `until`, or end in `_at`.

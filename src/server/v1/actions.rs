@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::auth::audit::Change;
 use crate::http::call::{random_key, write};
-use crate::http::error::Words;
+use crate::http::error::ErrorWording;
 use crate::http::input::Query;
 use crate::http::output::WithExtension;
 use crate::http::search::offload_if_slow;
@@ -25,7 +25,7 @@ use crate::v1::writes::{RETRY_NEEDS_KEY, bind_key_to_request, check_note, error_
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Failed;
 use xcron_core::features::periods::notes;
-use xcron_core::features::periods::request::to_backfill;
+use xcron_core::features::periods::request::to_backfill as periods_to_backfill;
 use xcron_core::intent::{Condition, Intent, When, Written, dues_to_backfill};
 use xcron_core::task::{Definition, Task, TaskState, TaskView};
 use xcron_schedule::Day;
@@ -56,9 +56,19 @@ const ACTIONS: &[Code] = &[Code::TaskNotFound, Code::BadSchedule];
 
 type ActionResult = Result<WithEtag<Json<TaskRevision>>, ApiError>;
 
+/// A JSON response with the fields of `T` and a list of warnings. Its `ETag` is the task's revision.
+type ResponseWithNotes<T> = WithEtag<Json<Widened<T, Notes>>>;
+
+fn response_with_notes<T>(revision: u32, body: T, warning: Option<String>) -> ResponseWithNotes<T> {
+    let notes = Notes {
+        notes: Vec::from_iter(warning),
+    };
+    WithEtag(revision, Json(Widened::new(body, notes)))
+}
+
 /// Like [`error_wording`], but an error about a time names the request's `field`.
-fn error_wording_for_time_field(done: &'static str, field: &'static str) -> Words {
-    Words {
+fn error_wording_for_time_field(done: &'static str, field: &'static str) -> ErrorWording {
+    ErrorWording {
         instant: field,
         ..error_wording(done)
     }
@@ -115,8 +125,8 @@ static RUN: Operation = Operation {
 /// new run.
 async fn run(
     State(api): Shared,
-    Action(mut action, request): Action<RunPeriod, BODY_OPTIONAL>,
-) -> Result<WithExtension<WithEtag<Json<Widened<RunTaskResponse, Notes>>>, Change>, ApiError> {
+    Action(action, request): Action<RunPeriod, BODY_OPTIONAL>,
+) -> Result<WithExtension<ResponseWithNotes<RunTaskResponse>, Change>, ApiError> {
     check_run_note(&request)?;
 
     let must_identify = request.identify;
@@ -126,32 +136,44 @@ async fn run(
         (None, Intent::Run)
     };
 
-    // Choose the wording before a key is generated below: only the client's own key makes its retry safe.
-    let error_words = action.error_wording_with_retry_warning("run");
-
-    // The new run is found by its idempotency key, so the write needs one even if the client has sent none.
-    if action.idempotency_key.is_none() {
-        action.idempotency_key = Some(random_key(api.entropy.as_ref()));
-    }
-    // The task stores that key hashed together with the request.
-    let stored_key = bind_key_to_request(action.idempotency_key, "run", Condition::None, &action.body)
-        .expect("the key was just set");
-
-    let task = action.id.clone();
+    let task = action.task.clone();
+    let id = task.id().to_owned();
     let timeout = action.timeout;
-    let WithEtag(_, Json(TaskRevision { id, revision })) = action.apply(&api, "run", intent, error_words).await?;
+    let QueuedRun { revision, stored_key } = queue_run(&api, action, intent).await?;
+    let report = started_run::report_after_write(&api, timeout, task, stored_key, must_identify).await?;
 
-    let started = started_run::report_after_write(&api, timeout, task, stored_key, must_identify).await?;
-    let response = RunTaskResponse {
+    let body = RunTaskResponse {
         id,
         revision,
-        run: started.run,
+        run: report.run,
     };
-    let notes = Notes {
-        notes: Vec::from_iter(started.warning),
-    };
-    let body_with_notes = Json(Widened::new(response, notes));
-    Ok(WithExtension(WithEtag(revision, body_with_notes), audit_change))
+    let response = response_with_notes(revision, body, report.warning);
+    Ok(WithExtension(response, audit_change))
+}
+
+/// The result of the write that starts a manual run.
+struct QueuedRun {
+    revision: u32,
+    /// The write's idempotency key, as the task stores it.
+    stored_key: u128,
+}
+
+/// Asks the task's leader to start a manual run.
+async fn queue_run(api: &ApiState, action: PreparedAction, intent: Intent) -> Result<QueuedRun, ApiError> {
+    // The new run is later found by its idempotency key, so the write needs one even if the client has sent none.
+    let key = action
+        .idempotency_key
+        .unwrap_or_else(|| random_key(api.entropy.as_ref()));
+    let stored_key = action.key_to_store(Some(key), "run").expect("a key was given");
+
+    let wording = action.error_wording_with_retry_warning("run");
+    // Free the request's body before waiting for the write.
+    drop(action.body);
+    let written = write(api, action.timeout, Some(stored_key), action.task, intent, &wording).await?;
+    Ok(QueuedRun {
+        revision: written.revision,
+        stored_key,
+    })
 }
 
 /// Validates the note that explains a manual run. The note is required to repeat a period (`again`) or to run without
@@ -181,39 +203,38 @@ static TOUCH: Operation = Operation {
 };
 
 /// Moves the task's next run to the time `at`, or to `after` from now.
-///
-/// A callback can contain its run's date, through the placeholder `{{due}}`. The response warns if that date changes.
 async fn touch(
     State(api): Shared,
     Action(action, request): Action<TouchRequest, BODY_REQUIRED>,
-) -> Result<WithEtag<Json<Widened<TaskRevision, Notes>>>, ApiError> {
+) -> Result<ResponseWithNotes<TaskRevision>, ApiError> {
     let when = match (request.at, request.after) {
         (Some(at), None) => When::At(at.as_millis()),
         (None, Some(after)) => When::After(after.as_millis()),
         _ => return Err(malformed("`at` or `after` is required, but not both").into()),
     };
 
-    let error_words = error_wording_for_time_field("rescheduled", "at");
-    let id = action.id.id().to_owned();
-    let name_in_idempotency_key = "touched";
-    let written = action
-        .write(&api, name_in_idempotency_key, Intent::Touch(when), error_words)
-        .await?;
+    // Errors say that the task was not "rescheduled", and blame the field `at` for an invalid time.
+    let wording = error_wording_for_time_field("rescheduled", "at");
+    let action_name = "touched";
+    let id = action.task.id().to_owned();
+    let written = action.write(&api, action_name, Intent::Touch(when), wording).await?;
+
     let revision = written.revision;
+    let warning = warning_if_touch_changed_date(written);
+    Ok(response_with_notes(revision, TaskRevision { id, revision }, warning))
+}
 
-    // A touch creates no task, so the leader uses the flag `is_new` to report a change of date.
-    let has_moved_to_another_day = written.is_new;
-    let mut warnings = Vec::new();
-    if has_moved_to_another_day {
-        warnings.push(format!(
-            "The run now renders `due` from another day, so a date may be repeated or dropped. {}",
-            notes::ADVICE
-        ));
+/// Warns if a touch has changed the date that the run's callback will contain through the placeholder `{{due}}`.
+fn warning_if_touch_changed_date(touch_result: Written) -> Option<String> {
+    // For other writes, `is_new` means that the task was created. For a touch, it means that the date is new.
+    let has_new_date = touch_result.is_new;
+    if !has_new_date {
+        return None;
     }
-
-    // `Widened` serialises both structs as one JSON object.
-    let response = Widened::new(TaskRevision { id, revision }, Notes { notes: warnings });
-    Ok(WithEtag(revision, Json(response)))
+    Some(format!(
+        "The run now renders `due` from another day, so a date may be repeated or dropped. {}",
+        notes::ADVICE
+    ))
 }
 
 static POSITION: Operation = Operation {
@@ -270,7 +291,7 @@ async fn backfill(
         return range_error();
     }
 
-    let id = action.id.clone();
+    let id = action.task.clone();
     let TaskView { mut task, state } = read_task(&api, action.timeout, id.clone()).await?;
     let is_recurring = task.definition.schedule.is_periodic();
     if !is_recurring {
@@ -286,10 +307,10 @@ async fn backfill(
     }
     attach_calendar(&api, action.timeout, id.namespace(), &mut task.definition.bounds).await?;
 
-    let error_words = action.error_wording_with_retry_warning("backfilled");
+    let wording = action.error_wording_with_retry_warning("backfilled");
     // A ledger records which of the task's periods (days, weeks or months) are done.
     let plan = if state.ledger.is_some() {
-        plan_period_backfill(&task, &state, from_ms..to_ms, &error_words)?
+        plan_period_backfill(&task, &state, from_ms..to_ms, &wording)?
     } else {
         plan_due_time_backfill(&api, id.namespace(), task, &state, from_ms..to_ms).await?
     };
@@ -300,7 +321,7 @@ async fn backfill(
             from_ms,
             to_ms: plan.to_ms,
         };
-        revision = action.write(&api, "backfill", intent, error_words).await?.revision;
+        revision = action.write(&api, "backfill", intent, wording).await?.revision;
     }
 
     let response = BackfillResponse {
@@ -330,26 +351,32 @@ fn plan_period_backfill(
     task: &Task,
     state: &TaskState,
     range_ms: Range<u64>,
-    error_words: &Words,
+    wording: &ErrorWording,
 ) -> Result<BackfillPlan, ApiError> {
     let to_ms = range_ms.end;
-    let periods =
-        to_backfill(task, state, range_ms).map_err(|rejection| error_words.error(Failed::Rejected(rejection)))?;
+    let periods = match periods_to_backfill(task, state, range_ms) {
+        Ok(periods) => periods,
+        Err(rejection) => return Err(wording.error(Failed::Rejected(rejection))),
+    };
     let run_count = periods.len();
 
     let mut details = Backfilled::default();
-    if periods.is_empty() {
-        let warnings = &mut details.notes.notes;
-        warnings.push(NO_PERIOD_TO_BACKFILL.to_owned());
-    }
     details.periods = Some(periods);
+    if run_count == 0 {
+        add_warning(&mut details, NO_PERIOD_TO_BACKFILL.to_owned());
+    }
 
     Ok(BackfillPlan {
         run_count,
         to_ms,
+        // One request queues all periods, so the client need not continue.
         next_from_ms: None,
         details,
     })
+}
+
+fn add_warning(details: &mut Backfilled, warning: String) {
+    details.notes.notes.push(warning);
 }
 
 /// Plans a backfill with one run for each past due time in `range_ms`, up to the limit for one request.
@@ -409,41 +436,43 @@ fn instant_ms(bound: DateOrTime, definition: &Definition) -> u64 {
     }
 }
 
-/// The values of an [`Action`]'s `NEEDS_BODY`, which says how the OpenAPI document describes the request's body.
+/// The values of an [`Action`]'s `OPENAPI_REQUIRES_BODY`, which affects only the OpenAPI document.
 pub(super) const BODY_REQUIRED: bool = true;
 const BODY_OPTIONAL: bool = false;
 
 /// Extracts the task and the parsed body of an action such as pause or run. An empty body counts as `{}`.
-pub(super) struct Action<T, const NEEDS_BODY: bool>(pub(super) PreparedAction, pub(super) T);
+pub(super) struct Action<T, const OPENAPI_REQUIRES_BODY: bool>(pub(super) PreparedAction, pub(super) T);
 
 pub(super) struct PreparedAction {
-    id: TaskId,
+    task: TaskId,
     timeout: Option<Duration>,
     idempotency_key: Option<u128>,
     /// The raw request body, which is hashed into the stored idempotency key.
     body: Bytes,
 }
 
-impl<T: DeserializeOwned + JsonSchema + Send, const NEEDS_BODY: bool> Input for Action<T, NEEDS_BODY> {
+impl<T: DeserializeOwned + JsonSchema + Send, const OPENAPI_REQUIRES_BODY: bool> Input
+    for Action<T, OPENAPI_REQUIRES_BODY>
+{
     fn describe(signature: &mut Signature) {
         TaskInPath::describe(signature);
         IdempotencyKey::describe(signature);
-        signature.body::<T>(NEEDS_BODY);
+        signature.body::<T>(OPENAPI_REQUIRES_BODY);
     }
 
-    /// Reads the task's id, the idempotency key, the request's time limit and the JSON body.
+    /// Reads the task's id, the idempotency key, the request's timeout and the JSON body.
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         // Actions check no preconditions, so refuse a request with `If-Match` or `If-None-Match`.
         NoConditions::extract(request).await?;
         let IdempotencyKey(idempotency_key) = IdempotencyKey::extract(request).await?;
         let body = request.read_body(REQUEST_BYTES_MAX).await?;
-        let TaskInPath(id) = TaskInPath::extract(request).await?;
+        let TaskInPath(task) = TaskInPath::extract(request).await?;
 
-        let timeout = request.context.limit;
+        // An empty body always counts as `{}`. If the action needs a field, the error then names that field.
         let fields = json::parse_optional(&body)?;
         let action = PreparedAction {
-            id,
-            timeout,
+            task,
+            timeout: request.context.timeout,
             idempotency_key,
             body,
         };
@@ -454,23 +483,30 @@ impl<T: DeserializeOwned + JsonSchema + Send, const NEEDS_BODY: bool> Input for 
 impl PreparedAction {
     /// Returns the error wording for an action that is not idempotent. Without an `Idempotency-Key`, it warns that a
     /// retry may apply the action twice.
-    fn error_wording_with_retry_warning(&self, done: &'static str) -> Words {
+    fn error_wording_with_retry_warning(&self, done: &'static str) -> ErrorWording {
         match self.idempotency_key {
             Some(_) => error_wording(done),
             None => error_wording_with_advice(done, RETRY_NEEDS_KEY.to_owned()),
         }
     }
 
-    /// Sends the action to the task's leader. `name` identifies the action, and is hashed into the stored idempotency
-    /// key.
-    async fn write(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> Result<Written, ApiError> {
-        let idempotency_key = bind_key_to_request(self.idempotency_key, name, Condition::None, &self.body);
-        drop(self.body);
-        write(api, self.timeout, idempotency_key, self.id, intent, &words).await
+    /// Hashes the idempotency `key` together with the action's name and body, so that the same key on another request
+    /// counts as a new one. Returns `None` without a key.
+    fn key_to_store(&self, key: Option<u128>, action_name: &str) -> Option<u128> {
+        let precondition = Condition::None;
+        bind_key_to_request(key, action_name, precondition, &self.body)
     }
 
-    pub(super) async fn apply(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> ActionResult {
-        let id = self.id.id().to_owned();
+    /// Sends the action to the task's leader. `name` identifies the action, and is hashed into the stored idempotency
+    /// key.
+    async fn write(self, api: &ApiState, name: &str, intent: Intent, words: ErrorWording) -> Result<Written, ApiError> {
+        let idempotency_key = self.key_to_store(self.idempotency_key, name);
+        drop(self.body);
+        write(api, self.timeout, idempotency_key, self.task, intent, &words).await
+    }
+
+    pub(super) async fn apply(self, api: &ApiState, name: &str, intent: Intent, words: ErrorWording) -> ActionResult {
+        let id = self.task.id().to_owned();
         let revision = self.write(api, name, intent, words).await?.revision;
         Ok(WithEtag(revision, Json(TaskRevision { id, revision })))
     }

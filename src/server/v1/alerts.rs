@@ -9,7 +9,7 @@ use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Json, Operation, Path, READS, Routes};
-use crate::v1::directory::{Editor, ResourceCall};
+use crate::v1::directory::{ResourceCaller, ResourceRequest};
 use crate::v1::resource::{self, ApiResource, Name};
 use xcron_core::directory::resource::Resource;
 use xcron_core::features::alerts::channel::{notification, without_reply};
@@ -72,61 +72,85 @@ static MESSAGES: Operation = Operation {
 async fn messages(
     State(api): Shared,
     Path(Name(name, _)): Path<Name<Rule>>,
-    caller: Editor,
+    caller: ResourceCaller,
 ) -> Result<Json<AlertMessageList>, ApiError> {
-    let timeout = caller.timeout;
-    let visibility = caller.visibility;
+    let request = ResourceRequest::for_read(api, caller, name).await?;
+    let rule = request.stored_resource::<Rule>()?;
+    let redaction = Redaction::for_caller(&request.caller, rule);
 
-    let request = caller.load_directory_for_read(api.clone(), name).await?;
-    let namespace = request.editor.namespace.as_str();
-
-    // A token that is limited to one namespace may not read notices about the cluster, even in its own rules.
-    let rule = request.find::<Rule>()?;
-    let is_limited_token = request.editor.team.is_some();
-    let hides_notices = rule.covers_cluster(namespace) && is_limited_token;
-
-    let mut stored = within(timeout, api.alerts.messages(namespace, &request.name))
-        .await
-        .ok_or_else(|| timed_out(timeout, "could not read the messages", "retry"))?
-        .map_err(|failed| read_error(failed, "name"))?;
+    let mut stored = read_stored_messages(&request).await?;
     stored.sort_by_key(|entry| Reverse(entry.message.created_ms));
 
-    let messages = stored
-        .into_iter()
-        .map(|entry| show_message(entry, visibility, hides_notices))
-        .collect();
+    let messages = stored.into_iter().map(|entry| show_message(entry, redaction)).collect();
     Ok(Json(AlertMessageList { messages }))
 }
 
-/// Converts a stored message for the response, without the texts that the caller may not see.
-///
-/// With `hides_notices`, that includes the text of incident notices, which are stored as events without a task.
-fn show_message(mut stored: KeptMessage, visibility: UrlVisibility, hides_notices: bool) -> ListedMessage {
-    // A caller who may not see the secrets in URLs may not see the responses from those URLs either.
-    let hides_responses = visibility == UrlVisibility::Masked;
-    for event in &mut stored.message.events.samples {
-        let is_notice = event.task.is_empty();
-        if hides_responses || (hides_notices && is_notice) {
-            event.excerpt.clear();
+/// Reads the stored messages of the alert rule that `request` names.
+async fn read_stored_messages(request: &ResourceRequest) -> Result<Vec<KeptMessage>, ApiError> {
+    let namespace = request.caller.namespace.as_str();
+    let reading = request.api.alerts.messages(namespace, &request.name);
+    let Some(result) = within(request.timeout(), reading).await else {
+        return Err(timed_out(request.timeout(), "could not read the messages", "retry"));
+    };
+
+    let id_field_in_errors = "name";
+    result.map_err(|failed| read_error(failed, id_field_in_errors))
+}
+
+/// The texts in an alert rule's messages that a caller may not see.
+#[derive(Clone, Copy)]
+struct Redaction {
+    /// Hides what the receivers of callbacks and the services behind channels have responded.
+    hides_responses: bool,
+    hides_incident_notices: bool,
+}
+
+impl Redaction {
+    fn for_caller(caller: &ResourceCaller, rule: &Rule) -> Self {
+        let may_report_on_cluster = rule.covers_cluster(caller.namespace.as_str());
+        Self {
+            // A caller who may not see the secrets in URLs may not see the responses from those URLs either.
+            hides_responses: caller.visibility == UrlVisibility::Masked,
+            // A token for one namespace may not read about the cluster's problems, even in its own rules.
+            hides_incident_notices: may_report_on_cluster && caller.is_limited_to_one_namespace(),
         }
     }
+}
 
-    let error = match stored.failure {
-        Some(cause) if hides_responses => Some(without_reply(&cause).to_owned()),
-        failure => failure,
-    };
+/// Converts a stored alert message for the API's response, without the texts that `redaction` hides.
+fn show_message(mut stored: KeptMessage, redaction: Redaction) -> ListedMessage {
+    redact(&mut stored, redaction);
 
     let origin_for_links = None;
     ListedMessage {
         channel: stored.channel,
         sent_at: stored.sent_ms.map(Timestamp::from_millis),
-        error,
+        error: stored.failure,
         message: notification(&stored.message, origin_for_links),
     }
 }
 
+/// Removes the texts that the caller may not see from a stored alert message.
+fn redact(stored: &mut KeptMessage, redaction: Redaction) {
+    // An event's excerpt is normally the response to a callback. An event without a task holds a notice instead.
+    for event in &mut stored.message.events.samples {
+        let is_hidden_notice = redaction.hides_incident_notices && event.task.is_empty();
+        if redaction.hides_responses || is_hidden_notice {
+            event.excerpt.clear();
+        }
+    }
+
+    // If the message could not be sent, the error ends with the reply of the chat or mail service.
+    if redaction.hides_responses
+        && let Some(error) = &mut stored.failure
+    {
+        *error = without_reply(error).to_owned();
+    }
+}
+
 /// Sends the changed alert rules to every Raft group, and returns the groups that did not confirm.
-async fn send_to_all_groups(request @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
+async fn send_to_all_groups(request: &ResourceRequest) -> Result<Vec<u16>, ApiError> {
+    let api = &request.api;
     let spreading = async {
         let directory = api.directory.newest().await.ok()?;
         Some(api.alerts.spread_rules(&directory).await)
@@ -136,14 +160,14 @@ async fn send_to_all_groups(request @ ResourceCall { api, .. }: &ResourceCall) -
 
 /// Keeps a rule from reporting the cluster's problems, for a caller whose token is limited to one namespace. Fails if
 /// the rule asks for them explicitly.
-fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceCall) -> Result<(), Invalid> {
+fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceRequest) -> Result<(), Invalid> {
     if rule.option(RuleOption::Cluster) == Some(true) {
         return Err(malformed("`when.cluster` needs a token for all namespaces"));
     }
 
     // A rule for all failures in the namespace `default` covers the cluster implicitly. The option `OfTeam` turns that
     // off, but can be stored only once every node supports `Feature::Incidents`.
-    let covers_cluster = rule.covers_cluster(request.editor.namespace.as_str());
+    let covers_cluster = rule.covers_cluster(request.caller.namespace.as_str());
     if covers_cluster && request.api.tasks.supports(Feature::Incidents) {
         rule.set_option(RuleOption::OfTeam, true);
     }
@@ -156,7 +180,7 @@ impl ApiResource for Rule {
     const NOT_FOUND: Code = Code::AlertNotFound;
     type Response = AlertRule;
 
-    fn to_response(&self, _: &ResourceCall, name: &str) -> AlertRule {
+    fn to_response(&self, _: &ResourceRequest, name: &str) -> AlertRule {
         AlertRule {
             name: name.to_owned(),
             definition: self.show(),
@@ -166,7 +190,7 @@ impl ApiResource for Rule {
     }
 
     /// Validates a rule's definition, and converts it to the stored form.
-    fn from_definition(request: &ResourceCall, given: AlertRuleDefinition) -> Result<Self, Invalid> {
+    fn from_definition(request: &ResourceRequest, given: AlertRuleDefinition) -> Result<Self, Invalid> {
         // The default conditions include alerts on lost runs, which need `Feature::Tracking` on every node. During an
         // upgrade, turn that default off, so that the rule is not refused for something that it did not ask for.
         let omits_lost_runs = given.when.is_none() && !request.api.tasks.supports(Feature::Tracking);
@@ -175,20 +199,20 @@ impl ApiResource for Rule {
             rule.when.lost = false;
         }
 
-        let is_limited_token = request.editor.team.is_some();
-        if is_limited_token {
+        // Alerts about the cluster would reveal details of its nodes, which need a token for all namespaces.
+        if request.caller.is_limited_to_one_namespace() {
             exclude_cluster_alerts(&mut rule, request)?;
         }
         Ok(rule)
     }
 
-    async fn after_write(&self, request: &ResourceCall, response: &mut AlertRule) -> Result<(), ApiError> {
+    async fn after_write(&self, request: &ResourceRequest, response: &mut AlertRule) -> Result<(), ApiError> {
         response.unconfirmed_groups = send_to_all_groups(request).await?;
         Ok(())
     }
 
-    async fn delete(request: &ResourceCall) -> Result<Vec<u16>, ApiError> {
-        request.edit(Self::remove(request.key())).await?;
+    async fn delete(request: &ResourceRequest) -> Result<Vec<u16>, ApiError> {
+        request.edit(Self::remove(request.resource_key())).await?;
         send_to_all_groups(request).await
     }
 }

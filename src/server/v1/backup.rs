@@ -70,7 +70,7 @@ static COMPLETE: Operation = Operation {
 
 async fn complete(State(api): Shared, context: Context) -> Result<Json<BackupCompleted>, ApiError> {
     let now_ms = api.clock.wall_ms();
-    edit(&api, context.limit, Edit::backed_up(now_ms)).await?;
+    edit(&api, context.timeout, Edit::backed_up(now_ms)).await?;
     let completed_at = Timestamp::from_millis(now_ms);
     Ok(Json(BackupCompleted { completed_at }))
 }
@@ -87,7 +87,7 @@ static LOG: Operation = Operation {
 
 async fn read_log(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { timeout, .. }: Context,
     Json(request): Json<BackupLogRequest>,
 ) -> Result<Binary, ApiError> {
     refuse_rehearsal(&api)?;
@@ -100,7 +100,7 @@ async fn read_log(
     );
     let mut marks = Vec::from_iter(request.problem.as_deref().map(Edit::follower_problem));
     if request.stop {
-        edit(&api, limit, Edit::followed(None)).await?;
+        edit(&api, timeout, Edit::followed(None)).await?;
     } else if let Some(saved_ms) = request.saved_at.map(|at| at.as_millis().min(began_ms))
         && last.is_none_or(|last| last.saved_ms.abs_diff(saved_ms) >= RECORD_INTERVAL_MS)
     {
@@ -123,7 +123,7 @@ async fn read_log(
         }
     }
     let read = await_group_call(
-        limit,
+        timeout,
         "could not read the logs",
         api.continuity.read_logs(&request.positions),
     )

@@ -250,16 +250,19 @@ impl Batch {
             }
         }
         let waited = api.clock.monotonic().saturating_sub(began);
-        let left = self.context.limit.map(|limit| limit.saturating_sub(waited));
+        let left = self.context.timeout.map(|limit| limit.saturating_sub(waited));
         let written = match place {
             Ok(place) => self.write(&api, place, &requests, left).await,
             Err(why) => vec![Err(Failed::NotDone(why)); requests.len()],
         };
         // One note is enough for the items that are done together.
         let mut notes = (0, Vec::new());
-        if let Some(place) = bursts::end_of_longest_series(&requests).filter(|place| written[*place].is_ok()) {
+        if let Some(place) = bursts::likeliest_in_burst(&requests).filter(|place| written[*place].is_ok()) {
             let intent::Request { id, intent, .. } = &requests[place];
-            notes = (place, BurstNote::prepare(&api, id, intent).finish(&api, id).await);
+            notes = (
+                place,
+                BurstNote::prepare(&api, id, intent).into_warnings(&api, id).await,
+            );
         }
         let results = self.results(&api, &requests, (written, notes), refused);
         Some((Ok(results.into()), self))
@@ -275,7 +278,7 @@ impl Batch {
         if matches!(self.input, Input::Array(_)) && self.context.stopped().now_or_never().is_some() {
             return unavailable("the node is shutting down");
         }
-        let (limit, namespace) = (self.context.limit, &self.namespace);
+        let (limit, namespace) = (self.context.timeout, &self.namespace);
         let turn = async {
             slowed_down(limit, pause(api, namespace, items)).await;
             api.batches.to_write(namespace, api.tasks.is_firing()).await

@@ -50,7 +50,19 @@ struct NoteCache {
     /// The monotonic time up to which the rate limit is used up. Each estimate adds `ESTIMATE_INTERVAL`.
     used_until: Duration,
     /// The latest note and its burst. Reused for tasks in the same burst while estimates are rate-limited.
-    last: Option<(BurstKey, String)>,
+    last: Option<CachedNote>,
+}
+
+#[derive(Clone)]
+struct CachedNote {
+    burst: BurstKey,
+    text: String,
+}
+
+/// Whether a namespace's rate limit allows one more estimate of a burst.
+enum EstimatePermission {
+    Granted,
+    Denied { last_note: Option<CachedNote> },
 }
 
 impl NoteCache {
@@ -71,7 +83,7 @@ impl NoteCache {
 /// Identifies the burst of runs that a task belongs to: the second in which the task is due, its flow (the queue that
 /// it shares with other tasks), and the scheme, host and port of its callback.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct BurstKey {
+struct BurstKey {
     second: u64,
     flow: Option<String>,
     target: Target,
@@ -80,7 +92,7 @@ pub(super) struct BurstKey {
 impl BurstKey {
     /// The second in which the task is due, as a range of milliseconds since the Unix epoch.
     #[inline]
-    fn span_ms(&self) -> std::ops::Range<u64> {
+    fn time_range_ms(&self) -> std::ops::Range<u64> {
         self.second * 1_000..(self.second + 1) * 1_000
     }
 }
@@ -88,10 +100,17 @@ impl BurstKey {
 /// The note that tells the client, in a write's response, that its task is due among more runs than can be sent on
 /// time. There is either no note, a cached text, or an estimate that is still to be made.
 pub(super) enum BurstNote {
-    None,
+    Omitted,
     Cached(String),
-    /// The burst must be estimated after the write. The string is the key of the task's flow (its delivery queue).
-    ToEstimate(Box<(BurstKey, String)>),
+    /// The burst must be estimated after the write.
+    ToEstimate(Box<PendingEstimate>),
+}
+
+/// The burst to estimate once a write has completed.
+pub(super) struct PendingEstimate {
+    burst: BurstKey,
+    /// Identifies the task's flow, which is the queue that it shares with other tasks.
+    flow_key: String,
 }
 
 impl fmt::Debug for Bursts {
@@ -105,6 +124,29 @@ impl Bursts {
         Self {
             dispatcher: Some(dispatcher),
             namespaces: Mutex::default(),
+        }
+    }
+
+    /// Counts one estimate against the namespace's rate limit, if that allows it.
+    fn ask_to_estimate(&self, namespace: &str, now: Duration) -> EstimatePermission {
+        let mut caches = self.namespaces.lock();
+        let cache = get_or_insert_cache(&mut caches, namespace, now);
+        if cache.try_charge_rate_limit(now) {
+            EstimatePermission::Granted
+        } else {
+            let last_note = cache.last.clone();
+            EstimatePermission::Denied { last_note }
+        }
+    }
+
+    /// Caches the `text` of the namespace's latest note, which is about `burst`. Without a text, clears the cache.
+    #[inline]
+    fn cache_note(&self, namespace: &str, burst: BurstKey, text: Option<&str>) {
+        if let Some(cache) = self.namespaces.lock().get_mut(namespace) {
+            cache.last = text.map(|text| CachedNote {
+                burst,
+                text: text.to_owned(),
+            });
         }
     }
 }
@@ -125,56 +167,59 @@ fn get_or_insert_cache<'a>(
 }
 
 impl BurstNote {
-    /// Decides whether a write should check if its task is due in a burst: among more runs than can be sent on time.
-    /// The check reads the store, so it is rate-limited per namespace. [`Self::finish`] makes it after the write.
+    /// Decides, before a write, how to find out whether its task is due in a burst: among more runs than can be sent on
+    /// time. A new estimate reads the store, so estimates are rate-limited per namespace.
     pub(super) fn prepare(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
         let Some(definition) = definition_with_exact_due_times(intent) else {
-            return Self::None;
+            return Self::Omitted;
         };
 
         let now = api.clock.monotonic();
-        let mut namespaces = api.forecast.bursts.namespaces.lock();
-        let cache = get_or_insert_cache(&mut namespaces, id.namespace(), now);
-
-        // Beyond the rate limit, only a task in the same burst as the last one gets a note, from the cache.
-        if !cache.try_charge_rate_limit(now) {
-            let last_note = cache.last.clone();
-            drop(namespaces);
-            return match last_note {
-                Some((last_key, text)) if burst_key(api, id, definition).as_ref() == Some(&last_key) => {
-                    Self::Cached(text)
-                }
-                _ => Self::None,
-            };
+        match api.forecast.bursts.ask_to_estimate(id.namespace(), now) {
+            EstimatePermission::Granted => Self::plan_estimate(api, id, definition),
+            EstimatePermission::Denied { last_note: Some(note) } => {
+                Self::reuse_if_same_burst(note, api, id, definition)
+            }
+            EstimatePermission::Denied { last_note: None } => Self::Omitted,
         }
-
-        drop(namespaces);
-
-        let Some(key) = burst_key(api, id, definition) else {
-            return Self::None;
-        };
-        let flow_key = flow_key_of(id, definition.flow.as_deref(), &definition.callback.url);
-        Self::ToEstimate(Box::new((key, flow_key)))
     }
 
-    /// Returns the notes for a write's response: one warning if the task is due among more runs than can be sent on
-    /// time, or else none. Call this after the write, so that the estimate can include the new task.
-    pub(super) async fn finish(self, api: &ApiState, id: &TaskId) -> Vec<String> {
-        let (burst_key, flow_key) = match self {
-            Self::None => return Vec::new(),
-            Self::Cached(text) => return vec![text],
-            Self::ToEstimate(keys) => *keys,
+    /// Plans to estimate the burst at the task's first due time. There is no note if that time is unknown.
+    fn plan_estimate(api: &ApiState, id: &TaskId, definition: &Definition) -> Self {
+        let Some(burst) = burst_key(api, id, definition) else {
+            return Self::Omitted;
+        };
+        let flow_key = flow_key_of(id, definition.flow.as_deref(), &definition.callback.url);
+        Self::ToEstimate(Box::new(PendingEstimate { burst, flow_key }))
+    }
+
+    /// Reuses the `note` of an earlier write, if this task is due in the same second and is sent the same way.
+    fn reuse_if_same_burst(note: CachedNote, api: &ApiState, id: &TaskId, definition: &Definition) -> Self {
+        if burst_key(api, id, definition) == Some(note.burst) {
+            Self::Cached(note.text)
+        } else {
+            Self::Omitted
+        }
+    }
+
+    /// Returns one warning if the task is due in a burst, that is, among more runs than can be sent on time. Otherwise
+    /// returns none. Call this after the write, so that the estimate can include the new task.
+    pub(super) async fn into_warnings(self, api: &ApiState, id: &TaskId) -> Vec<String> {
+        let PendingEstimate { burst, flow_key } = match self {
+            Self::Omitted => return Vec::new(),
+            Self::Cached(warning) => return vec![warning],
+            Self::ToEstimate(pending) => *pending,
         };
 
-        let due_second_ms = burst_key.span_ms();
-        let burst = Box::pin(estimate_burst(api, &flow_key, due_second_ms, Purpose::ResponseToWrite)).await;
-        let text = burst.filter(is_slow).map(|burst| burst.text);
+        let time_range_ms = burst.time_range_ms();
+        let estimate = Box::pin(estimate_burst(api, &flow_key, time_range_ms, Purpose::ResponseToWrite)).await;
+        let warning = estimate.filter(is_slow).map(|estimate| estimate.text);
 
-        // Cache the note, so that further tasks in the same burst get it even while estimates are rate-limited.
-        if let Some(cache) = api.forecast.bursts.namespaces.lock().get_mut(id.namespace()) {
-            cache.last = text.clone().map(|text| (burst_key, text));
-        }
-        text.into_iter().collect()
+        // Further tasks in the same burst then get the warning even while estimates are rate-limited.
+        api.forecast
+            .bursts
+            .cache_note(id.namespace(), burst, warning.as_deref());
+        warning.into_iter().collect()
     }
 }
 
@@ -188,28 +233,30 @@ fn definition_with_exact_due_times(intent: &Intent) -> Option<&Definition> {
     (!is_spread).then_some(definition)
 }
 
-/// Chooses the one request of a batch whose response may warn of a burst (many runs that are due together), and returns
-/// its index.
+/// Returns the index of the request in a batch whose task is most likely to be due together with many others.
 ///
-/// The likeliest burst is the longest series of consecutive tasks with the same schedule and flow (delivery queue), so
-/// its last request is chosen. Tasks with jitter or a relative delay are ignored, because their due times differ.
-pub(super) fn end_of_longest_series(requests: &[Request]) -> Option<usize> {
-    fn schedule_and_flow(request: &Request) -> Option<(&Schedule, &Option<String>)> {
-        definition_with_exact_due_times(&request.intent).map(|task| (&task.schedule, &task.flow))
-    }
-
-    let mut series_end = 0;
+/// That is the last request of the longest series with the same schedule and flow (delivery queue). For example, for
+/// tasks due at 8:00, 9:00, 9:00 and 10:00, the result is 2. Tasks with jitter or a relative delay are ignored, because
+/// their due times differ.
+pub(super) fn likeliest_in_burst(requests: &[Request]) -> Option<usize> {
+    let mut requests_seen = 0;
     let mut longest_len = 0;
     let mut last_of_longest = None;
-    for series in requests.chunk_by(|a, b| schedule_and_flow(a) == schedule_and_flow(b)) {
-        series_end += series.len();
-        let has_exact_due_times = schedule_and_flow(&series[0]).is_some();
+    for series in requests.chunk_by(|a, b| exact_schedule_and_flow(a) == exact_schedule_and_flow(b)) {
+        requests_seen += series.len();
+        let has_exact_due_times = exact_schedule_and_flow(&series[0]).is_some();
         if has_exact_due_times && series.len() >= longest_len {
             longest_len = series.len();
-            last_of_longest = Some(series_end - 1);
+            last_of_longest = Some(requests_seen - 1);
         }
     }
     last_of_longest
+}
+
+/// Returns the schedule and the flow's name of the task that `request` stores, if that task has exact due times.
+fn exact_schedule_and_flow(request: &Request) -> Option<(&Schedule, Option<&str>)> {
+    let definition = definition_with_exact_due_times(&request.intent)?;
+    Some((&definition.schedule, definition.flow.as_deref()))
 }
 
 /// Returns the key that a new task shares with all tasks that are due in the same second, and are sent the same way.
@@ -264,39 +311,48 @@ fn ranked_spikes(outlook: &Outlook) -> Vec<(usize, Spike, &String)> {
             ranked.push((rank, spike, flow_key));
         }
     }
-    ranked.sort_unstable();
+    ranked.sort_unstable_by_key(|(rank, spike, flow_key)| (*rank, spike.sharpest_first(), *flow_key));
     ranked
 }
 
-/// A minute with several runs. The sharpest sorts first: by size alone, steady traffic would hide a smaller burst.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+/// A minute with several runs.
 struct Spike {
     /// How many more runs the minute has than its quieter neighbour.
-    rise: Reverse<u64>,
-    runs: Reverse<u64>,
+    rise: u64,
+    runs: u64,
     minute: u16,
 }
 
+impl Spike {
+    /// The sort key that puts the largest rise first, then the most runs, then the earliest minute. By the number of
+    /// runs alone, steady traffic would hide a smaller burst.
+    #[inline]
+    fn sharpest_first(&self) -> (Reverse<u64>, Reverse<u64>, u16) {
+        (Reverse(self.rise), Reverse(self.runs), self.minute)
+    }
+}
+
 /// Returns the minutes whose number of runs rises most above that of their quieter neighbour, the largest rise first.
+///
+/// For example, a minute with 100 runs between minutes with 10 and 40 runs has a rise of 90.
 fn sharpest_spikes(runs_by_minute: &BTreeMap<u16, u64>) -> Vec<Spike> {
     let runs_in = |minute: u16| runs_by_minute.get(&minute).copied().unwrap_or(0);
 
     let mut spikes = Vec::new();
     for (&minute, &runs) in runs_by_minute {
-        if runs > 1 {
-            // For minute 0, the subtraction wraps around to a minute without runs.
-            let runs_before = runs_in(minute.wrapping_sub(1));
-            let runs_after = runs_in(minute + 1);
-            let baseline = runs_before.min(runs_after);
-            spikes.push(Spike {
-                rise: Reverse(runs.saturating_sub(baseline)),
-                runs: Reverse(runs),
-                minute,
-            });
+        // A run that is alone in its minute has no others to wait for.
+        if runs <= 1 {
+            continue;
         }
+
+        // For minute 0, the subtraction wraps around to a minute without runs.
+        let runs_before = runs_in(minute.wrapping_sub(1));
+        let runs_after = runs_in(minute + 1);
+        let rise = runs.saturating_sub(runs_before.min(runs_after));
+        spikes.push(Spike { rise, runs, minute });
     }
 
-    spikes.sort_unstable();
+    spikes.sort_unstable_by_key(Spike::sharpest_first);
     spikes.truncate(BURSTS_MAX);
     spikes
 }
@@ -308,31 +364,45 @@ enum Purpose {
     ResponseToWrite,
 }
 
-/// Looks for a burst of the flow's runs in `span_ms`, and estimates when it will have been sent. Returns `None` if
-/// there is none, or if this node cannot tell. The result includes a description in English.
+impl Purpose {
+    /// Returns the options for [`Dispatcher::burst`]: how many stored timers it may read, and whether it looks for the
+    /// burst that would delay a new task, instead of the largest one.
+    #[inline]
+    fn search_options(self) -> (usize, bool) {
+        let timers_to_read_max = match self {
+            Self::Forecast => FORECAST_ROWS_MAX,
+            Self::ResponseToWrite => NOTE_ROWS_MAX,
+        };
+        let looks_for_delay = matches!(self, Self::ResponseToWrite);
+        (timers_to_read_max, looks_for_delay)
+    }
+}
+
+/// Looks for a burst in one flow (a delivery queue): runs in `time_range_ms` that are due faster than they can be sent.
+///
+/// Returns an estimate of when the burst will have been sent, or `None` if there is no burst or this node cannot tell.
 async fn estimate_burst(
     api: &ApiState,
     flow_key: &str,
-    span_ms: std::ops::Range<u64>,
+    time_range_ms: std::ops::Range<u64>,
     purpose: Purpose,
 ) -> Option<Burst> {
     let dispatcher = api.forecast.bursts.dispatcher.as_ref()?;
-    let directory = api.directory.known()?;
-    let rows_max = match purpose {
-        Purpose::Forecast => FORECAST_ROWS_MAX,
-        Purpose::ResponseToWrite => NOTE_ROWS_MAX,
-    };
-    // A write only needs to know whether its task will be delayed, so its search may skip bursts that are sent quickly.
-    let warns_of_delay = matches!(purpose, Purpose::ResponseToWrite);
+    let cluster_settings = api.directory.known()?;
 
-    // A read error is ignored here, because a storage fault stops the node anyway.
-    let measuring = dispatcher.burst(
-        (&directory, flow_key),
-        span_ms,
-        (rows_max, warns_of_delay),
-        Language::English,
-    );
-    measuring.await.ok()?
+    // The dispatcher looks up the flow's rate limits in the cluster's settings.
+    let flow_in_settings = (&*cluster_settings, flow_key);
+    let result = dispatcher
+        .burst(
+            flow_in_settings,
+            time_range_ms,
+            purpose.search_options(),
+            Language::English,
+        )
+        .await;
+
+    // A read error needs no handling here, because a storage fault stops the node anyway.
+    result.unwrap_or(None)
 }
 
 fn is_slow(burst: &Burst) -> bool {

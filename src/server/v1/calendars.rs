@@ -6,9 +6,10 @@ use std::time::Duration;
 use crate::auth::audit::Change;
 use crate::http::call::{timed_out, within};
 use crate::http::{ApiError, Operation, Routes};
-use crate::v1::directory::ResourceCall;
+use crate::v1::directory::ResourceRequest;
 use crate::v1::reads::failed_read_error;
 use crate::v1::resource::{self, ApiResource};
+use xcron_core::directory::Directory;
 use xcron_core::directory::resource::Resource;
 use xcron_core::features::calendars::{CalendarId, running_out_warning};
 use xcron_core::op::calendar::CalendarUpdate;
@@ -60,21 +61,51 @@ static DELETE: Operation = Operation {
 };
 
 /// Sends the calendar's newest version to every Raft group, and returns the groups that did not confirm.
-async fn send_to_all_groups(request @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
-    let spreading = async {
-        let cluster_settings = api.directory.newest().await.ok()?;
-        let key = request.key();
-
-        let calendar = cluster_settings.calendars.get(&key);
-        // If the calendar was deleted, an update without days removes it from the groups.
-        let update = CalendarUpdate {
-            version: calendar.map_or(cluster_settings.calendar_version, |calendar| calendar.version),
-            days: calendar.map(|calendar| calendar.days.clone()),
-            key,
+///
+/// Fails if that version cannot be read, or if the request times out.
+async fn send_to_all_groups(request: &ResourceRequest) -> Result<Vec<u16>, ApiError> {
+    let api = &request.api;
+    let sending = async {
+        let Ok(cluster_settings) = api.directory.newest().await else {
+            // `await_unconfirmed_groups` turns this into the error that the change may not apply everywhere yet.
+            return None;
         };
-        Some(api.calendars.spread(&update).await)
+        let update = update_for_groups(&cluster_settings, request.resource_key());
+        let unconfirmed_groups = api.calendars.spread(&update).await;
+        Some(unconfirmed_groups)
     };
-    request.await_unconfirmed_groups(spreading).await
+    request.await_unconfirmed_groups(sending).await
+}
+
+/// Builds the update that makes a Raft group's copy of the calendar `key` match the cluster's settings.
+fn update_for_groups(cluster_settings: &Directory, key: String) -> CalendarUpdate {
+    match cluster_settings.calendars.get(&key) {
+        Some(calendar) => CalendarUpdate {
+            key,
+            version: calendar.version,
+            days: Some(calendar.days.clone()),
+        },
+        // The calendar was deleted. An update without days removes it from the group.
+        None => CalendarUpdate {
+            key,
+            version: cluster_settings.calendar_version,
+            days: None,
+        },
+    }
+}
+
+/// Counts the pending tasks that use the calendar which `request` wants to delete.
+async fn count_tasks_blocking_delete(request: &ResourceRequest) -> Result<u64, ApiError> {
+    let calendar_id = CalendarId::of_key(&request.resource_key());
+    let counting = request.api.calendars.users(calendar_id);
+
+    let Some(result) = within(request.timeout(), counting).await else {
+        // A timeout normally has the code for an unknown result. Here it is certain that nothing has been written.
+        let mut error = timed_out(request.timeout(), "the calendar was not deleted", "retry");
+        error.code = Code::Unavailable;
+        return Err(error);
+    };
+    result.map_err(failed_read_error)
 }
 
 impl ApiResource for xcron_schedule::Calendar {
@@ -83,7 +114,7 @@ impl ApiResource for xcron_schedule::Calendar {
     const NOT_FOUND: Code = Code::CalendarNotFound;
     type Response = Widened<Calendar, Notes>;
 
-    fn to_response(&self, request: &ResourceCall, name: &str) -> Self::Response {
+    fn to_response(&self, request: &ResourceRequest, name: &str) -> Self::Response {
         let calendar = Calendar {
             name: name.to_owned(),
             definition: self.show(),
@@ -96,12 +127,16 @@ impl ApiResource for xcron_schedule::Calendar {
     }
 
     /// Adds to the response which runs would change if this calendar replaced the stored one.
-    async fn add_dry_run_effects(&self, request: &ResourceCall, response: &mut Self::Response) -> Result<(), ApiError> {
-        let stored_calendar = request.find().ok();
+    async fn add_dry_run_effects(
+        &self,
+        request: &ResourceRequest,
+        response: &mut Self::Response,
+    ) -> Result<(), ApiError> {
+        let stored_calendar = request.stored_resource().ok();
         let new_calendar = self.clone();
         let effect = dry_run::preview_change(
             &request.api,
-            &request.editor,
+            &request.caller,
             &request.name,
             stored_calendar,
             new_calendar,
@@ -117,11 +152,11 @@ impl ApiResource for xcron_schedule::Calendar {
 
     /// Sends the stored calendar to the Raft groups. If its dates have changed, also adds notes on the affected tasks
     /// to the response, as a dry run does, and waits until the new dates take effect.
-    async fn after_write(&self, request: &ResourceCall, response: &mut Self::Response) -> Result<(), ApiError> {
+    async fn after_write(&self, request: &ResourceRequest, response: &mut Self::Response) -> Result<(), ApiError> {
         response.unconfirmed_groups = send_to_all_groups(request).await?;
 
         // `request` still sees the calendars as they were before the write.
-        let old = match request.find::<Self>() {
+        let old = match request.stored_resource::<Self>() {
             Ok(old) if old.days != self.days => old,
             _ => return Ok(()),
         };
@@ -129,7 +164,7 @@ impl ApiResource for xcron_schedule::Calendar {
         // The write has already succeeded, so a failure of this read only omits the notes.
         let reading = Box::pin(dry_run::read_calendar_tasks(
             &request.api,
-            &request.editor,
+            &request.caller,
             &request.name,
             old,
             self,
@@ -148,19 +183,8 @@ impl ApiResource for xcron_schedule::Calendar {
     }
 
     /// Deletes the calendar, unless a pending task uses it. Returns the Raft groups that have not confirmed the delete.
-    async fn delete(request @ ResourceCall { api, .. }: &ResourceCall) -> Result<Vec<u16>, ApiError> {
-        let task_count = within(
-            request.timeout(),
-            api.calendars.users(CalendarId::of_key(&request.key())),
-        )
-        .await;
-        // A timeout normally means that the result is unknown. Here nothing has been written, so override that code.
-        let task_count = task_count.ok_or_else(|| ApiError {
-            code: Code::Unavailable,
-            ..timed_out(request.timeout(), "the calendar was not deleted", "retry")
-        })?;
-        let task_count = task_count.map_err(failed_read_error)?;
-
+    async fn delete(request: &ResourceRequest) -> Result<Vec<u16>, ApiError> {
+        let task_count = count_tasks_blocking_delete(request).await?;
         if task_count > 0 {
             let plural = if task_count == 1 { "" } else { "s" };
             let message = format!(
@@ -169,7 +193,7 @@ impl ApiResource for xcron_schedule::Calendar {
             return Err(ApiError::new(Code::CalendarInUse, message));
         }
 
-        request.edit(Self::remove(request.key())).await?;
+        request.edit(Self::remove(request.resource_key())).await?;
         send_to_all_groups(request).await
     }
 

@@ -10,11 +10,11 @@ use crate::auth::audit::Change;
 use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{random_key, within};
 use crate::http::{ApiError, Json, JsonBytes, Operation, Path, Routes, WithExtension};
-use crate::v1::directory::{Editor, ResourceCall};
+use crate::v1::directory::{ResourceCaller, ResourceRequest};
 use crate::v1::resource::{self, ApiResource, Name};
 use crate::{ApiState, Shared};
 use xcron_core::directory::resource::Resource;
-use xcron_core::features::alerts::channel::{self, NotSent};
+use xcron_core::features::alerts::channel::{self, NotSent, Sent};
 use xcron_core::features::alerts::message::{AlertMessage, EventDigest};
 use xcron_core::features::alerts::rows::Delivery;
 use xcron_core::flow::flow_key;
@@ -101,34 +101,40 @@ static TEST: Operation = Operation {
 async fn test(
     State(api): Shared,
     Path(Name(name, _)): Path<Name<channel::Channel>>,
-    caller: Editor,
+    caller: ResourceCaller,
     _: Option<JsonBytes<EmptyRequest>>,
 ) -> Result<WithExtension<Json<ChannelTest>, Change>, ApiError> {
-    let request = caller.load_directory_for_read(api.clone(), name).await?;
-    let namespace = &request.editor.namespace;
-    let channel_key = request.key();
+    let request = ResourceRequest::for_read(api.clone(), caller, name).await?;
+    let namespace = &request.caller.namespace;
     let message = test_message(&api, namespace);
-    let channel = request.find()?;
+    let channel = request.stored_resource::<channel::Channel>()?;
 
-    // Test calls are limited, so wait for a turn.
+    // A namespace may send only a few tests at a time.
     let _permit = api.test_calls.wait_for_permit(namespace, api.clock.as_ref()).await?;
-    let sending = api.channels.messenger.send(&channel_key, channel, &message);
-    let timeout = request.timeout().map_or(TEST_TIME, |timeout| timeout.min(TEST_TIME));
-    let no_reply = || {
-        Err(NotSent::transient(format!(
-            "no reply within {} ms",
-            timeout.as_millis()
-        )))
-    };
-    let sent = within(Some(timeout), sending).await.unwrap_or_else(no_reply);
+    let reply_or_failure = send_with_timeout(&request, channel, &message).await;
 
-    let audit_change = Change::of("sent", &sent.is_ok());
+    let is_sent = reply_or_failure.is_ok();
     let result = ChannelTest {
-        sent: sent.is_ok(),
-        reply: sent.as_ref().ok().cloned(),
-        error: sent.err().map(|failure| failure.cause),
+        sent: is_sent,
+        reply: reply_or_failure.as_ref().ok().cloned(),
+        error: reply_or_failure.err().map(|failure| failure.cause),
     };
+    let audit_change = Change::of("sent", &is_sent);
     Ok(WithExtension(Json(result), Some(audit_change)))
+}
+
+/// Sends a test `message` to `channel`, and returns the reply of its service. Waits for at most `TEST_TIME`, or the
+/// request's timeout if that is shorter.
+async fn send_with_timeout(request: &ResourceRequest, channel: &channel::Channel, message: &AlertMessage) -> Sent {
+    let channel_key = request.resource_key();
+    let sending = request.api.channels.messenger.send(&channel_key, channel, message);
+
+    let timeout = request.timeout().map_or(TEST_TIME, |timeout| timeout.min(TEST_TIME));
+    let Some(reply_or_failure) = within(Some(timeout), sending).await else {
+        let cause = format!("no reply within {} ms", timeout.as_millis());
+        return Err(NotSent::transient(cause));
+    };
+    reply_or_failure
 }
 
 /// Builds a test alert with a random id, so that no receiver drops it as a duplicate.
@@ -164,8 +170,8 @@ impl ApiResource for channel::Channel {
     const NOT_FOUND: Code = Code::ChannelNotFound;
     type Response = Channel;
 
-    fn to_response(&self, request: &ResourceCall, name: &str) -> Channel {
-        let key = flow_key(&request.editor.namespace, name);
+    fn to_response(&self, request: &ResourceRequest, name: &str) -> Channel {
+        let key = flow_key(&request.caller.namespace, name);
         Channel {
             name: name.to_owned(),
             definition: self.show(),
@@ -179,8 +185,8 @@ impl ApiResource for channel::Channel {
     }
 
     /// Adds to each channel whether its messages are failing or waiting, and when the last one was sent.
-    async fn add_status(request: &ResourceCall, channels: &mut [Owned<Channel>]) {
-        let caller = &request.editor;
+    async fn add_status(request: &ResourceRequest, channels: &mut [Owned<Channel>]) {
+        let caller = &request.caller;
         let namespace = caller.namespace.as_str();
         let has_rules = request.directory.rules_of(namespace).next().is_some();
 
@@ -202,13 +208,17 @@ impl ApiResource for channel::Channel {
 
     /// Validates a channel and encrypts its secrets. A secret kept from the stored channel is re-encrypted with the
     /// current key.
-    fn from_definition(request: &ResourceCall, given: ChannelDefinition) -> Result<Self, Invalid> {
-        let new = read(given, decrypted(request, request.find().ok()).as_ref())?;
-        Ok(request.api.channels.header_keys.seal_channel(&request.key(), new))
+    fn from_definition(request: &ResourceRequest, given: ChannelDefinition) -> Result<Self, Invalid> {
+        let new = read(given, decrypted(request, request.stored_resource().ok()).as_ref())?;
+        Ok(request
+            .api
+            .channels
+            .header_keys
+            .seal_channel(&request.resource_key(), new))
     }
 
-    async fn add_dry_run_effects(&self, request: &ResourceCall, response: &mut Channel) -> Result<(), ApiError> {
-        response.changed = Some(decrypted(request, request.find().ok()) != decrypted(request, Some(self)));
+    async fn add_dry_run_effects(&self, request: &ResourceRequest, response: &mut Channel) -> Result<(), ApiError> {
+        response.changed = Some(decrypted(request, request.stored_resource().ok()) != decrypted(request, Some(self)));
         Ok(())
     }
 
@@ -217,9 +227,9 @@ impl ApiResource for channel::Channel {
     }
 }
 
-fn decrypted(request: &ResourceCall, sealed: Option<&channel::Channel>) -> Option<channel::Channel> {
+fn decrypted(request: &ResourceRequest, sealed: Option<&channel::Channel>) -> Option<channel::Channel> {
     let header_keys = &request.api.channels.header_keys;
-    Some(header_keys.open_channel(&request.key(), sealed?.clone()))
+    Some(header_keys.open_channel(&request.resource_key(), sealed?.clone()))
 }
 
 /// Summarises the deliveries of all rules that send to `channel`.

@@ -155,7 +155,7 @@ async fn set_replicas(
         return Err(must_be("replicas", valid).into());
     };
     let before = api.cluster.wanted_replicas();
-    edit(&api, context.limit, Edit::Replicas(replicas)).await?;
+    edit(&api, context.timeout, Edit::Replicas(replicas)).await?;
     let after = replicas.map_or_else(|| api.cluster.wanted_replicas(), usize::from);
     let warning = fewer_replicas(before, after);
     Ok(Json(Replicas { replicas, warning }))
@@ -212,7 +212,7 @@ async fn remove(
         };
         ApiError::new(code, error.to_string())
     })?;
-    edit(&api, context.limit, Edit::RemoveNode(node)).await?;
+    edit(&api, context.timeout, Edit::RemoveNode(node)).await?;
     Ok(Accepted(NodeRemoved { removed: true, warning }))
 }
 

@@ -38,15 +38,15 @@ pub(crate) async fn fresh(api: &ApiState, limit: Option<Duration>) -> Result<Arc
 
 /// The sender of a request that reads or changes a resource.
 #[derive(Clone)]
-pub(crate) struct Editor {
+pub(crate) struct ResourceCaller {
     pub(crate) namespace: Namespace,
     /// The namespace of the caller's token, if it is restricted to one.
-    pub(crate) team: Option<Namespace>,
+    pub(crate) token_namespace: Option<Namespace>,
     pub(crate) visibility: UrlVisibility,
     pub(crate) timeout: Option<Duration>,
 }
 
-impl Input for Editor {
+impl Input for ResourceCaller {
     fn describe(signature: &mut Signature) {
         Namespace::describe(signature);
     }
@@ -54,36 +54,23 @@ impl Input for Editor {
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         Ok(Self {
             namespace: Namespace::extract(request).await?,
-            team: Caller::extract(request).await?.namespace,
-            timeout: request.context.limit,
+            token_namespace: Caller::extract(request).await?.namespace,
+            timeout: request.context.timeout,
             visibility: UrlVisibility::extract(request).await?,
         })
     }
 }
 
-impl Editor {
-    /// Starts a read of the resource `name`. Loads the newest directory or, without a leader, this node's copy.
-    pub(crate) async fn load_directory_for_read(
-        self,
-        api: Arc<ApiState>,
-        name: String,
-    ) -> Result<ResourceCall, ApiError> {
-        Ok(self.call(fresh(&api, self.timeout).await?, api, name))
+impl ResourceCaller {
+    /// Whether the caller's token is valid for only one namespace. Such a caller has no access to cluster-wide data.
+    pub(crate) fn is_limited_to_one_namespace(&self) -> bool {
+        self.token_namespace.is_some()
     }
 
-    /// Starts a write of the resource `name`. Loads the newest directory, and fails if its leader does not respond.
-    pub(crate) async fn load_directory_for_write(
-        self,
-        api: Arc<ApiState>,
-        name: String,
-    ) -> Result<ResourceCall, ApiError> {
-        Ok(self.call(newest(&api, self.timeout).await?, api, name))
-    }
-
-    pub(crate) fn call(&self, directory: Arc<Directory>, api: Arc<ApiState>, name: String) -> ResourceCall {
-        ResourceCall {
+    pub(crate) fn call(&self, directory: Arc<Directory>, api: Arc<ApiState>, name: String) -> ResourceRequest {
+        ResourceRequest {
             api,
-            editor: self.clone(),
+            caller: self.clone(),
             directory,
             name,
         }
@@ -91,17 +78,30 @@ impl Editor {
 }
 
 /// A request for a resource.
-pub(crate) struct ResourceCall {
+pub(crate) struct ResourceRequest {
     pub(crate) api: Arc<ApiState>,
-    pub(crate) editor: Editor,
+    pub(crate) caller: ResourceCaller,
     /// As it was before the request.
     pub(crate) directory: Arc<Directory>,
     pub(crate) name: String,
 }
 
-impl ResourceCall {
-    pub(crate) fn key(&self) -> String {
-        flow_key(&self.editor.namespace, &self.name)
+impl ResourceRequest {
+    /// Starts a read of the resource `name`. Loads the newest directory or, without a leader, this node's copy.
+    pub(crate) async fn for_read(api: Arc<ApiState>, caller: ResourceCaller, name: String) -> Result<Self, ApiError> {
+        let directory = fresh(&api, caller.timeout).await?;
+        Ok(caller.call(directory, api, name))
+    }
+
+    /// Starts a write of the resource `name`. Loads the newest directory, and fails if its leader does not respond.
+    pub(crate) async fn for_write(api: Arc<ApiState>, caller: ResourceCaller, name: String) -> Result<Self, ApiError> {
+        let directory = newest(&api, caller.timeout).await?;
+        Ok(caller.call(directory, api, name))
+    }
+
+    /// The key under which the directory stores the requested resource. It combines the namespace and the name.
+    pub(crate) fn resource_key(&self) -> String {
+        flow_key(&self.caller.namespace, &self.name)
     }
 
     /// Makes the edit with its owner, unless this is a dry run. Returns the directory with it.
@@ -150,7 +150,7 @@ impl ResourceCall {
         &self,
         spreading: impl Future<Output = Option<Vec<GroupId>>>,
     ) -> Result<Vec<u16>, ApiError> {
-        let lacking = within(self.editor.timeout, spreading).await.flatten().ok_or_else(|| {
+        let lacking = within(self.caller.timeout, spreading).await.flatten().ok_or_else(|| {
             let message =
                 "the change is stored, but may not apply in every group yet; each group gets it once it has a leader";
             ApiError::new(Code::Unknown, message)
@@ -169,8 +169,8 @@ impl ResourceCall {
         let conflict = self.directory.edited(&edit).map_or(TOO_MANY_FLOWS, |_| raced);
         edit_for(
             &self.api,
-            self.editor.team.as_ref(),
-            self.editor.timeout,
+            self.caller.token_namespace.as_ref(),
+            self.caller.timeout,
             edit,
             conflict,
         )

@@ -51,18 +51,24 @@ static EXPLAIN: Operation = Operation {
 
 async fn explain_task(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
     query: Result<Query<ExplainQuery>, ApiError>,
 ) -> Result<Json<Explanation>, ApiError> {
     // A missing task is reported before an invalid parameter.
-    let mut view = show(&api, limit, id, Consistency::Linearizable, "id").await?;
+    let mut view = show(&api, timeout, id, Consistency::Linearizable, "id").await?;
     let Query(query) = query?;
-    attach_calendar(&api, limit, view.task.id.namespace(), &mut view.task.definition.bounds).await?;
+    attach_calendar(
+        &api,
+        timeout,
+        view.task.id.namespace(),
+        &mut view.task.definition.bounds,
+    )
+    .await?;
     let (language, mut first) = (query.language.unwrap_or_default().into(), Vec::new());
     if let Some(due_ms) = query.due.map(Timestamp::as_millis) {
-        let history = within(limit, history(&api, &view)).await;
-        let history = history.ok_or_else(|| timed_out(limit, "could not read the history", "retry"))??;
+        let history = within(timeout, history(&api, &view)).await;
+        let history = history.ok_or_else(|| timed_out(timeout, "could not read the history", "retry"))??;
         let outcomes: Vec<Outcome> = history.iter().map(|fire| fire.outcome).collect();
         let task = view.clone();
         let search = move || with_step_limit("use another `due`", || explain_due(&task, &outcomes, due_ms, language));
@@ -81,8 +87,8 @@ async fn explain_task(
                 language.t("Its target could not be reached at {}, when a connection was opened in advance ({}).");
             String::from(told.with(rfc3339_ms(at_ms)).with(reason.with_cause()))
         };
-        explained.text.extend(within(limit, asked).await.flatten().map(told));
-        let held = within(limit, adaptive_limit(&api, &view, language)).await;
+        explained.text.extend(within(timeout, asked).await.flatten().map(told));
+        let held = within(timeout, adaptive_limit(&api, &view, language)).await;
         explained.text.extend(held.flatten());
         explained.text.extend(
             api.foresight
@@ -283,7 +289,7 @@ static PREVIEW: Operation = Operation {
 
 async fn preview(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { timeout, .. }: Context,
     namespace: Namespace,
     QueryFirst(query): QueryFirst<PreviewQuery>,
     Json(request): Json<PreviewRequest>,
@@ -297,7 +303,7 @@ async fn preview(
         .and_then(|count| count.0.try_into().ok())
         .unwrap_or(DUES_SHOWN);
     let (when, mut bounds) = form::schedule::from_spec(request.schedule, now_ms)?;
-    attach_calendar(&api, limit, namespace.as_str(), &mut bounds).await?;
+    attach_calendar(&api, timeout, namespace.as_str(), &mut bounds).await?;
     let timetable = when
         .timetable(&bounds, seed, now_ms)
         .map_err(|error| unreadable(&error))?;

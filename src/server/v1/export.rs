@@ -41,7 +41,10 @@ static LIMITS: Operation = Operation {
 };
 
 async fn limits(State(api): Shared, context: Context, only: Option<Namespace>) -> Result<Ndjson, ApiError> {
-    let (stored, only) = (fresh(&api, context.limit).await?, only.as_ref().map(Namespace::as_str));
+    let (stored, only) = (
+        fresh(&api, context.timeout).await?,
+        only.as_ref().map(Namespace::as_str),
+    );
     let directory = api.channels.header_keys.open_directory(Arc::unwrap_or_clone(stored));
     let alerting = alerting_lines(&directory, only).map_err(|sealed| {
         let message = format!("{sealed}; add their key to header_key_file on every node");
@@ -75,8 +78,8 @@ async fn tasks(
             .map_err(|error| ApiError::malformed(format!("invalid `cursor` {text:?}: {error}")))?,
     };
     let with_finished = query.finished == Some(true);
-    let read = within(context.limit, lines(&api, only.as_ref(), from, with_finished)).await;
-    let (lines, next) = read.ok_or_else(|| timed_out(context.limit, "failed to read the tasks", "retry"))??;
+    let read = within(context.timeout, lines(&api, only.as_ref(), from, with_finished)).await;
+    let (lines, next) = read.ok_or_else(|| timed_out(context.timeout, "failed to read the tasks", "retry"))??;
     let next = next.map(|next| {
         let mut cursor = next.to_string();
         if api.tasks.supports(Feature::NamespaceLists) {

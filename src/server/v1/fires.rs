@@ -52,7 +52,7 @@ struct HistoryFilter {
 
 async fn history(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { timeout, .. }: Context,
     uri: Uri,
     visibility: UrlVisibility,
     TaskInPath(id): TaskInPath,
@@ -69,10 +69,10 @@ async fn history(
         Some(Some(run)) => api.jobs.calls().open_failure(id.clone(), run),
         Some(None) => return Err(must_be("open_failure", "32 hexadecimal digits").into()),
     };
-    let found = within(limit, reading).await;
-    let found = found.ok_or_else(|| timed_out(limit, "could not read the history", "retry"))?;
+    let found = within(timeout, reading).await;
+    let found = found.ok_or_else(|| timed_out(timeout, "could not read the history", "retry"))?;
     let found = found.map_err(|failed| read_error(failed, "id"))?;
-    let state = call::show(&api, limit, id.clone(), Consistency::Linearizable, "id")
+    let state = call::show(&api, timeout, id.clone(), Consistency::Linearizable, "id")
         .await?
         .state;
     let log = |attempts: &[AttemptRecord]| {
@@ -119,7 +119,7 @@ static FAILED: Operation = Operation {
 
 async fn failed(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { timeout, .. }: Context,
     uri: Uri,
     Namespaces(namespace, may_see_all): Namespaces,
     Query(filter): Query<FailedFilter>,
@@ -136,7 +136,7 @@ async fn failed(
     let found = if let Some(task) = &open.task {
         match call::show(
             &api,
-            limit,
+            timeout,
             task_id("task", task, &wanted.namespace)?,
             Consistency::Linearizable,
             "task",
@@ -157,8 +157,8 @@ async fn failed(
         } else {
             api.tasks.failures_of(&wanted.namespace, from, u64::MAX, page.size())
         };
-        let found = within(limit, reading).await;
-        found.ok_or_else(|| timed_out(limit, "could not read the failed runs", "retry"))?
+        let found = within(timeout, reading).await;
+        found.ok_or_else(|| timed_out(timeout, "could not read the failed runs", "retry"))?
     };
     let is_listed = |fire: &router::FailedFire| {
         open.open == Some(true)

@@ -8,7 +8,7 @@ use axum::extract::State;
 use crate::Shared;
 use crate::auth::audit::Change;
 use crate::http::{ApiError, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes, WithExtension};
-use crate::v1::directory::{Editor, ResourceCall, known};
+use crate::v1::directory::{ResourceCaller, ResourceRequest, known};
 use crate::v1::resource::List;
 use xcron_core::activity::{self, FLOW_RATE_SECS};
 use xcron_core::directory::resource::Resource;
@@ -125,13 +125,13 @@ static PUT: Operation = Operation {
 async fn put(
     State(api): Shared,
     Path(FlowName(name)): Path<FlowName>,
-    editor: Editor,
+    caller: ResourceCaller,
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     QueryFirst(write): QueryFirst<ResourceQuery>,
     Json(limits): Json<FlowLimits>,
 ) -> Result<WithExtension<Json<Shown>, Change>, ApiError> {
     let new = flow::FlowLimits::read(limits.clone(), 0)?;
-    let call = editor.call(known(&api)?, api, name);
+    let call = caller.call(known(&api)?, api, name);
     let changed = edit(call, (query, write), |key| new.put(key, 0)).await?;
     Ok(WithExtension(changed, Some(Change::of("limits", &limits))))
 }
@@ -149,7 +149,7 @@ static PAUSE: Operation = Operation {
 async fn pause(
     State(api): Shared,
     Path(FlowName(name)): Path<FlowName>,
-    editor: Editor,
+    caller: ResourceCaller,
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     body: Option<Json<PauseFlow>>,
 ) -> Result<Json<Shown>, ApiError> {
@@ -159,7 +159,7 @@ async fn pause(
     }
     let at_ms = api.clock.wall_ms();
     let pause = flow::FlowPause { at_ms, note };
-    let call = editor.call(known(&api)?, api, name);
+    let call = caller.call(known(&api)?, api, name);
     let queries = (query, ResourceQuery::default());
     edit(call, queries, |key| Edit::PauseFlow(key, Some(pause))).await
 }
@@ -176,27 +176,27 @@ static RESUME: Operation = Operation {
 async fn resume(
     State(api): Shared,
     Path(FlowName(name)): Path<FlowName>,
-    editor: Editor,
+    caller: ResourceCaller,
     _: Option<JsonBytes<EmptyRequest>>,
 ) -> Result<Json<Shown>, ApiError> {
-    let call = editor.call(known(&api)?, api, name);
+    let call = caller.call(known(&api)?, api, name);
     edit(call, Default::default(), |key| Edit::PauseFlow(key, None)).await
 }
 
 /// Makes the edit, and returns the flow as it is afterwards. A pause is urgent, so this does not read the newest directory first.
 async fn edit(
-    call: ResourceCall,
+    call: ResourceRequest,
     (query, write): (FlowWriteQuery, ResourceQuery),
     edit: impl FnOnce(String) -> Edit,
 ) -> Result<Json<Shown>, ApiError> {
-    let (key, bytes) = (call.key(), call.name.len());
-    let is_imported = query.imported == Some(true) && call.editor.team.is_none();
+    let (key, bytes) = (call.resource_key(), call.name.len());
+    let is_imported = query.imported == Some(true) && !call.caller.is_limited_to_one_namespace();
     if bytes > FLOW_NAME_BYTES_MAX && !is_imported && !call.directory.flows.contains_key(&key) {
         let message = format!("the flow's name must be at most {FLOW_NAME_BYTES_MAX} bytes, not {bytes}");
         return Err(ApiError::malformed(message));
     }
     let (expected, known) = (
-        call.commit_or_dry_run(edit(call.key()), &write).await?,
+        call.commit_or_dry_run(edit(call.resource_key()), &write).await?,
         known(&call.api)?,
     );
     let after = if write.dry_run == Some(true) {

@@ -88,7 +88,7 @@ impl Forecasts {
 
 async fn forecast(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { timeout, .. }: Context,
     only: Option<Namespace>,
     QueryFirst(query): QueryFirst<ForecastQuery>,
 ) -> Result<Json<Forecast>, ApiError> {
@@ -102,8 +102,9 @@ async fn forecast(
         let _turn = cache.turn.lock().await;
         Box::pin(count(&api, only)).await
     };
-    let counted = within(limit, recent.get(api.clock.as_ref(), counting)).await;
-    let (from_ms, outlook, bursts) = &*counted.ok_or_else(|| timed_out(limit, "could not count the runs", "retry"))?;
+    let counted = within(timeout, recent.get(api.clock.as_ref(), counting)).await;
+    let (from_ms, outlook, bursts) =
+        &*counted.ok_or_else(|| timed_out(timeout, "could not count the runs", "retry"))?;
     let start = |minute: u16| Timestamp::from_millis((from_ms / MINUTE_MS + u64::from(minute)) * MINUTE_MS);
     let minutes = &outlook.forecast.minutes;
     let mut busiest: Vec<_> = minutes

@@ -26,11 +26,11 @@ static RAISE: Operation = Operation {
     ..Operation::post("/v1/cluster/generations:raise")
 };
 
-async fn raise(State(api): Shared, Context { limit, .. }: Context) -> Result<Json<RaisedGenerations>, ApiError> {
+async fn raise(State(api): Shared, Context { timeout, .. }: Context) -> Result<Json<RaisedGenerations>, ApiError> {
     let mut raised = RaisedGenerations::default();
     raised.generation = restored_generation(0, api.clock.wall_ms());
 
     let raising = api.jobs.calls().raise_generations(raised.generation);
-    await_group_call(limit, "some generations may not have been raised", raising).await?;
+    await_group_call(timeout, "some generations may not have been raised", raising).await?;
     Ok(Json(raised))
 }

@@ -449,7 +449,7 @@ static RESOLVE_EXPIRED: Operation = Operation {
 
 async fn resolve_expired(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     namespace: Namespace,
     Json(request): Json<ResolveExpired>,
 ) -> Result<WithExtension<Json<ExpiredResolved>, Change>, ApiError> {

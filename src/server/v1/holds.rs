@@ -41,7 +41,7 @@ static FREEZE: Operation = Operation {
 };
 
 /// Holds all runs and refuses further writes, so that a backup can capture the cluster's final state.
-async fn freeze(State(api): Shared, Context { limit: timeout, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
+async fn freeze(State(api): Shared, Context { timeout, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
     let can_all_nodes_freeze = api.tasks.supports(Feature::Continuity);
     if !can_all_nodes_freeze {
         return Err(ApiError::new(
@@ -75,7 +75,7 @@ static UNFREEZE: Operation = Operation {
     ..Operation::post("/v1/cluster/unfreeze")
 };
 
-async fn unfreeze(State(api): Shared, Context { limit: timeout, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
+async fn unfreeze(State(api): Shared, Context { timeout, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
     await_group_call(timeout, "some groups may still be frozen", api.continuity.freeze(false)).await?;
     edit(&api, timeout, Edit::frozen(None)).await?;
     Ok(Json(FreezeStatus::default()))
@@ -95,7 +95,7 @@ static OVERDUE: Operation = Operation {
 /// decision.
 async fn overdue(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     QueryFirst(query): QueryFirst<OverdueQuery>,
 ) -> Result<Json<OverduePage>, ApiError> {
     let token = query.page_token.as_deref().unwrap_or(FIRST_PAGE_TOKEN);
@@ -151,7 +151,7 @@ static RESUME_FIRING: Operation = Operation {
 /// With `overdue=fail`, the runs that should have started by now become failures instead of being sent.
 async fn resume_firing(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     QueryFirst(query): QueryFirst<ResumeQuery>,
 ) -> Result<Json<FiringResumed>, ApiError> {
     // A cluster that was restored only to test a backup must never send callbacks.

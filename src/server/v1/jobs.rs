@@ -150,7 +150,7 @@ async fn cancel_run(
         fire,
     };
 
-    let timeout = context.limit;
+    let timeout = context.timeout;
     let audited = AuditedWrite::begin(&id);
     let cancelled = within(timeout, api.jobs.calls.cancel(request)).await;
     let cancelled =
@@ -238,7 +238,7 @@ async fn report(
 /// whether it must stop.
 async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
     let jobs = &api.jobs;
-    let timeout = request.context.limit;
+    let timeout = request.context.timeout;
 
     // Verify the URL before reading the body, so that a forged request costs only a signature check.
     let (ticket, mut sender) = verify_report_url(api, token)?;

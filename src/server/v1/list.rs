@@ -131,7 +131,7 @@ struct StoredPage {
 )]
 async fn list(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { timeout, .. }: Context,
     uri: Uri,
     visibility: UrlVisibility,
     namespace: Namespace,
@@ -152,8 +152,8 @@ async fn list(
     let page_size = page
         .size()
         .min(if is_detailed { DETAILED_TASKS_MAX } else { usize::MAX });
-    let page = within(limit, find(&api, &filter, from, page_size)).await;
-    let page = page.ok_or_else(|| timed_out(limit, "could not read the tasks", "retry"))??;
+    let page = within(timeout, find(&api, &filter, from, page_size)).await;
+    let page = page.ok_or_else(|| timed_out(timeout, "could not read the tasks", "retry"))??;
     let views = page.tasks.iter().map(|(_, view)| view).collect();
     let mut outcomes = details::read_outcomes(&api, views, details).await.into_iter();
     let show = |view: &TaskView| details::list_entry(&api, view, outcomes.next().flatten(), details, visibility);

@@ -173,7 +173,7 @@ async fn set(
     };
     let edit = Edit::quota(name.map(Namespace::to_string), quota);
     let full = "too many namespaces have quotas; remove one, or use the default quota";
-    edit_for(api, None, context.limit, edit, full).await?;
+    edit_for(api, None, context.timeout, edit, full).await?;
     Ok(Change::of("quota", &wanted))
 }
 

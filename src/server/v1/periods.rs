@@ -50,7 +50,7 @@ static LIST: Operation = Operation {
 /// Lists one page of a task's periods (the days, weeks or months that its runs process), newest first.
 async fn list(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     uri: Uri,
     TaskInPath(id): TaskInPath,
     Query(query): Query<PeriodQuery>,
@@ -123,7 +123,7 @@ static LEDGERS: Operation = Operation {
 /// its `period`.
 async fn ledgers(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     uri: Uri,
     only_namespace: Option<Namespace>,
     Query(query): Query<PageQuery>,

@@ -67,7 +67,7 @@ struct RedriveQuery {
 
 async fn redrive(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { timeout, .. }: Context,
     IdempotencyKey(key): IdempotencyKey,
     namespace: Namespace,
     Query(query): Query<RedriveQuery>,
@@ -75,7 +75,7 @@ async fn redrive(
 ) -> Result<Json<RedriveResponse>, ApiError> {
     act(
         &api,
-        (limit, key),
+        (timeout, key),
         namespace,
         request,
         None,
@@ -97,7 +97,7 @@ static RESOLVE: Operation = Operation {
 
 async fn resolve(
     State(api): Shared,
-    Context { limit, .. }: Context,
+    Context { timeout, .. }: Context,
     IdempotencyKey(key): IdempotencyKey,
     namespace: Namespace,
     Json(request): Json<ResolveRequest>,
@@ -105,7 +105,7 @@ async fn resolve(
     let (request, note) = request.into_parts();
     check_note(&note, "why no retry is needed")?;
     let is_dry_run = request.dry_run == Some(true);
-    let response = act(&api, (limit, key), namespace, request, Some(note.clone()), true).await?;
+    let response = act(&api, (timeout, key), namespace, request, Some(note.clone()), true).await?;
     // A write whose result is unknown may have resolved its run too.
     let unknown = response
         .refused

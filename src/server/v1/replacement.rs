@@ -44,7 +44,7 @@ impl Input for Replacement {
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         Ok(Self {
-            timeout: request.context.limit,
+            timeout: request.context.timeout,
             client: ClientKind::of(request),
             json: Body::extract(request).await?,
         })

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::Shared;
 use crate::auth::audit::Change;
 use crate::http::{ApiError, Json, Operation, Path, PathParameter, QueryFirst, Routes, WithExtension};
-use crate::v1::directory::{Editor, ResourceCall};
+use crate::v1::directory::{ResourceCaller, ResourceRequest};
 use xcron_core::directory::resource::Resource;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::flow_key;
@@ -31,32 +31,40 @@ pub(super) trait ApiResource: Resource<Definition: JsonSchema + Send> + Send + S
 
     type Response: Serialize + JsonSchema + Send;
 
-    fn to_response(&self, request: &ResourceCall, name: &str) -> Self::Response;
+    fn to_response(&self, request: &ResourceRequest, name: &str) -> Self::Response;
 
     /// Adds live status, such as delivery failures, to the response. This needs a separate read, because the status is
     /// stored in the tasks' Raft groups, while the resource is in the directory (the replicated cluster settings).
-    fn add_status(_request: &ResourceCall, _response: &mut [Owned<Self::Response>]) -> impl Future<Output = ()> + Send {
+    fn add_status(
+        _request: &ResourceRequest,
+        _response: &mut [Owned<Self::Response>],
+    ) -> impl Future<Output = ()> + Send {
         async {}
     }
 
     /// Validates the definition in a request, and converts it to the stored form.
-    fn from_definition(request: &ResourceCall, given: Self::Definition) -> Result<Self, Invalid> {
+    fn from_definition(request: &ResourceRequest, given: Self::Definition) -> Result<Self, Invalid> {
         Self::read(given, request.api.clock.wall_ms())
     }
 
     /// Adds the effects that the write would have to the response of a dry run.
-    fn add_dry_run_effects(&self, _request: &ResourceCall, _response: &mut Self::Response) -> impl Step<()> {
+    fn add_dry_run_effects(&self, _request: &ResourceRequest, _response: &mut Self::Response) -> impl Step<()> {
         async { Ok(()) }
     }
 
     /// Called after the resource has been stored, for follow-up work such as sending it to every Raft group.
-    fn after_write(&self, _request: &ResourceCall, _response: &mut Self::Response) -> impl Step<()> {
+    fn after_write(&self, _request: &ResourceRequest, _response: &mut Self::Response) -> impl Step<()> {
         async { Ok(()) }
     }
 
     /// Deletes the resource, and returns the Raft groups that have not confirmed the delete.
-    fn delete(request: &ResourceCall) -> impl Step<Vec<u16>> {
-        async { request.edit(Self::remove(request.key())).await.map(|()| Vec::new()) }
+    fn delete(request: &ResourceRequest) -> impl Step<Vec<u16>> {
+        async {
+            request
+                .edit(Self::remove(request.resource_key()))
+                .await
+                .map(|()| Vec::new())
+        }
     }
 
     fn audit_change(&self) -> Change {
@@ -111,15 +119,15 @@ impl<R: Resource, T: JsonSchema> JsonSchema for List<R, T> {
     }
 }
 
-impl ResourceCall {
+impl ResourceRequest {
     pub(super) fn timeout(&self) -> Option<Duration> {
-        self.editor.timeout
+        self.caller.timeout
     }
 
     /// Looks up the resource that the request names, as it was before the request.
-    pub(super) fn find<R: ApiResource>(&self) -> Result<&R, ApiError> {
-        R::table(&self.directory).get(&self.key()).ok_or_else(|| {
-            let namespace = &self.editor.namespace;
+    pub(super) fn stored_resource<R: ApiResource>(&self) -> Result<&R, ApiError> {
+        R::table(&self.directory).get(&self.resource_key()).ok_or_else(|| {
+            let namespace = &self.caller.namespace;
             let message = format!("namespace {namespace} has no {} named {:?}", R::NOUN, self.name);
             ApiError::new(R::NOT_FOUND, message)
         })
@@ -131,14 +139,17 @@ impl ResourceCall {
         name: &str,
         resource: &R,
     ) -> Owned<R::Response> {
-        let owner = directory.owner(R::WORD, &flow_key(&self.editor.namespace, name));
+        let owner = directory.owner(R::WORD, &flow_key(&self.caller.namespace, name));
         Owned::new(resource.to_response(self, name), owner.cloned())
     }
 }
 
-async fn list<R: ApiResource>(State(api): Shared, caller: Editor) -> Result<Json<List<R, R::Response>>, ApiError> {
-    let request = caller.load_directory_for_read(api, String::new()).await?;
-    let resources = request.directory.resources_of::<R>(request.editor.namespace.as_str());
+async fn list<R: ApiResource>(
+    State(api): Shared,
+    caller: ResourceCaller,
+) -> Result<Json<List<R, R::Response>>, ApiError> {
+    let request = ResourceRequest::for_read(api, caller, String::new()).await?;
+    let resources = request.directory.resources_of::<R>(request.caller.namespace.as_str());
     let mut response: Vec<_> = resources
         .map(|(name, resource)| request.response_with_owner(&request.directory, name, resource))
         .collect();
@@ -149,10 +160,10 @@ async fn list<R: ApiResource>(State(api): Shared, caller: Editor) -> Result<Json
 async fn get<R: ApiResource>(
     State(api): Shared,
     Path(Name(name, _)): Path<Name<R>>,
-    caller: Editor,
+    caller: ResourceCaller,
 ) -> Result<Json<Owned<R::Response>>, ApiError> {
-    let request = caller.load_directory_for_read(api, name).await?;
-    let mut response = request.response_with_owner(&request.directory, &request.name, request.find::<R>()?);
+    let request = ResourceRequest::for_read(api, caller, name).await?;
+    let mut response = request.response_with_owner(&request.directory, &request.name, request.stored_resource::<R>()?);
     R::add_status(&request, std::slice::from_mut(&mut response)).await;
     Ok(Json(response))
 }
@@ -161,17 +172,17 @@ async fn get<R: ApiResource>(
 /// only reports what the write would change.
 async fn put<R: ApiResource>(
     State(api): Shared,
-    caller: Editor,
+    caller: ResourceCaller,
     Path(Name(name, _)): Path<Name<R>>,
     QueryFirst(query): QueryFirst<ResourceQuery>,
     Json(definition): Json<R::Definition>,
 ) -> Result<WithExtension<Json<Owned<R::Response>>, Change>, ApiError> {
-    let request = caller.load_directory_for_write(api, name).await?;
+    let request = ResourceRequest::for_write(api, caller, name).await?;
     let edit = edit_that_stores::<R>(&request, definition)?;
 
     // Even a dry run returns a copy of the directory that includes the edit.
     let edited_directory = request.commit_or_dry_run(edit, &query).await?;
-    let resource = &R::table(&edited_directory)[&request.key()];
+    let resource = &R::table(&edited_directory)[&request.resource_key()];
     let mut response = request.response_with_owner(&edited_directory, &request.name, resource);
 
     if query.dry_run == Some(true) {
@@ -185,18 +196,18 @@ async fn put<R: ApiResource>(
     Ok(WithExtension(Json(response), Some(resource.audit_change())))
 }
 
-fn edit_that_stores<R: ApiResource>(request: &ResourceCall, definition: R::Definition) -> Result<Edit, Invalid> {
+fn edit_that_stores<R: ApiResource>(request: &ResourceRequest, definition: R::Definition) -> Result<Edit, Invalid> {
     let resource = R::from_definition(request, definition)?;
-    Ok(resource.put(request.key(), request.api.clock.wall_ms()))
+    Ok(resource.put(request.resource_key(), request.api.clock.wall_ms()))
 }
 
 async fn delete<R: ApiResource>(
     State(api): Shared,
-    caller: Editor,
+    caller: ResourceCaller,
     Path(Name(name, _)): Path<Name<R>>,
 ) -> Result<Json<Removed>, ApiError> {
-    let request = caller.load_directory_for_write(api, name).await?;
-    request.find::<R>()?;
+    let request = ResourceRequest::for_write(api, caller, name).await?;
+    request.stored_resource::<R>()?;
     Ok(Json(Removed {
         unconfirmed_groups: R::delete(&request).await?,
         name: request.name,

@@ -38,7 +38,7 @@ static LIST: Operation = Operation {
 /// Lists one page of the namespace's runs that match the filter.
 async fn list(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     uri: Uri,
     visibility: UrlVisibility,
     namespace: Namespace,

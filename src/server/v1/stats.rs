@@ -34,7 +34,7 @@ static STATS: Operation = Operation {
 /// Counts the namespace's finished runs by verdict, in total and for each step of the requested time range.
 async fn stats(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     namespace: Namespace,
     Query(query): Query<StatsQuery>,
 ) -> Result<Json<Stats>, ApiError> {

@@ -110,10 +110,10 @@ async fn create(
     }
 
     let id = id.unwrap_or_else(|| random_id(&api, &namespace));
-    let error_words = error_wording_with_advice("created", format!("It is safe to retry with the id {}", id.id()));
+    let wording = error_wording_with_advice("created", format!("It is safe to retry with the id {}", id.id()));
     let notes = ResponseNotes::prepare(&api, &id, &intent);
 
-    let written = match write(&api, timeout, idempotency_key, id.clone(), intent, &error_words).await {
+    let written = match write(&api, timeout, idempotency_key, id.clone(), intent, &wording).await {
         Ok(written) => written,
         // The client did not choose this id, so report a conflict as a reuse of its idempotency key.
         Err(error) if is_id_from_key => return Err(reword_if_id_taken(error)),
@@ -142,7 +142,7 @@ async fn get(
     QueryFirst(query): QueryFirst<ReadQuery>,
 ) -> Result<WithEtag<Json<TaskInfo>>, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
-    let stored = call::show(&api, context.limit, id, consistency, "id").await?;
+    let stored = call::show(&api, context.timeout, id, consistency, "id").await?;
     let task = view::detailed_task_info(&api, &stored, visibility, query.describe)?;
     Ok(WithEtag(task.revision, Json(task)))
 }
@@ -257,7 +257,7 @@ static DELETE: Operation = Operation {
 /// is refused if it was. A dry run only previews the delete.
 async fn delete(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
     IfMatch(condition): IfMatch,
     Query(query): Query<DeleteQuery>,
@@ -308,7 +308,7 @@ impl Input for WriteOptions {
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         Ok(Self {
-            timeout: request.context.limit,
+            timeout: request.context.timeout,
             idempotency_key: IdempotencyKey::extract(request).await?.0,
             is_dry_run: Query::<WriteQuery>::extract(request).await?.0.dry_run == Some(true),
         })
@@ -421,7 +421,7 @@ impl ResponseNotes {
         if is_new_task && self.has_period {
             texts.extend(Box::pin(notes_on_periods_of_new_task(api, timeout, id)).await);
         }
-        texts.extend(self.burst_note.finish(api, id).await);
+        texts.extend(self.burst_note.into_warnings(api, id).await);
         texts
     }
 }

@@ -163,7 +163,8 @@ async fn render_callback(
 async fn test(
     State(api): Shared,
     Context {
-        limit: request_timeout, ..
+        timeout: request_timeout,
+        ..
     }: Context,
     namespace: Namespace,
     body: JsonBytes<TestCallRequest>,

@@ -105,7 +105,7 @@ async fn create(
     let conflict =
         format!("token {name:?} already exists, or there are too many tokens; choose another name, or revoke one");
     let add = Edit::AddToken(name, stored);
-    edit_for(&api, caller.namespace.as_ref(), context.limit, add, &conflict).await?;
+    edit_for(&api, caller.namespace.as_ref(), context.timeout, add, &conflict).await?;
     let covered = details.namespace.as_deref().unwrap_or("all namespaces");
     let change = Change(format!("token {}: {} for {covered}", details.name, details.scope).into());
     Ok(WithExtension(Created(CreatedToken { token, details }), Some(change)))
@@ -185,7 +185,15 @@ async fn revoke(
     // Another node may have created it a moment ago, so it is removed even if unknown here. For a namespace, the leader checks.
     let exists = only.is_some() || directory.tokens.contains_key(&full);
     let remove = Edit::RemoveToken(full);
-    match edit_for(&api, only.as_ref(), context.limit, remove, "the token was not revoked").await {
+    match edit_for(
+        &api,
+        only.as_ref(),
+        context.timeout,
+        remove,
+        "the token was not revoked",
+    )
+    .await
+    {
         Ok(()) if exists => Ok(Json(TokenRevoked { revoked: true })),
         Err(error) if error.code != Code::TokenNotFound => Err(error),
         _ => Err(not_found()),

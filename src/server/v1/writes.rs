@@ -4,7 +4,7 @@ use sha2::{Digest, Sha256};
 
 use crate::ApiState;
 use crate::http::ApiError;
-use crate::http::error::Words;
+use crate::http::error::ErrorWording;
 use crate::http::headers::key_of;
 use xcron_core::features::overdue::item::command;
 use xcron_core::flow::{flow_key_of, timers_flow_of};
@@ -23,13 +23,13 @@ use xcron_types::problem::Code;
 pub(super) const RETRY_NEEDS_KEY: &str = "Retrying may apply it twice, unless the request had an Idempotency-Key";
 
 /// The wording of a write's errors. `done` completes "the task was not …".
-pub(super) fn error_wording(done: &'static str) -> Words {
+pub(super) fn error_wording(done: &'static str) -> ErrorWording {
     error_wording_with_advice(done, "It is safe to retry the request".to_owned())
 }
 
 /// Like [`error_wording`], but uses `if_unknown` as the advice when the write may or may not have been applied.
-pub(super) fn error_wording_with_advice(done: &'static str, if_unknown: String) -> Words {
-    Words {
+pub(super) fn error_wording_with_advice(done: &'static str, if_unknown: String) -> ErrorWording {
+    ErrorWording {
         done,
         id: "id",
         instant: "schedule.at",

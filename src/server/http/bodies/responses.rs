@@ -129,8 +129,7 @@ impl ResponseMemory {
 
     /// Waits in the tenant's `queue` until the memory to build one page of a list is free, and reserves it.
     ///
-    /// Keeps waiting, up to `wait_max`, as long as other list handlers of the tenant are running, because they finish
-    /// soon. Otherwise unread responses hold the memory. Clients may never read those, so the wait fails early.
+    /// Fails if that takes longer than `wait_max`, or as soon as further waiting looks hopeless.
     async fn wait_for_list_memory(
         &self,
         queue: &ListQueue,
@@ -146,12 +145,23 @@ impl ResponseMemory {
             }
             waited += WAIT_STEP;
 
-            let is_worth_waiting = queue.has_running_handlers() || self.fits(account, LIST_COLLECTING_BYTES);
             let next_wait_is_too_long = wait_max.is_some_and(|wait_max| waited + WAIT_STEP > wait_max);
-            if !is_worth_waiting || next_wait_is_too_long {
+            if self.is_wait_hopeless(queue, account) || next_wait_is_too_long {
                 return Err(share_full_error());
             }
         }
+    }
+
+    /// Whether a list request in `queue` should give up, because unread responses hold the memory that it needs.
+    /// Clients may never read those.
+    fn is_wait_hopeless(&self, queue: &ListQueue, account: Account) -> bool {
+        // A running handler will release its memory soon.
+        if queue.has_running_handlers() {
+            return false;
+        }
+        // If there is room, the request is only waiting for its turn in the queue.
+        let has_room = self.fits(account, LIST_COLLECTING_BYTES);
+        !has_room
     }
 
     /// Reserves the memory for one page of a list, after the earlier requests in `queue`. Waits without a time limit.

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
-use hyper::Request;
 use hyper::body::Incoming;
+use hyper::{HeaderMap, Request};
 use tower_service::Service as _;
 use tracing::warn;
 use uuid::Uuid;
 
 use crate::auth::access::Identified;
 use crate::auth::access::party::Party;
-use crate::http::context::finish;
+use crate::http::context::add_request_id_and_log;
 use crate::http::context::{Context, Server, new_id};
 use crate::http::error::ApiError;
 use crate::http::guard::AcceptedHost;
@@ -24,7 +24,7 @@ use crate::http::server::ServerParts;
 use crate::http::server::forwarded::Source;
 use crate::http::server::shares::{LimitReached, Permits, Shares};
 use crate::http::server::slots::Slot;
-use crate::http::server::streamed::{Busy, until_end};
+use crate::http::server::streamed::{BusyConnection, keep_busy_until_body_ends};
 use crate::http::waiting::{INIT, RESTORE};
 use xcron_runtime::log_limit::LogLimit;
 use xcron_types::problem::Code;
@@ -36,6 +36,23 @@ pub(super) struct Admission {
     forwarded: LogLimit<()>,
 }
 
+/// The decision on whether a request may pass to its route.
+struct Verdict {
+    /// The concurrency permits that the request has taken. Empty if it is refused.
+    permits: Permits,
+    /// The response to send instead of calling the route.
+    refusal: Option<Response>,
+}
+
+impl Verdict {
+    fn refuse(refusal: Response) -> Self {
+        Self {
+            permits: Permits::default(),
+            refusal: Some(refusal),
+        }
+    }
+}
+
 impl Admission {
     pub(super) fn new(parts: ServerParts, connections_max: usize) -> Self {
         Self {
@@ -45,8 +62,9 @@ impl Admission {
         }
     }
 
-    /// Identifies the caller of a request from `peer`, and either refuses the request or passes it to its route. The
-    /// connection's `slot` stays busy, and the caller's concurrency permits stay taken, until the response has ended.
+    /// Identifies the caller of a request from `peer`, and either refuses the request or passes it to its route.
+    ///
+    /// Until the response has ended, the connection's `slot` stays busy, and the request keeps its concurrency permits.
     pub(super) fn respond(
         &self,
         mut request: Request<Incoming>,
@@ -56,69 +74,110 @@ impl Admission {
         accepted_host: &AcceptedHost,
     ) -> BoxFuture<'static, Result<Response, Infallible>> {
         slot.set_busy();
-        let parts = &self.parts;
-        let headers = request.headers();
-        let uri = request.uri();
-        let access = &parts.access;
 
-        let source = Source::of(headers, peer, parts.certificate.is_some(), access.trusted_proxies());
-        let is_exposed_without_auth = source.is_forwarded && parts.guard.is_loopback && access.is_open();
-        if is_exposed_without_auth {
-            self.warn_of_proxy(peer);
-        }
+        let access = &self.parts.access;
+        let source = self.find_source(request.headers(), peer);
+        let identity = access.identify(request.headers(), request.uri().path(), source.client.ip());
+        let context = self.new_context(&source, server);
 
-        let caller = access.identify(headers, uri.path(), source.client.ip());
-        let party = Party::of(&caller, uri.query().unwrap_or_default());
-        let context = Context {
-            id: new_id(parts.entropy.as_ref()),
-            client: Some(source.client),
-            is_secure: source.is_secure,
-            is_forwarded: source.is_forwarded,
-            // Each handler enforces this timeout itself, because its meaning depends on the operation.
-            limit: Some(parts.limits.request_timeout),
-            bodies: parts.bodies.clone(),
-            server: server.clone(),
+        let Verdict { permits, refusal } = match self.refusal_if_unsafe(&request, accepted_host, &source, context.id) {
+            Some(refusal) => Verdict::refuse(refusal),
+            None => self.apply_concurrency_limits(&request, &identity, context.id),
         };
-
-        // The request must be safe, and must fit into the concurrency limit of its party (its group of callers).
-        let (permits, refusal) = match self.refusal_if_unsafe(&request, accepted_host, &source, context.id) {
-            Some(refusal) => (Permits::default(), Some(refusal)),
-            None => match self.shares.take(&request, &caller, &party) {
-                Ok(permits) => (permits, None),
-                Err(limit) => (Permits::default(), Some(limit_response(&limit, uri.path(), context.id))),
-            },
-        };
-        let busy = Busy {
+        let busy_connection = BusyConnection {
             slot: slot.clone(),
             _permits: permits,
         };
 
-        // A streamed response ends when its token is revoked.
-        let Identified(token_check) = &caller;
-        let wait_for_revocation = if token_check.is_ok() {
-            Some(access.revoked(headers))
+        let token_revoked = self.wait_for_revocation(&identity, request.headers());
+        request.extensions_mut().insert(identity);
+        self.route_or_refuse(request, context, refusal, busy_connection, token_revoked)
+    }
+
+    /// Finds out which client has sent a request. That is not `peer` if the request came through a trusted proxy.
+    /// Logs a warning if a proxy exposes a node that needs no token.
+    fn find_source(&self, headers: &HeaderMap, peer: SocketAddr) -> Source {
+        let ServerParts { access, guard, .. } = &self.parts;
+        let uses_tls = self.parts.certificate.is_some();
+        let source = Source::of(headers, peer, uses_tls, access.trusted_proxies());
+
+        let is_exposed_without_auth = source.is_forwarded && guard.is_loopback && access.is_open();
+        if is_exposed_without_auth {
+            self.warn_of_proxy(peer);
+        }
+        source
+    }
+
+    /// Creates the context that the handler of a request gets, with a new request id.
+    fn new_context(&self, source: &Source, server: &Arc<Server>) -> Context {
+        Context {
+            id: new_id(self.parts.entropy.as_ref()),
+            client: Some(source.client),
+            is_secure: source.is_secure,
+            is_forwarded: source.is_forwarded,
+            // Each handler enforces this timeout itself, because its meaning depends on the operation.
+            timeout: Some(self.parts.limits.request_timeout),
+            bodies: self.parts.bodies.clone(),
+            server: server.clone(),
+        }
+    }
+
+    /// Takes the concurrency permits for a request, or refuses it if the caller's group, such as all tokens of one
+    /// namespace, has used up its share.
+    fn apply_concurrency_limits(
+        &self,
+        request: &Request<Incoming>,
+        identity: &Identified,
+        request_id: Uuid,
+    ) -> Verdict {
+        let uri = request.uri();
+        let caller_group = Party::of(identity, uri.query().unwrap_or_default());
+        match self.shares.take(request, identity, &caller_group) {
+            Ok(permits) => Verdict { permits, refusal: None },
+            Err(limit) => Verdict::refuse(limit_response(&limit, uri.path(), request_id)),
+        }
+    }
+
+    /// Returns a future that completes when the request's token is revoked. It never completes if the request has no
+    /// valid token.
+    fn wait_for_revocation(
+        &self,
+        identity: &Identified,
+        headers: &HeaderMap,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        let revoked = if identity.caller().is_some() {
+            Some(self.parts.access.revoked(headers))
         } else {
             None
         };
-        let revoked = wait_or_pend_forever(wait_for_revocation);
+        wait_or_pend_forever(revoked)
+    }
 
+    /// Returns the future that produces a request's response: the `refusal` if there is one, or else the response of
+    /// its route. A streamed response is cut off when `token_revoked` completes.
+    fn route_or_refuse(
+        &self,
+        mut request: Request<Incoming>,
+        context: Context,
+        refusal: Option<Response>,
+        busy_connection: BusyConnection,
+        token_revoked: impl Future<Output = ()> + Send + 'static,
+    ) -> BoxFuture<'static, Result<Response, Infallible>> {
         let Context { id, client, .. } = context;
-        request.extensions_mut().insert(caller);
         request.extensions_mut().insert(context);
 
-        let mut app = self.router_for(request.uri().path()).clone();
-        let metrics = parts.metrics.clone();
+        let mut router = self.router_for(request.uri().path()).clone();
+        let metrics = self.parts.metrics.clone();
         Box::pin(async move {
             let _in_flight = metrics.in_flight.hold();
-            let Ok(mut response) = match refusal {
-                Some(refusal) => Ok(refusal),
-                None => app.call(request.map(Body::new)).await,
+            let mut response = match refusal {
+                Some(refusal) => refusal,
+                None => router.call(request.map(Body::new)).await?,
             };
 
-            // Add the request's id as a header, and log the status.
-            finish(id, client, &mut response);
+            add_request_id_and_log(id, client, &mut response);
             metrics.note_status(response.status());
-            Ok(until_end(response, busy, revoked))
+            Ok(keep_busy_until_body_ends(response, busy_connection, token_revoked))
         })
     }
 

@@ -42,8 +42,15 @@ struct Pools {
 #[derive(Debug, Default)]
 pub(super) struct Permits {
     _request: Option<Permit<Party>>,
-    _stream: Option<Permit<Party>>,
-    _token_stream: Option<Permit<Arc<str>>>,
+    _stream: Option<StreamPermits>,
+}
+
+/// The additional permits that an event stream holds.
+#[derive(Debug)]
+struct StreamPermits {
+    _of_party: Permit<Party>,
+    /// `None` on a node that needs no token.
+    _of_token: Option<Permit<Arc<str>>>,
 }
 
 /// The concurrency limit that a rejected request has reached.
@@ -73,12 +80,11 @@ impl Shares {
 
     /// Acquires the permits for a request, or returns the limit that it has reached.
     ///
-    /// Requests and event streams count against `party`, the group that the caller belongs to, such as all tokens of
-    /// one namespace. An event stream also counts against the caller's own token.
+    /// The permits count against `party`, the group that the caller belongs to, such as all tokens of one namespace.
     pub(super) fn take<B>(
         &self,
         request: &Request<B>,
-        caller: &Identified,
+        identity: &Identified,
         party: &Party,
     ) -> Result<Permits, LimitReached> {
         let path = request.uri().path();
@@ -88,36 +94,43 @@ impl Shares {
             return Ok(Permits::default());
         }
 
-        let Identified(token_check) = caller;
-        let caller = token_check.as_ref().ok();
-        let mut token_stream_permit = None;
-        let mut party_stream_permit = None;
-        if let Some(caller) = caller
-            && path == EVENTS_PATH
-        {
-            token_stream_permit = self.take_token_stream(&caller.name)?;
-            party_stream_permit = Some(self.take_stream(party)?);
-        }
-
-        let mut permit = self.take_request(party);
-
-        // An admin must be able to revoke the very token that has used up the pool.
-        let is_revocation = request.method() == Method::DELETE && path.starts_with(TOKENS_PATH);
-        if permit.is_none() && is_revocation && caller.is_some_and(|caller| caller.scope == Scope::Admin) {
-            permit = self.take_reserved_for_revocation(party);
-        }
-        let permit = permit.ok_or_else(|| LimitReached::Requests(party.clone()))?;
+        // An authenticated request for the event stream needs additional permits, because it stays open for long.
+        let stream_permits = match identity.caller() {
+            Some(caller) if path == EVENTS_PATH => Some(self.take_stream_permits(&caller.name, party)?),
+            _ => None,
+        };
+        let request_permit = self.take_request_permit(request, identity, party)?;
 
         Ok(Permits {
-            _request: Some(permit),
-            _stream: party_stream_permit,
-            _token_stream: token_stream_permit,
+            _request: Some(request_permit),
+            _stream: stream_permits,
         })
     }
 
-    /// Takes a permit for one request. Returns `None` if `party` has used up its share.
-    fn take_request(&self, party: &Party) -> Option<Permit<Party>> {
-        Pool::take(&self.0.requests, party, |held, free| is_within_share(party, held, free))
+    /// Counts an event stream against both the caller's own token and its `party`.
+    fn take_stream_permits(&self, token_name: &Arc<str>, party: &Party) -> Result<StreamPermits, LimitReached> {
+        let token_permit = self.take_token_stream(token_name)?;
+        let party_permit = self.take_stream(party)?;
+        Ok(StreamPermits {
+            _of_party: party_permit,
+            _of_token: token_permit,
+        })
+    }
+
+    /// Takes a permit for one request. Fails if `party` has used up its share.
+    fn take_request_permit<B>(
+        &self,
+        request: &Request<B>,
+        identity: &Identified,
+        party: &Party,
+    ) -> Result<Permit<Party>, LimitReached> {
+        let mut permit = Pool::take(&self.0.requests, party, |held, free| is_within_share(party, held, free));
+
+        // An admin must be able to revoke the very token that has used up the pool.
+        if permit.is_none() && is_revocation_by_admin(request, identity) {
+            permit = self.take_reserved_for_revocation(party);
+        }
+        permit.ok_or_else(|| LimitReached::Requests(party.clone()))
     }
 
     /// Takes one of the permits that are reserved for revoking tokens. One party gets at most about half of them, which
@@ -145,6 +158,11 @@ impl Shares {
         };
         Pool::take(&self.0.streams, party, fits).ok_or_else(|| LimitReached::Streams(party.clone()))
     }
+}
+
+fn is_revocation_by_admin<B>(request: &Request<B>, identity: &Identified) -> bool {
+    let is_revocation = request.method() == Method::DELETE && request.uri().path().starts_with(TOKENS_PATH);
+    is_revocation && identity.caller().is_some_and(|caller| caller.scope == Scope::Admin)
 }
 
 /// Whether a party that has `held` permits may take one of the `free` ones.

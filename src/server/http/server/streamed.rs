@@ -18,12 +18,12 @@ use crate::http::server::slots::Slot;
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// A connection with a request. Dropping it makes the connection idle.
-pub(super) struct Busy {
+pub(super) struct BusyConnection {
     pub(super) slot: Arc<Slot>,
     pub(super) _permits: Permits,
 }
 
-impl Drop for Busy {
+impl Drop for BusyConnection {
     fn drop(&mut self) {
         self.slot.set_idle();
     }
@@ -32,14 +32,14 @@ impl Drop for Busy {
 struct Streamed {
     body: Body,
     revoked: BoxFuture<'static, ()>,
-    _busy: Busy,
+    _busy: BusyConnection,
 }
 
 /// The response, with its connection busy until its end. If the token is revoked before, the connection breaks: the end of a response would
 /// claim that it is whole.
-pub(super) fn until_end(
+pub(super) fn keep_busy_until_body_ends(
     mut answer: Response,
-    busy: Busy,
+    busy: BusyConnection,
     revoked: impl Future<Output = ()> + Send + 'static,
 ) -> Response {
     if answer.body().size_hint().exact().is_some() {

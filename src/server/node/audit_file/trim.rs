@@ -33,38 +33,59 @@ pub(super) fn rotate(path: &Path, bytes_max: u64) -> io::Result<()> {
 /// Each entry belongs to a share, which stands for a group of callers. Only the largest shares lose entries, oldest
 /// first, so that a busy caller cannot push out the entries of the others.
 fn merge(files: [&Path; 2], merged: &Path, bytes_max: u64) -> io::Result<()> {
-    let mut remaining_bytes = bytes_per_share(files)?;
-    let share_bytes_max = fair_cap(remaining_bytes.values().copied().collect(), bytes_max);
+    let share_sizes = bytes_per_share(files)?;
+    let share_bytes_max = fair_cap(share_sizes.values().copied().collect(), bytes_max);
+    let largest_share = name_of_largest_share(&share_sizes);
 
-    // The name of the largest share is only for the log message.
-    let largest = remaining_bytes.iter().max_by_key(|(_, bytes)| **bytes);
-    let largest = largest.map(|(share, _)| share.clone());
-
-    // Entries come oldest first. Drop a share's entries until its remaining ones fit under the cap.
-    let mut file = BufWriter::new(File::create(merged)?);
-    let mut dropped = 0_u64;
-    for_each_line(files, |line| {
-        let Some(share_bytes) = remaining_bytes.get_mut(&*share_of(line)) else {
-            return Ok(());
-        };
-        if *share_bytes <= share_bytes_max {
-            file.write_all(line)?;
-            file.write_all(b"\n")?;
-        } else {
-            dropped += 1;
-        }
-        *share_bytes = share_bytes.saturating_sub(size_with_newline(line));
-        Ok(())
-    })?;
-    file.into_inner()?.sync_all()?;
+    let dropped = copy_newest_entries(files, merged, share_sizes, share_bytes_max)?;
 
     tracing::info!(
         path = %files[0].display(),
         dropped,
-        largest,
+        largest = largest_share,
         "the audit log is full: dropped the oldest entries of the largest shares"
     );
     Ok(())
+}
+
+fn name_of_largest_share(share_sizes: &BTreeMap<String, u64>) -> Option<String> {
+    let (name, _bytes) = share_sizes.iter().max_by_key(|(_name, bytes)| **bytes)?;
+    Some(name.clone())
+}
+
+/// Copies the newest `share_bytes_max` bytes of each share (a group of callers) from the audit log `files` to `merged`.
+/// Returns the number of entries that were left out.
+///
+/// `share_sizes` gives the total size of each share's entries in `files`.
+fn copy_newest_entries(
+    files: [&Path; 2],
+    merged: &Path,
+    share_sizes: BTreeMap<String, u64>,
+    share_bytes_max: u64,
+) -> io::Result<u64> {
+    let mut output = BufWriter::new(File::create(merged)?);
+    let mut unread_bytes_by_share = share_sizes;
+    let mut dropped = 0_u64;
+
+    for_each_line(files, |line| {
+        let Some(unread_bytes) = unread_bytes_by_share.get_mut(&*share_of(line)) else {
+            // A share is unknown only if the files have changed since they were measured.
+            return Ok(());
+        };
+
+        // Entries come oldest first, so this one is kept if it fits together with all later ones of its share.
+        if *unread_bytes <= share_bytes_max {
+            output.write_all(line)?;
+            output.write_all(b"\n")?;
+        } else {
+            dropped += 1;
+        }
+        *unread_bytes = unread_bytes.saturating_sub(size_with_newline(line));
+        Ok(())
+    })?;
+
+    output.into_inner()?.sync_all()?;
+    Ok(dropped)
 }
 
 /// Sums the sizes of the entries in `files` by the name of their share.

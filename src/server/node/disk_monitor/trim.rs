@@ -21,6 +21,7 @@ use xcron_core::op::{Op, Reply};
 use xcron_core::release::Feature;
 use xcron_runtime::disk::Space;
 use xcron_runtime::failure::Failure;
+use xcron_runtime::fair_queue::FairPermit;
 use xcron_storage::store::StoreError;
 use xcron_types::id::NodeId;
 use xcron_types::limits::HISTORY_PAGE_OUTCOMES;
@@ -47,8 +48,8 @@ pub(in crate::node) async fn run(
     supervise("trimming histories", &groups, &failure, &start).await;
 }
 
-/// Frees disk space in one Raft group whenever the disk of a replica is nearly full at two consecutive checks. Each
-/// time, removes the older half of every task's history, and of the group's lists of runs.
+/// Checks the nodes' disks once per `interval`, and trims the history of one Raft group while the disk of a replica is
+/// nearly full. A disk must be that full at two consecutive checks, so that a short-lived file costs no history.
 async fn trim_while_disk_is_full(
     group: LedGroup,
     space: Space,
@@ -60,34 +61,48 @@ async fn trim_while_disk_is_full(
         tokio::time::sleep(interval).await;
         let view = view.borrow().clone();
         let full_now = nodes_with_nearly_full_disk(&view, &space);
-        let full_at_both_checks = &full_now & &full_at_last_check;
+        let full_at_both_checks: BTreeSet<NodeId> = full_now.intersection(&full_at_last_check).copied().collect();
         full_at_last_check = full_now;
 
-        // Trimming goes through the Raft log, so every replica must be new enough to decode the operation.
-        let replicas = group.members().members.into_keys().collect();
-        if !must_trim(&replicas, &full_at_both_checks, |node| {
-            supported_log_version(&view, node)
-        }) {
-            continue;
+        if needs_and_supports_trim(&group, &view, &full_at_both_checks) {
+            trim_group(&group, &full_at_both_checks).await?;
         }
-
-        // The permit makes this node trim one group at a time.
-        let no_namespace = "";
-        let _permit = group.turn(no_namespace).await;
-        let removed_pages = halve_task_histories(&group).await?;
-        if removed_pages > 0 {
-            tracing::warn!(
-                group = group.id().0,
-                fires = removed_pages * HISTORY_PAGE_OUTCOMES as u64,
-                nodes = ?full_at_both_checks.iter().map(|node| format!("{node:016x}")).collect::<Vec<_>>(),
-                "a disk is full except for its reserve: removed the older half of each task's history in the group. \
-                 This repeats until there is space"
-            );
-        }
-
-        // The lists behind `GET /v1/runs` are stored apart from the tasks' histories.
-        halve_runs(&group).await?;
     }
+}
+
+/// Whether one of the group's replicas is among `full_nodes`, and all of them are new enough to decode the operation
+/// that trims a history.
+fn needs_and_supports_trim(group: &LedGroup, view: &ClusterView, full_nodes: &BTreeSet<NodeId>) -> bool {
+    let replicas = group.members().members.into_keys().collect();
+    let log_version_of = |node| supported_log_version(view, node);
+    must_trim(&replicas, full_nodes, log_version_of)
+}
+
+/// Removes the older half of every task's history, and of the group's lists of runs. `full_nodes` is only logged.
+async fn trim_group(group: &LedGroup, full_nodes: &BTreeSet<NodeId>) -> Result<(), StoreError> {
+    let _permit = wait_until_no_other_group_is_trimmed(group).await;
+
+    let removed_pages = halve_task_histories(group).await?;
+    if removed_pages > 0 {
+        tracing::warn!(
+            group = group.id().0,
+            fires = removed_pages * HISTORY_PAGE_OUTCOMES as u64,
+            nodes = ?full_nodes.iter().map(|node| format!("{node:016x}")).collect::<Vec<_>>(),
+            "a disk is full except for its reserve: removed the older half of each task's history in the group. \
+             This repeats until there is space"
+        );
+    }
+
+    // The lists behind `GET /v1/runs` are stored apart from the tasks' histories.
+    halve_runs(group).await?;
+    Ok(())
+}
+
+/// Waits for the permit that lets this node trim one Raft group at a time.
+async fn wait_until_no_other_group_is_trimmed(group: &LedGroup) -> FairPermit {
+    // The queue for the permit is fair among namespaces. A trim covers all of them, so it names none.
+    let no_namespace = "";
+    group.turn(no_namespace).await
 }
 
 /// The newest version of the Raft log's operations that `node` can decode. `None` if the node is unknown.

@@ -134,7 +134,7 @@ async fn deletes(app: &Router, items: usize, within: Duration) -> Option<u64> {
         .body(Body::from(body))
         .expect("a request");
     let context = Context {
-        limit: Some(LIMIT),
+        timeout: Some(LIMIT),
         ..Context::of(&sent, &CountingEntropy::default())
     };
     sent.extensions_mut().insert(context);

@@ -228,7 +228,7 @@ impl Lines {
             self.reservation.wait();
         }
         let aborted = self.reservation.aborted();
-        let limit = self.context.limit;
+        let limit = self.context.timeout;
         tokio::select! {
             biased;
             () = self.context.stopped() => {

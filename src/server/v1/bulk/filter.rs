@@ -22,44 +22,57 @@ enum Scalar {
 ///
 /// The string keeps the client's order of members, because audit entries and confirmation tokens are made from it.
 pub(super) fn parse(json: &RawJson, namespace: &Namespace) -> Result<(String, Filter), ApiError> {
-    let invalid = || {
-        must_be(
-            "filter",
-            r#"an object with parameters of GET /v1/tasks, such as {"label": "team=billing"}"#,
-        )
-    };
-    let JsonMembers(members) = serde_json::from_str(json.as_str()).map_err(|_| invalid())?;
+    let JsonMembers(members) = serde_json::from_str(json.as_str()).map_err(|_| wrong_type_error())?;
 
-    let own_namespace = || vec![Scalar::String(namespace.to_string())];
-    // Each parameter is a map of its own, because a single map would sort the names.
     let mut parameters = Vec::new();
     if !namespace.is_default() {
-        parameters.push(BTreeMap::from([("namespace", own_namespace())]));
+        parameters.push(query_parameter(
+            "namespace",
+            vec![Scalar::String(namespace.to_string())],
+        ));
     }
 
     for (name, value) in &members {
-        // `None` means that the value has the wrong JSON type.
-        let values = parse_values(value.get());
-        if let Some(values) = &values {
-            reject_empty(name, values)?;
-        }
-
+        let value_json = value.get();
         if name == "namespace" {
-            // The filter may repeat the request's namespace, but cannot choose another.
-            if values != Some(own_namespace()) {
-                let message = "`filter.namespace` must match the request's namespace, which is set in the query string: ?namespace=billing";
-                return Err(Invalid::new(Fault::OtherNamespace, message).into());
-            }
+            check_same_namespace(value_json, namespace)?;
         } else {
-            let values = values.ok_or_else(invalid)?;
-            parameters.push(BTreeMap::from([(&**name, values)]));
+            let values = parse_values(value_json).ok_or_else(wrong_type_error)?;
+            reject_empty(name, &values)?;
+            parameters.push(query_parameter(name, values));
         }
     }
-    reject_unknown_names(members.iter().map(|(name, _)| &**name))?;
+    reject_unknown_names(members.iter().map(|(name, _value)| name.as_ref()))?;
 
     let query = query::encode(&parameters);
     let filter = query::parse(&query)?;
     Ok((query, filter))
+}
+
+fn wrong_type_error() -> Invalid {
+    must_be(
+        "filter",
+        r#"an object with parameters of GET /v1/tasks, such as {"label": "team=billing"}"#,
+    )
+}
+
+/// Wraps one parameter for [`query::encode`]. Each gets a map of its own, because a shared map would sort the names.
+fn query_parameter(name: &str, values: Vec<Scalar>) -> BTreeMap<&str, Vec<Scalar>> {
+    BTreeMap::from([(name, values)])
+}
+
+/// Checks the value of a filter's member `namespace`. It may repeat the request's namespace, but not choose another.
+fn check_same_namespace(value_json: &str, namespace: &Namespace) -> Result<(), ApiError> {
+    if let Some(values) = parse_values(value_json) {
+        reject_empty("namespace", &values)?;
+        if values == [Scalar::String(namespace.to_string())] {
+            return Ok(());
+        }
+    }
+
+    let message =
+        "`filter.namespace` must match the request's namespace, which is set in the query string: ?namespace=billing";
+    Err(Invalid::new(Fault::OtherNamespace, message).into())
 }
 
 /// Fails if the member `name` has no value other than empty strings. Otherwise a program that forgets to fill in a

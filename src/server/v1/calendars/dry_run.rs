@@ -8,13 +8,13 @@ use crate::ApiState;
 use crate::http::ApiError;
 use crate::http::call::{timed_out, within};
 use crate::http::search::offload_if_slow;
-use crate::v1::directory::Editor;
+use crate::v1::directory::ResourceCaller;
 use crate::v1::reads::failed_read_error;
-use xcron_cluster::router::{Consistency, Cursor};
+use xcron_cluster::router::{Consistency, Cursor, Page};
 use xcron_core::features::calendars::CalendarId;
-use xcron_core::features::periods::notes::of_calendar;
+use xcron_core::features::periods::notes::of_calendar as notes_on_past_dates;
 use xcron_core::secondary_index::Facet;
-use xcron_core::task::{Life, Task};
+use xcron_core::task::{Life, Task, TaskView};
 use xcron_schedule::{Calendar, Day, Timetable, steps};
 use xcron_types::calendars::{CalendarEffect, RunChange};
 use xcron_types::json::Timestamp;
@@ -28,7 +28,7 @@ const NOTES_MAX: usize = 20;
 /// if the calendar is being created, which changes no runs.
 pub(super) async fn preview_change(
     api: &ApiState,
-    editor: &Editor,
+    caller: &ResourceCaller,
     name: &str,
     old: Option<&Calendar>,
     new: Calendar,
@@ -37,8 +37,8 @@ pub(super) async fn preview_change(
         return Ok(Default::default());
     };
 
-    let timeout = editor.timeout;
-    let reading = read_calendar_tasks(api, editor, name, old, &new);
+    let timeout = caller.timeout;
+    let reading = read_calendar_tasks(api, caller, name, old, &new);
     let Some(calendar_tasks) = within(timeout, reading).await else {
         return Err(timed_out(timeout, "could not read the calendar's tasks", "retry"));
     };
@@ -50,7 +50,7 @@ pub(super) async fn preview_change(
     let now_ms = api.clock.wall_ms();
     let compare_runs = move || Ok(collect_run_changes(&tasks, &old, &new, now_ms));
 
-    let mut effect = offload_if_slow(api, editor.namespace.as_str(), compare_runs).await?;
+    let mut effect = offload_if_slow(api, caller.namespace.as_str(), compare_runs).await?;
     effect.truncated |= has_more;
     Ok((effect, notes))
 }
@@ -82,6 +82,7 @@ fn collect_run_changes(tasks: &[Task], old: &Arc<Calendar>, new: &Arc<Calendar>,
 }
 
 /// The pending tasks that use a calendar.
+#[derive(Default)]
 pub(super) struct CalendarTasks {
     /// The tasks, without their callback bodies.
     tasks: Vec<Task>,
@@ -90,52 +91,73 @@ pub(super) struct CalendarTasks {
     pub(super) notes: Vec<String>,
 }
 
-/// Reads the unfinished tasks that use a calendar. Stops after `READ_TIME`, or when there are too many tasks.
+impl CalendarTasks {
+    /// Adds a task if it is still pending and uses the calendar.
+    fn add_if_pending_user(&mut self, TaskView { mut task, state }: TaskView, calendar_id: CalendarId) {
+        let uses_calendar = state.extract.calendar == Some(calendar_id);
+        if state.life == Life::Pending && uses_calendar {
+            // Bodies can be large, and do not affect the schedule.
+            task.definition.callback.body = Vec::new();
+            self.tasks.push(task);
+        }
+    }
+
+    /// Cuts the tasks down to their limit, and marks the tasks or the notes as incomplete if they reached theirs.
+    fn apply_limits(&mut self) {
+        self.has_more |= self.tasks.len() > CALENDAR_DRY_RUN_TASKS_MAX;
+        self.tasks.truncate(CALENDAR_DRY_RUN_TASKS_MAX);
+        if self.notes.len() >= NOTES_MAX {
+            self.notes.push("More tasks may be affected.".to_owned());
+        }
+    }
+}
+
+/// Reads the pending tasks that use the calendar `name`. Stops after `READ_TIME`, or when there are too many.
 ///
-/// Also collects notes on how the change from `old` to `new` affects the past dates of the calendar's tasks.
+/// Also collects notes on how the change from `old` to `new` affects past dates. Those concern finished tasks too.
 pub(super) async fn read_calendar_tasks(
     api: &ApiState,
-    editor: &Editor,
+    caller: &ResourceCaller,
     name: &str,
     old: &Calendar,
     new: &Calendar,
 ) -> Result<CalendarTasks, ApiError> {
-    let calendar_id = CalendarId::of(editor.namespace.as_str(), name);
+    let calendar_id = CalendarId::of(caller.namespace.as_str(), name);
     let deadline = api.clock.monotonic() + READ_TIME;
 
-    let mut tasks = Vec::new();
-    let mut notes = Vec::new();
+    let mut found = CalendarTasks::default();
     let mut next_page = Some(Cursor::default());
-    while tasks.len() <= CALENDAR_DRY_RUN_TASKS_MAX && api.clock.monotonic() < deadline {
+    while found.tasks.len() <= CALENDAR_DRY_RUN_TASKS_MAX && api.clock.monotonic() < deadline {
         let Some(from) = next_page.take() else { break };
-        // A calendar's tasks are indexed under an internal label. The index only narrows the search, so each task is
-        // checked below.
-        let index = Some(Facet::Label(calendar_id.label()));
-        let reading = api.tasks.page_of(&editor.namespace, index, from, Consistency::Stale);
-        let page = reading.await.map_err(failed_read_error)?;
+        let page = read_page_of_calendar_index(api, caller, calendar_id, from).await?;
 
-        for mut view in page.tasks {
-            if notes.len() < NOTES_MAX {
-                let notes_on_past_dates = of_calendar(&view, &old.days, &new.days, api.clock.wall_ms());
-                notes.extend(notes_on_past_dates);
+        for view in page.tasks {
+            if found.notes.len() < NOTES_MAX {
+                let notes = notes_on_past_dates(&view, &old.days, &new.days, api.clock.wall_ms());
+                found.notes.extend(notes);
             }
-            let has_runs_ahead = view.state.life == Life::Pending;
-            let uses_calendar = view.state.extract.calendar == Some(calendar_id);
-            if has_runs_ahead && uses_calendar {
-                // Bodies can be large, and do not affect the schedule.
-                view.task.definition.callback.body = Vec::new();
-                tasks.push(view.task);
-            }
+            found.add_if_pending_user(view, calendar_id);
         }
         next_page = page.next;
     }
 
-    let has_more = next_page.is_some() || tasks.len() > CALENDAR_DRY_RUN_TASKS_MAX;
-    tasks.truncate(CALENDAR_DRY_RUN_TASKS_MAX);
-    if notes.len() >= NOTES_MAX {
-        notes.push("More tasks may be affected.".to_owned());
-    }
-    Ok(CalendarTasks { tasks, has_more, notes })
+    found.has_more = next_page.is_some();
+    found.apply_limits();
+    Ok(found)
+}
+
+/// Reads one page of the tasks that are indexed under a calendar. The index only narrows the search, so the page can
+/// contain other tasks too.
+async fn read_page_of_calendar_index(
+    api: &ApiState,
+    caller: &ResourceCaller,
+    calendar_id: CalendarId,
+    from: Cursor,
+) -> Result<Page, ApiError> {
+    // A calendar's tasks are indexed under an internal label.
+    let index = Some(Facet::Label(calendar_id.label()));
+    let reading = api.tasks.page_of(&caller.namespace, index, from, Consistency::Stale);
+    reading.await.map_err(failed_read_error)
 }
 
 /// Lists how one task's runs on `dates` move, appear or disappear if its calendar changes from `old` to `new`. Returns
@@ -150,22 +172,29 @@ fn run_changes_of_task(
     let old_timetable = timetable_with(task, old)?;
     let new_timetable = timetable_with(task, new)?;
 
-    // Only future runs can change. The lower bound is exclusive, so subtract 1 to include a run at the very start.
-    let after_ms = now_ms.max(old_timetable.start_ms.saturating_sub(1));
     let old_business_schedule = old_timetable.business()?;
     let new_business_schedule = new_timetable.business()?;
+
+    let future_runs = bounds_of_future_runs(&old_timetable, now_ms);
     let changes = old_business_schedule
-        .changes(new_business_schedule, dates, (after_ms, old_timetable.end_ms))
-        .map(|(date, change, from_ms, to_ms)| RunChange {
+        .changes(new_business_schedule, dates, future_runs)
+        .map(|(day, change, old_due_ms, new_due_ms)| RunChange {
             task: task.id.id().to_owned(),
-            date: date.date(),
+            date: day.date(),
             change,
-            from: from_ms.map(Timestamp::from_millis),
-            to: to_ms.map(Timestamp::from_millis),
+            from: old_due_ms.map(Timestamp::from_millis),
+            to: new_due_ms.map(Timestamp::from_millis),
         });
 
     // One more than the limit tells the caller that the list is truncated.
     Some(changes.take(CALENDAR_DRY_RUN_CHANGES_MAX + 1).collect())
+}
+
+/// Returns the two times between which all future runs of a timetable lie. Both are exclusive.
+fn bounds_of_future_runs(timetable: &Timetable, now_ms: u64) -> (u64, u64) {
+    // A run can be due exactly at the timetable's start.
+    let just_before_start_ms = timetable.start_ms.saturating_sub(1);
+    (now_ms.max(just_before_start_ms), timetable.end_ms)
 }
 
 /// Returns the timetable that the task would have with this version of its calendar, or `None` if it has no calendar or

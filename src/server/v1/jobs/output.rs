@@ -86,7 +86,7 @@ pub(super) static READ: Operation = Operation {
 
 pub(super) async fn read(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
 ) -> Result<Json<LiveOutputList>, ApiError> {
     match within(timeout, api.jobs.calls.live_output(id)).await {

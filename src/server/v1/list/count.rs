@@ -34,7 +34,7 @@ static COUNT: Operation = Operation {
 /// not read some groups.
 async fn count(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     namespace: Namespace,
     Query(filter): Query<tasks::Filter>,
     Query(query): Query<CountQuery>,

@@ -76,7 +76,7 @@ impl Progress {
 /// that have been retried already.
 async fn retry(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     IdempotencyKey(key): IdempotencyKey,
     namespace: Namespace,
     Json(request): Json<RetryRunsRequest>,

@@ -36,7 +36,7 @@ impl RunWrites {
     /// Retries each of the runs. If `self.note` is set, resolves them instead, which closes their failures without
     /// running them again. Returns one result for each run, in the same order.
     pub(super) async fn send(&self, api: &ApiState, runs: Vec<(TaskId, FireId)>) -> Vec<Result<(), ApiError>> {
-        let error_words = error_wording(if self.note.is_some() { "resolved" } else { "redriven" });
+        let wording = error_wording(if self.note.is_some() { "resolved" } else { "redriven" });
 
         // Write only one run of each task at a time. Concurrent writes to a task's record of its periods would
         // conflict, and have to be repeated.
@@ -48,16 +48,9 @@ impl RunWrites {
                 None => Intent::Redrive(run),
             };
             let _task_guard = task_locks[&task.key()].lock().await;
-            write(
-                api,
-                self.timeout,
-                self.idempotency_key_for(run),
-                task,
-                intent,
-                &error_words,
-            )
-            .await
-            .map(drop)
+            write(api, self.timeout, self.idempotency_key_for(run), task, intent, &wording)
+                .await
+                .map(drop)
         });
         stream::iter(writes).buffered(AT_ONCE).collect().await
     }

@@ -33,7 +33,7 @@ pub(super) static REQUEST: Operation = Operation {
 /// Shows the HTTP request that one run would send with the task's current callback. Nothing is sent.
 pub(super) async fn request(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
     Query(query): Query<RequestQuery>,
 ) -> Result<Json<RenderedRequest>, ApiError> {
@@ -153,7 +153,7 @@ pub(super) static DELETION: Operation = Operation {
 
 pub(super) async fn deletion(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
 ) -> Result<Json<TaskDeletion>, ApiError> {
     let deletion = within(timeout, api.tasks.deletion(id)).await;

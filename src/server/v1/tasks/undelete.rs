@@ -45,7 +45,7 @@ pub(super) static UNDELETE: Operation = Operation {
 /// reason.
 pub(super) async fn undelete(
     State(api): Shared,
-    Context { limit: timeout, .. }: Context,
+    Context { timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
     Query(query): Query<UndeleteQuery>,
     Query(mode): Query<WriteQuery>,
@@ -86,8 +86,8 @@ pub(super) async fn undelete(
 
     if mode.dry_run != Some(true) {
         let idempotency_key = None;
-        let error_words = error_wording("revived");
-        Box::pin(write(&api, timeout, idempotency_key, id, intent, &error_words)).await?;
+        let wording = error_wording("revived");
+        Box::pin(write(&api, timeout, idempotency_key, id, intent, &wording)).await?;
     }
     Ok(Json(response))
 }
