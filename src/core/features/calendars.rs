@@ -18,7 +18,7 @@ use crate::op::calendar::Move;
 use crate::secondary_index::{Facet, label};
 use crate::spent::skip_spent_due_times;
 use crate::task::{Bounds, Life, Task, TaskState};
-use xcron_schedule::{BusinessDays, Calendar, Day, Timetable};
+use xcron_schedule::{Business, BusinessDays, Calendar, Day, Timetable};
 use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
 use xcron_types::limits::CALENDAR_WARNING_DAYS;
@@ -114,46 +114,69 @@ impl Directory {
     }
 }
 
-/// Recomputes a task's next due time after its calendar has changed. `None` if the task is up to date. `expire_ms` is
-/// when the task expires if no run is left.
+/// Recomputes a task's next due time after its calendar has changed. `None` if the task is up to date, has ended, or
+/// uses no calendar. `expire_ms` is when the task expires if no run is left.
 ///
 /// The result is a compare-and-set, which applies only while the task has its present revision and next due time.
 pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_ms: u64) -> Option<Move> {
     // Only a schedule of business days depends on a calendar.
-    let business = timetable.business()?;
+    let schedule = timetable.business()?;
 
-    // A calendar's version is the time of its last change.
-    let known_version_ms = state.calendar_ms;
-    let is_up_to_date = known_version_ms == business.calendar.since_ms;
-    if state.life != Life::Pending || is_up_to_date {
+    // The task stores the time of the last calendar change that it has taken into account.
+    let last_handled_change_ms = state.calendar_ms;
+    let latest_change_ms = schedule.calendar.since_ms;
+    if state.life != Life::Pending || last_handled_change_ms == latest_change_ms {
         return None;
     }
 
-    // Start with an update that moves nothing. Applying it still records that the task is up to date.
-    let mut update = Move {
+    // Even an update that keeps the due time is needed, because applying it marks the task as up to date.
+    let mut update = update_keeping_due_time(key, state, expire_ms);
+    if let Some(change_ms) = schedule.calendar.first_change_after(last_handled_change_ms) {
+        adjust_to_calendar_change(&mut update, timetable, schedule, state, change_ms);
+    }
+    Some(update)
+}
+
+/// An update that expects the task's present revision and next due time, and leaves its times as they are.
+fn update_keeping_due_time(key: TaskKey, state: &TaskState, expire_ms: u64) -> Move {
+    Move {
         key,
         revision: state.revision,
         expected_ms: state.next_due_ms,
         next_due_ms: state.next_due_ms,
         moved_from_ms: state.moved_from_ms,
         expire_ms,
-    };
-    let Some(change_ms) = business.calendar.first_change_after(known_version_ms) else {
-        return Some(update);
-    };
-
-    if state.moved_from_ms != 0 {
-        // A client has moved the next run away from its regular time, `moved_from_ms`. The run keeps its chosen time.
-        // If the calendar shifts the regular time, shift `moved_from_ms` too, or the task would also run then.
-        update.moved_from_ms = business.moved_ms(state.moved_from_ms);
-    } else if can_affect_next_run(state, change_ms) {
-        // Find the first due time after the change that a client has neither skipped nor run early.
-        let latest_due_ms = state.latest_due_ms().unwrap_or(0);
-        let task_created_ms = business.created_ms;
-        let after_ms = change_ms.max(task_created_ms).max(latest_due_ms);
-        update.next_due_ms = skip_spent_due_times(timetable, state, timetable.next_after(after_ms));
     }
-    Some(update)
+}
+
+/// Writes into `update` how the calendar change at `change_ms` affects the task's next run. `schedule` is the part of
+/// `timetable` that follows the calendar.
+fn adjust_to_calendar_change(
+    update: &mut Move,
+    timetable: &Timetable,
+    schedule: &Business,
+    state: &TaskState,
+    change_ms: u64,
+) {
+    // If a client has rescheduled the next run, `moved_from_ms` is the regular due time that it replaces. Otherwise it
+    // is 0.
+    if state.moved_from_ms != 0 {
+        // The run keeps the client's time. But say it replaces Monday's run, and a new holiday shifts that to Tuesday.
+        // It must then replace Tuesday's run, or the task would run twice.
+        let shifted_regular_due_ms = schedule.moved_ms(state.moved_from_ms);
+        update.moved_from_ms = shifted_regular_due_ms;
+    } else if can_affect_next_run(state, change_ms) {
+        let task_created_ms = schedule.created_ms;
+        update.next_due_ms = first_unused_due_ms(timetable, state, change_ms.max(task_created_ms));
+    }
+}
+
+/// The first due time after `after_ms` that the task has not reached yet, and that a client has neither skipped nor run
+/// early.
+fn first_unused_due_ms(timetable: &Timetable, state: &TaskState, after_ms: u64) -> Option<u64> {
+    let last_reached_due_ms = state.latest_due_ms().unwrap_or(0);
+    let candidate_ms = timetable.next_after(after_ms.max(last_reached_due_ms));
+    skip_spent_due_times(timetable, state, candidate_ms)
 }
 
 /// Whether a calendar change at `change_ms` can alter the task's next due time. Runs that were due by then stay.
@@ -189,21 +212,25 @@ pub fn expiry_warning(name: &str, days: &BusinessDays, now_ms: u64, language: La
 /// entered.
 pub fn runs_out_after(days: &BusinessDays, now_ms: u64) -> Option<Day> {
     let today = Day::at(now_ms);
-    let horizon = add_days(today, i64::from(CALENDAR_WARNING_DAYS));
-    if let Some(valid_until) = days.valid_until {
-        return (valid_until <= horizon).then_some(valid_until);
+    let last_covered_day = days
+        .valid_until
+        .or_else(|| last_day_before_missing_holidays(days, today))?;
+
+    let is_soon_or_past = last_covered_day <= add_days(today, i64::from(CALENDAR_WARNING_DAYS));
+    is_soon_or_past.then_some(last_covered_day)
+}
+
+/// The 31 December before the current or the next year, whichever is the first to lack its holidays. `None` if neither
+/// does.
+fn last_day_before_missing_holidays(days: &BusinessDays, today: Day) -> Option<Day> {
+    let (this_year_start, this_year_end) = year_bounds(today);
+    if are_holidays_missing(days, this_year_start, this_year_end) {
+        let last_year_end = add_days(this_year_start, -1);
+        return Some(last_year_end);
     }
 
-    // Check this year. The day after the horizon is in the next year if this year ends within the warning time.
-    let day_after_horizon = add_days(horizon, 1);
-    for day in [today, day_after_horizon] {
-        let (year_start, year_end) = year_bounds(day);
-        if are_holidays_missing(days, year_start, year_end) {
-            return Some(add_days(year_start, -1));
-        }
-    }
-
-    None
+    let (next_year_start, next_year_end) = year_bounds(add_days(this_year_end, 1));
+    are_holidays_missing(days, next_year_start, next_year_end).then_some(this_year_end)
 }
 
 /// Whether the calendar lists no holiday in a year, although it has some in earlier years. A calendar without any

@@ -1,26 +1,29 @@
 //! Applies alert operations. This file raises events, and `apply/relay.rs` moves them towards a channel.
 
+use std::iter::repeat_n;
+
 use crate::apply::{Batch, View};
 use crate::auxiliary::AuxKey;
 use crate::features::alerts::apply::alerted::{
     forget_failure_alerts, mark_alerted, mark_reported, update_alerted_rules,
 };
+use crate::features::alerts::apply::evaluate::{OutcomeCheck, SelectedRules, TaskFindings};
+use crate::features::alerts::apply::excerpt::{ExcerptSource, calendar_expiry_excerpt};
 use crate::features::alerts::conditions::{self, Finding, Look};
 use crate::features::alerts::event;
 use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind, EventRun};
 use crate::features::alerts::rows::{Outbox, OutboxId};
-use crate::features::alerts::rule::Conditions;
-use crate::features::alerts::rules::{GroupRule, RuleSet};
-use crate::features::calendars::{CalendarCopy, running_out_warning};
-use crate::flow::parts_of;
+use crate::features::alerts::rules::GroupRule;
+use crate::features::calendars::CalendarCopy;
 use crate::op::Reply;
 use crate::op::alert::AlertOp;
 use crate::reason::Reason;
 use crate::task::{Alerted, FireKey, GONE, Lasting, Life, Outcome, RuleId, Task, TaskState, Verdict};
 use xcron_types::id::TaskKey;
-use xcron_types::language::Language;
 
 mod alerted;
+mod evaluate;
+mod excerpt;
 mod incidents;
 mod relay;
 mod rules;
@@ -50,7 +53,7 @@ impl<V: View> Batch<'_, V> {
             AlertOp::Seal(outbox) => self.seal_events(*outbox)?,
             AlertOp::Collect(outbox, batch) => self.collect_events(*outbox, batch)?,
             AlertOp::Acknowledge(outbox, number) => self.acknowledge_events(*outbox, *number)?,
-            AlertOp::Shared(op) => self.apply_shared_outbox_or_incident_op(op)?,
+            AlertOp::Shared(op) => self.apply_shared_alert_op(op)?,
 
             // Build a message, and record the attempts to send it.
             AlertOp::Compose { mailbox, at_ms } => self.compose_message(mailbox, *at_ms)?,
@@ -101,6 +104,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
+        // Most outcomes are timely successes, for which the rules need not even be read.
         if conditions::is_uneventful(state, outcome) {
             return Ok(());
         }
@@ -110,23 +114,42 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
 
-        // Replicas must raise identical events, so the special cases for SDK timers and for HTTP 410 apply only once
-        // every replica's release has them.
-        let is_sdk_timer_retry = state.is_timer_redrive(outcome.fire) && self.all_replicas_know_sdk_timers()?;
-        let rules = self.alert_rules()?;
-        let must_report_http_410 = self.must_report_http_410(outcome)?;
+        self.check_rules_for_outcome(key, outcome)
+    }
 
-        let met_conditions = |rule: &GroupRule, state: &TaskState, task_created_ms| {
-            let alert_on = effective_conditions(rule, key, state, outcome, is_sdk_timer_retry, must_report_http_410);
-            let already_reported = state.alerted.by(rule.id);
-            conditions::at_outcome(&alert_on, already_reported, state, outcome, task_created_ms)
+    /// Checks `outcome` against every alert rule, queues the resulting events, and records which rules have alerted.
+    fn check_rules_for_outcome(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
+        // An SDK retries a failed timer until it succeeds. Only the first failure should alert.
+        let is_sdk_timer_retry = self.is_sdk_timer_retry(key, outcome)?;
+        let rules = self.alert_rules()?;
+        let check = OutcomeCheck {
+            key,
+            outcome,
+            is_sdk_timer_retry,
+            // HTTP 410 Gone ends a recurring task, so it alerts even if a rule waits for several failures.
+            is_receiver_gone: self.must_report_http_410(outcome)?,
         };
-        let raised = self.raise_events(key, outcome, ExcerptSource::ReceiverResponse, met_conditions)?;
+
+        let raised = self.raise_events(
+            key,
+            outcome,
+            ExcerptSource::ReceiverResponse,
+            |rule, state, created_ms| check.met_conditions(rule, state, created_ms),
+        )?;
 
         if let Some(state) = self.state_mut(key) {
             update_alerted_rules(key, state, outcome, &rules, &raised);
         }
         Ok(())
+    }
+
+    /// Whether `outcome` comes from an SDK's retry of one of its failed timers.
+    ///
+    /// All replicas must raise identical events, so this is false while any runs a release that predates such timers.
+    fn is_sdk_timer_retry(&mut self, key: TaskKey, outcome: &Outcome) -> Result<bool, V::Error> {
+        let state = self.state_if_loaded(key);
+        let is_retry = state.is_some_and(|state| state.is_timer_redrive(outcome.fire));
+        Ok(is_retry && self.all_replicas_know_sdk_timers()?)
     }
 
     /// Whether alerts may treat an SDK's transactional timers specially. Replicas must raise identical events, and
@@ -142,6 +165,8 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Raises a recovery event when a failed run turns out to have succeeded, for each rule that reported the failure.
+    ///
+    /// The success became known at `at_ms`, and `reason` says how.
     pub(crate) fn raise_late_success(
         &mut self,
         key: TaskKey,
@@ -149,18 +174,17 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
         reason: Reason,
     ) -> Result<(), V::Error> {
-        // `success.verdict` stays that of the failure, which is harmless because events do not include the verdict.
         let success = Outcome {
+            verdict: Verdict::Delivered,
             reason,
             at_ms,
             ..*failure
         };
         let text = "This run has succeeded after all. Do not repeat it.";
+        let should_alert = |rule: &GroupRule, state: &TaskState| has_reported_failure(rule, key, state, failure);
+        self.raise_event_with_text(key, &success, EventKind::Recovered, text, should_alert)?;
 
-        self.raise_events(key, &success, ExcerptSource::Text(text), |rule, state, _| {
-            finding_if(has_reported_failure(rule, key, state, failure), EventKind::Recovered)
-        })?;
-
+        // If no other failure needs attention, the task's next success must not announce a second recovery.
         if let Some(state) = self.state_mut(key)
             && state.open_failures() == 0
         {
@@ -175,37 +199,54 @@ impl<V: View> Batch<'_, V> {
         let text =
             "The job went silent, and another receiver has taken it over. Check that its work was not done twice.";
 
-        self.raise_events(key, silent, ExcerptSource::Text(text), |rule, state, _| {
-            failure_finding(rule, key, state)
-        })?;
+        let should_alert = |rule: &GroupRule, state: &TaskState| reports_failures(rule, key, state);
+        self.raise_event_with_text(key, silent, EventKind::Failed, text, should_alert)
+    }
+
+    /// Queues an alert event of this `kind` about `outcome`, for each rule that `should_alert` accepts. The event
+    /// quotes `text` instead of the receiver's response.
+    fn raise_event_with_text(
+        &mut self,
+        key: TaskKey,
+        outcome: &Outcome,
+        kind: EventKind,
+        text: &str,
+        should_alert: impl Fn(&GroupRule, &TaskState) -> bool,
+    ) -> Result<(), V::Error> {
+        let met_conditions = |rule: &GroupRule, state: &TaskState, _task_created_ms: u64| {
+            if should_alert(rule, state) {
+                vec![Finding { kind, elapsed_ms: None }]
+            } else {
+                Vec::new()
+            }
+        };
+        self.raise_events(key, outcome, ExcerptSource::Text(text), met_conditions)?;
         Ok(())
     }
 
-    /// Raises a failure event because `count` of the task's periods have waited too long for a task that they depend
-    /// on. Each rule that reports the task's failures gets the event, which quotes `text`.
+    /// Alerts that `count` of the task's periods (such as days to process) have waited too long for another task.
+    ///
+    /// That counts as a failure, so each rule that reports the task's failures gets an event, which quotes `text`.
     pub(crate) fn raise_overdue(&mut self, key: TaskKey, text: &str, count: u64, at_ms: u64) -> Result<(), V::Error> {
         let rules = self.alert_rules()?;
-        let matched = self.evaluate_alert_rules(key, &rules, |rule, state, _| failure_finding(rule, key, state))?;
-        let Some(TaskFindings { task, findings }) = matched else {
+        let selected = self.select_alert_rules(key, &rules.rules, |rule, state| reports_failures(rule, key, state))?;
+        let Some(SelectedRules { task, rule_ids }) = selected else {
             return Ok(());
         };
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
 
-        // All rules get the same event, which is about no single run.
-        let failure = Finding::at_once(EventKind::Failed);
-        let run = None;
         let event = AlertEvent {
             count,
             excerpt: text.to_owned(),
-            ..event::describe(failure, at_ms, &task, state, run)
+            ..event_about_task(EventKind::Failed, at_ms, &task, state)
         };
 
         // Remember which rules alerted, so that they report the recovery later.
-        mark_alerted(state, findings.iter().map(|(rule, _)| *rule));
+        mark_alerted(state, rule_ids.iter().copied());
 
-        let events = findings.into_iter().map(|(rule, _)| (rule, event.clone())).collect();
+        let events = rule_ids.into_iter().map(|rule_id| (rule_id, event.clone())).collect();
         self.add_events(task.id.namespace(), events)
     }
 
@@ -221,7 +262,8 @@ impl<V: View> Batch<'_, V> {
         met_conditions: impl Fn(&GroupRule, &TaskState, u64) -> Vec<Finding>,
     ) -> Result<Vec<(RuleId, EventKind)>, V::Error> {
         let rules = self.alert_rules()?;
-        let Some(TaskFindings { task, mut findings }) = self.evaluate_alert_rules(key, &rules, met_conditions)? else {
+        let evaluated = self.evaluate_alert_rules(key, &rules.rules, met_conditions)?;
+        let Some(TaskFindings { task, mut findings }) = evaluated else {
             return Ok(Vec::new());
         };
 
@@ -231,132 +273,122 @@ impl<V: View> Batch<'_, V> {
         }
 
         let excerpt = self.event_excerpt(key, &task, outcome, excerpt_source)?;
-        let run = EventRun {
-            id: outcome.run().id(key),
-            fire: outcome.fire,
-            attempts: outcome.attempts,
-            reason: Some(outcome.reason),
-        };
-
-        let mut events = Vec::new();
-        for &(rule, finding) in &findings {
-            let Some(state) = self.state_mut(key) else { break };
-            let event = AlertEvent {
-                count: runs_covered(finding.kind, outcome),
-                excerpt: excerpt.clone(),
-                ..event::describe(finding, outcome.at_ms, &task, state, Some(run))
-            };
-            events.push((rule, event));
-        }
+        let events = self.events_about_outcome(key, &task, outcome, &findings, &excerpt);
         self.add_events(task.id.namespace(), events)?;
 
-        let raised = findings.into_iter().map(|(rule, finding)| (rule, finding.kind));
+        let raised = findings.into_iter().map(|(rule_id, finding)| (rule_id, finding.kind));
         Ok(raised.collect())
     }
 
-    /// Builds the text of an alert event about `outcome`. `source` provides the main part, and a prefix names the run's
-    /// period or SDK timer, if it has one. For example: `Timer order-7. Out of stock`.
-    fn event_excerpt(
-        &mut self,
+    /// Builds one alert event about `outcome` for each of `findings`, the conditions that the task meets under each
+    /// rule. All events quote `excerpt`. The task must be loaded, or there are no events.
+    fn events_about_outcome(
+        &self,
         key: TaskKey,
         task: &Task,
         outcome: &Outcome,
-        source: ExcerptSource<'_>,
-    ) -> Result<String, V::Error> {
-        let last_attempt = self.detail(key, outcome.fire, outcome.attempts)?;
-        let mut excerpt = match source {
-            ExcerptSource::Text(text) => text.to_owned(),
-            ExcerptSource::ReceiverResponse => last_attempt.as_ref().map(event::excerpt).unwrap_or_default(),
+        findings: &[(RuleId, Finding)],
+        excerpt: &str,
+    ) -> Vec<(RuleId, AlertEvent)> {
+        let Some(state) = self.state_if_loaded(key) else {
+            return Vec::new();
         };
+        let run = ended_run(key, outcome);
 
-        // Replicas must store identical text, so a timer is named only once every replica's release does that.
-        if let Some(period) = outcome.fire.trigger.period() {
-            excerpt = period_excerpt(&period.label(), outcome, &excerpt);
-        } else if let Some(state) = self.state_mut(key)
-            && let Some(timer) = state.timer_key(&task.definition)
-            && self.all_replicas_know_sdk_timers()?
-        {
-            excerpt = format!("Timer {timer}. {excerpt}");
-            excerpt.truncate(excerpt.trim_end().len());
+        let mut events = Vec::new();
+        for &(rule_id, finding) in findings {
+            let event = AlertEvent {
+                count: runs_covered(finding.kind, outcome),
+                excerpt: excerpt.to_owned(),
+                ..event::describe(finding, outcome.at_ms, task, state, Some(run))
+            };
+            events.push((rule_id, event));
         }
-
-        // If the leader marked the period as missed or in doubt without attempting it, append its explanation.
-        if let Some(state) = self.state_mut(key)
-            && let Some(ledger) = &state.ledger
-            && let Some(note) = ledger.review_note(outcome)
-        {
-            excerpt = format!("{excerpt} {note}");
-        }
-        Ok(excerpt)
+        events
     }
 
-    /// Raises one calendar expiry event for each rule that matches any of `tasks`.
+    /// Alerts that `calendar`, which `tasks` use, is running out of dates.
     ///
-    /// The event names the first task that the rule matches. `copy` is this group's copy of the expiring calendar.
+    /// Each rule that matches any of the tasks gets one event, which names the first task that it matches.
     pub(crate) fn warn_of_expiry(
         &mut self,
-        copy: &CalendarCopy,
+        calendar: &CalendarCopy,
         tasks: &[TaskKey],
         at_ms: u64,
     ) -> Result<(), V::Error> {
-        let mut unwarned_rules = RuleSet::clone(&*self.alert_rules()?);
-
-        // Every replica must store identical text, so the language is fixed and the wording must not change.
-        let (_namespace, name) = parts_of(&copy.key);
-        let warning = running_out_warning(name, &copy.calendar.days, at_ms, Language::English);
+        let mut unwarned_rules = self.alert_rules()?.rules.clone();
+        let warning = calendar_expiry_excerpt(calendar, at_ms);
 
         for &key in tasks {
-            self.load_task_for_alerts(key)?;
-            let matched = self.evaluate_alert_rules(key, &unwarned_rules, |rule, state, _| {
-                finding_if(rule.matches(key, state), EventKind::CalendarExpires)
-            })?;
-            let Some(TaskFindings { task, findings }) = matched else {
-                continue;
-            };
-
-            for (rule, finding) in findings {
-                let Some(state) = self.state_mut(key) else { break };
-                let event = AlertEvent {
-                    excerpt: warning.clone().unwrap_or_default(),
-                    ..event::describe(finding, at_ms, &task, state, None)
-                };
-                self.add_event(rule, event)?;
-                unwarned_rules.rules.retain(|other| other.id != rule);
-            }
+            let warned_rule_ids = self.raise_calendar_expiry(key, &unwarned_rules, &warning, at_ms)?;
+            unwarned_rules.retain(|rule| !warned_rule_ids.contains(&rule.id));
         }
         Ok(())
     }
 
-    /// Raises an event for each time-based condition, such as a late run, that the task meets under each rule. Returns
-    /// whether there was any.
+    /// Queues an event that the task's calendar expires, for each of `rules` that matches the task. Returns the ids of
+    /// those rules.
+    fn raise_calendar_expiry(
+        &mut self,
+        key: TaskKey,
+        rules: &[GroupRule],
+        warning: &str,
+        at_ms: u64,
+    ) -> Result<Vec<RuleId>, V::Error> {
+        self.load_task_for_alerts(key)?;
+        let selected = self.select_alert_rules(key, rules, |rule, state| rule.matches(key, state))?;
+        let Some(SelectedRules { task, rule_ids }) = selected else {
+            return Ok(Vec::new());
+        };
+        let Some(state) = self.state_if_loaded(key) else {
+            return Ok(Vec::new());
+        };
+
+        let event = AlertEvent {
+            excerpt: warning.to_owned(),
+            ..event_about_task(EventKind::CalendarExpires, at_ms, &task, state)
+        };
+        let copies = repeat_n(event, rule_ids.len());
+        for (&rule_id, copy) in rule_ids.iter().zip(copies) {
+            self.queue_for_single_rule(rule_id, copy)?;
+        }
+        Ok(rule_ids)
+    }
+
+    /// Raises an event for each time limit of each rule that the task exceeds, such as "a run starts at most 5 minutes
+    /// late". Returns whether there was any.
     ///
-    /// `met_conditions` evaluates one rule, given the task's state and creation time. It returns each met condition
-    /// with how long it has lasted, in milliseconds.
+    /// `exceeded_limits` evaluates one rule, given the task's state and creation time. It returns each exceeded limit
+    /// with the measured time in milliseconds.
     fn raise_time_based_alerts(
         &mut self,
         key: TaskKey,
         at_ms: u64,
-        met_conditions: impl Fn(&GroupRule, &TaskState, u64) -> Vec<(Lasting, u64)>,
+        exceeded_limits: impl Fn(&GroupRule, &TaskState, u64) -> Vec<(Lasting, u64)>,
     ) -> Result<bool, V::Error> {
         self.load_task_for_alerts(key)?;
         let rules = self.alert_rules()?;
-        let Some(TaskFindings { task, findings }) = self.evaluate_alert_rules(key, &rules, met_conditions)? else {
+        let Some(TaskFindings { task, findings }) = self.evaluate_alert_rules(key, &rules.rules, exceeded_limits)?
+        else {
             return Ok(false);
         };
-        let has_findings = !findings.is_empty();
+        let Some(state) = self.state_mut(key) else {
+            return Ok(false);
+        };
 
         let mut events = Vec::new();
-        for (rule, (condition, elapsed_ms)) in findings {
-            let Some(state) = self.state_mut(key) else { break };
-            let run = condition.fire().map(|fire| unfinished_run(key, state, fire));
-            let finding = Finding::lasting(condition, elapsed_ms);
+        for (rule_id, (limit, elapsed_ms)) in findings {
+            let finding = Finding::lasting(limit, elapsed_ms);
+            let run = run_exceeding_limit(key, state, limit);
+            events.push((rule_id, event::describe(finding, at_ms, &task, state, run)));
 
-            events.push((rule, event::describe(finding, at_ms, &task, state, run)));
-            mark_reported(state, rule, condition);
+            // Keep the next check from reporting the same limit again.
+            mark_reported(state, rule_id, limit);
         }
 
+        let has_events = !events.is_empty();
         self.add_events(task.id.namespace(), events)?;
-        Ok(has_findings)
+        Ok(has_events)
     }
 
     /// Reads the task's state into this batch, which [`Self::evaluate_alert_rules`] requires.
@@ -365,42 +397,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Collects the conditions that a task meets under each rule. `None` means that there is nothing to report.
-    ///
-    /// `met_conditions` evaluates one rule, given the task's state and creation time. It is first called with a
-    /// creation time of 0, for which it may return too much but must miss nothing.
-    fn evaluate_alert_rules<F>(
-        &self,
-        key: TaskKey,
-        rules: &RuleSet,
-        met_conditions: impl Fn(&GroupRule, &TaskState, u64) -> Vec<F>,
-    ) -> Result<Option<TaskFindings<F>>, V::Error> {
-        let current_state = self.loaded_tasks.get(&key).and_then(|task| task.state.as_ref());
-        let Some(state) = current_state else {
-            return Ok(None);
-        };
-
-        // The creation time is in the task's definition, which costs a read. Most tasks meet no condition, so check
-        // with a placeholder first.
-        let unknown_created_ms = 0;
-        let may_alert = |rule: &GroupRule| !met_conditions(rule, state, unknown_created_ms).is_empty();
-        let Some(first_match) = rules.rules.iter().position(may_alert) else {
-            return Ok(None);
-        };
-        let Some(task) = self.definition(key)? else {
-            return Ok(None);
-        };
-
-        let mut findings = Vec::new();
-        for rule in &rules.rules[first_match..] {
-            for finding in met_conditions(rule, state, task.created_ms) {
-                findings.push((rule.id, finding));
-            }
-        }
-        Ok(Some(TaskFindings { task, findings }))
-    }
-
-    fn add_event(&mut self, rule: RuleId, mut event: AlertEvent) -> Result<(), V::Error> {
+    /// Puts an event into the outbox that `rule` has to itself, instead of the one that a namespace's rules share.
+    fn queue_for_single_rule(&mut self, rule: RuleId, mut event: AlertEvent) -> Result<(), V::Error> {
         // Until the group tracks runs, a replica of release 0.2.0 may exist, which does not store these fields.
         if !self.is_tracking()? {
             event.open_failures = 0;
@@ -425,38 +423,6 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// The source of the text that an event quotes.
-#[derive(Clone, Copy)]
-enum ExcerptSource<'t> {
-    ReceiverResponse,
-    Text(&'t str),
-}
-
-/// The conditions on which `rule` alerts for this outcome. They are the rule's own, except that the number of
-/// consecutive failures that it requires (`failed_after`) is overridden for some failures.
-fn effective_conditions(
-    rule: &GroupRule,
-    key: TaskKey,
-    state: &TaskState,
-    outcome: &Outcome,
-    is_sdk_timer_retry: bool,
-    is_receiver_gone: bool,
-) -> Conditions {
-    // A rule that does not match the task has no conditions. It can still report the recovery from an earlier alert.
-    if !rule.matches(key, state) {
-        return Conditions::default();
-    }
-
-    let mut alert_on = rule.when;
-    if is_sdk_timer_retry && state.alerted.by(rule.id).is_some() {
-        // The rule has alerted already. An SDK retries its timer until it succeeds, so do not alert on each retry.
-        alert_on.failed_after = None;
-    } else if alert_on.failed_after.is_some() && bypasses_failure_threshold(outcome, state, is_receiver_gone) {
-        alert_on.failed_after = Some(1);
-    }
-    alert_on
-}
-
 /// Whether `rule` is known to have alerted on `failure`.
 fn has_reported_failure(rule: &GroupRule, key: TaskKey, state: &TaskState, failure: &Outcome) -> bool {
     // `state.alerted` lists the rules that have alerted, but a later success may have cleared it. A rule that alerts
@@ -476,11 +442,22 @@ fn runs_covered(kind: EventKind, outcome: &Outcome) -> u64 {
     }
 }
 
-/// Whether a failure alerts even if the rule asks for several in a row, because further failures might never follow.
-fn bypasses_failure_threshold(outcome: &Outcome, state: &TaskState, is_receiver_gone: bool) -> bool {
-    let has_ended_schedule = is_receiver_gone && state.is_recurring();
-    let is_unattempted_period = matches!(outcome.reason, Reason::Missed | Reason::Restored);
-    has_ended_schedule || is_unattempted_period
+/// Describes the run that has ended with `outcome`, for an alert event.
+fn ended_run(key: TaskKey, outcome: &Outcome) -> EventRun {
+    EventRun {
+        id: outcome.run().id(key),
+        fire: outcome.fire,
+        attempts: outcome.attempts,
+        reason: Some(outcome.reason),
+    }
+}
+
+/// Describes the run that is too late or too slow. `None` if the exceeded `limit` concerns the task as a whole.
+fn run_exceeding_limit(key: TaskKey, state: &TaskState, limit: Lasting) -> Option<EventRun> {
+    match limit {
+        Lasting::Late(run) | Lasting::Running(run) => Some(unfinished_run(key, state, run)),
+        Lasting::NoSuccess => None,
+    }
 }
 
 fn unfinished_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
@@ -493,34 +470,14 @@ fn unfinished_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
     }
 }
 
-/// The conditions that a task meets, each with its rule.
-struct TaskFindings<F> {
-    task: Task,
-    findings: Vec<(RuleId, F)>,
+/// Whether `rule` alerts on this task's failures, however many in a row it waits for.
+fn reports_failures(rule: &GroupRule, key: TaskKey, state: &TaskState) -> bool {
+    rule.when.failed_after.is_some() && rule.matches(key, state)
 }
 
-fn finding_if(is_met: bool, kind: EventKind) -> Vec<Finding> {
-    if is_met {
-        vec![Finding::at_once(kind)]
-    } else {
-        Vec::new()
-    }
-}
-
-/// A failure, if `rule` reports this task's failures at any threshold.
-fn failure_finding(rule: &GroupRule, key: TaskKey, state: &TaskState) -> Vec<Finding> {
-    let reports_failures = rule.when.failed_after.is_some() && rule.matches(key, state);
-    finding_if(reports_failures, EventKind::Failed)
-}
-
-/// Describes the periods of `outcome`, the first of which has this `label`.
-fn period_excerpt(label: &str, outcome: &Outcome, response: &str) -> String {
-    let count = outcome.count;
-    if outcome.reason == Reason::Restored {
-        format!("Periods in doubt: {count}, from {label} on. They may be done already: check before you retry.")
-    } else if count == 1 {
-        format!("Period {label}. {response}").trim_end().to_owned()
-    } else {
-        format!("{count} periods, from {label} on.")
-    }
+/// Builds an alert event about the task as a whole, rather than about one of its runs.
+fn event_about_task(kind: EventKind, at_ms: u64, task: &Task, state: &TaskState) -> AlertEvent {
+    let finding = Finding { kind, elapsed_ms: None };
+    let run = None;
+    event::describe(finding, at_ms, task, state, run)
 }

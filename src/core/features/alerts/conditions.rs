@@ -14,6 +14,8 @@ use xcron_types::limits::ALERT_DURATION_MS_MIN;
 
 /// The number of a run's first attempt.
 const FIRST_ATTEMPT: u16 = 1;
+/// Stands in for a task's creation time until its definition has been read.
+pub(super) const UNKNOWN_CREATED_MS: u64 = 0;
 
 /// A condition of an alert rule that a task has met.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +45,8 @@ impl Finding {
 
 /// Whether `outcome` cannot trigger any alert rule. This is true for nearly all outcomes, and saves reading the rules.
 pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
-    let is_prompt = || timings(state, outcome, 0).all(|(_, elapsed_ms)| elapsed_ms <= ALERT_DURATION_MS_MIN);
+    let is_prompt =
+        || timings(state, outcome, UNKNOWN_CREATED_MS).all(|(_, elapsed_ms)| elapsed_ms <= ALERT_DURATION_MS_MIN);
     match outcome.verdict {
         _ if outcome.fire.trigger == Trigger::Result => true,
         // A task with `period` loses nothing by skipping a due time, because a later due time runs the periods that
@@ -56,40 +59,65 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
     }
 }
 
-/// Returns those of an alert rule's conditions (`when`) that a run's new outcome meets: first exceeded time limits,
-/// and then a failure, skip, loss or recovery.
+/// Returns what an alert rule with the conditions `alert_on` must report about a run's new outcome: first exceeded time
+/// limits, and then a failure, skip, loss or recovery.
 ///
-/// `reported` is `None` if the rule has not alerted since the task last recovered. Otherwise it lists the time-based
-/// conditions, such as a late start, that the rule has already reported.
+/// `earlier_alerts` is `Some` if the rule has alerted since the task last recovered. It lists the exceeded time limits
+/// among those alerts, so it is empty if the rule has reported only a failure, for example.
 pub fn at_outcome(
-    when: &Conditions,
-    reported: Option<&[Lasting]>,
+    alert_on: &Conditions,
+    earlier_alerts: Option<&[Lasting]>,
     state: &TaskState,
     outcome: &Outcome,
-    created_ms: u64,
+    task_created_ms: u64,
 ) -> Vec<Finding> {
-    let reported_conditions = reported.unwrap_or_default();
-    let mut findings = Vec::new();
+    let reported_limits = earlier_alerts.unwrap_or_default();
+    let mut findings = limits_exceeded_by_ended_run(alert_on, reported_limits, state, outcome, task_created_ms);
 
-    // Report late or slow runs that no periodic check saw, because they ended between two checks or while no node could
-    // check.
-    for (condition, elapsed_ms) in timings(state, outcome, created_ms) {
-        if is_unreported_breach(when, reported_conditions, condition, elapsed_ms) {
-            findings.push(Finding::lasting(condition, elapsed_ms));
+    let kind = if outcome.verdict == Verdict::Delivered {
+        // A success is worth reporting only after an alert, even one that was raised just above.
+        let has_alerted = earlier_alerts.is_some() || !findings.is_empty();
+        let is_recovery = has_alerted && has_recovered(state, reported_limits);
+        is_recovery.then_some(EventKind::Recovered)
+    } else {
+        problem_to_report(alert_on, state, outcome)
+    };
+
+    if let Some(kind) = kind {
+        findings.push(Finding { kind, elapsed_ms: None });
+    }
+    findings
+}
+
+/// Returns the rule's time `limits` that a run has exceeded by starting late or running too long, except those that are
+/// `already_reported`.
+///
+/// The periodic checks miss a run that ends between two of them, so each run is checked once more when it ends.
+fn limits_exceeded_by_ended_run(
+    limits: &Conditions,
+    already_reported: &[Lasting],
+    state: &TaskState,
+    outcome: &Outcome,
+    task_created_ms: u64,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (limit, elapsed_ms) in timings(state, outcome, task_created_ms) {
+        if is_unreported_breach(limits, already_reported, limit, elapsed_ms) {
+            findings.push(Finding::lasting(limit, elapsed_ms));
         }
     }
-
-    let has_alerted = reported.is_some() || !findings.is_empty();
-    let kind = match outcome.verdict {
-        Verdict::Failed if reaches_failure_threshold(when, state) => EventKind::Failed,
-        Verdict::Delivered if has_alerted && has_recovered(state, reported_conditions) => EventKind::Recovered,
-        Verdict::Skipped if when.skipped && !is_requested(outcome) => EventKind::Skipped,
-        // A run is lost if it was dropped although no client asked for that, as after an outage.
-        Verdict::Skipped | Verdict::Cancelled if when.lost && is_lost(state, outcome) => EventKind::Lost,
-        Verdict::Failed | Verdict::Delivered | Verdict::Skipped | Verdict::Cancelled => return findings,
-    };
-    findings.push(Finding::at_once(kind));
     findings
+}
+
+/// The event that a rule with the conditions `alert_on` raises for a failed, skipped or cancelled run, if any.
+fn problem_to_report(alert_on: &Conditions, state: &TaskState, outcome: &Outcome) -> Option<EventKind> {
+    match outcome.verdict {
+        Verdict::Failed if reaches_failure_threshold(alert_on, state) => Some(EventKind::Failed),
+        Verdict::Skipped if alert_on.skipped && !is_requested(outcome) => Some(EventKind::Skipped),
+        // A run is lost if it was dropped although no client asked for that, as after an outage.
+        Verdict::Skipped | Verdict::Cancelled if alert_on.lost && is_lost(state, outcome) => Some(EventKind::Lost),
+        Verdict::Failed | Verdict::Delivered | Verdict::Skipped | Verdict::Cancelled => None,
+    }
 }
 
 /// Whether the rule alerts on failures, and the task has had as many in a row as the rule requires.
@@ -125,63 +153,107 @@ pub struct Look {
     pub is_sending: bool,
 }
 
-/// Checks a task against a rule's time limits (`when`): for starting a run, for finishing a job, and for going without
+/// Checks a task against an alert rule's time `limits`: for starting a run, for finishing a job, and for going without
 /// a success.
 ///
-/// Returns each exceeded limit as a [`Lasting`] condition with its duration in milliseconds, except those that the rule
-/// has already `reported`. `check` has the current time, and says whether a request is in flight.
+/// Returns each exceeded limit with the measured time in milliseconds, except those that are `already_reported`. For
+/// example, a run that is 7 minutes late gives `(Lasting::Late(run), 420_000)`. Time before `task_created_ms` does not
+/// count against the task.
 pub fn overdue(
-    when: &Conditions,
-    reported: &[Lasting],
+    limits: &Conditions,
+    already_reported: &[Lasting],
     state: &TaskState,
-    check: Look,
-    created_ms: u64,
+    leader_snapshot: Look,
+    task_created_ms: u64,
 ) -> Vec<(Lasting, u64)> {
     let has_task_ended = state.life != Life::Pending;
     if has_task_ended {
         return Vec::new();
     }
 
-    let mut breaches = Vec::new();
-    let mut add_if_breached = |condition, elapsed_ms| {
-        if is_unreported_breach(when, reported, condition, elapsed_ms) {
-            breaches.push((condition, elapsed_ms));
-        }
+    let mut checker = TimeLimitChecker {
+        limits,
+        already_reported,
+        state,
+        task_created_ms,
+        now_ms: leader_snapshot.at_ms,
+        exceeded: Vec::new(),
     };
 
-    // Runs that are late and have not started. The stored state does not show that a request is in flight, so skip
-    // this while one is.
-    if !check.is_sending {
-        for fire in unstarted(state) {
-            if let Some(late_ms) = lateness_ms(state, fire, check.at_ms, created_ms) {
-                add_if_breached(Lasting::Late(fire), late_ms);
+    // In the stored state, a run whose request is in flight looks as if it had not started.
+    if !leader_snapshot.is_sending {
+        checker.check_unstarted_runs();
+    }
+    checker.check_job_starts();
+    checker.check_job_durations();
+    checker.check_time_without_success();
+    checker.exceeded
+}
+
+/// Collects the time limits of one alert rule that one task exceeds at `now_ms`.
+struct TimeLimitChecker<'a> {
+    limits: &'a Conditions,
+    already_reported: &'a [Lasting],
+    state: &'a TaskState,
+    task_created_ms: u64,
+    now_ms: u64,
+    /// Each exceeded limit, with the measured time in milliseconds.
+    exceeded: Vec<(Lasting, u64)>,
+}
+
+impl TimeLimitChecker<'_> {
+    /// Records the runs that have not started yet, and are later than the rule allows.
+    fn check_unstarted_runs(&mut self) {
+        let state = self.state;
+        for run in unstarted(state) {
+            if let Some(late_ms) = lateness_ms(state, run, self.now_ms, self.task_created_ms) {
+                self.record_if_exceeded(Lasting::Late(run), late_ms);
             }
         }
     }
 
-    // Running jobs that started late.
-    for job in state.jobs.running() {
-        if let Some(start_ms) = attempt_start_ms(state, job.fire, FIRST_ATTEMPT)
-            && let Some(late_ms) = lateness_ms(state, job.fire, start_ms, created_ms)
-        {
-            add_if_breached(Lasting::Late(job.fire), late_ms);
+    /// Records the running jobs that started later than the rule allows.
+    fn check_job_starts(&mut self) {
+        let state = self.state;
+        for job in state.jobs.running() {
+            let run = job.fire;
+            if let Some(start_ms) = attempt_start_ms(state, run, FIRST_ATTEMPT)
+                && let Some(late_ms) = lateness_ms(state, run, start_ms, self.task_created_ms)
+            {
+                self.record_if_exceeded(Lasting::Late(run), late_ms);
+            }
         }
     }
 
-    // Jobs that have been running for too long.
-    for job in state.jobs.running() {
-        let running_ms = check.at_ms.saturating_sub(job.accepted_ms);
-        add_if_breached(Lasting::Running(job.fire), running_ms);
-    }
-
-    // Too long without a success.
-    if let Some(limit_ms) = when.no_success_for_ms {
-        let since_ms = no_success_since_ms(state).max(created_ms);
-        if is_success_overdue(state, since_ms, limit_ms, check.at_ms) {
-            add_if_breached(Lasting::NoSuccess, check.at_ms.saturating_sub(since_ms));
+    /// Records the jobs that have been running for longer than the rule allows.
+    fn check_job_durations(&mut self) {
+        let state = self.state;
+        for job in state.jobs.running() {
+            let run = job.fire;
+            let running_ms = self.now_ms.saturating_sub(job.accepted_ms);
+            self.record_if_exceeded(Lasting::Running(run), running_ms);
         }
     }
-    breaches
+
+    /// Records that a recurring task has gone without a success for longer than the rule allows, if it has.
+    fn check_time_without_success(&mut self) {
+        let Some(limit_ms) = self.limits.no_success_for_ms else {
+            return;
+        };
+
+        // For a task that has never succeeded, count from its creation.
+        let since_ms = no_success_since_ms(self.state).max(self.task_created_ms);
+        if self.state.is_recurring() && self.now_ms > success_deadline_ms(self.state, since_ms, limit_ms) {
+            self.record_if_exceeded(Lasting::NoSuccess, self.now_ms.saturating_sub(since_ms));
+        }
+    }
+
+    /// Records `limit` if `elapsed_ms` is more than the rule allows for it, and the rule has not reported that yet.
+    fn record_if_exceeded(&mut self, limit: Lasting, elapsed_ms: u64) {
+        if is_unreported_breach(self.limits, self.already_reported, limit, elapsed_ms) {
+            self.exceeded.push((limit, elapsed_ms));
+        }
+    }
 }
 
 /// Like the condition `no_success_for` in [`overdue`], but without waiting for the task's next due time. Applies when an
@@ -261,27 +333,46 @@ fn runs(state: &TaskState) -> impl Iterator<Item = &Outcome> {
     outcomes.filter(|outcome| outcome.fire.trigger != Trigger::Result)
 }
 
-/// Measures an ended run for the time-based alert conditions, in milliseconds: how late it started ([`Lasting::Late`]),
-/// and how long its last attempt or job took ([`Lasting::Running`]).
-///
-/// A measure that does not apply is left out. Time before the task's creation at `created_ms` does not count as
-/// lateness.
-fn timings(state: &TaskState, outcome: &Outcome, created_ms: u64) -> impl Iterator<Item = (Lasting, u64)> + use<> {
-    let fire = outcome.fire;
-    let (first_start_ms, last_start_ms) = match (outcome.verdict, outcome.reason) {
-        (Verdict::Cancelled, _) => (None, None),
-        // A run that was too late to start counts as late until the moment at which it was skipped.
-        (Verdict::Skipped, Reason::Misfire | Reason::Grace) => (Some(outcome.at_ms), None),
-        _ => (
-            attempt_start_ms(state, fire, FIRST_ATTEMPT),
-            attempt_start_ms(state, fire, outcome.attempts),
-        ),
-    };
+/// Measures how late an ended run started and how long it ran, in milliseconds. Each measure is paired with the kind of
+/// time limit that an alert rule can set for it. A measure that the run does not have is left out.
+fn timings(state: &TaskState, outcome: &Outcome, task_created_ms: u64) -> impl Iterator<Item = (Lasting, u64)> + use<> {
+    let run = outcome.fire;
+    let lateness = ended_run_lateness_ms(state, outcome, task_created_ms).map(|ms| (Lasting::Late(run), ms));
+    let duration = last_attempt_duration_ms(state, outcome).map(|ms| (Lasting::Running(run), ms));
+    lateness.into_iter().chain(duration)
+}
 
-    let late_ms = first_start_ms.and_then(|start_ms| lateness_ms(state, fire, start_ms, created_ms));
-    let late = late_ms.map(|late_ms| (Lasting::Late(fire), late_ms));
-    let running = last_start_ms.map(|start_ms| (Lasting::Running(fire), outcome.at_ms.saturating_sub(start_ms)));
-    late.into_iter().chain(running)
+/// How late an ended run started. `None` if the run was cancelled, if its start is unknown, or if it is a kind of run
+/// that is never late, such as a backfill.
+fn ended_run_lateness_ms(state: &TaskState, outcome: &Outcome, task_created_ms: u64) -> Option<u64> {
+    if outcome.verdict == Verdict::Cancelled {
+        return None;
+    }
+
+    let waited_until_ms = if was_skipped_as_too_late(outcome) {
+        // The run never started, so it was late until it was skipped.
+        outcome.at_ms
+    } else {
+        attempt_start_ms(state, outcome.fire, FIRST_ATTEMPT)?
+    };
+    lateness_ms(state, outcome.fire, waited_until_ms, task_created_ms)
+}
+
+/// The time from the start of a run's last attempt to its outcome. `None` if the run was cancelled, or if the task has
+/// no record of such an attempt.
+fn last_attempt_duration_ms(state: &TaskState, outcome: &Outcome) -> Option<u64> {
+    if outcome.verdict == Verdict::Cancelled || was_skipped_as_too_late(outcome) {
+        return None;
+    }
+
+    let last_attempt_number = outcome.attempts;
+    let start_ms = attempt_start_ms(state, outcome.fire, last_attempt_number)?;
+    Some(outcome.at_ms.saturating_sub(start_ms))
+}
+
+/// Whether a run was skipped because it could not start in time, as after an outage.
+fn was_skipped_as_too_late(outcome: &Outcome) -> bool {
+    outcome.verdict == Verdict::Skipped && matches!(outcome.reason, Reason::Misfire | Reason::Grace)
 }
 
 /// When attempt `number` of the run `fire` started, counting from 1. `None` if the task has no record of it.
@@ -317,30 +408,24 @@ fn unstarted(state: &TaskState) -> impl Iterator<Item = FireKey> {
     fires.filter(|fire| state.pause.is_none() || !fire.trigger.is_scheduled())
 }
 
-/// Whether a recurring task has gone longer than `limit_ms` without a success, counted from `since_ms`.
-///
-/// `since_ms` is the time of the last success, or else of the task's creation. It is 0 if the caller has not read the
-/// creation time yet. A true result is then provisional, and the caller must check again with the real time.
-fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u64) -> bool {
-    if !state.is_recurring() {
-        return false;
+/// The time by which a recurring task must succeed: normally `limit_ms` after `since_ms`, which is the time of its last
+/// success or its creation.
+fn success_deadline_ms(state: &TaskState, since_ms: u64, limit_ms: u64) -> u64 {
+    let normal_deadline_ms = since_ms.saturating_add(limit_ms);
+    if since_ms == UNKNOWN_CREATED_MS {
+        // Without the real time, an extension could hide an alert.
+        return normal_deadline_ms;
     }
 
-    let next_start_ms = earliest_unfinished_start_ms(state);
-    let mut deadline_ms = since_ms.saturating_add(limit_ms);
-
-    // A healthy monthly task must not exceed a one-day limit between its runs. So if nothing has gone wrong, and the
-    // next run starts after the deadline, the limit counts from that start.
-    let is_since_known = since_ms > 0;
-    if is_since_known
+    // Extend the deadline of a healthy task that is not due before it. Otherwise a monthly task would exceed a one-day
+    // limit between any two runs.
+    if let Some(next_start_ms) = earliest_unfinished_start_ms(state)
+        && next_start_ms > normal_deadline_ms
         && !has_failure_or_skip_since_success(state)
-        && let Some(start_ms) = next_start_ms
-        && start_ms > deadline_ms
     {
-        deadline_ms = start_ms.saturating_add(limit_ms);
+        return next_start_ms.saturating_add(limit_ms);
     }
-
-    now_ms > deadline_ms
+    normal_deadline_ms
 }
 
 /// The planned start of the task's earliest run that is in progress or still to come. Backfills, requested retries and

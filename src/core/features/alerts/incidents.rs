@@ -160,28 +160,36 @@ impl IncidentLog {
     }
 
     /// Updates the incidents from the latest `observations`. Returns a notice if it is time to send one to the channel.
-    /// Notices are at least `digest_ms` apart.
+    /// Notices are at least `notice_gap_ms` apart.
     pub fn review(
         &mut self,
         mut observations: Observations,
         mailbox: &Mailbox,
-        digest_ms: u64,
+        notice_gap_ms: u64,
         now_ms: u64,
     ) -> Option<Notice> {
-        let new_events = take(&mut self.new_events);
-        self.unreported_events.merge(new_events);
-        self.late_runs_seen_until_ms = observations.late_runs_seen_until_ms;
-        self.reset_future_times(now_ms);
+        self.mark_as_reviewed(&observations);
+        // A clock that was once far ahead may have stored times in the future, which would postpone notices.
+        self.reset_times_from_wrong_clock(now_ms);
 
         self.drop_long_ended_incidents(now_ms);
+        // If the log is full, this merges the observations that get no incident of their own.
         self.add_new_incidents(&mut observations, now_ms);
         self.apply_observations(&observations, now_ms);
 
         let is_needed = self.is_notice_needed(mailbox, observations.is_report_complete, now_ms);
-        if !is_needed || self.is_too_soon_for_notice(digest_ms, now_ms) {
+        if !is_needed || self.is_too_soon_for_notice(notice_gap_ms, now_ms) {
             return None;
         }
         Some(self.issue_notice(observations, now_ms))
+    }
+
+    /// Records that the events and late runs behind `observations` have been reviewed, so that the next review does not
+    /// take them for new. The events are kept until the next notice, which counts them.
+    fn mark_as_reviewed(&mut self, observations: &Observations) {
+        let reviewed_events = take(&mut self.new_events);
+        self.unreported_events.merge(reviewed_events);
+        self.late_runs_seen_until_ms = observations.late_runs_seen_until_ms;
     }
 
     /// Updates each incident from what was observed about it, and drops those that need no more tracking.
@@ -227,7 +235,7 @@ impl IncidentLog {
 
     /// Resets the stored times that lie in the future, so that a clock which was once far ahead cannot postpone
     /// notices.
-    fn reset_future_times(&mut self, now_ms: u64) {
+    fn reset_times_from_wrong_clock(&mut self, now_ms: u64) {
         // Allow a minute of clock skew between nodes.
         let latest_plausible_ms = now_ms + MINUTE_MS;
         if self.last_notice_ms > latest_plausible_ms {
@@ -253,28 +261,34 @@ impl IncidentLog {
         }
     }
 
-    /// Adds an incident for each observed trouble that has none yet, the most important first.
+    /// Opens an incident for each subject (a task, a target or a health problem) that needs one and has none yet, the
+    /// most important first.
     ///
-    /// A full log first drops the incidents that are over. Troubles that still do not fit share one overflow incident,
-    /// [`Subject::Others`].
+    /// The subjects that do not fit into the log share one incident, [`Subject::Others`], so their observations are
+    /// merged.
     fn add_new_incidents(&mut self, observations: &mut Observations, now_ms: u64) {
-        for subject in observations.troubles() {
+        for subject in observations.subjects_needing_incident() {
             if self.has_incident(&subject) {
                 continue;
             }
-            if self.incidents.len() >= INCIDENTS_MAX {
+            if self.is_full() {
+                // Make room by dropping the incidents that are over.
                 self.incidents.retain(|incident| incident.stage != Stage::Over);
             }
 
-            if self.incidents.len() < INCIDENTS_MAX {
-                self.incidents.push(Incident::new(subject, now_ms));
-            } else {
-                let overflow = observations.move_to_others(&subject);
-                if !self.has_incident(&overflow) {
-                    self.incidents.push(Incident::new(overflow, now_ms));
+            if self.is_full() {
+                observations.merge_into_others(&subject);
+                if !self.has_incident(&Subject::Others) {
+                    self.incidents.push(Incident::new(Subject::Others, now_ms));
                 }
+            } else {
+                self.incidents.push(Incident::new(subject, now_ms));
             }
         }
+    }
+
+    fn is_full(&self) -> bool {
+        self.incidents.len() >= INCIDENTS_MAX
     }
 
     fn has_incident(&self, subject: &Subject) -> bool {
@@ -282,24 +296,34 @@ impl IncidentLog {
     }
 
     /// Builds the notice about all incidents that the channel should hear of, and marks those incidents as reported.
-    ///
-    /// `unreported_events` is only counted here. It is emptied later, when the notice is stored as a message.
     fn issue_notice(&mut self, mut observations: Observations, now_ms: u64) -> Notice {
         let mut entries = Vec::new();
         for incident in &mut self.incidents {
-            let mut observation = observations.remove(&incident.subject);
-            observation.fill_in_missing_node_addresses(&incident.absent_nodes);
-
-            let Some(state) = incident.mark_reported(&observation, observations.is_report_complete, now_ms) else {
-                continue;
-            };
-            let has_work_outside_rule = observations.subjects_with_work_outside_rule.contains(&incident.subject);
-            entries.push(notice_entry(incident, state, observation, has_work_outside_rule));
+            if let Some(entry) = report_incident(incident, &mut observations, now_ms) {
+                entries.push(entry);
+            }
         }
-
         self.last_notice_ms = now_ms;
-        Notice::new(entries, observations, self.unreported_events.totals.clone(), now_ms)
+
+        // The events stay in the log until the notice is stored as a message, which takes them over.
+        let event_counts = self.unreported_events.totals.clone();
+        Notice::new(entries, observations, event_counts, now_ms)
     }
+}
+
+/// Marks `incident` as reported, and returns its entry for the notice that is being built. The entry takes what was
+/// observed about the incident out of `observations`. `None` if the notice has nothing to say about the incident.
+fn report_incident(incident: &mut Incident, observations: &mut Observations, now_ms: u64) -> Option<NoticeEntry> {
+    let mut observation = observations.take_or_empty(&incident.subject);
+    observation.fill_in_missing_node_addresses(&incident.absent_nodes);
+
+    // `None` means that the incident is left out of the notice.
+    let shown_as = incident.mark_reported(&observation, observations.is_report_complete, now_ms)?;
+
+    // An edit of the alert rule may have excluded runs that are still unfinished. The entry must not call them
+    // resolved.
+    let has_unmatched_runs = observations.subjects_with_unmatched_runs.contains(&incident.subject);
+    Some(notice_entry(incident, shown_as, observation, has_unmatched_runs))
 }
 
 /// Describes `incident` for a notice.
@@ -307,7 +331,7 @@ fn notice_entry(
     incident: &Incident,
     state: EntryState,
     observation: Observation,
-    has_work_outside_rule: bool,
+    has_unmatched_runs: bool,
 ) -> NoticeEntry {
     NoticeEntry {
         state,
@@ -315,7 +339,7 @@ fn notice_entry(
         last_event: incident.last_event.clone(),
         began_ms: incident.began_ms,
         subject: incident.subject.clone(),
-        has_work_outside_rule,
+        has_unmatched_runs,
         observation,
         // The caller of `review` reads the receiver's last response, and adds it with `set_response`.
         response: String::new(),

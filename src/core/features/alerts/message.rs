@@ -115,8 +115,9 @@ impl From<AlertEvent> for StoredEvent {
     /// Encodes an event. The stored tuple cannot gain fields, so three of the event's fields share one `u64`.
     fn from(event: AlertEvent) -> Self {
         // Bits 0 to 31 hold `consecutive_failures`, bit 32 `is_prominent`, and the higher bits `open_failures`.
-        let upper_half = u32::from(event.open_failures) << 1 | u32::from(event.is_prominent);
-        let packed = widened::join(event.consecutive_failures, upper_half);
+        let packed = u64::from(event.consecutive_failures)
+            | (u64::from(event.is_prominent) << 32)
+            | (u64::from(event.open_failures) << 33);
 
         (
             event.kind,
@@ -266,23 +267,31 @@ impl EventDigest {
     }
 }
 
-/// Returns the index of the sample to drop from a full digest.
+/// Returns the index of the sample event to drop when there are too many.
+///
+/// A sample that a later one has made redundant is dropped first, because that loses the least.
 fn sample_to_drop(samples: &[AlertEvent]) -> usize {
-    // Prefer a sample for which there is a later one of the same task and kind.
-    for (index, sample) in samples.iter().enumerate() {
-        let is_superseded = samples[index + 1..]
-            .iter()
-            .any(|later| later.kind == sample.kind && later.task == sample.task);
-        if is_superseded {
-            return index;
-        }
-    }
+    first_superseded_sample(samples).unwrap_or_else(|| least_useful_sample(samples))
+}
 
-    // Otherwise drop from the most frequent kind, so that many failures do not crowd out one recovery. Prominent
-    // samples (of recurring tasks and long jobs) go last. Among equals, `max_by_key` picks the last.
-    let least_useful = samples.iter().enumerate().max_by_key(|(_, sample)| {
-        let frequency = samples.iter().filter(|other| other.kind == sample.kind).count();
-        (!sample.is_prominent, frequency)
+/// The index of the first sample for which there is a later one of the same task and kind.
+fn first_superseded_sample(samples: &[AlertEvent]) -> Option<usize> {
+    samples.iter().enumerate().position(|(index, sample)| {
+        let mut later_samples = samples[index + 1..].iter();
+        later_samples.any(|later| later.kind == sample.kind && later.task == sample.task)
+    })
+}
+
+/// The index of the sample that an alert can best do without. The criteria are, in this order:
+///
+/// 1. It is about a plain one-shot task, rather than a prominent one (a recurring task or a long job).
+/// 2. Its kind is the most frequent, so that many failures do not crowd out one recovery.
+/// 3. It is nearest to the end of `samples`.
+fn least_useful_sample(samples: &[AlertEvent]) -> usize {
+    let least_useful = samples.iter().enumerate().max_by_key(|&(index, sample)| {
+        let is_plain_one_shot = !sample.is_prominent;
+        let kind_frequency = samples.iter().filter(|other| other.kind == sample.kind).count();
+        (is_plain_one_shot, kind_frequency, index)
     });
     least_useful.map_or(0, |(index, _)| index)
 }

@@ -26,32 +26,40 @@ pub fn is_digest_due(mailbox: &Mailbox, digest_ms: u64, now_ms: u64) -> bool {
 /// a rejected message does not block other rules. `None` if nothing is due, or the service has asked for a delay.
 pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64) -> Option<&'m Mailbox> {
     let settings = settings_hash(channel);
-    let mut oldest: Option<(u64, &Mailbox)> = None;
 
-    for mailbox in mailboxes {
-        // A failed message waits for its retry, unless the channel's settings have changed since.
-        if let Some(failure) = &mailbox.failure
-            && failure.settings == settings
-            && !is_retry_due(failure, now_ms)
-        {
-            if failure.is_throttled {
-                // The service has asked for a delay, which applies to the messages of all rules.
-                return None;
-            }
-            continue;
-        }
-
-        let Some(message) = &mailbox.message else { continue };
-        let due_ms = match &mailbox.failure {
-            Some(failure) => failure.retry_ms,
-            None => message.created_ms,
-        };
-        if oldest.is_none_or(|(oldest_ms, _)| due_ms < oldest_ms) {
-            oldest = Some((due_ms, mailbox));
-        }
+    // A delay that the service has asked for applies to the messages of all rules.
+    let is_channel_throttled = mailboxes
+        .iter()
+        .filter_map(|mailbox| failure_awaiting_retry(mailbox, settings, now_ms))
+        .any(|failure| failure.is_throttled);
+    if is_channel_throttled {
+        return None;
     }
 
-    oldest.map(|(_, mailbox)| mailbox)
+    mailboxes
+        .iter()
+        .filter(|mailbox| mailbox.message.is_some() && failure_awaiting_retry(mailbox, settings, now_ms).is_none())
+        .min_by_key(|mailbox| message_due_ms(mailbox))
+}
+
+/// The mailbox's last failure to send, if the mailbox must still wait before it tries again.
+///
+/// An edit of the channel ends the wait, because it may have fixed the cause. `current_settings` is a hash of the
+/// channel's settings.
+fn failure_awaiting_retry(mailbox: &Mailbox, current_settings: u64, now_ms: u64) -> Option<&SendFailure> {
+    let failure = mailbox.failure.as_ref()?;
+    let must_wait = failure.settings == current_settings && !is_retry_due(failure, now_ms);
+    must_wait.then_some(failure)
+}
+
+/// When the mailbox's message is due: at its creation or, after a failure, at the planned retry. `None` if the mailbox
+/// has no message.
+fn message_due_ms(mailbox: &Mailbox) -> Option<u64> {
+    let message = mailbox.message.as_ref()?;
+    match &mailbox.failure {
+        Some(failure) => Some(failure.retry_ms),
+        None => Some(message.created_ms),
+    }
 }
 
 fn is_retry_due(failure: &SendFailure, now_ms: u64) -> bool {
@@ -106,11 +114,29 @@ pub enum MessageEnd {
     Forgotten,
 }
 
+impl MessageEnd {
+    /// The failure that the mailbox shows from now on. `None` clears the one that it shows.
+    pub(super) fn failure(&self) -> Option<&SendFailure> {
+        match self {
+            Self::Partly(failure) | Self::GivenUp(failure) | Self::Folded(failure) => Some(failure),
+            Self::Forgotten => None,
+        }
+    }
+
+    pub(super) fn has_reached_some_recipients(&self) -> bool {
+        matches!(self, Self::Partly(_))
+    }
+
+    /// Whether the message's events are counted again in the next message.
+    pub(super) fn carries_events_over(&self) -> bool {
+        matches!(self, Self::Folded(_))
+    }
+}
+
 /// Handles a failed attempt to send the mailbox's message. Returns the failure to record, and how the message ends, or
 /// `None` if it will be retried.
 ///
-/// An attempt is *unconfirmed* if no reply said whether the message arrived. A chat or mail message is given up after
-/// two such attempts, because people may have seen it twice already.
+/// An attempt is *unconfirmed* if no reply said whether the message arrived, as after a timeout.
 pub fn after_failure(
     mailbox: &Mailbox,
     channel: &Channel,
@@ -119,35 +145,59 @@ pub fn after_failure(
 ) -> (SendFailure, Option<MessageEnd>) {
     let is_permanent = error.is_permanent;
     // Count the attempt, and schedule the usual retry.
-    let mut failure = failed(mailbox.failure.as_ref(), channel, error, now_ms);
+    let previous_failure = mailbox.failure.as_ref();
+    let mut failure = failed(previous_failure, channel, error, now_ms);
+    let unconfirmed = unconfirmed_attempts(mailbox, channel, &failure);
 
-    let previous = previous_failure_kind(mailbox, failure.settings);
-
-    // Unconfirmed attempts do not matter for a webhook, because its receiver drops duplicates by id.
-    let shows_duplicates = channel.kind != ChannelKind::Webhook;
-    let was_unconfirmed = shows_duplicates && previous.is_some_and(FailureKind::has_unconfirmed_attempt);
-    let is_unconfirmed = shows_duplicates && failure.kind_from_cause() == FailureKind::Unconfirmed;
-
-    // A message that keeps failing must not block later events, so it is merged ("folded") into the next message.
-    let has_message_failed_before = previous.is_some_and(FailureKind::leaves_message_in_mailbox);
-    let is_stuck = has_message_failed_before && (is_permanent || has_old_message(mailbox, now_ms));
-
-    let ending = if was_unconfirmed && is_unconfirmed {
+    let ending = if unconfirmed == UnconfirmedAttempts::EarlierAndLatest {
+        // People may have seen the message twice already, so do not risk a third copy.
         Some(MessageEnd::GivenUp(failure.with_prefix(GIVEN_UP)))
-    } else if is_stuck && !mailbox.pending.is_empty() {
+    } else if is_stuck(mailbox, &failure, is_permanent, now_ms) && !mailbox.pending.is_empty() {
+        // Later events are waiting behind the message, so merge ("fold") it into the next one.
         Some(MessageEnd::Folded(failure.with_prefix(FOLDED)))
     } else {
         None
     };
 
-    if was_unconfirmed {
-        // Remember the unconfirmed attempt for the next call. A stored failure has no field for it, so mark its text.
-        failure.cause += EARLIER_ATTEMPT_UNCONFIRMED;
-    } else if is_unconfirmed {
-        // Another unconfirmed attempt would be the last, so wait long enough to outlast a short outage.
-        failure.retry_ms = failure.retry_ms.max(now_ms + FINAL_RESEND_DELAY_MS);
-    }
+    failure.prepare_for_retry(unconfirmed, now_ms);
     (failure, ending)
+}
+
+/// Which attempts to send a message may have delivered it, although no reply confirmed that.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum UnconfirmedAttempts {
+    Neither,
+    Earlier,
+    Latest,
+    EarlierAndLatest,
+}
+
+/// Finds out which attempts may have shown the mailbox's message to people, although no reply confirmed its arrival.
+/// `latest` is the failure of the attempt that has just ended.
+fn unconfirmed_attempts(mailbox: &Mailbox, channel: &Channel, latest: &SendFailure) -> UnconfirmedAttempts {
+    // They do not matter for a webhook, because its receiver drops duplicates by id.
+    if channel.kind == ChannelKind::Webhook {
+        return UnconfirmedAttempts::Neither;
+    }
+
+    let previous = previous_failure_kind(mailbox, latest.settings);
+    let is_earlier_unconfirmed = previous.is_some_and(FailureKind::has_unconfirmed_attempt);
+    let is_latest_unconfirmed = latest.kind_from_cause() == FailureKind::Unconfirmed;
+    match (is_earlier_unconfirmed, is_latest_unconfirmed) {
+        (false, false) => UnconfirmedAttempts::Neither,
+        (true, false) => UnconfirmedAttempts::Earlier,
+        (false, true) => UnconfirmedAttempts::Latest,
+        (true, true) => UnconfirmedAttempts::EarlierAndLatest,
+    }
+}
+
+/// Whether the mailbox's message is unlikely to get through soon: it had failed before the `latest` failure too, and
+/// either the error is permanent or the message is old.
+fn is_stuck(mailbox: &Mailbox, latest: &SendFailure, is_error_permanent: bool, now_ms: u64) -> bool {
+    // The previous failure may belong to an earlier message, which has left the mailbox since.
+    let previous = previous_failure_kind(mailbox, latest.settings);
+    let has_message_failed_before = previous.is_some_and(FailureKind::leaves_message_in_mailbox);
+    has_message_failed_before && (is_error_permanent || has_old_message(mailbox, now_ms))
 }
 
 /// The kind of the mailbox's last failure. `None` if there is none, or if it happened under other channel `settings`
@@ -202,6 +252,20 @@ impl SendFailure {
             FailureKind::EarlierAttemptUnconfirmed
         } else {
             FailureKind::Undelivered
+        }
+    }
+
+    /// Adjusts this failure for the next attempt, if the message may have arrived already. Such a message is given up
+    /// after a second unconfirmed attempt.
+    fn prepare_for_retry(&mut self, unconfirmed: UnconfirmedAttempts, now_ms: u64) {
+        match unconfirmed {
+            UnconfirmedAttempts::Neither => {}
+            // The next attempt may be the last, so wait long enough to outlast a short outage.
+            UnconfirmedAttempts::Latest => self.retry_ms = self.retry_ms.max(now_ms + FINAL_RESEND_DELAY_MS),
+            // The next attempt must know of the earlier one. A stored failure has no field for that, so mark its text.
+            UnconfirmedAttempts::Earlier | UnconfirmedAttempts::EarlierAndLatest => {
+                self.cause += EARLIER_ATTEMPT_UNCONFIRMED;
+            }
         }
     }
 

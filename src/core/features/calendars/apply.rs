@@ -18,14 +18,11 @@ impl<V: View> Batch<'_, V> {
             CalendarOp::Set { update, at_ms } => self.set_calendar(update, *at_ms)?,
             CalendarOp::Remove { id, version } => self.remove_deleted_calendar(*id, *version)?,
             CalendarOp::Move { seen, moves } => {
-                if self.calendar_if_unchanged(*seen)?.is_some() {
-                    for due_time_update in moves {
-                        self.move_next_due_time(*seen, due_time_update)?;
-                    }
-                }
+                self.move_next_due_times(*seen, moves)?;
 
-                // Before a client's write, the leader may have to bring the task up to date with this operation.
-                // `Reply::Changed` tells the leader to read the task again, and then retry the write.
+                // The reply is `Changed` even on success. When a client edits a task whose due time is outdated, the
+                // leader proposes this operation in place of the edit. `Done` would tell the client that its edit was
+                // applied, whereas `Changed` makes the leader try the edit again.
                 return Ok(Reply::Changed);
             }
             // These differ only in the text of the alert, which is derived from the calendar.
@@ -89,6 +86,18 @@ impl<V: View> Batch<'_, V> {
         self.put_row(row, &copy)
     }
 
+    /// Moves the next due times of several tasks after a calendar change. Does nothing if the calendar has changed
+    /// again since the leader computed the `updates`.
+    fn move_next_due_times(&mut self, calendar: SeenCalendar, updates: &[Move]) -> Result<(), V::Error> {
+        if self.calendar_if_unchanged(calendar)?.is_none() {
+            return Ok(());
+        }
+        for update in updates {
+            self.move_next_due_time(calendar, update)?;
+        }
+        Ok(())
+    }
+
     /// Moves a task's next due time after a calendar change, unless the task has changed since the leader read it.
     fn move_next_due_time(&mut self, calendar: SeenCalendar, update: &Move) -> Result<(), V::Error> {
         let (loaded, _tally) = self.load_task(update.key)?;
@@ -117,29 +126,33 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Applies a task operation with the two optional extras in `terms`: a required calendar version, and the initial
-    /// state for a task that the operation creates.
+    /// Applies a task operation that comes with up to two `extras`: the calendar version from which the leader computed
+    /// its due time, and the initial state of a new task.
     ///
-    /// Rejects `op` with [`Reply::Changed`] if the calendar has changed since the leader read it.
-    pub(crate) fn apply_with_terms(&mut self, terms: &Terms, op: &Op<'_>) -> Result<Reply, V::Error> {
-        if let Some(seen) = terms.calendar
-            && !self.can_use_calendar(terms.key, seen)?
+    /// Rejects `op` with [`Reply::Changed`] if the calendar no longer has that version.
+    pub(crate) fn apply_with_terms(&mut self, extras: &Terms, op: &Op<'_>) -> Result<Reply, V::Error> {
+        let Terms {
+            key,
+            calendar: required_calendar,
+            outset: initial_state,
+        } = extras;
+
+        if let Some(calendar) = *required_calendar
+            && !self.can_use_calendar(*key, calendar)?
         {
             return Ok(Reply::Changed);
         }
 
         let reply = self.execute(op)?;
-        if reply != Reply::Done {
-            return Ok(reply);
-        }
-        let Some(state) = self.state_mut(terms.key) else {
-            return Ok(reply);
-        };
+        if reply == Reply::Done
+            && let Some(state) = self.state_mut(*key)
+        {
+            record_calendar_version(state, *required_calendar);
 
-        record_calendar_version(state, terms.calendar);
-
-        if let Some((initial_state, created_ms)) = terms.outset.clone() {
-            set_initial_state(state, initial_state, created_ms);
+            // The leader includes an initial state only if `op` creates the task.
+            if let Some((initial_state, created_ms)) = initial_state {
+                set_initial_state(state, initial_state.clone(), *created_ms);
+            }
         }
         Ok(reply)
     }

@@ -4,13 +4,10 @@
 use crate::features::alerts::conditions;
 use crate::features::alerts::message::EventKind;
 use crate::features::alerts::rules::{GroupRule, RuleSet};
-use crate::task::{Lasting, Outcome, RuleId, TaskState, Verdict};
+use crate::task::{AlertMarks, Lasting, Outcome, RuleId, TaskState, Verdict};
 use xcron_types::id::TaskKey;
 
 /// Updates the task's record of which rules have alerted, after `outcome` has raised the events in `raised`.
-///
-/// For each such rule, the record lists the ongoing conditions ([`Lasting`]) that it has reported, such as a late run,
-/// so that none is reported twice.
 pub(super) fn update_alerted_rules(
     key: TaskKey,
     state: &mut TaskState,
@@ -18,26 +15,14 @@ pub(super) fn update_alerted_rules(
     rules: &RuleSet,
     raised: &[(RuleId, EventKind)],
 ) {
-    let is_success = outcome.verdict == Verdict::Delivered;
-
-    // The state keeps only recent outcomes, so save the time of the last success before that outcome is dropped.
-    let no_success_since_ms = if !is_success && has_no_success_limit(key, state, rules) {
-        Some(conditions::no_success_since_ms(state))
-    } else {
-        None
-    };
+    let last_success_ms = last_success_to_save(key, state, outcome, rules);
 
     state.alerted.edit(|record| {
-        record.no_success_since_ms = no_success_since_ms;
+        record.no_success_since_ms = last_success_ms;
 
-        // Forget deleted rules, and the conditions that this outcome ends.
+        // Forget the rules that have been deleted.
         record.rules.retain(|rule, _| rules.get(*rule).is_some());
-        for reported in record.rules.values_mut() {
-            reported.retain(|condition| match condition {
-                Lasting::Late(fire) | Lasting::Running(fire) => *fire != outcome.fire,
-                Lasting::NoSuccess => !is_success,
-            });
-        }
+        forget_conditions_ended_by(outcome, record);
 
         // A rule stays on record from its first alert until it has reported the recovery.
         for (rule, kind) in raised {
@@ -48,6 +33,29 @@ pub(super) fn update_alerted_rules(
             }
         }
     });
+}
+
+/// The time of the task's last success, if a rule such as "alert after a day without a success" will need it.
+///
+/// A task keeps only its latest outcomes, so a series of failures would push that success out. `None` if `outcome` is
+/// a success itself, or if no rule needs the time.
+fn last_success_to_save(key: TaskKey, state: &TaskState, outcome: &Outcome, rules: &RuleSet) -> Option<u64> {
+    if outcome.verdict == Verdict::Delivered || !has_no_success_limit(key, state, rules) {
+        return None;
+    }
+    Some(conditions::no_success_since_ms(state))
+}
+
+/// Removes the reported conditions that `outcome` has ended from each rule's list in `record`.
+fn forget_conditions_ended_by(outcome: &Outcome, record: &mut AlertMarks) {
+    let has_ended = |condition: &Lasting| match condition {
+        // A run that has an outcome is no longer late or running.
+        Lasting::Late(run) | Lasting::Running(run) => *run == outcome.fire,
+        Lasting::NoSuccess => outcome.verdict == Verdict::Delivered,
+    };
+    for reported in record.rules.values_mut() {
+        reported.retain(|condition| !has_ended(condition));
+    }
 }
 
 /// Whether any rule limits how long this task may go without a success. Such limits apply only to recurring tasks.

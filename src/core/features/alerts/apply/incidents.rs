@@ -3,9 +3,11 @@
 use std::mem::take;
 
 use crate::apply::{Batch, View};
+use crate::auxiliary::AuxKey;
 use crate::features::alerts::incidents::{IncidentLog, IncidentUpdate};
 use crate::features::alerts::message::AlertMessage;
 use crate::features::alerts::rows::{Mailbox, MailboxId, allocate_message_id};
+use crate::features::alerts::rules::GroupRule;
 
 impl<V: View> Batch<'_, V> {
     /// Moves the pending events of a mailbox (one rule's queue for one channel) to its incident log, from which the
@@ -37,15 +39,20 @@ impl<V: View> Batch<'_, V> {
     /// Returns false and changes nothing if the rule no longer sends to the channel, the log has changed since the
     /// leader read it, or an earlier message is still unsent.
     pub(super) fn update_incidents(&mut self, update: &IncidentUpdate) -> Result<bool, V::Error> {
-        let id = &update.mailbox;
+        let mailbox_id = &update.mailbox;
         let rules = self.alert_rules()?;
-        let Some(rule) = id.rule_in(&rules) else {
+        let Some(rule) = mailbox_id.rule_in(&rules) else {
             return Ok(false);
         };
 
-        let stored: IncidentLog = self.row(&IncidentLog::row(id))?.unwrap_or_default();
-        let mut mailbox = self.row(&id.row())?.unwrap_or_else(|| Mailbox::new(id.clone()));
-        let is_update_outdated = stored.version != update.log.version;
+        let log_key = IncidentLog::row(mailbox_id);
+        let mailbox_key = mailbox_id.row();
+        let stored_log: IncidentLog = self.row(&log_key)?.unwrap_or_default();
+        let mut mailbox = self
+            .row(&mailbox_key)?
+            .unwrap_or_else(|| Mailbox::new(mailbox_id.clone()));
+
+        let is_update_outdated = stored_log.version != update.log.version;
         if is_update_outdated || mailbox.message.is_some() {
             return Ok(false);
         }
@@ -53,22 +60,32 @@ impl<V: View> Batch<'_, V> {
         let mut log = update.log.clone();
         log.version += 1;
         if let Some((text, open_incidents)) = &update.notice {
-            let composed_ms = log.last_notice_ms;
-            let message_id = allocate_message_id(&mut mailbox, &id.row(), composed_ms);
-            let mut message = AlertMessage {
-                id: message_id,
-                namespace: rule.namespace.clone(),
-                rule: rule.name.clone(),
-                created_ms: composed_ms,
-                events: take(&mut log.unreported_events),
-            };
+            let mut message = take_events_as_message(&mut log, rule, &mut mailbox, &mailbox_key);
             message.set_notice(text.clone(), *open_incidents);
             mailbox.message = Some(message);
         }
 
         // Store even an empty mailbox. A log is only removed together with its mailbox, so it would leak without one.
-        self.put_row(id.row(), &mailbox)?;
-        self.put_row(IncidentLog::row(id), &log)?;
+        self.put_row(mailbox_key, &mailbox)?;
+        self.put_row(log_key, &log)?;
         Ok(true)
+    }
+}
+
+/// Moves the log's unreported events into a new message, which gets the mailbox's next message id.
+fn take_events_as_message(
+    log: &mut IncidentLog,
+    rule: &GroupRule,
+    mailbox: &mut Mailbox,
+    mailbox_key: &AuxKey,
+) -> AlertMessage {
+    // The message carries the notice that the leader has just composed, so it has that notice's time.
+    let created_ms = log.last_notice_ms;
+    AlertMessage {
+        id: allocate_message_id(mailbox, mailbox_key, created_ms),
+        namespace: rule.namespace.clone(),
+        rule: rule.name.clone(),
+        created_ms,
+        events: take(&mut log.unreported_events),
     }
 }

@@ -2,6 +2,7 @@
 //! the group that sends the alerts), and from there into messages. Each step keeps its events until the next step has
 //! stored them, and ignores duplicates.
 
+use std::collections::BTreeMap;
 use std::mem::take;
 
 use crate::apply::{Batch, View};
@@ -12,7 +13,10 @@ use crate::features::alerts::rows::{
 };
 use crate::features::alerts::rules::GroupRule;
 use crate::features::alerts::sending::{MessageEnd, is_digest_due};
-use xcron_types::id::FireId;
+use xcron_types::id::{FireId, TaskKey};
+
+/// The number of the last batch of events that was received from each Raft group, keyed by [`raft_group_id`].
+type LastBatchByGroup = BTreeMap<u16, BatchNumber>;
 
 impl<V: View> Batch<'_, V> {
     /// Turns an outbox's new events into a numbered batch. Returns false if an earlier batch is still unacknowledged.
@@ -41,29 +45,39 @@ impl<V: View> Batch<'_, V> {
         }
     }
 
-    /// Adds a batch of alert events to its rule's mailboxes (one queue for each channel), ignoring duplicates. Returns
-    /// false if this group does not have the rule, in which case the batch must not be acknowledged.
-    pub(super) fn collect_events(&mut self, from: OutboxId, batch: &EventBatch) -> Result<bool, V::Error> {
+    /// Receives a batch of alert events from a Raft group's `outbox`, and adds them to their rule's mailboxes (one
+    /// queue for each channel). A batch that was received before is ignored.
+    ///
+    /// Returns false if the receiving group does not know the rule, in which case the batch must not be acknowledged.
+    pub(super) fn collect_events(&mut self, outbox: OutboxId, batch: &EventBatch) -> Result<bool, V::Error> {
         let rules = self.alert_rules()?;
-        let Some(rule) = rules.get(from.rule) else {
+        let Some(rule) = rules.get(outbox.rule) else {
             return Ok(false);
         };
 
-        let Collected(mut last_batch_by_group) = self.row::<Collected>(&Collected::row(rule))?.unwrap_or_default();
-        // A Raft group is identified by the number of its first shard.
-        let source_group = from.source.shard().0;
-
-        // Each group numbers its batches in rising order.
-        let last_batch = last_batch_by_group.get(&source_group);
-        let is_duplicate = last_batch.is_some_and(|last| batch.number <= *last);
-        if is_duplicate {
+        let source_group = raft_group_id(outbox.source);
+        let mut last_batches = self.read_last_batch_numbers(rule)?;
+        if is_duplicate_batch(&last_batches, source_group, batch.number) {
             return Ok(true);
         }
 
-        last_batch_by_group.insert(source_group, batch.number);
-        self.put_row(Collected::row(rule), &Collected(last_batch_by_group))?;
+        last_batches.insert(source_group, batch.number);
+        self.store_last_batch_numbers(rule, last_batches)?;
         self.add_to_mailboxes(rule, &batch.events)?;
         Ok(true)
+    }
+
+    /// Reads the number of the last batch of the rule's events that was received from each Raft group.
+    fn read_last_batch_numbers(&mut self, rule: &GroupRule) -> Result<LastBatchByGroup, V::Error> {
+        let key = Collected::row(rule);
+        let Collected(last_batches) = self.row::<Collected>(&key)?.unwrap_or_default();
+        Ok(last_batches)
+    }
+
+    /// Stores the number of the last batch of the rule's events that was received from each Raft group.
+    fn store_last_batch_numbers(&mut self, rule: &GroupRule, last_batches: LastBatchByGroup) -> Result<(), V::Error> {
+        let key = Collected::row(rule);
+        self.put_row(key, &Collected(last_batches))
     }
 
     /// Adds `events` to the rule's mailbox for each of its channels, where they wait for the next message.
@@ -148,11 +162,10 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Removes a message that was not fully delivered from its mailbox, and records why. Returns false if `message_id`
-    /// is not the id of the mailbox's current message.
+    /// Stops trying to deliver a mailbox's current message, and moves it to the rule's history. `ending` says why.
     ///
-    /// With [`MessageEnd::Forgotten`], the mailbox has no message and `message_id` is `None`. Only the failure that an
-    /// earlier message left behind is cleared.
+    /// Returns false if `message_id` is not the id of that message. A `message_id` of `None` expects a mailbox without
+    /// a message, and serves to clear the failure that it still shows.
     pub(super) fn close_message(
         &mut self,
         id: &MailboxId,
@@ -164,24 +177,21 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         };
 
-        let (sent_ms, failure) = match ending {
-            // The message reached some of its recipients, so it counts as sent.
-            MessageEnd::Partly(failure) => (Some(at_ms), Some(failure)),
-            MessageEnd::GivenUp(failure) | MessageEnd::Folded(failure) => (None, Some(failure)),
-            MessageEnd::Forgotten => (None, None),
-        };
-        mailbox.failure = failure.cloned();
-        mailbox.sent_ms = sent_ms.or(mailbox.sent_ms);
-        self.add_to_history(id, &mailbox, sent_ms)?;
+        mailbox.failure = ending.failure().cloned();
 
-        // `Folded` carries the message's event counts over to the next message. Its sample events are dropped, because
-        // their text may be what the service rejects.
-        let removed = mailbox.message.take();
-        if let MessageEnd::Folded(_) = ending
-            && let Some(mut folded) = removed
-        {
-            folded.events.samples.clear();
-            mailbox.pending.merge(folded.events);
+        // A message that has reached some of its recipients counts as sent.
+        if ending.has_reached_some_recipients() {
+            mailbox.sent_ms = Some(at_ms);
+            self.add_to_history(id, &mailbox, Some(at_ms))?;
+        } else {
+            let never_sent = None;
+            self.add_to_history(id, &mailbox, never_sent)?;
+        }
+
+        if ending.carries_events_over() {
+            merge_message_into_next(&mut mailbox);
+        } else {
+            mailbox.message = None;
         }
 
         self.put_row(id.row(), &mailbox)?;
@@ -213,4 +223,30 @@ impl<V: View> Batch<'_, V> {
         history.add(message);
         self.put_row(row, &history)
     }
+}
+
+/// Removes the mailbox's current message, and adds its event counts to the events that wait for the next message.
+fn merge_message_into_next(mailbox: &mut Mailbox) {
+    if let Some(mut message) = mailbox.message.take() {
+        // Drop the example events, because their text may be why the service rejects the message.
+        message.events.samples.clear();
+        mailbox.pending.merge(message.events);
+    }
+}
+
+/// Identifies a Raft group by the number of its first shard. `group_key` is the key of the group's own rows, which lies
+/// in that shard.
+pub(super) fn raft_group_id(group_key: TaskKey) -> u16 {
+    group_key.shard().0
+}
+
+/// Whether the batch `number` from `source_group` was received before. Each group numbers its batches in rising order.
+pub(super) fn is_duplicate_batch(
+    last_batch_by_group: &BTreeMap<u16, BatchNumber>,
+    source_group: u16,
+    number: BatchNumber,
+) -> bool {
+    last_batch_by_group
+        .get(&source_group)
+        .is_some_and(|last| number <= *last)
 }

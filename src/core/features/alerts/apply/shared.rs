@@ -4,28 +4,40 @@ use std::mem::take;
 
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxKey, AuxRow};
+use crate::features::alerts::apply::relay::{is_duplicate_batch, raft_group_id};
 use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind};
 use crate::features::alerts::rows::BatchNumber;
+use crate::features::alerts::rules::RuleSet;
 use crate::features::alerts::shared::{Addressed, EventInbox, SharedOp, SharedOutbox};
 use crate::task::RuleId;
+use xcron_types::id::TaskKey;
 use xcron_types::limits::{ALERT_AUDIENCES_MAX, ALERT_INBOX_AUDIENCES_MAX};
 
 impl<V: View> Batch<'_, V> {
-    /// Queues the events that rules have just raised for one task. If the namespace's rules share an outbox, an event
-    /// that several rules report is stored once, with the list of those rules (its audience).
+    /// Queues the alert events that rules have just raised for one task, to be forwarded to the rules' channels.
+    ///
+    /// They wait in the outbox that the namespace's rules share, if it uses one, and otherwise in each rule's own.
     pub(super) fn add_events(&mut self, namespace: &str, events: Vec<(RuleId, AlertEvent)>) -> Result<(), V::Error> {
         if events.is_empty() {
             return Ok(());
         }
-        if !self.uses_shared_outbox(namespace)? {
-            for (rule, event) in events {
-                self.add_event(rule, event)?;
-            }
-            return Ok(());
+        if self.uses_shared_outbox(namespace)? {
+            return self.queue_in_shared_outbox(namespace, events);
         }
 
-        let row = SharedOutbox::key(namespace, self.view.home());
-        let mut outbox: SharedOutbox = self.row(&row)?.unwrap_or_default();
+        for (rule, event) in events {
+            self.queue_for_single_rule(rule, event)?;
+        }
+        Ok(())
+    }
+
+    /// Adds alert events to the outbox that the namespace's rules share in this Raft group. An event that several rules
+    /// report is stored once, with the list of those rules, which is called its *audience*.
+    fn queue_in_shared_outbox(&mut self, namespace: &str, events: Vec<(RuleId, AlertEvent)>) -> Result<(), V::Error> {
+        let outbox_key = SharedOutbox::key(namespace, self.group_key());
+        let mut outbox: SharedOutbox = self.row(&outbox_key)?.unwrap_or_default();
+
+        // `open` collects new events until they are forwarded as one batch.
         let next_batch = &mut outbox.open;
         for (audience, event) in group_identical_events(events) {
             let has_room = audience_count(next_batch) < ALERT_AUDIENCES_MAX || next_batch.has(&audience);
@@ -34,11 +46,11 @@ impl<V: View> Batch<'_, V> {
             } else {
                 // The batch cannot take another audience, so fall back to each rule's own outbox.
                 for rule in audience {
-                    self.add_event(rule, event.clone())?;
+                    self.queue_for_single_rule(rule, event.clone())?;
                 }
             }
         }
-        self.put_row(row, &outbox)
+        self.put_row(outbox_key, &outbox)
     }
 
     /// Whether every replica can read a shared outbox, and the namespace has several rules to share one.
@@ -46,39 +58,41 @@ impl<V: View> Batch<'_, V> {
         Ok(self.is_tracking()? && self.alert_rules()?.of_namespace(namespace).nth(1).is_some())
     }
 
-    /// Applies an operation on a shared outbox or on incidents, and returns whether it took effect.
-    ///
-    /// The rules of a namespace share one outbox in each Raft group. Its events are forwarded in batches to the
-    /// namespace's inbox, and from there to each rule's mailboxes.
-    pub(super) fn apply_shared_outbox_or_incident_op(&mut self, op: &SharedOp) -> Result<bool, V::Error> {
+    /// Applies an alert operation that forwards events, updates incidents or checks a task. Returns whether it took
+    /// effect.
+    pub(super) fn apply_shared_alert_op(&mut self, op: &SharedOp) -> Result<bool, V::Error> {
         match op {
-            // Forward events.
-            SharedOp::Seal(row) => self.seal_shared_outbox(row),
+            // Forwarding, step 1: the Raft group that raised the events closes its outbox's batch, and numbers it.
+            SharedOp::Seal(outbox_key) => self.seal_shared_outbox(outbox_key),
+            // Step 2: the group that sends the namespace's alerts receives the batch.
             SharedOp::Collect {
                 namespace,
                 source,
                 number,
                 events,
-            } => {
-                // A Raft group is identified by the number of its first shard.
-                let source_group = source.shard().0;
-                self.collect_into_inbox(namespace, source_group, *number, events)
-            }
-            SharedOp::Acknowledge(row, number) => self.acknowledge_shared_batch(row, *number),
+            } => self.collect_into_inbox(namespace, raft_group_id(*source), *number, events),
+            // Step 3: the first group deletes its copy of the batch.
+            SharedOp::Acknowledge(outbox_key, number) => self.acknowledge_shared_batch(outbox_key, *number),
+            // Step 4: the received events are copied to a queue (mailbox) for each rule and channel.
             SharedOp::Distribute(namespace) => self.distribute_inbox(namespace),
 
-            // Group the forwarded events into incidents.
+            // Group a mailbox's events into incidents.
             SharedOp::TakeEvents(mailbox) => self.move_events_to_incident_log(mailbox),
             SharedOp::UpdateIncidents(update) => self.update_incidents(update),
 
-            // The task runs less often than its work requires, for example weekly although it must process each day.
-            // So check the rules' `no_success_for` now, instead of waiting for the next run.
-            SharedOp::InspectCoarse { key, at_ms } => {
-                self.raise_time_based_alerts(*key, *at_ms, |rule, state, created_ms| {
-                    rule.without_success(*key, state, *at_ms, created_ms)
-                })
-            }
+            // Check a task whose schedule is too coarse: for example, it runs weekly but must process each day.
+            SharedOp::InspectCoarse { key, at_ms } => self.alert_if_too_long_without_success(*key, *at_ms),
         }
+    }
+
+    /// Raises an event for each rule whose limit on the time without a success (`no_success_for`) the task exceeds at
+    /// `at_ms`. Returns whether there was any.
+    ///
+    /// Unlike the regular check, this does not wait until the task's next run is due.
+    fn alert_if_too_long_without_success(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
+        self.raise_time_based_alerts(key, at_ms, |rule, state, task_created_ms| {
+            rule.without_success(key, state, at_ms, task_created_ms)
+        })
     }
 
     /// Turns a shared outbox's new events into a numbered batch. Returns false if there is no such outbox, or if an
@@ -140,43 +154,38 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Adds a batch of alert events from one Raft group to the namespace's inbox, ignoring duplicates. The events are
-    /// grouped by *audience*, the set of rules that report them.
+    /// Receives batch `number` of alert events from the Raft group `source_group`, and adds it to the namespace's
+    /// inbox. A batch that was received before is ignored.
     ///
-    /// Returns false if the inbox is full or this group lacks one of the rules, in which case the batch must not be
-    /// acknowledged.
+    /// Returns false and stores nothing if the batch does not fit, or if it is for a rule that the receiving group does
+    /// not know. The batch must then not be acknowledged.
     fn collect_into_inbox(
         &mut self,
         namespace: &str,
         source_group: u16,
         number: BatchNumber,
-        Addressed(events_by_audience): &Addressed,
+        batch: &Addressed,
     ) -> Result<bool, V::Error> {
         let rules = self.alert_rules()?;
-        let row = EventInbox::row(namespace);
-        let mut inbox: EventInbox = self.row(&row)?.unwrap_or_default();
+        let inbox_key = EventInbox::row(namespace);
+        let mut inbox: EventInbox = self.row(&inbox_key)?.unwrap_or_default();
 
-        // Each group numbers its batches in rising order.
-        let last_batch = inbox.last_batch_by_group.get(&source_group);
-        let is_duplicate = last_batch.is_some_and(|last| number <= *last);
-        if events_by_audience.is_empty() || is_duplicate {
+        if has_no_events(batch) || is_duplicate_batch(&inbox.last_batch_by_group, source_group, number) {
             return Ok(true);
         }
-
-        // `inbox` is a local copy, so an early return below discards these changes.
-        inbox.last_batch_by_group.insert(source_group, number);
-        for (audience, digest) in events_by_audience {
-            let has_unknown_rule = audience.iter().any(|rule| rules.get(*rule).is_none());
-            if has_unknown_rule {
-                return Ok(false);
-            }
-            inbox.events.add(audience.clone(), digest.clone());
+        if names_unknown_rule(batch, &rules) {
+            return Ok(false);
         }
+
+        inbox.last_batch_by_group.insert(source_group, number);
+        merge_batch(&mut inbox.events, batch);
+
+        // The inbox has one entry for each audience: a set of rules that report the same events.
         if audience_count(&inbox.events) > ALERT_INBOX_AUDIENCES_MAX {
             return Ok(false);
         }
 
-        self.put_row(row, &inbox)?;
+        self.put_row(inbox_key, &inbox)?;
         Ok(true)
     }
 }
@@ -199,4 +208,21 @@ fn group_identical_events(events: Vec<(RuleId, AlertEvent)>) -> Vec<(Vec<RuleId>
 /// The number of different sets of rules under which `events` are stored.
 fn audience_count(events: &Addressed) -> usize {
     events.0.len()
+}
+
+fn has_no_events(Addressed(entries): &Addressed) -> bool {
+    entries.is_empty()
+}
+
+/// Whether any event of a batch is addressed to a rule that is not among `known_rules`.
+fn names_unknown_rule(Addressed(entries): &Addressed, known_rules: &RuleSet) -> bool {
+    let mut named_rules = entries.iter().flat_map(|(rule_ids, _events)| rule_ids);
+    named_rules.any(|rule_id| known_rules.get(*rule_id).is_none())
+}
+
+/// Adds the events of a batch to those already `received`. Each event stays addressed to the same rules.
+fn merge_batch(received: &mut Addressed, Addressed(batch_entries): &Addressed) {
+    for (rule_ids, events) in batch_entries {
+        received.add(rule_ids.clone(), events.clone());
+    }
 }

@@ -15,7 +15,8 @@ use crate::features::alerts::message::{AlertMessage, EventDigest};
 use crate::features::alerts::rows::{
     BatchNumber, Collected, EventBatch, KeptMessage, Mailbox, MailboxId, SendFailure, SentMessages,
 };
-use crate::features::alerts::rule::Rule;
+use crate::features::alerts::rule::{Conditions, Rule};
+use crate::features::alerts::rules::RuleSet;
 use crate::op::{AttemptResult, Create, FireRef, Op, Settle, Skipped};
 use crate::reason::Reason;
 use crate::stored::encode_task;

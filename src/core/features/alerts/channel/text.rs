@@ -29,7 +29,7 @@ const NAME_BYTES: usize = 300;
 const NOTICE_LINE_BYTES: usize = 600;
 /// Number of summary lines, such as "3 failed at example.com", that are kept for as long as possible when an alert is
 /// shortened.
-const TOP_COUNT_LINES: usize = 5;
+const PREFERRED_COUNT_LINES_MIN: usize = 5;
 
 /// An alert message rendered as human-readable text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,43 +133,53 @@ struct Layout {
 impl Layout {
     /// Lists ever shorter layouts, to try until the message fits its channel.
     ///
-    /// Excerpts are shortened first. Then all detailed events but one are dropped, and then the count lines, such as "3
-    /// failed at example.com". The last layout has neither.
+    /// For a message with 3 events and 7 count lines (such as "3 failed at example.com"), the first layout shows
+    /// everything. The others have short excerpts, and show these numbers of events and count lines:
+    /// (3, 7), (2, 7), (1, 7), (1, 6), (1, 5), (1, 1), (0, 0).
     fn longest_first(message: &AlertMessage) -> impl Iterator<Item = Self> {
-        let full = Self {
-            detailed_events: message.events.samples.len(),
-            count_lines: message.events.counts.len(),
+        let all_events = message.events.samples.len();
+        let all_count_lines = message.events.counts.len();
+        let everything = Self {
+            detailed_events: all_events,
+            count_lines: all_count_lines,
             excerpt_bytes: EXCERPT_BYTES,
         };
-        let short = Self {
-            excerpt_bytes: SHORT_EXCERPT_BYTES,
-            ..full
-        };
-        let fewer_events = (1..=full.detailed_events).rev().map(move |detailed_events| Self {
-            detailed_events,
-            ..short
-        });
 
-        let one_event = Self {
-            detailed_events: 1,
-            ..short
-        };
-        let fewer_count_lines = (TOP_COUNT_LINES..full.count_lines).rev().map(move |count_lines| Self {
-            count_lines,
-            ..one_event
-        });
+        // Drop events one by one, until one is left.
+        let fewer_events = (1..=all_events)
+            .rev()
+            .map(move |events| Self::with_short_excerpts(events, all_count_lines));
 
-        let one_of_each = Self {
-            count_lines: 1,
-            ..one_event
-        };
+        // Then drop count lines one by one, until only the first few are left.
+        let fewer_count_lines = (PREFERRED_COUNT_LINES_MIN..all_count_lines)
+            .rev()
+            .map(|count_lines| Self::with_short_excerpts(1, count_lines));
+
+        let one_of_each = Self::with_short_excerpts(1, 1);
         let no_details = Self::default();
 
-        std::iter::once(full)
+        std::iter::once(everything)
             .chain(fewer_events)
             .chain(fewer_count_lines)
             .chain([one_of_each, no_details])
     }
+
+    fn with_short_excerpts(detailed_events: usize, count_lines: usize) -> Self {
+        Self {
+            detailed_events,
+            count_lines,
+            excerpt_bytes: SHORT_EXCERPT_BYTES,
+        }
+    }
+}
+
+/// Splits the text of a notice about incidents into its first line and the rest.
+fn split_notice_title(notice: &str) -> (&str, &str) {
+    // The API blanks the text for users who may not read it. They get only a generic title.
+    if notice.is_empty() {
+        return ("xcron: incidents", "");
+    }
+    notice.split_once('\n').unwrap_or((notice, ""))
 }
 
 struct MessageWriter<'m> {
@@ -225,34 +235,40 @@ impl MessageWriter<'_> {
 
     /// Renders a notice about incidents within the channel's size limit.
     ///
-    /// `notice` has a title line, paragraphs about the incidents, and a summary paragraph. If it is too long, incidents
-    /// are dropped from the end. The summary stays, because it has the totals and the commands to run.
+    /// `notice` has a title line, one paragraph for each incident, and a summary paragraph. If it is too long,
+    /// incidents are dropped from the end. The summary stays, because it has the totals and the commands to run.
     fn render_notice(mut self, notice: &str) -> Rendered {
-        // The text quotes receivers' responses, so it is empty for a user who may not see those.
-        let notice = if notice.is_empty() { "xcron: incidents" } else { notice };
-        let (title, body) = notice.split_once('\n').unwrap_or((notice, ""));
+        let (title, body) = split_notice_title(notice);
         let title = self.sanitized(title, NAME_BYTES);
 
         let paragraphs: Vec<&str> = body.trim().split("\n\n").collect();
         let (summary, incidents) = paragraphs.split_last().expect("a split is never empty");
 
-        // Start over, with one paragraph fewer each time, until the text fits.
+        // Try with all incidents, and then with one fewer each time, until the text fits.
         for shown_count in (0..=incidents.len()).rev() {
-            self.text.clone_from(&title);
-            for paragraph in &incidents[..shown_count] {
-                self.write_paragraph(paragraph);
-            }
-            if shown_count < incidents.len() {
-                self.write_paragraph(&format!("Not shown: {} more", incidents.len() - shown_count));
-            }
-            self.write_paragraph(summary);
-            self.write_notice_footer();
-
+            let (shown, omitted) = incidents.split_at(shown_count);
+            self.replace_text_with_notice(&title, shown, omitted.len(), summary);
             if self.text.len() <= text_bytes_max(self.kind) {
                 break;
             }
         }
         Rendered { title, text: self.text }
+    }
+
+    /// Discards what has been written to `self.text`, and writes a whole notice there. `incidents` are the paragraphs
+    /// to show, and `omitted_count` is the number of further incidents that are only counted.
+    fn replace_text_with_notice(&mut self, title: &str, incidents: &[&str], omitted_count: usize, summary: &str) {
+        self.text.clear();
+        self.text.push_str(title);
+
+        for paragraph in incidents {
+            self.write_paragraph(paragraph);
+        }
+        if omitted_count > 0 {
+            self.write_paragraph(&format!("Not shown: {omitted_count} more"));
+        }
+        self.write_paragraph(summary);
+        self.write_notice_footer();
     }
 
     fn write_paragraph(&mut self, text: &str) {

@@ -11,6 +11,21 @@ use crate::features::alerts::incidents::{
     SILENCE_MS, SILENCE_MS_MAX, Stage,
 };
 
+/// The value of [`Incident::deadline_tasks_unaffected_since_ms`] while the incident affects a task with a deadline.
+const AFFECTED_NOW: Option<u64> = None;
+/// The value of [`Incident::deadline_tasks_unaffected_since_ms`] if the incident has never affected such a task.
+const NEVER_AFFECTED: Option<u64> = Some(0);
+
+/// What has happened to an incident since the previous notice.
+#[derive(Clone, Copy)]
+enum Change {
+    /// The incident has begun or grown worse, and something is left to fix.
+    NeedsFixing,
+    /// The change is worth a mention, but is no new call to act. A skipped run is an example.
+    WorthMentioning,
+    Nothing,
+}
+
 /// How soon the channel must hear of an observation about failed or overdue runs.
 #[derive(Clone, Copy)]
 enum Urgency {
@@ -39,8 +54,7 @@ impl Incident {
             causes: BTreeSet::new(),
             absent_nodes: BTreeMap::new(),
             realert_backoff_ms: 0,
-            // `Some(0)` means "unaffected since the epoch", that is, never affected. `None` means "affected now".
-            deadline_tasks_unaffected_since_ms: Some(0),
+            deadline_tasks_unaffected_since_ms: NEVER_AFFECTED,
         }
     }
 
@@ -62,14 +76,8 @@ impl Incident {
             self.reopen(now_ms);
         }
 
-        // An incident ends once it has been quiet for a while. It is not quiet while something is left to fix, and a
-        // one-off event, such as a skipped run, restarts the quiet time.
-        self.quiet_since_ms = if observation.is_ongoing() { None } else { Some(now_ms) };
-
-        // Keep the first label, unless the new one has the task's current name.
-        if self.label.is_empty() || observation.label_has_task_name {
-            self.label.clone_from(&observation.label);
-        }
+        self.postpone_end(observation, now_ms);
+        self.update_label(observation);
 
         if self.is_health_problem() {
             self.schedule_problem_notice(observation, now_ms);
@@ -81,25 +89,55 @@ impl Incident {
         self.remember_facts(observation, now_ms);
     }
 
-    /// Stores the facts that later observations are compared with, so that each fact causes only one notice: whether a
-    /// task with a deadline is affected, the causes (such as `http_502`), and the latest event.
-    fn remember_facts(&mut self, observation: &Observation, now_ms: u64) {
-        if observation.affects_task_with_deadline {
-            self.deadline_tasks_unaffected_since_ms = None;
-        } else if self.deadline_tasks_unaffected_since_ms.is_none() {
-            self.deadline_tasks_unaffected_since_ms = Some(now_ms);
-        }
+    /// Postpones the end of an incident that has just been observed. An incident ends once it has been quiet for a
+    /// while.
+    fn postpone_end(&mut self, observation: &Observation, now_ms: u64) {
+        self.quiet_since_ms = if observation.is_ongoing() {
+            // Something is left to fix, so the incident is not quiet.
+            None
+        } else {
+            // Nothing is left to fix, so what was observed is a one-off event, such as a skipped run. The quiet time
+            // starts again from that event.
+            Some(now_ms)
+        };
+    }
 
-        let room = CAUSES_MAX.saturating_sub(self.causes.len());
-        let unknown_causes = observation.causes.difference(&self.causes);
-        let new_causes: Vec<String> = unknown_causes.take(room).cloned().collect();
-        self.causes.extend(new_causes);
+    /// Sets the name by which notices call the incident. The first one stays, unless the observation has the task's
+    /// current name.
+    fn update_label(&mut self, observation: &Observation) {
+        if self.label.is_empty() || observation.label_has_task_name {
+            self.label.clone_from(&observation.label);
+        }
+    }
+
+    /// Stores the facts that later observations are compared with, so that each fact causes only one notice.
+    fn remember_facts(&mut self, observation: &Observation, now_ms: u64) {
+        self.remember_effect_on_deadlines(observation, now_ms);
+        self.remember_causes(observation);
 
         if let Some(event) = observation.last_event() {
             self.last_event = event;
             self.last_event_ms = now_ms;
             self.has_unreported_events = true;
         }
+    }
+
+    /// Records that the incident affects a task with a deadline, or the time at which it stopped doing so.
+    fn remember_effect_on_deadlines(&mut self, observation: &Observation, now_ms: u64) {
+        let was_affecting = self.deadline_tasks_unaffected_since_ms == AFFECTED_NOW;
+        if observation.affects_task_with_deadline {
+            self.deadline_tasks_unaffected_since_ms = AFFECTED_NOW;
+        } else if was_affecting {
+            self.deadline_tasks_unaffected_since_ms = Some(now_ms);
+        }
+    }
+
+    /// Adds the observed causes, such as `http_502`, to the known ones, up to a total of [`CAUSES_MAX`].
+    fn remember_causes(&mut self, observation: &Observation) {
+        let room = CAUSES_MAX.saturating_sub(self.causes.len());
+        let unknown_causes = observation.causes.difference(&self.causes);
+        let new_causes: Vec<String> = unknown_causes.take(room).cloned().collect();
+        self.causes.extend(new_causes);
     }
 
     fn is_health_problem(&self) -> bool {
@@ -161,19 +199,14 @@ impl Incident {
     }
 
     /// Decides how soon the channel must hear of an observation about failed or overdue runs.
-    ///
-    /// A new incident is urgent, except that while many incidents are open (`are_many_open`), only important ones are.
     fn urgency(&self, observation: &Observation, are_many_open: bool, now_ms: u64) -> Urgency {
-        if self.counts_as_new(observation) {
-            // A period is a day, week or month of work, and no later run makes up for it.
-            let is_important = observation.affects_task_with_deadline || observation.has_periods();
-            return if is_important || !are_many_open {
-                Urgency::Urgent
-            } else {
-                Urgency::NotUrgent
-            };
+        if self.needs_announcement(observation) {
+            // While many incidents are open, the less important ones wait, so that they share one notice.
+            let can_wait = are_many_open && !is_important(observation);
+            return if can_wait { Urgency::NotUrgent } else { Urgency::Urgent };
         }
 
+        // The channel knows of the incident already, so only a change is worth a notice.
         if self.is_event_after_long_silence(observation, now_ms) || self.newly_affects_deadline(observation, now_ms) {
             Urgency::Urgent
         } else if self.has_grown(observation) || self.has_new_cause(observation) {
@@ -185,7 +218,7 @@ impl Incident {
 
     /// Whether the incident has never been reported, or now needs fixing although it was reported as a one-off event,
     /// such as a skipped run.
-    fn counts_as_new(&self, observation: &Observation) -> bool {
+    fn needs_announcement(&self, observation: &Observation) -> bool {
         self.stage == Stage::New || (self.stage == Stage::ReportedTransient && observation.is_ongoing())
     }
 
@@ -233,24 +266,28 @@ impl Incident {
 
     /// Moves the incident towards its end, because neither the health report nor any event shows it any more.
     pub(super) fn observe_nothing(&mut self, is_report_complete: bool, now_ms: u64) {
-        // The trouble may be in a part of the report that could not be read.
+        // The incident may still show in a part of the report that could not be read.
         if !is_report_complete {
             return;
         }
         self.mark_quiet(now_ms);
 
-        // Cancel the pending notice of a health problem, such as an absent node, that has gone. A notice about failed
-        // runs is still sent.
+        // A health problem, such as an absent node, is not worth a notice once it has gone. Failed runs still are.
         if self.is_health_problem() {
             self.notice_due_ms = None;
         }
 
-        // An incident that had only one-off events ends here, without a notice. One that needed fixing ends later,
-        // when its all-clear notice is sent.
-        let is_fully_reported = self.notice_due_ms.is_none() && !self.has_unreported_events;
-        if self.stage == Stage::ReportedTransient && is_fully_reported && self.has_been_quiet_long_enough(now_ms) {
+        if self.can_end_without_notice(now_ms) {
             self.stage = Stage::Over;
         }
+    }
+
+    /// Whether the incident can end silently: it had only one-off events such as skipped runs, the channel has heard of
+    /// them all, and no more have come for a while. An incident that needed fixing gets an all-clear notice instead.
+    fn can_end_without_notice(&self, now_ms: u64) -> bool {
+        let had_only_one_off_events = self.stage == Stage::ReportedTransient;
+        let has_more_to_report = self.notice_due_ms.is_some() || self.has_unreported_events;
+        had_only_one_off_events && !has_more_to_report && self.has_been_quiet_long_enough(now_ms)
     }
 
     /// Records that the incident affects nothing at present.
@@ -297,35 +334,62 @@ impl Incident {
     /// Advances the incident's stage because a notice is being sent. Returns how the notice shows the incident, or
     /// `None` to leave it out.
     ///
-    /// An incident is *ongoing* if something is left to fix. It is *transient* if it had only one-off events, such as a
-    /// skipped run. It can be cleared only if the whole health report could be read (`is_report_complete`).
+    /// The incident can be declared cleared only if the whole health report could be read (`is_report_complete`).
     pub(super) fn mark_reported(
         &mut self,
         observation: &Observation,
         is_report_complete: bool,
         now_ms: u64,
     ) -> Option<EntryState> {
-        let has_unreported_events = take(&mut self.has_unreported_events);
         if self.is_cleared(is_report_complete, now_ms) {
             self.stage = Stage::Over;
             self.notice_due_ms = None;
+            self.has_unreported_events = false;
             return Some(EntryState::Cleared);
         }
 
-        // News is a change for which a notice was scheduled, such as a new cause or many more failed runs.
-        let has_news = self.take_pending_news(observation, now_ms);
+        let change = self.take_unreported_change(observation, now_ms);
         match self.stage {
-            Stage::ReportedOngoing if has_news && observation.is_ongoing() => Some(EntryState::Worse),
-            Stage::ReportedOngoing => Some(EntryState::Unchanged),
-            Stage::New | Stage::ReportedTransient if has_news && observation.is_ongoing() => {
+            // The channel knows that something needs fixing, and hears of it in every notice until it is cleared.
+            Stage::ReportedOngoing => match change {
+                Change::NeedsFixing => Some(EntryState::Worse),
+                Change::WorthMentioning | Change::Nothing => Some(EntryState::Unchanged),
+            },
+            // The channel has heard nothing yet, or only of one-off events such as a skipped run.
+            Stage::New | Stage::ReportedTransient => self.announce(change),
+            Stage::Over => None,
+        }
+    }
+
+    /// Sets the stage of an incident that the channel does not know as ongoing, because a notice is reporting `change`.
+    /// Returns how the notice shows the incident, or `None` to leave it out.
+    fn announce(&mut self, change: Change) -> Option<EntryState> {
+        match change {
+            Change::NeedsFixing => {
                 self.stage = Stage::ReportedOngoing;
                 Some(EntryState::New)
             }
-            Stage::New | Stage::ReportedTransient if has_news || has_unreported_events => {
+            Change::WorthMentioning => {
                 self.stage = Stage::ReportedTransient;
                 Some(EntryState::Transient)
             }
-            _ => None,
+            Change::Nothing => None,
+        }
+    }
+
+    /// Returns what has happened to the incident since the previous notice, and marks that as reported.
+    fn take_unreported_change(&mut self, observation: &Observation, now_ms: u64) -> Change {
+        // Any event counts here, even a routine one such as yet another failure with a known cause.
+        let has_events = take(&mut self.has_unreported_events);
+        // News is a change that was important enough to schedule a notice, such as a new cause.
+        let has_news = self.take_pending_news(observation, now_ms);
+
+        if has_news && observation.is_ongoing() {
+            Change::NeedsFixing
+        } else if has_news || has_events {
+            Change::WorthMentioning
+        } else {
+            Change::Nothing
         }
     }
 
@@ -346,4 +410,12 @@ impl Incident {
         }
         has_news
     }
+}
+
+/// Whether the affected runs are important enough for an immediate notice, however many incidents are open.
+///
+/// They are if their task has a deadline, or if each run processes its own period, such as one day's orders. No later
+/// run makes up for such a run.
+fn is_important(observation: &Observation) -> bool {
+    observation.affects_task_with_deadline || observation.has_periods()
 }

@@ -46,7 +46,7 @@ pub struct NoticeEntry {
     pub(super) observation: Observation,
     pub(super) response: String,
     /// Whether the subject has unfinished work that the rule does not match, as after the rule was narrowed.
-    pub(super) has_work_outside_rule: bool,
+    pub(super) has_unmatched_runs: bool,
 }
 
 impl NoticeEntry {
@@ -67,7 +67,7 @@ impl NoticeEntry {
 
     /// Whether the incident has ended for this rule, although work is still unfinished.
     fn is_no_longer_followed(&self) -> bool {
-        self.state == EntryState::Cleared && self.has_work_outside_rule
+        self.state == EntryState::Cleared && self.has_unmatched_runs
     }
 
     /// Sorts tasks with periods first, then other recurring tasks, and cleared incidents last.
@@ -201,7 +201,7 @@ impl NoticeEntry {
             EntryState::Unchanged if self.observation.is_ongoing() => format!("Open for {age}: {}", self.headline()),
             EntryState::Unchanged => format!("Not confirmed as over yet: {}", self.label),
             EntryState::Transient => format!("Happened: {}", self.headline()),
-            EntryState::Cleared if self.has_work_outside_rule => format!(
+            EntryState::Cleared if self.has_unmatched_runs => format!(
                 "No longer followed: {}. Work is still unfinished, but this rule does not match its tasks",
                 self.label
             ),
@@ -246,40 +246,66 @@ impl NoticeEntry {
         shown.iter().any(|other| other.cause == finding.cause)
     }
 
-    /// Describes one finding of the health report in a notice: its message, its target, and the commands that fix it.
+    /// Describes one finding of the health report in a notice to `namespace`: its message, its target, and the commands
+    /// that fix it. Each of these lines is left out if it does not apply.
     fn finding_lines(&self, finding: &HealthFinding, namespace: &str) -> Vec<String> {
         let mut lines = Vec::new();
-        let message = one_line(&finding.message, LINE_CHARS_MAX);
-        // The label of a health problem is taken from its message, and the paragraph's first line shows it already.
-        let repeats_headline = message.trim_end_matches('.') == self.observation.label;
-        match &finding.namespace {
-            Some(other) if other != namespace => lines.push(format!("Namespace {other}: {message}")),
-            _ if repeats_headline => {}
-            _ => lines.push(message),
-        }
-
-        if let (Subject::Task(_), Some(target)) = (&self.subject, &finding.target) {
-            let host = target.split_once("://").map_or(target.as_str(), |(_, host)| host);
-            lines.push(format!("Target: {host}"));
-        }
-
-        // Rendering for a chat later breaks up every `://` to prevent link previews, which would corrupt the command.
-        // So write it as `:''//`. A shell drops the empty quotes, and reads `://` again.
-        if let Some(command) = &finding.command {
-            let pasteable = command.replace("://", ":''//");
-            lines.push(format!("Run: {}", one_line(&pasteable, LINE_CHARS_MAX)));
-        }
-
-        // A run in doubt may have done its work, so the user must check that before retrying it.
-        if finding.cause.as_deref() == Some("in_doubt")
-            && let Some(task) = &finding.task
-            && let Some(run) = &finding.fire_id
-        {
-            let retry = command(namespace, "task retry", task, NO_FLAGS);
-            lines.push(format!("If the work is not done: {retry} {run}"));
-        }
+        lines.extend(self.message_line(finding, namespace));
+        lines.extend(self.target_line(finding));
+        lines.extend(fix_command_line(finding));
+        lines.extend(retry_if_not_done_line(finding, namespace));
         lines
     }
+
+    /// The finding's message, prefixed by its namespace if that is not `notice_namespace`. `None` if the line would
+    /// only repeat the incident's heading.
+    fn message_line(&self, finding: &HealthFinding, notice_namespace: &str) -> Option<String> {
+        let message = one_line(&finding.message, LINE_CHARS_MAX);
+        if let Some(namespace) = &finding.namespace
+            && namespace != notice_namespace
+        {
+            return Some(format!("Namespace {namespace}: {message}"));
+        }
+
+        // The heading of a health problem is the first sentence of its message, without the full stop.
+        let heading = &self.observation.label;
+        if message.trim_end_matches('.') == heading.as_str() {
+            return None;
+        }
+        Some(message)
+    }
+
+    /// A line such as `Target: shop.example:8443`, if the incident is about one task and the finding names its target.
+    fn target_line(&self, finding: &HealthFinding) -> Option<String> {
+        if !matches!(self.subject, Subject::Task(_)) {
+            return None;
+        }
+        let target = finding.target.as_deref()?;
+        let host = target.split_once("://").map_or(target, |(_scheme, host)| host);
+        Some(format!("Target: {host}"))
+    }
+}
+
+/// A line with the shell command that fixes `finding`, if it has one.
+fn fix_command_line(finding: &HealthFinding) -> Option<String> {
+    let fix = finding.command.as_deref()?;
+    // Rendering for a chat later breaks up every `://` to prevent link previews, which would corrupt the command. So
+    // write it as `:''//`. A shell drops the empty quotes, and reads `://` again.
+    let pasteable = fix.replace("://", ":''//");
+    Some(format!("Run: {}", one_line(&pasteable, LINE_CHARS_MAX)))
+}
+
+/// A line with the command that retries a run in doubt, if `finding` is about one. Such a run may have done its work,
+/// so the line asks the user to check that first.
+fn retry_if_not_done_line(finding: &HealthFinding, namespace: &str) -> Option<String> {
+    if finding.cause.as_deref() != Some("in_doubt") {
+        return None;
+    }
+    let task = finding.task.as_ref()?;
+    let run_id = finding.fire_id.as_ref()?;
+
+    let retry = command(namespace, "task retry", task, NO_FLAGS);
+    Some(format!("If the work is not done: {retry} {run_id}"))
 }
 
 /// A message about all incidents of one mailbox.

@@ -63,6 +63,22 @@ impl<'a> Evidence<'a> {
         finding.namespace.as_ref() == Some(&self.mailbox.namespace)
     }
 
+    /// Whether the whole health report could be read. Each unreadable part appears as an `Unknown` finding.
+    fn is_report_complete(&self) -> bool {
+        self.findings.iter().all(|finding| finding.kind != FindingKind::Unknown)
+    }
+
+    fn rule_namespace(&self) -> &str {
+        &self.mailbox.namespace
+    }
+
+    /// Whether the health report warns of a calendar, and the alert rule passes that warning on.
+    fn has_calendar_warning(&self) -> bool {
+        self.findings
+            .iter()
+            .any(|finding| finding.kind == FindingKind::Calendar && self.rule_alerts_on_health_problem(finding))
+    }
+
     /// Whether a finding shows that `task` is a one-shot.
     fn shows_one_shot(&self, task: &str) -> bool {
         self.findings.iter().any(|finding| {
@@ -95,7 +111,7 @@ impl<'a> Evidence<'a> {
 
     /// Whether the rule alerts on a finding of the health report that is not about runs. Such a finding concerns the
     /// cluster, a namespace or one task.
-    fn rule_reports_problem(&self, finding: &HealthFinding) -> bool {
+    fn rule_alerts_on_health_problem(&self, finding: &HealthFinding) -> bool {
         if !finding.needs_attention() {
             return false;
         }
@@ -247,7 +263,7 @@ impl Observation {
 pub struct Observations {
     by_subject: BTreeMap<Subject, Observation>,
     /// The subjects with unfinished work that the rule does not match.
-    pub(super) subjects_with_work_outside_rule: BTreeSet<Subject>,
+    pub(super) subjects_with_unmatched_runs: BTreeSet<Subject>,
     /// Whether everything could be read, so that an absent trouble is known to be gone.
     pub(super) is_report_complete: bool,
     pub(super) late_runs_seen_until_ms: u64,
@@ -256,37 +272,39 @@ pub struct Observations {
 }
 
 impl Observations {
-    /// Groups the health report's findings and one alert rule's new `events` by *subject*: the task, target or health
-    /// problem that an incident is about. `evidence` has the report and the rule.
+    /// Collects what is currently wrong from the viewpoint of one alert rule, grouped by the task, target or health
+    /// problem concerned.
     ///
-    /// Runs that finished late up to `late_runs_seen_until_ms` are left out, because they have been handled already.
+    /// There are two sources: the cluster's health report, which is in `evidence` along with the rule, and the `events`
+    /// that the rule has newly raised. Runs that finished late up to `late_runs_seen_until_ms` were handled earlier,
+    /// and are left out.
     pub(super) fn new(evidence: &Evidence<'_>, events: &EventDigest, late_runs_seen_until_ms: u64) -> Self {
-        let findings = evidence.findings;
         let mut observations = Self {
-            by_subject: BTreeMap::new(),
-            subjects_with_work_outside_rule: BTreeSet::new(),
-            // An `Unknown` finding means that a part of the report could not be read.
-            is_report_complete: findings.iter().all(|finding| finding.kind != FindingKind::Unknown),
+            is_report_complete: evidence.is_report_complete(),
             late_runs_seen_until_ms,
-            namespace: evidence.mailbox.namespace.clone(),
+            namespace: evidence.rule_namespace().to_owned(),
             retry_command: evidence.retry_command(),
+            ..Self::default()
         };
 
-        for finding in findings {
-            match finding.kind {
-                FindingKind::Overdue | FindingKind::OpenFailures => observations.add_unfinished_runs(evidence, finding),
-                FindingKind::FinishedLate => observations.add_late_runs(evidence, finding, late_runs_seen_until_ms),
-                FindingKind::NoAlertRule => observations.add_runs_without_rule(evidence, finding),
-                // The other findings are not about runs, but about a node or a calendar, for example.
-                _ if evidence.rule_reports_problem(finding) => {
-                    observations.add_health_problem(evidence, finding);
-                }
-                _ => {}
-            }
+        for finding in evidence.findings {
+            observations.add_finding(evidence, finding, late_runs_seen_until_ms);
         }
-
         observations.add_events(evidence, events);
         observations
+    }
+
+    /// Adds one finding of the health report, if it concerns the alert rule in `evidence`. Runs that finished late up
+    /// to `late_runs_seen_until_ms` were handled earlier, and are left out.
+    fn add_finding(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding, late_runs_seen_until_ms: u64) {
+        match finding.kind {
+            FindingKind::Overdue | FindingKind::OpenFailures => self.add_unfinished_runs(evidence, finding),
+            FindingKind::FinishedLate => self.add_late_runs(evidence, finding, late_runs_seen_until_ms),
+            FindingKind::NoAlertRule => self.add_runs_without_rule(evidence, finding),
+            // The other findings are not about runs, but about a node or a calendar, for example.
+            _ if evidence.rule_alerts_on_health_problem(finding) => self.add_health_problem(evidence, finding),
+            _ => {}
+        }
     }
 
     /// The ids of the tasks that the caller must read, and pass to [`Self::add_task`].
@@ -333,13 +351,14 @@ impl Observations {
         observation.filter(|observation| observation.opens_incident || observation.is_ongoing())
     }
 
-    pub(super) fn remove(&mut self, subject: &Subject) -> Observation {
+    /// Removes and returns the observation of a subject. It is empty if nothing was observed about the subject.
+    pub(super) fn take_or_empty(&mut self, subject: &Subject) -> Observation {
         self.by_subject.remove(subject).unwrap_or_default()
     }
 
     /// The subjects that meet the rule's conditions. Recurring tasks without periods come last, because there can be
     /// many of them.
-    pub(super) fn troubles(&self) -> Vec<Subject> {
+    pub(super) fn subjects_needing_incident(&self) -> Vec<Subject> {
         let mut troubles: Vec<_> = self
             .by_subject
             .iter()
@@ -350,16 +369,15 @@ impl Observations {
         troubles.into_iter().map(|(subject, _)| subject.clone()).collect()
     }
 
-    /// Merges a subject's observation into that of [`Subject::Others`], and returns that subject.
-    pub(super) fn move_to_others(&mut self, subject: &Subject) -> Subject {
-        let moved = self.remove(subject);
+    /// Merges a subject's observation into that of [`Subject::Others`].
+    pub(super) fn merge_into_others(&mut self, subject: &Subject) {
+        let moved = self.take_or_empty(subject);
         let others = self.get_or_create(Subject::Others);
         others.opens_incident = true;
         others.event_summary = moved.last_event().or(others.event_summary.take());
         others.findings.extend(moved.findings);
         others.causes.extend(moved.causes);
         others.affects_task_with_deadline |= moved.affects_task_with_deadline;
-        Subject::Others
     }
 
     /// Returns the facts collected so far about `subject`, the task, target or problem that an incident is about. A new
@@ -382,14 +400,11 @@ impl Observations {
         })
     }
 
-    /// Adds a finding about overdue or failed runs to its incident, if the rule matches their tasks.
+    /// Records a health report's `finding` about overdue or failed runs under their task or target, if the alert rule
+    /// in `evidence` covers those runs.
     fn add_unfinished_runs(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
         if !evidence.rule_matches_tasks_of(finding) {
-            // The rule may have matched these tasks before it was edited. Remember that their work is unfinished, so
-            // that an earlier incident about them is not announced as resolved.
-            if evidence.is_in_rule_namespace(finding) {
-                self.subjects_with_work_outside_rule.insert(Subject::of_runs(finding));
-            }
+            self.remember_unmatched_runs(evidence, finding);
             return;
         }
 
@@ -398,12 +413,25 @@ impl Observations {
             return;
         }
 
-        // A finding that is not enough to open an incident is still added, because it keeps an existing one open.
-        let opens_incident = is_overdue || evidence.alerts_on_any_open_failure();
-        let observation = self.get_or_create(Subject::of_runs(finding));
-        observation.opens_incident |= opens_incident;
+        // Failed runs may not be enough for a new incident, as when the rule waits for three failures in a row. They
+        // are still recorded, because they keep an existing incident from ending.
+        let justifies_new_incident = is_overdue || evidence.alerts_on_any_open_failure();
+
+        let task_or_target = Subject::of_runs(finding);
+        let observation = self.get_or_create(task_or_target);
+        observation.opens_incident |= justifies_new_incident;
         observation.add_cause_and_deadline_of(finding);
         observation.findings.push(finding.clone());
+    }
+
+    /// Remembers that `finding` shows unfinished runs in the alert rule's namespace which the rule does not match.
+    ///
+    /// The rule may have matched them before it was edited. An incident from that time must not be announced as
+    /// resolved.
+    fn remember_unmatched_runs(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
+        if evidence.is_in_rule_namespace(finding) {
+            self.subjects_with_unmatched_runs.insert(Subject::of_runs(finding));
+        }
     }
 
     /// Adds a finding about runs that finished late, if it is newer than both `seen_until_ms` and the rule, and the
@@ -449,32 +477,21 @@ impl Observations {
         observation.findings.push(finding.clone());
     }
 
-    /// Adds each of the rule's new events that can open an incident to the observation of its task or target.
+    /// Records an alert rule's new `events` under their task or target, leaving out those that open no incident.
+    ///
+    /// `events` has a few of them in full (`samples`), and the number of events for each kind and target (`counts`).
     fn add_events(&mut self, evidence: &Evidence<'_>, events: &EventDigest) {
-        // If the health report warns of a calendar, that finding opens the incident, and the event would duplicate it.
-        let has_calendar_warning = evidence
-            .findings
-            .iter()
-            .any(|finding| finding.kind == FindingKind::Calendar && evidence.rule_reports_problem(finding));
-        let opens_incident = |kind| match kind {
-            EventKind::Recovered | EventKind::StillOverdue => false,
-            EventKind::CalendarExpires => !has_calendar_warning,
-            _ => true,
-        };
+        let report_warns_of_calendar = evidence.has_calendar_warning();
 
         for event in &events.samples {
-            if opens_incident(event.kind) {
+            if event_opens_incident(event.kind, report_warns_of_calendar) {
                 self.add_detailed_event(evidence, event);
             }
         }
 
-        // A digest keeps only a few samples, so some targets appear only in its counts.
+        // Some targets have no sample, and are known only from their count.
         for count in &events.counts {
-            let has_sample = events
-                .samples
-                .iter()
-                .any(|event| event.kind == count.kind && event.target == count.target);
-            if !has_sample && opens_incident(count.kind) {
+            if !has_sample_of(events, count) && event_opens_incident(count.kind, report_warns_of_calendar) {
                 self.add_event_count(count);
             }
         }
@@ -502,6 +519,23 @@ impl Observations {
             observation.causes.insert(event.kind.name().to_owned());
         }
     }
+}
+
+/// Whether an alert event of this `kind` is a reason to open an incident.
+fn event_opens_incident(kind: EventKind, report_warns_of_calendar: bool) -> bool {
+    match kind {
+        // Good news, and a reminder of what was already reported.
+        EventKind::Recovered | EventKind::StillOverdue => false,
+        // The health report's own warning opens an incident, which the event would duplicate.
+        EventKind::CalendarExpires => !report_warns_of_calendar,
+        _ => true,
+    }
+}
+
+/// Whether `events` has a sample with the same kind and target as `count`.
+fn has_sample_of(events: &EventDigest, count: &EventCount) -> bool {
+    let mut samples = events.samples.iter();
+    samples.any(|sample| sample.kind == count.kind && sample.target == count.target)
 }
 
 /// Whether a task has not recovered yet: it may be flapping, a condition that `rule` has reported still holds, or it
