@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
+use crate::dispatch::enqueue::{FlowKey, HostKey};
 use crate::dispatch::{Dispatcher, until_next_second};
+use crate::window::UpcomingFires;
 use xcron_core::apply::View;
+use xcron_core::retry::TargetAnswer;
 use xcron_core::target::{Target, target_in};
-use xcron_core::task::Delivery;
+use xcron_core::task::{Delivery, Task};
 use xcron_outbound::deliver::Expected;
 use xcron_storage::store::StoreError;
 use xcron_types::id::{DEFAULT, GroupId, TaskId, TaskKey};
@@ -25,6 +28,25 @@ const REUSE_GAP_MS: u64 = KEPT_CONNECTION_IDLE_MS / 2;
 /// Number of flows whose sample task is read before yielding to the runtime.
 const FLOWS_PER_YIELD: usize = 64;
 
+/// The runs of one flow that are due at one time in one Raft group.
+struct UpcomingRuns {
+    flow: FlowKey,
+    due_ms: u64,
+    count: usize,
+    sample_task: (GroupId, TaskKey),
+}
+
+impl UpcomingRuns {
+    fn new(group: GroupId, runs: &UpcomingFires) -> Self {
+        Self {
+            flow: runs.lane,
+            due_ms: runs.at_ms,
+            count: runs.count,
+            sample_task: (group, runs.key),
+        }
+    }
+}
+
 /// A flow's number of upcoming runs at each due time, and one sample task from which its URL is read.
 struct FlowForecast {
     sample_task: (GroupId, TaskKey),
@@ -36,8 +58,72 @@ struct HostForecast {
     /// Any one of the tasks that call the host, which identifies the namespace.
     sample_task_id: TaskId,
     url: String,
-    flows: Vec<Target>,
+    flows: Vec<FlowKey>,
     connections_by_due_ms: BTreeMap<u64, usize>,
+}
+
+impl HostForecast {
+    /// Creates an empty forecast for the host that `task` calls.
+    fn for_host_of(task: Task) -> Self {
+        Self {
+            sample_task_id: task.id,
+            url: task.definition.callback.url,
+            flows: Vec::new(),
+            connections_by_due_ms: BTreeMap::new(),
+        }
+    }
+
+    fn namespace(&self) -> &str {
+        self.sample_task_id.namespace()
+    }
+
+    /// The number of connections that the busiest due time needs.
+    fn peak_connections(&self) -> usize {
+        self.connections_by_due_ms.values().copied().max().unwrap_or(0)
+    }
+
+    /// Adds the connections that one flow needs at each due time: one per request, up to `connections_max`.
+    fn add_demand(&mut self, flow: &FlowForecast, runs_per_request: usize, connections_max: usize) {
+        for (&due_ms, &runs) in &flow.runs_by_due_ms {
+            let requests = runs.div_ceil(runs_per_request);
+            *self.connections_by_due_ms.entry(due_ms).or_default() += requests.min(connections_max);
+        }
+    }
+}
+
+/// The moment at which a scan began, by the wall clock and by the monotonic clock.
+#[derive(Clone, Copy)]
+struct ScanTime {
+    wall_ms: u64,
+    monotonic: Duration,
+}
+
+impl ScanTime {
+    /// Converts the wall-clock time `due_ms`, which must not be earlier than the scan, to monotonic time.
+    fn monotonic_time_of(self, due_ms: u64) -> Duration {
+        self.monotonic + Duration::from_millis(due_ms - self.wall_ms)
+    }
+}
+
+/// The connections that are being opened in advance.
+#[derive(Default)]
+struct Preconnects {
+    tasks: JoinSet<()>,
+    /// The number of connections already requested for each due time and host.
+    requested: BTreeMap<(u64, HostKey), usize>,
+}
+
+impl Preconnects {
+    fn drop_finished_tasks(&mut self) {
+        while self.tasks.try_join_next().is_some() {}
+    }
+
+    /// Forgets how many connections were requested for the due times before `now_ms`.
+    fn forget_due_times_before(&mut self, now_ms: u64) {
+        let lowest_host_key = HostKey::default();
+        let first_kept = (now_ms, lowest_host_key);
+        self.requested = self.requested.split_off(&first_kept);
+    }
 }
 
 impl Dispatcher {
@@ -45,118 +131,129 @@ impl Dispatcher {
     /// they can start on time. Continues until the node stops. A store error stops the node.
     pub(crate) async fn look_ahead(self) {
         let parts = &self.0.parts;
-        let mut connecting = JoinSet::new();
-        // The number of connections already requested for each due time and host.
-        let mut requested = BTreeMap::<(u64, Target), usize>::new();
+        let mut preconnects = Preconnects::default();
 
         loop {
             tokio::time::sleep(until_next_second(parts.clock.as_ref())).await;
-            // Drop the finished connection tasks, which would otherwise pile up.
-            while connecting.try_join_next().is_some() {}
-
-            let Some(now_ms) = parts.trusted_clock.wall_ms() else {
-                // The clock is not trusted at the moment.
+            preconnects.drop_finished_tasks();
+            let Some(now) = self.scan_time_if_runs_may_start() else {
                 continue;
             };
-            if !self.may_start_runs() {
-                continue;
-            }
-            let now = parts.clock.monotonic();
-            let to_monotonic = |at_ms: u64| now + Duration::from_millis(at_ms - now_ms);
 
-            // A flow is a set of tasks that share a queue and limits. Several flows may call one host.
-            let flow_forecasts = self.forecast_flows(now_ms);
-            self.announce_to_limiter(&flow_forecasts, to_monotonic);
+            let flow_forecasts = self.forecast_flows(now.wall_ms);
+            self.announce_to_limiter(&flow_forecasts, now);
 
-            // Forget the due times that have passed.
-            requested = requested.split_off(&(now_ms, Target::default()));
-
-            let hosts = match self.group_by_host(flow_forecasts).await {
-                Ok(hosts) => hosts,
+            preconnects.forget_due_times_before(now.wall_ms);
+            match self.group_by_host(flow_forecasts).await {
+                Ok(host_forecasts) => self.preconnect_to_hosts(&host_forecasts, &mut preconnects, now),
                 Err(fault) => return parts.failure.report(fault.to_string()),
-            };
-            self.open_missing_connections(&hosts, &mut requested, &mut connecting, to_monotonic);
+            }
         }
     }
 
-    /// Spawns tasks on `connecting` that open the connections that each host will need.
-    ///
-    /// `requested` counts the connections already requested for each due time and host, so that overlapping scans do
-    /// not request them twice. `to_monotonic` converts a due time to monotonic time.
-    fn open_missing_connections(
-        &self,
-        hosts: &BTreeMap<Target, HostForecast>,
-        requested: &mut BTreeMap<(u64, Target), usize>,
-        connecting: &mut JoinSet<()>,
-        to_monotonic: impl Fn(u64) -> Duration,
-    ) {
-        // One namespace may open connections for at most half of the node's in-flight limit.
-        let budget_per_namespace = self.0.parts.limits.in_flight_max.div_ceil(2);
-        let mut remaining_budgets = BTreeMap::<&str, usize>::new();
+    /// Returns the present time, or `None` while this node distrusts its wall clock or may not start runs.
+    fn scan_time_if_runs_may_start(&self) -> Option<ScanTime> {
+        let wall_ms = self.0.parts.trusted_clock.wall_ms()?;
+        if !self.may_start_runs() {
+            return None;
+        }
 
-        for (host_key, host) in hosts {
-            let namespace = host.sample_task_id.namespace();
-            let budget = remaining_budgets.entry(namespace).or_insert(budget_per_namespace);
-            let per_host_max = self.0.queues.lock().in_flight_max(namespace);
-            let connections_max = per_host_max.min(*budget);
+        let monotonic = self.0.parts.clock.monotonic();
+        Some(ScanTime { wall_ms, monotonic })
+    }
+
+    /// Starts to open the connections that each host will need. The hosts of one namespace share a budget of
+    /// connections: half of the number of requests that the whole node may have in flight.
+    fn preconnect_to_hosts(
+        &self,
+        hosts: &BTreeMap<HostKey, HostForecast>,
+        preconnects: &mut Preconnects,
+        now: ScanTime,
+    ) {
+        let node_requests_max = self.0.parts.limits.in_flight_max;
+        let full_budget = node_requests_max.div_ceil(2);
+        let mut budgets_by_namespace = BTreeMap::<&str, usize>::new();
+
+        for (&host_key, host) in hosts {
+            let budget = budgets_by_namespace.entry(host.namespace()).or_insert(full_budget);
+            let connections_max = self.requests_per_host_max(host.namespace()).min(*budget);
 
             // All due times of a host reuse the same connections, so only the busiest is charged to the budget.
-            let peak_demand = host.connections_by_due_ms.values().copied().max().unwrap_or(0);
-            *budget -= peak_demand.min(connections_max);
+            *budget -= host.peak_connections().min(connections_max);
+            self.preconnect_to_host(host_key, host, connections_max, preconnects, now);
+        }
+    }
 
-            for (at_ms, demand) in due_times_with_rising_demand(&host.connections_by_due_ms) {
-                let connections = demand.min(connections_max);
-                let already_requested = requested.entry((at_ms, *host_key)).or_default();
-                if connections > *already_requested {
-                    *already_requested = connections;
-                    connecting.spawn(self.connect(host, connections, to_monotonic(at_ms)));
-                }
+    /// How many requests a namespace may have in flight to one host.
+    fn requests_per_host_max(&self, namespace: &str) -> usize {
+        self.0.queues.lock().in_flight_max(namespace)
+    }
+
+    /// Starts to open up to `connections_max` connections for a host's upcoming due times. Skips a due time if an
+    /// earlier scan has already requested enough for it.
+    fn preconnect_to_host(
+        &self,
+        host_key: HostKey,
+        host: &HostForecast,
+        connections_max: usize,
+        preconnects: &mut Preconnects,
+        now: ScanTime,
+    ) {
+        // A due time that needs no more connections than the one just before it will reuse those.
+        for (due_ms, demand) in due_times_with_rising_demand(&host.connections_by_due_ms) {
+            let wanted_total = demand.min(connections_max);
+            let requested_total = preconnects.requested.entry((due_ms, host_key)).or_default();
+
+            if wanted_total > *requested_total {
+                *requested_total = wanted_total;
+                let connecting = self.ensure_connections(host, wanted_total, now.monotonic_time_of(due_ms));
+                preconnects.tasks.spawn(connecting);
             }
         }
     }
 
-    /// Counts the runs that are due in the next few seconds, by flow (a set of tasks that share a queue) and due time.
-    /// Covers the Raft groups that this node leads. A [`Target`] is the key of a flow.
-    fn forecast_flows(&self, now_ms: u64) -> BTreeMap<Target, FlowForecast> {
-        let parts = &self.0.parts;
-        let to_ms = now_ms + parts.bursts.preconnect_ms + SCAN_OVERLAP_MS;
+    /// Counts the runs that are due in the next few seconds, by flow and due time. To bound the cost, forecasts at most
+    /// [`WATCHED_FLOWS_MAX`] flows.
+    fn forecast_flows(&self, now_ms: u64) -> BTreeMap<FlowKey, FlowForecast> {
+        let to_ms = now_ms + self.0.parts.bursts.preconnect_ms + SCAN_OVERLAP_MS;
+        let mut forecasts = BTreeMap::<FlowKey, FlowForecast>::new();
 
-        let mut forecasts = BTreeMap::<Target, FlowForecast>::new();
-        let timers_of_all_groups = parts.windows.all_from(GroupId(0));
-        for (group, timers) in timers_of_all_groups {
-            // Only a group's leader holds its next timers in memory.
-            let Some(upcoming) = timers.with(|timers| timers.upcoming(now_ms, to_ms)) else {
+        for runs in self.upcoming_runs(now_ms, to_ms) {
+            let has_room = forecasts.len() < WATCHED_FLOWS_MAX || forecasts.contains_key(&runs.flow);
+            if !has_room {
                 continue;
-            };
-
-            for runs in upcoming {
-                let flow_key = runs.lane;
-                let task_key = runs.key;
-                // To bound the cost of a scan, further flows get no forecast.
-                if forecasts.len() >= WATCHED_FLOWS_MAX && !forecasts.contains_key(&flow_key) {
-                    continue;
-                }
-
-                let forecast = forecasts.entry(flow_key).or_insert(FlowForecast {
-                    sample_task: (group, task_key),
-                    runs_by_due_ms: BTreeMap::new(),
-                });
-                *forecast.runs_by_due_ms.entry(runs.at_ms).or_default() += runs.count;
             }
+
+            let forecast = forecasts.entry(runs.flow).or_insert(FlowForecast {
+                sample_task: runs.sample_task,
+                runs_by_due_ms: BTreeMap::new(),
+            });
+            *forecast.runs_by_due_ms.entry(runs.due_ms).or_default() += runs.count;
         }
         forecasts
     }
 
+    /// Counts the runs that are due between `now_ms` and `to_ms` in each Raft group that this node leads.
+    fn upcoming_runs(&self, now_ms: u64, to_ms: u64) -> impl Iterator<Item = UpcomingRuns> {
+        let first_group = GroupId(0);
+        let schedulers = self.0.parts.windows.all_from(first_group);
+
+        schedulers.flat_map(move |(group, scheduler)| {
+            let counts_if_leader = scheduler.with(|timers| timers.upcoming(now_ms, to_ms));
+            let counts = counts_if_leader.unwrap_or_default();
+            counts.into_iter().map(move |count| UpcomingRuns::new(group, &count))
+        })
+    }
+
     /// Stores the upcoming due times of each flow that has limits, and wakes the loop that enforces those limits, so
-    /// that it can request rate-limit slots early. `to_monotonic` converts a wall-clock time in milliseconds to
-    /// monotonic time.
-    fn announce_to_limiter(&self, flows: &BTreeMap<Target, FlowForecast>, to_monotonic: impl Fn(u64) -> Duration) {
+    /// that it can request rate-limit slots early.
+    fn announce_to_limiter(&self, flows: &BTreeMap<FlowKey, FlowForecast>, now: ScanTime) {
         let limited = self.0.flow_connections.lock();
         for (target, flow) in flows.iter().filter(|(target, _)| limited.contains_key(target)) {
             let counts_by_due_time = flow
                 .runs_by_due_ms
                 .iter()
-                .map(|(at_ms, count)| (to_monotonic(*at_ms), *count));
+                .map(|(at_ms, count)| (now.monotonic_time_of(*at_ms), *count));
             self.0.expected.lock().insert(*target, counts_by_due_time.collect());
             self.wake_flow_limiter();
         }
@@ -173,102 +270,126 @@ impl Dispatcher {
         *self.0.flow_connections.lock() = flows;
     }
 
-    /// How many connections the flow's configured limits let it use at once: 0 if it is paused, 1 under a rate limit,
-    /// and otherwise its `concurrency`, if any.
-    fn connections_allowed_by_limits(&self, flow: Target) -> usize {
-        self.0.flow_connections.lock().get(&flow).copied().unwrap_or(usize::MAX)
+    /// How many connections may be opened in advance for a flow: 0 if it is paused, 1 under a rate limit, and otherwise
+    /// its `concurrency`, if any. Always 0 if this node is configured not to connect in advance.
+    fn preconnect_limit(&self, flow: FlowKey) -> usize {
+        let flow_limit = self.0.flow_connections.lock().get(&flow).copied().unwrap_or(usize::MAX);
+        let is_preconnect_enabled = self.0.parts.bursts.preconnect_ms > 0;
+        if is_preconnect_enabled { flow_limit } else { 0 }
     }
 
-    /// Adds up the forecasts of flows (sets of tasks that share a queue) by namespace and host. One sample task
-    /// supplies each flow's URL. At-most-once tasks are skipped, because they cannot use a pooled connection.
-    ///
-    /// Both maps are keyed by a [`Target`] hash: of the flow in the input, and of the namespace and host in the result.
+    /// Adds up the forecasts of the flows that call the same host from the same namespace.
     async fn group_by_host(
         &self,
-        flows: BTreeMap<Target, FlowForecast>,
-    ) -> Result<BTreeMap<Target, HostForecast>, StoreError> {
-        let parts = &self.0.parts;
-        let mut hosts = BTreeMap::<Target, HostForecast>::new();
+        flows: BTreeMap<FlowKey, FlowForecast>,
+    ) -> Result<BTreeMap<HostKey, HostForecast>, StoreError> {
+        let mut hosts = BTreeMap::new();
 
         for (index, (flow_key, flow)) in flows.into_iter().enumerate() {
-            // Reading tasks blocks this thread, which also sends callbacks.
+            // Each flow takes a blocking read of a task, and this thread also has callbacks to send.
             if (index + 1).is_multiple_of(FLOWS_PER_YIELD) {
                 tokio::task::yield_now().await;
             }
-
-            let connections_max = self.connections_allowed_by_limits(flow_key);
-            let is_paused = connections_max == 0;
-            let is_preconnect_disabled = parts.bursts.preconnect_ms == 0;
-            if is_preconnect_disabled || is_paused {
-                continue;
-            }
-
-            let (group_id, key) = flow.sample_task;
-            let Some(group) = parts.groups.get(group_id) else {
-                continue;
-            };
-            let Some(task) = group.store().task(key)? else { continue };
-            if task.definition.delivery == Delivery::AtMostOnce {
-                continue;
-            }
-
-            let callback = task.definition.callback;
-            let runs_per_request = usize::from(callback.batch_max().unwrap_or(1).max(1));
-            let namespace = task.id.namespace();
-            let host_key = hash_namespace_and_host(namespace, &callback.url);
-
-            let host = hosts.entry(host_key).or_insert(HostForecast {
-                sample_task_id: task.id,
-                url: callback.url,
-                flows: Vec::new(),
-                connections_by_due_ms: BTreeMap::new(),
-            });
-            host.flows.push(flow_key);
-            for (at_ms, runs) in flow.runs_by_due_ms {
-                let requests = runs.div_ceil(runs_per_request);
-                *host.connections_by_due_ms.entry(at_ms).or_default() += requests.min(connections_max);
-            }
+            self.add_flow_to_its_host(flow_key, &flow, &mut hosts)?;
         }
-
         Ok(hosts)
     }
 
-    /// Returns a future that opens connections to the host before the monotonic time `due_at`. It then records, for
-    /// every flow that calls the host, whether the host was reachable.
-    fn connect(&self, host: &HostForecast, connections: usize, due_at: Duration) -> impl Future<Output = ()> + use<> {
-        let lead_time_max = Duration::from_millis(self.0.parts.bursts.preconnect_ms);
-        let upcoming_requests = Expected {
-            task_id: host.sample_task_id.clone(),
-            url: host.url.as_str().into(),
-            connections,
-            due_in: due_at.saturating_sub(self.0.parts.clock.monotonic()),
-            ahead_max: lead_time_max,
+    /// Adds the connections that a flow needs to the forecast of its host. One sample task supplies the flow's URL and
+    /// batch size. Skips a flow that cannot use connections that are opened in advance.
+    fn add_flow_to_its_host(
+        &self,
+        flow_key: FlowKey,
+        flow: &FlowForecast,
+        hosts: &mut BTreeMap<HostKey, HostForecast>,
+    ) -> Result<(), StoreError> {
+        let connections_max = self.preconnect_limit(flow_key);
+        if connections_max == 0 {
+            return Ok(());
+        }
+        let Some(task) = self.read_sample_task(flow)? else {
+            return Ok(());
         };
-        let connect_failure = self.0.parts.deliver.connect_ahead(upcoming_requests);
+        // An at-most-once run always opens a connection of its own.
+        if task.definition.delivery == Delivery::AtMostOnce {
+            return Ok(());
+        }
+
+        let callback = &task.definition.callback;
+        let runs_per_request = usize::from(callback.batch_max().unwrap_or(1).max(1));
+        let host_key = hash_namespace_and_host(task.id.namespace(), &callback.url);
+
+        let host = hosts.entry(host_key).or_insert_with(|| HostForecast::for_host_of(task));
+        host.flows.push(flow_key);
+        host.add_demand(flow, runs_per_request, connections_max);
+        Ok(())
+    }
+
+    /// Reads the flow's sample task. Returns `None` if it was deleted, or this node no longer stores its Raft group.
+    fn read_sample_task(&self, flow: &FlowForecast) -> Result<Option<Task>, StoreError> {
+        let (group_id, task_key) = flow.sample_task;
+        let Some(group) = self.0.parts.groups.get(group_id) else {
+            return Ok(None);
+        };
+        group.store().task(task_key)
+    }
+
+    /// Returns a future that opens connections to the host until there are `total` of them, ahead of the monotonic time
+    /// `due_at`. The future then records whether the host was reachable.
+    fn ensure_connections(
+        &self,
+        host: &HostForecast,
+        total: usize,
+        due_at: Duration,
+    ) -> impl Future<Output = ()> + use<> {
+        let upcoming_requests = self.describe_upcoming_requests(host, total, due_at);
+        let connecting = self.0.parts.deliver.connect_ahead(upcoming_requests);
 
         let dispatcher = self.clone();
         let flows = host.flows.clone();
         let task_id = host.sample_task_id.clone();
         async move {
-            let parts = &dispatcher.0.parts;
-            let mut failed_at_and_reason = None;
-            if let Some(error) = connect_failure.await {
-                let reason = error.reason();
-                parts.metrics.preconnect_failures.inc(reason.label());
-                failed_at_and_reason = Some((parts.trusted_clock.best_ms(), reason));
-            }
+            let error = connecting.await;
+            dispatcher.record_preconnect_result(task_id.namespace(), &flows, error);
+        }
+    }
 
-            let now = parts.clock.monotonic();
-            let mut flow_statistics = dispatcher.0.flow_statistics.lock();
-            for flow in flows {
-                flow_statistics.note_reachability(flow, task_id.namespace(), failed_at_and_reason, now);
-            }
+    /// Describes, for the HTTP client, the requests that will need `connections` to the host at the monotonic time
+    /// `due_at`.
+    fn describe_upcoming_requests(&self, host: &HostForecast, connections: usize, due_at: Duration) -> Expected {
+        let parts = &self.0.parts;
+        let lead_time_max = Duration::from_millis(parts.bursts.preconnect_ms);
+        Expected {
+            task_id: host.sample_task_id.clone(),
+            url: host.url.as_str().into(),
+            connections,
+            due_in: due_at.saturating_sub(parts.clock.monotonic()),
+            ahead_max: lead_time_max,
+        }
+    }
+
+    /// Marks the `flows` that call one host as unreachable if connecting to it has ended with an `error`, and otherwise
+    /// as reachable.
+    fn record_preconnect_result(&self, namespace: &str, flows: &[FlowKey], error: Option<TargetAnswer>) {
+        let parts = &self.0.parts;
+        let mut failure = None;
+        if let Some(error) = error {
+            let reason = error.reason();
+            parts.metrics.preconnect_failures.inc(reason.label());
+            let failed_at_ms = parts.trusted_clock.best_ms();
+            failure = Some((failed_at_ms, reason));
+        }
+
+        let now = parts.clock.monotonic();
+        let mut flow_statistics = self.0.flow_statistics.lock();
+        for &flow in flows {
+            flow_statistics.note_reachability(flow, namespace, failure, now);
         }
     }
 }
 
 /// Hashes a namespace together with the URL's scheme, host and port. The default namespace is left out of the hash.
-fn hash_namespace_and_host(namespace: &str, url: &str) -> Target {
+fn hash_namespace_and_host(namespace: &str, url: &str) -> HostKey {
     let scope = if namespace == DEFAULT { None } else { Some(namespace) };
     target_in(scope, url)
 }

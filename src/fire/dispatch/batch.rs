@@ -7,14 +7,17 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
+use crate::dispatch::enqueue::FlowKey;
 use crate::dispatch::fired::Fired;
-use crate::dispatch::outcomes::{AT_ONCE, ActiveRun};
+use crate::dispatch::outcomes::{ActiveRun, REVISIT_AT_ONCE};
 use crate::dispatch::read::Step;
 use crate::dispatch::{Dispatcher, Pressure, Queued};
-use crate::window::Window;
+use crate::window::{Ticket, Window};
+use crate::windows::GroupWindow;
 use xcron_core::batch::item_bytes;
-use xcron_core::target::Target;
+use xcron_core::due::DueAttempt;
 use xcron_runtime::fast_map::FastMap;
+use xcron_types::id::GroupId;
 use xcron_types::limits::{BATCHED_BYTES_IN_FLIGHT_MAX, BATCHED_BYTES_MAX};
 
 use self::send::Member;
@@ -59,6 +62,15 @@ impl QueuedRun {
             due_ms,
             batch_kind,
         }
+    }
+
+    /// Creates the run that a Raft group's scheduler has handed out under `ticket`.
+    fn from_ticket(group: GroupId, ticket: Ticket, due_ms: u64) -> Self {
+        Self::new(Queued::new(group, ticket), due_ms)
+    }
+
+    fn with_batch_kind(self, batch_kind: BatchKind) -> Self {
+        Self { batch_kind, ..self }
     }
 }
 
@@ -119,13 +131,18 @@ impl BatchBytes {
 /// The result of offering a queued run to a batch.
 enum JoinResult {
     /// The run has joined the batch, or has turned out to have nothing to send.
-    Consumed,
+    Accepted,
     /// The run does not fit, and must go back to its queue.
     Rejected(QueuedRun),
 }
 
 /// A batch that is being gathered.
 struct OpenBatch {
+    /// The run with which the batch began. The request uses its concurrency permit.
+    first_run: Queued,
+    /// The task of `first_run`, whose request settings all members must share.
+    first_task: Box<Fired>,
+    namespace: Arc<str>,
     members: Vec<Member>,
     /// The lowest `batch.max` among the tasks in the batch.
     runs_max: usize,
@@ -138,9 +155,12 @@ struct OpenBatch {
 }
 
 impl OpenBatch {
-    /// Creates a batch without members, whose size already allows for the run of `first_task`.
-    fn new(first_task: &Fired, candidate_count: usize, bytes_max: usize) -> Self {
+    /// Creates a batch without members, whose size already allows for `first_run`.
+    fn new(first_run: Queued, first_task: &Fired, candidate_count: usize, bytes_max: usize) -> Self {
         Self {
+            first_run,
+            first_task: Box::new(first_task.clone()),
+            namespace: first_task.id.namespace().into(),
             members: Vec::with_capacity(1 + candidate_count),
             runs_max: first_task.batch_max.unwrap_or(1).into(),
             first_run_bytes: item_bytes(&first_task.id, &first_task.body),
@@ -152,6 +172,47 @@ impl OpenBatch {
 
     fn has_room_for(&self, bytes: usize) -> bool {
         self.first_run_bytes + self.reserved_bytes + bytes <= self.bytes_max
+    }
+
+    /// How many runs the batch may have once `task` has joined: the lowest `batch.max` among its tasks. Returns 0 if
+    /// `task` allows no batches.
+    fn runs_max_with(&self, task: &Fired) -> usize {
+        self.runs_max.min(task.batch_max.unwrap_or(0).into())
+    }
+
+    /// Whether `task` allows a batch with this many runs, and sends the same kind of request as the first task.
+    fn suits(&self, task: &Fired) -> bool {
+        self.members.len() < self.runs_max_with(task) && task.request_settings() == self.first_task.request_settings()
+    }
+}
+
+/// A search for one flow's runs that are due by `now_ms`, but are not queued yet.
+struct DueRunSearch {
+    flow: FlowKey,
+    namespace: Arc<str>,
+    now_ms: u64,
+    /// How many of the flow's runs one Raft group may have queued or in flight.
+    per_group_max: usize,
+}
+
+impl DueRunSearch {
+    /// Takes up to `count_max` of the runs from one Raft group's `scheduler`, and returns the tickets that identify
+    /// them. Takes none if this node does not lead the group.
+    fn take_from(&self, scheduler: &GroupWindow, count_max: usize) -> Vec<Ticket> {
+        let take_due = |timers: &mut Window| {
+            let tickets = timers.take_due_of(self.flow, self.now_ms, count_max, self.per_group_max);
+            // A namespace may keep only so many flows waiting in memory, so count this one. Being over that limit does
+            // no harm here, because these runs will not wait.
+            let _is_within_limit = timers.admit(self.flow, &self.namespace);
+            tickets
+        };
+        let tickets = scheduler.with(take_due).unwrap_or_default();
+
+        if !tickets.is_empty() {
+            // The scheduler may now need to load more of the flow's timers from disk.
+            scheduler.wake();
+        }
+        tickets
     }
 }
 
@@ -167,7 +228,7 @@ impl Dispatcher {
         member_count: usize,
     ) -> Vec<QueuedRun> {
         let parts = &self.0.parts;
-        let flow = first_run.target;
+        let flow = first_run.flow();
         let batch_kind = first_task.batch_kind();
         let room = usize::from(first_task.batch_max.unwrap_or(0)).saturating_sub(member_count);
 
@@ -181,83 +242,76 @@ impl Dispatcher {
             return candidates;
         }
 
-        self.add_unqueued_candidates(&mut candidates, room, first_run, first_task, now_ms);
+        let search = DueRunSearch {
+            flow,
+            now_ms,
+            per_group_max: self.per_group_max(flow),
+            namespace: first_task.id.namespace().into(),
+        };
+        // Start with the first run's Raft group, so that no group is always served last.
+        self.add_unqueued_candidates(&mut candidates, room, &search, first_run.group);
         candidates
     }
 
-    /// Fills `candidates` up to `wanted` runs with due runs that are not queued yet, but belong in the same queue as
-    /// `first_run`. Takes them straight from each Raft group's window (its in-memory timers).
+    /// Adds the due runs that `search` finds to `candidates`, until there are `wanted` of them. Searches one Raft group
+    /// after another, starting with `first_group`.
     fn add_unqueued_candidates(
         &self,
         candidates: &mut Vec<QueuedRun>,
         wanted: usize,
-        first_run: Queued,
-        first_task: &Fired,
-        now_ms: u64,
+        search: &DueRunSearch,
+        first_group: GroupId,
     ) {
-        let flow = first_run.target;
-        let per_group_max = self.per_group_max(flow);
-        let namespace = Arc::from(first_task.id.namespace());
+        for (group, scheduler) in self.0.parts.windows.all_from(first_group) {
+            let missing_count = wanted - candidates.len();
+            let due_runs = search.take_from(scheduler, missing_count);
 
-        // Start with the first run's group, so that no group is always served last.
-        for (group, shared_window) in self.0.parts.windows.all_from(first_run.group) {
-            let take_due = |window: &mut Window| {
-                let tickets = window.take_due_of(flow, now_ms, wanted - candidates.len(), per_group_max);
-                // Count the flow towards its namespace's limit on flows in memory. The limit only applies to runs that
-                // wait. These runs are about to be sent, so a refusal is ignored.
-                window.admit(flow, &namespace);
-                tickets
-            };
-            let tickets = shared_window.with(take_due).unwrap_or_default();
-            if !tickets.is_empty() {
-                // Wake the group's loop, which may need to load more of this flow's timers from disk.
-                shared_window.wake();
-            }
-
-            let runs = tickets.into_iter().map(|ticket| Queued::new(group, ticket));
-            candidates.extend(runs.map(|run| QueuedRun::new(run, now_ms)));
+            let to_candidate = |due_run: Ticket| QueuedRun::from_ticket(group, due_run, search.now_ms);
+            candidates.extend(due_runs.into_iter().map(to_candidate));
             if candidates.len() >= wanted {
                 break;
             }
         }
     }
 
-    /// Sends the run `first` in one request with those `candidates` that fit, and records each run's outcome. The other
-    /// candidates return to their queue.
-    ///
-    /// `task` is the loaded task of `first`, whose concurrency permit covers the whole request.
-    pub(super) async fn gather_and_send_batch(&self, first: ActiveRun, task: Box<Fired>, candidates: Vec<QueuedRun>) {
-        let first_run = first.run;
-        let flow = first_run.target;
-        let namespace = Arc::<str>::from(task.id.namespace());
+    /// Sends a started run of `task` in one request with those `candidates` that fit, and records each run's outcome.
+    /// The other candidates return to their queue.
+    pub(super) async fn gather_and_send_batch(&self, active: ActiveRun, task: Box<Fired>, candidates: Vec<QueuedRun>) {
+        // The whole request uses the concurrency permit of this one run.
+        let permit_holder = active.run;
+        let flow = permit_holder.flow();
+        let mut batch = OpenBatch::new(permit_holder, &task, candidates.len(), self.batch_bytes_max(flow));
 
-        let mut batch = OpenBatch::new(&task, candidates.len(), self.batch_bytes_max(flow));
-        let first_task = task.clone();
-        // The first run may turn out to have nothing to send. The batch then goes ahead without it.
-        let first_member = self.prepare_member(first, task).await;
-        batch.members.extend(first_member);
-
-        // Each run that joins reserves its size in the namespace's memory budget, until the request has ended.
-        let left_over = self
-            .fill_batch(&mut batch, first_run, &first_task, &namespace, candidates)
-            .await;
+        // If the run turns out to have nothing to send, the batch goes ahead without it.
+        if let Some(member) = self.prepare_member(active, task).await {
+            batch.members.push(member);
+        }
+        let left_over = self.fill_batch(&mut batch, candidates).await;
         self.return_to_queue(flow, left_over);
 
-        let reports = self.send_batch(first_run, batch.members).await;
-        self.0.batch_bytes.lock().release(&namespace, batch.reserved_bytes);
+        let reports = self.send_and_free_memory(batch).await;
+        self.finish_batch(permit_holder, reports);
+    }
 
-        self.finish_batch(first_run, reports);
+    /// Sends the batch, and then returns the bytes that its runs have reserved to their namespace's memory budget.
+    async fn send_and_free_memory(&self, batch: OpenBatch) -> Vec<(ActiveRun, AttemptReport)> {
+        let reports = self.send_batch(batch.first_run, batch.members).await;
+        self.0
+            .batch_bytes
+            .lock()
+            .release(&batch.namespace, batch.reserved_bytes);
+        reports
     }
 
     /// The size limit for the flow's batches, which is lower for a while after the receiver has responded 413.
-    fn batch_bytes_max(&self, flow: Target) -> usize {
+    fn batch_bytes_max(&self, flow: FlowKey) -> usize {
         let now = self.0.parts.clock.monotonic();
         let lowered_limit = self.0.flow_statistics.lock().batch_bytes(flow, now);
         lowered_limit.unwrap_or(BATCHED_BYTES_MAX)
     }
 
     /// Puts runs back at the front of their flow's queue, and starts as many as the limits allow.
-    fn return_to_queue(&self, flow: Target, runs: Vec<QueuedRun>) {
+    fn return_to_queue(&self, flow: FlowKey, runs: Vec<QueuedRun>) {
         if !runs.is_empty() {
             self.0.queues.lock().put_first(flow, runs);
             self.wake_flow_limiter();
@@ -279,23 +333,15 @@ impl Dispatcher {
         }
     }
 
-    /// Adds the candidates that can share a request with `first_task`, the task of `first_run`. Returns the others,
-    /// which must go back to their queue.
-    async fn fill_batch(
-        &self,
-        batch: &mut OpenBatch,
-        first_run: Queued,
-        first_task: &Fired,
-        namespace: &Arc<str>,
-        mut candidates: Vec<QueuedRun>,
-    ) -> Vec<QueuedRun> {
+    /// Adds the candidates that can share the batch's request. Returns the others, which must go back to their queue.
+    async fn fill_batch(&self, batch: &mut OpenBatch, mut candidates: Vec<QueuedRun>) -> Vec<QueuedRun> {
         let mut rejected = Vec::new();
         let mut tried_count = 0;
 
         while !candidates.is_empty() {
             let rejected_before = rejected.len();
             for candidate in candidates {
-                if let JoinResult::Rejected(run) = self.try_join(batch, first_task, namespace, candidate).await {
+                if let JoinResult::Rejected(run) = self.try_join(batch, candidate).await {
                     rejected.push(run);
                 }
 
@@ -311,90 +357,121 @@ impl Dispatcher {
             if !has_rejected_any || batch.is_full || tried_count >= CANDIDATES_TRIED_MAX {
                 break;
             }
-            candidates = self.take_batch_candidates(first_run, first_task, batch.members.len());
+            candidates = self.take_batch_candidates(batch.first_run, &batch.first_task, batch.members.len());
         }
 
         rejected
     }
 
-    /// Reads the task of a queued run, and adds the run to the batch if it fits and has the same request settings as
-    /// `first_task`, the task with which the batch began. Marks the batch as full once no more runs fit.
-    async fn try_join(
-        &self,
-        batch: &mut OpenBatch,
-        first_task: &Fired,
-        namespace: &Arc<str>,
-        mut candidate: QueuedRun,
-    ) -> JoinResult {
+    /// Reads the task of a queued run, and accepts the run for the batch if it can share the request and there is room.
+    async fn try_join(&self, batch: &mut OpenBatch, candidate: QueuedRun) -> JoinResult {
         if batch.is_full || candidate.batch_kind == BatchKind::Unbatchable {
             return JoinResult::Rejected(candidate);
         }
 
-        // An unreadable task is left to the unbatched path, which handles deleted tasks and read errors.
-        let run = candidate.run;
-        let group = self.0.parts.groups.get(run.group);
-        let Some(task) = group.and_then(|group| self.load_task(&group, run).ok().flatten()) else {
-            candidate.batch_kind = BatchKind::Unbatchable;
-            return JoinResult::Rejected(candidate);
+        let Some(task) = self.load_task_if_usable(candidate.run) else {
+            // Let the run start on its own, because that path handles deleted tasks and read errors.
+            return JoinResult::Rejected(candidate.with_batch_kind(BatchKind::Unbatchable));
         };
-
-        // The lowest `batch.max` of any member applies. A task that allows no batches never fits.
-        let runs_max = batch.runs_max.min(task.batch_max.unwrap_or(0).into());
-        if batch.members.len() >= runs_max || task.request_settings() != first_task.request_settings() {
-            // Tag the run with the kind of batch that it can join, so that other kinds need not read its task.
-            candidate.batch_kind = task.batch_kind();
-            return JoinResult::Rejected(candidate);
+        if !batch.suits(&task) {
+            // Remember which batches would suit the run, so that other batches need not read its task again.
+            return JoinResult::Rejected(candidate.with_batch_kind(task.batch_kind()));
         }
 
-        // The run must fit both in this request and in the namespace's budget for all its batches in flight.
-        let bytes = item_bytes(&task.id, &task.body);
-        if !batch.has_room_for(bytes) || !self.0.batch_bytes.lock().try_reserve(namespace, bytes) {
+        let has_reserved = self.try_reserve_bytes(batch, &task);
+        if !has_reserved {
             batch.is_full = true;
             return JoinResult::Rejected(candidate);
         }
-        batch.reserved_bytes += bytes;
-        batch.runs_max = runs_max;
 
-        // Mark the run as started, which fails if its task has changed or leadership was lost. Its bytes stay reserved
-        // until the batch ends either way.
-        if let Some(active) = self.activate(run) {
-            let member_if_due = self.prepare_member(active, task).await;
-            batch.members.extend(member_if_due);
-            batch.is_full = batch.members.len() >= runs_max;
-        }
-        JoinResult::Consumed
+        self.start_and_add_run(batch, candidate.run, task).await;
+        JoinResult::Accepted
     }
 
-    /// Turns the next due attempt of the run's `task` into a batch member. If there is nothing to send now, records
-    /// any outcome, hands the task back to the scheduler and returns `None`.
-    async fn prepare_member(&self, active: ActiveRun, task: Box<Fired>) -> Option<Member> {
-        let revisit_at_once = NextStep::Defer(AT_ONCE);
+    /// Loads the run's task. Returns `None` if it was deleted, or cannot be read or used at the moment.
+    fn load_task_if_usable(&self, run: Queued) -> Option<Box<Fired>> {
+        let group = self.0.parts.groups.get(run.group)?;
+        self.load_task(&group, run).ok().flatten()
+    }
 
-        let report = match self.decide_step(&active.group, active.run, &task).await {
+    /// Reserves the bytes for one run of `task`, both in the batch's request and in the memory budget that all of the
+    /// namespace's batches share. Returns `false`, and reserves nothing, if either lacks the room.
+    fn try_reserve_bytes(&self, batch: &mut OpenBatch, task: &Fired) -> bool {
+        let bytes = item_bytes(&task.id, &task.body);
+        if !batch.has_room_for(bytes) {
+            return false;
+        }
+
+        let has_reserved = self.0.batch_bytes.lock().try_reserve(&batch.namespace, bytes);
+        if has_reserved {
+            batch.reserved_bytes += bytes;
+        }
+        has_reserved
+    }
+
+    /// Starts a run of `task`, and adds it to the batch if it has an attempt to send.
+    async fn start_and_add_run(&self, batch: &mut OpenBatch, run: Queued, task: Box<Fired>) {
+        batch.runs_max = batch.runs_max_with(&task);
+
+        let Some(active) = self.activate(run) else {
+            // The task has changed, or this node no longer leads its Raft group.
+            return;
+        };
+        if let Some(member) = self.prepare_member(active, task).await {
+            batch.members.push(member);
+        }
+        batch.is_full = batch.members.len() >= batch.runs_max;
+    }
+
+    /// Turns the next due attempt of the run's `task` into a batch member. If there is nothing to send now, finishes
+    /// the run and returns `None`.
+    async fn prepare_member(&self, active: ActiveRun, task: Box<Fired>) -> Option<Member> {
+        let action = self.decide_step(&active.group, active.run, &task).await;
+
+        match action {
             Step::Due {
                 attempt,
                 is_only_due_attempt,
-            } => {
-                // A task's attempts never overlap, so any others must go into a later batch.
-                let next_step = if is_only_due_attempt {
-                    NextStep::Nothing
-                } else {
-                    revisit_at_once
-                };
-                let Some(skip_reason) = attempt.skip else {
-                    return Some(Member::new(active, task, attempt, next_step));
-                };
-
-                let skipped_outcome = self.skip_record(active.run, &task, attempt, skip_reason);
-                AttemptReport::with_outcome(skipped_outcome, next_step)
+            } => self.member_unless_skipped(active, task, attempt, is_only_due_attempt),
+            Step::ReloadTask => {
+                self.finish_unsent(active, AttemptReport::without_outcome(REVISIT_AT_ONCE));
+                None
             }
-            Step::ReloadTask => AttemptReport::without_outcome(revisit_at_once),
-            Step::SendNothing(report) => report,
+            Step::SendNothing(report) => {
+                self.finish_unsent(active, report);
+                None
+            }
+        }
+    }
+
+    /// Turns a due attempt into a batch member. If the attempt is to be skipped, for example because it is too late,
+    /// records that instead and returns `None`.
+    fn member_unless_skipped(
+        &self,
+        active: ActiveRun,
+        task: Box<Fired>,
+        attempt: DueAttempt,
+        is_only_due_attempt: bool,
+    ) -> Option<Member> {
+        // A task's attempts never overlap, so any others must go into a later batch.
+        let afterwards = if is_only_due_attempt {
+            NextStep::Nothing
+        } else {
+            REVISIT_AT_ONCE
         };
 
-        // `Calm` has the outcome written at once. Writes are only delayed while a queue is under pressure.
+        if let Some(reason) = attempt.skip {
+            let skipped = self.skip_record(active.run, &task, attempt, reason);
+            self.finish_unsent(active, AttemptReport::with_outcome(skipped, afterwards));
+            return None;
+        }
+        Some(Member::new(active, task, attempt, afterwards))
+    }
+
+    /// Finishes a run that sends no request: records any outcome in `report`, and hands the task back to its scheduler.
+    fn finish_unsent(&self, active: ActiveRun, report: AttemptReport) {
+        // Only a busy queue delays the writing of outcomes, so `Calm` has this one written at once.
         self.record_and_release(active, Ok(report), Pressure::Calm);
-        None
     }
 }
 

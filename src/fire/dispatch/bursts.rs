@@ -7,19 +7,21 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::dispatch::Dispatcher;
+use crate::dispatch::enqueue::FlowKey;
+use crate::window::DuePosition;
 use xcron_cluster::raft::Group;
 use xcron_core::apply::{TimerKind, View};
 use xcron_core::burst::{Capacity, Counted, WhichBurst, pick};
 use xcron_core::directory::Directory;
 use xcron_core::flow::{Pace, governing_flow_keys, parts_of, target_of_flow};
 use xcron_core::forecast::share_below;
-use xcron_core::target::Target;
 use xcron_storage::store::{Due, StoreError};
 use xcron_types::forecast::Burst;
 use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
 
 const SCAN_ROWS: usize = 512;
+const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
 /// Threshold for giving up the search for a burst. The search reads one Raft group after another. It stops if it has
 /// found no run, although a burst that takes one second to send would have about this many runs in the groups read so
 /// far.
@@ -37,6 +39,52 @@ enum Goal {
     /// Will a burst delay the span's runs by a second or more? A client that creates a task waits for this answer, so
     /// the search gives up early if it can.
     DelayWarning,
+}
+
+/// The parameters of [`Dispatcher::burst`].
+struct BurstQuery<'a> {
+    directory: &'a Directory,
+    flow_key: &'a str,
+    span_ms: Range<u64>,
+    rows_max: usize,
+    language: Language,
+}
+
+impl BurstQuery<'_> {
+    /// Groups the counted runs into bursts, and describes the one that `which` selects. `None` if there are no runs.
+    fn describe_burst(&self, which: WhichBurst, run_counts: &Counted, capacity: &Capacity) -> Option<Burst> {
+        pick(which, self.flow_key, run_counts, capacity, self.language)
+    }
+}
+
+/// Up to [`SCAN_ROWS`] consecutive timers of a Raft group, in order of due time and task key.
+struct TimerPage {
+    timers: Vec<Due>,
+    /// Where the next page starts, or `None` if this is the last page.
+    next_start: Option<DuePosition>,
+}
+
+impl TimerPage {
+    /// Reads the page that starts at `from`, with timers that are due before `to_ms`.
+    fn read(group: &Group, from: DuePosition, to_ms: u64) -> Result<Self, StoreError> {
+        // Read one timer more than fits, to learn where the next page starts.
+        let scan = group.store().dues_bounded(from, to_ms, SCAN_ROWS + 1)?;
+        let mut timers = scan.found;
+
+        let next_start = match timers.get(SCAN_ROWS) {
+            Some(&(due_ms, task_key, _)) => Some((due_ms, task_key)),
+            // This is set if the scan gave up early, because it met many deleted rows.
+            None => scan.stopped_at,
+        };
+        timers.truncate(SCAN_ROWS);
+        Ok(Self { timers, next_start })
+    }
+
+    /// The work of reading this page, in rows. A page that deleted rows have cut short counts as a full one.
+    fn cost_in_rows(&self) -> usize {
+        let is_last_page = self.next_start.is_none();
+        if is_last_page { self.timers.len() } else { SCAN_ROWS }
+    }
 }
 
 /// Run counts per second from the groups sampled so far.
@@ -65,70 +113,94 @@ impl Dispatcher {
         (rows_max, warns_of_delay): (usize, bool),
         language: Language,
     ) -> Result<Option<Burst>, StoreError> {
-        let goal = if warns_of_delay {
-            Goal::DelayWarning
-        } else {
-            Goal::LargestBurst
+        let query = BurstQuery {
+            directory,
+            flow_key,
+            span_ms,
+            rows_max,
+            language,
         };
-        let search = self.plan_burst_search(flow_key, span_ms, rows_max, goal);
-        let mut capacity = self.sending_capacity(directory, flow_key, &search);
 
-        let sample = match goal {
-            Goal::LargestBurst => search.sample_span(NEVER_GIVE_UP).await?,
-            Goal::DelayWarning => {
-                let Some((ns_per_run, _bottleneck)) = capacity.run_ns() else {
-                    // The flow is paused or its speed is unknown, so no delay can be predicted.
-                    return Ok(None);
-                };
-                // A burst that causes a delay would show in the first few groups, so give up if those have no runs.
-                let empty_groups_max = search.empty_groups_to_rule_out_delay(ns_per_run);
-                search.sample_span(empty_groups_max).await?
-            }
+        if warns_of_delay {
+            self.find_delaying_burst(&query).await
+        } else {
+            self.find_largest_burst(&query).await
+        }
+    }
+
+    /// Estimates the flow's largest burst within the query's time span, from a sample of the stored timers.
+    async fn find_largest_burst(&self, query: &BurstQuery<'_>) -> Result<Option<Burst>, StoreError> {
+        let search = self.plan_burst_search(query, Goal::LargestBurst);
+        let mut capacity = self.sending_capacity(query.directory, query.flow_key, &search);
+
+        let sample = search.sample_span(NEVER_GIVE_UP).await?;
+        sample.refine_capacity(&mut capacity, query.directory)?;
+
+        let run_counts = sample.extrapolated_to(search.cluster_group_count);
+        Ok(query.describe_burst(WhichBurst::Largest, &run_counts, &capacity))
+    }
+
+    /// Estimates the flow's last burst within the query's time span, including the earlier runs that are queued ahead
+    /// of it. Returns `None` if the span seems to have no runs, or if the time to send a run cannot be predicted.
+    async fn find_delaying_burst(&self, query: &BurstQuery<'_>) -> Result<Option<Burst>, StoreError> {
+        let search = self.plan_burst_search(query, Goal::DelayWarning);
+        let mut capacity = self.sending_capacity(query.directory, query.flow_key, &search);
+        let Some((ns_per_run, _bottleneck)) = capacity.run_ns() else {
+            // The flow is paused, or its speed is unknown.
+            return Ok(None);
         };
-        sample.refine_capacity(&mut capacity, directory)?;
+
+        // Tasks are spread evenly over the Raft groups. If the first few groups have no runs, there is no large burst.
+        let empty_groups_max = search.empty_groups_to_rule_out_delay(ns_per_run);
+        let sample = search.sample_span(empty_groups_max).await?;
+        sample.refine_capacity(&mut capacity, query.directory)?;
 
         let mut run_counts = sample.extrapolated_to(search.cluster_group_count);
-        if goal == Goal::LargestBurst || run_counts.seconds.is_empty() {
-            return Ok(pick(WhichBurst::Largest, flow_key, &run_counts, &capacity, language));
+        let has_no_runs = run_counts.seconds.is_empty();
+        if has_no_runs {
+            return Ok(None);
         }
 
-        let earlier_counts = search
-            .sample_earlier()
-            .await?
-            .extrapolated_to(search.cluster_group_count);
-        self.add_earlier_runs(&mut run_counts, earlier_counts, search.span_ms.start);
-        Ok(pick(WhichBurst::Last, flow_key, &run_counts, &capacity, language))
+        let earlier_sample = search.sample_earlier().await?;
+        let earlier_counts = earlier_sample.extrapolated_to(search.cluster_group_count);
+        self.add_earlier_runs(&mut run_counts, earlier_counts, query.span_ms.start);
+        Ok(query.describe_burst(WhichBurst::Last, &run_counts, &capacity))
     }
 
     /// Plans a search for a burst of the flow's runs. Chooses the Raft groups to sample, starting with those that this
     /// node leads.
-    fn plan_burst_search(&self, flow_key: &str, span_ms: Range<u64>, rows_max: usize, goal: Goal) -> BurstSearch {
-        let parts = &self.0.parts;
-        let flow = target_of_flow(flow_key);
-
-        let mut groups: Vec<Group> = parts.groups.with_tasks().collect();
-        // `false` sorts first, so this moves the groups that this node leads to the front.
-        groups.sort_by_cached_key(|group| group.leads().is_none());
-        let led_group_count = groups.partition_point(|group| group.leads().is_some());
+    fn plan_burst_search(&self, query: &BurstQuery<'_>, goal: Goal) -> BurstSearch {
+        let flow: FlowKey = target_of_flow(query.flow_key);
+        let (mut groups, led_group_count) = self.local_groups_with_led_first();
         // A node has an entry in `windows` for every group of the cluster, even those that it does not store.
-        let cluster_group_count = parts.windows.count();
+        let cluster_group_count = self.0.parts.windows.count();
 
-        groups.truncate(match goal {
-            Goal::LargestBurst => cluster_group_count,
-            // Reading a follower first applies its pending log entries, and a request that creates a task should not
-            // wait for that.
-            Goal::DelayWarning => led_group_count,
-        });
+        if goal == Goal::DelayWarning {
+            // A client is waiting, so leave out the followers. They must apply their pending log entries before a read.
+            groups.truncate(led_group_count);
+        }
 
         BurstSearch {
             groups,
             cluster_group_count,
             led_group_count,
             flow,
-            span_ms,
-            rows_max,
+            span_ms: query.span_ms.clone(),
+            rows_max: query.rows_max,
             goal,
         }
+    }
+
+    /// Lists the Raft groups whose tasks this node stores, starting with those that it leads. Also returns how many it
+    /// leads.
+    fn local_groups_with_led_first(&self) -> (Vec<Group>, usize) {
+        let is_led = |group: &Group| group.leads().is_some();
+
+        let mut groups: Vec<Group> = self.0.parts.groups.with_tasks().collect();
+        // `false` sorts before `true`.
+        groups.sort_by_cached_key(|group| !is_led(group));
+        let led_count = groups.partition_point(is_led);
+        (groups, led_count)
     }
 
     /// Collects the bounds on how fast the flow's runs can be sent: its configured limits (`pace`), its namespace's
@@ -162,7 +234,7 @@ struct BurstSearch {
     groups: Vec<Group>,
     cluster_group_count: usize,
     led_group_count: usize,
-    flow: Target,
+    flow: FlowKey,
     span_ms: Range<u64>,
     rows_max: usize,
     goal: Goal,
@@ -250,6 +322,18 @@ fn common_pace(directory: &Directory, keys: &[String]) -> Option<Pace> {
     Some(pace)
 }
 
+/// Scales up the run count of the due time at which a scan has stopped, to allow for that time's unread timers.
+///
+/// The timers of one due time are sorted by task key, which is a hash. So if the scan has found 100 runs and stopped a
+/// quarter of the way through the possible keys, there are about 400.
+fn extrapolate_partly_read_time(runs_by_time: &mut BTreeMap<u64, f64>, stopped_at: DuePosition) {
+    let (due_ms, task_key) = stopped_at;
+    if let Some(runs) = runs_by_time.get_mut(&due_ms) {
+        let fraction_read = share_below(task_key);
+        *runs /= fraction_read;
+    }
+}
+
 impl Sample {
     /// Corrects `capacity` by the batch size of the sampled tasks, and by all flow limits that apply to them.
     fn refine_capacity(&self, capacity: &mut Capacity, directory: &Directory) -> Result<(), StoreError> {
@@ -298,62 +382,55 @@ impl Sample {
         }
     }
 
-    /// Adds one Raft group's runs of `flow` that are due within `span_ms` to the counts per second. Stops after
-    /// reading about `rows_max` timers.
+    /// Adds one Raft group's runs of `flow` that are due within `span_ms` to the sample. Stops after reading about
+    /// `rows_max` timers.
     async fn add_group(
         &mut self,
         group: &Group,
-        flow: Target,
+        flow: FlowKey,
         span_ms: &Range<u64>,
         rows_max: usize,
     ) -> Result<(), StoreError> {
-        // The all-zero key sorts before every task of that due time.
-        let mut from = (span_ms.start, TaskKey([0; 16]));
+        let mut page_start = (span_ms.start, LOWEST_KEY);
         let mut rows_read = 0;
         let mut runs_by_time = BTreeMap::<u64, f64>::new();
 
         loop {
-            // Read one extra row, which is not counted here but gives the position at which the next scan starts.
-            let page = group.store().dues_bounded(from, span_ms.end, SCAN_ROWS + 1)?;
-            let counted_rows = &page.found[..page.found.len().min(SCAN_ROWS)];
-            self.count_runs(group, flow, counted_rows, &mut runs_by_time);
+            let page = TimerPage::read(group, page_start, span_ms.end)?;
+            self.count_runs(group, flow, &page.timers, &mut runs_by_time);
+            rows_read += page.cost_in_rows();
 
-            let extra_row = page.found.get(SCAN_ROWS).map(|(at_ms, key, _)| (*at_ms, *key));
-            let Some((next_ms, next_key)) = extra_row.or(page.stopped_at) else {
-                rows_read += page.found.len();
-                break;
-            };
-            from = (next_ms, next_key);
-            rows_read += SCAN_ROWS;
-
+            let Some(next_start) = page.next_start else { break };
             if rows_read >= rows_max {
-                // The scan stops partway through one due time, so extrapolate that time's run count. Its task keys are
-                // hashes in sorted order, so the key reached shows what fraction has been read.
-                if let Some(runs) = runs_by_time.get_mut(&next_ms) {
-                    let fraction_read = share_below(next_key);
-                    *runs /= fraction_read;
-                }
+                extrapolate_partly_read_time(&mut runs_by_time, next_start);
                 self.is_truncated = true;
                 break;
             }
+
+            page_start = next_start;
             tokio::task::yield_now().await;
         }
-
-        self.groups_read += 1;
-        self.rows += rows_read;
-        for (at_ms, runs) in runs_by_time {
-            let second_start_ms = at_ms / 1_000 * 1_000;
-            *self.seconds.entry(second_start_ms).or_default() += runs;
-        }
+        self.add_group_totals(runs_by_time, rows_read);
 
         // Many small groups in a row would otherwise never yield to the runtime.
         tokio::task::consume_budget().await;
         Ok(())
     }
 
+    /// Counts one more Raft group as sampled, and adds its runs to the counts per second.
+    fn add_group_totals(&mut self, runs_by_time: BTreeMap<u64, f64>, rows_read: usize) {
+        self.groups_read += 1;
+        self.rows += rows_read;
+
+        for (due_ms, runs) in runs_by_time {
+            let second_start_ms = due_ms / 1_000 * 1_000;
+            *self.seconds.entry(second_start_ms).or_default() += runs;
+        }
+    }
+
     /// Counts the `timers` that start a run of `flow` into `runs_by_time`. Also remembers the first and last of their
     /// tasks, whose settings are later used to estimate how fast the runs can be sent.
-    fn count_runs(&mut self, group: &Group, flow: Target, timers: &[Due], runs_by_time: &mut BTreeMap<u64, f64>) {
+    fn count_runs(&mut self, group: &Group, flow: FlowKey, timers: &[Due], runs_by_time: &mut BTreeMap<u64, f64>) {
         for (at_ms, key, entry) in timers {
             if entry.kind == TimerKind::Fire && entry.target == flow {
                 *runs_by_time.entry(*at_ms).or_default() += 1.0;

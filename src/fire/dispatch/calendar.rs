@@ -25,10 +25,14 @@ fn freshness_of(loaded: SeenCalendar, group: &Group, generation: u64, now_ms: u6
     // A change is first proposed to the Raft log, and then stored. Check in that order, so that a change that is stored
     // between the two checks is not missed.
     let proposed_version = group.proposed_calendar(loaded.id, generation, now_ms);
-    let Ok(Some(CalendarCopy { calendar: stored, .. })) = CalendarCopy::read(group.store().as_ref(), loaded.id) else {
-        return Freshness::Uncertain;
+    let stored = match CalendarCopy::read(group.store().as_ref(), loaded.id) {
+        Ok(Some(copy)) => copy.calendar,
+        // The calendar is missing or unreadable, so there is nothing to compare with.
+        Ok(None) | Err(_) => return Freshness::Uncertain,
     };
-    if proposed_version.is_some_and(|version| version > stored.version) {
+
+    let is_change_pending = proposed_version.is_some_and(|version| version > stored.version);
+    if is_change_pending {
         return Freshness::Uncertain;
     }
 
@@ -50,10 +54,10 @@ impl Fired {
 }
 
 impl Dispatcher {
-    /// Before an attempt, reschedules the run's `task` if its calendar (a list of holidays) has changed.
+    /// Before an attempt, makes sure that the due time of the run's `task` follows the latest version of its calendar
+    /// (a list of holidays).
     ///
-    /// Returns the step to take instead of the attempt. `None` lets the attempt proceed: the task has no calendar, is
-    /// up to date, or keeps its due time.
+    /// Returns the step to take instead of the attempt, or `None` if the attempt may proceed.
     pub(super) async fn apply_calendar_changes(
         &self,
         group: &Group,
@@ -61,31 +65,35 @@ impl Dispatcher {
         task: &Fired,
         now_ms: u64,
     ) -> Option<Step> {
+        // A task without a calendar needs no check.
         let loaded_calendar = task.calendar()?;
+
         match freshness_of(loaded_calendar, group, run.generation, now_ms) {
-            Freshness::Current => {}
-            Freshness::Outdated => return Some(Step::ReloadTask),
-            Freshness::Uncertain => return Some(Step::retry_later()),
+            // The calendar has changed since the task was loaded. Loading the task again also loads the new version.
+            Freshness::Outdated => Some(Step::ReloadTask),
+            Freshness::Uncertain => Some(Step::retry_later()),
+            // The loaded calendar is the latest, but the stored due time may have been computed from an older version.
+            Freshness::Current => {
+                let rescheduling = self.needed_rescheduling(run.key, task, now_ms).await?;
+                Some(write_rescheduling(group, loaded_calendar, rescheduling).await)
+            }
         }
+    }
 
-        let rescheduled = self.recompute_due_time(run.key, task, now_ms).await?;
+    /// Returns the change that brings the task's due time in line with its calendar, or `None` if none has to be
+    /// written.
+    async fn needed_rescheduling(&self, key: TaskKey, task: &Fired, now_ms: u64) -> Option<Move> {
+        let rescheduling = self.recompute_due_time(key, task, now_ms).await?;
+        let state = &task.state;
+        let keeps_due_time =
+            rescheduling.next_due_ms == state.next_due_ms && rescheduling.moved_from_ms == state.moved_from_ms;
 
-        // Most calendar changes do not move the due time. Skip the write to the Raft log then, because it would delay
-        // the attempt. A paused task is always written, so that it is up to date when it resumes.
-        let is_unchanged =
-            rescheduled.next_due_ms == task.state.next_due_ms && rescheduled.moved_from_ms == task.state.moved_from_ms;
-        if is_unchanged && task.state.pause.is_none() {
+        // Most calendar changes keep the due time, and a write to the Raft log would only delay the attempt. A paused
+        // task is written anyway, so that it is up to date when it resumes.
+        if keeps_due_time && state.pause.is_none() {
             return None;
         }
-
-        let op = Op::Calendar(Box::new(CalendarOp::Move {
-            seen: loaded_calendar,
-            moves: vec![rescheduled],
-        }));
-        match group.propose_waiting(&op).await {
-            Ok(_) => Some(Step::ReloadTask),
-            Err(_) => Some(Step::retry_later()),
-        }
+        Some(rescheduling)
     }
 
     /// Computes the task's next due time under the present version of its calendar, on a blocking thread if that takes
@@ -98,5 +106,18 @@ impl Dispatcher {
         };
         let input = (&task.rules.timetable, &task.state);
         self.searches().patiently(task.id.namespace(), input, reschedule)
+    }
+}
+
+/// Writes a task's new due time, which was computed from `calendar`, to the Raft log. Returns the task's next step: to
+/// be loaded again, or to be tried later if the write has failed.
+async fn write_rescheduling(group: &Group, calendar: SeenCalendar, rescheduling: Move) -> Step {
+    let op = Op::Calendar(Box::new(CalendarOp::Move {
+        seen: calendar,
+        moves: vec![rescheduling],
+    }));
+    match group.propose_waiting(&op).await {
+        Ok(_) => Step::ReloadTask,
+        Err(_) => Step::retry_later(),
     }
 }

@@ -15,37 +15,62 @@ use xcron_cluster::raft::Group;
 use xcron_core::apply::View;
 use xcron_core::flow::{flow_key_of, target_of_flow, timers_flow_of};
 use xcron_core::target::{Target, target_in};
+use xcron_core::task::Task;
 use xcron_storage::store::StoreError;
-use xcron_types::id::{Namespace, TaskId};
+use xcron_types::id::{GroupId, Namespace, TaskId};
+
+/// The hash that identifies a flow: a set of tasks that share a queue and limits.
+pub(super) type FlowKey = Target;
+/// The hash of a namespace and a URL's scheme, host and port.
+pub(super) type HostKey = Target;
+
+impl Queued {
+    /// The flow in whose queue the run waits.
+    pub(super) fn flow(&self) -> FlowKey {
+        self.target
+    }
+
+    /// Returns the same run, assigned to the queue of `flow`.
+    fn with_flow(self, flow: FlowKey) -> Self {
+        Self { target: flow, ..self }
+    }
+
+    /// Whether the run sends a notification to its task's `on_result` URL, instead of the task's callback.
+    pub(super) fn is_result_notification(&self) -> bool {
+        self.is_result
+    }
+}
 
 /// The properties of a flow that decide how its runs are queued.
 struct FlowFacts {
     owner: FlowOwner<Target>,
     /// For transactional timers, the flow `timers-HASH` whose limits all their handlers share. May be this flow itself.
-    parent_flow: Option<Target>,
+    parent_flow: Option<FlowKey>,
+}
+
+/// The result of looking up the flows of some runs.
+#[derive(Default)]
+struct FlowLookup {
+    flows: BTreeMap<FlowKey, FlowFacts>,
+    /// The runs whose tasks turned out to be deleted.
+    deleted_runs: Vec<Queued>,
 }
 
 impl Dispatcher {
-    /// Queues due runs of any Raft groups for sending, and starts as many as the limits allow. The caller chooses each
-    /// run's queue by pairing the run with that queue's key. A store error stops the node.
+    /// Queues due runs for sending, and starts as many as the limits allow. Each run comes with the key of the flow
+    /// whose queue it joins. A store error stops the node.
     pub fn queue(&self, runs: impl Iterator<Item = (Target, Queued)>) {
-        let mut by_group = BTreeMap::<_, Vec<_>>::new();
-        for (queue_key, run) in runs {
-            // A run remembers its queue in `target`, so that it can free its permit there when it ends.
-            by_group.entry(run.group).or_default().push(Queued {
-                target: queue_key,
-                ..run
-            });
+        let mut runs_by_group = BTreeMap::<GroupId, Vec<Queued>>::new();
+        for (flow, run) in runs {
+            runs_by_group.entry(run.group).or_default().push(run.with_flow(flow));
         }
 
-        for (id, runs) in by_group {
-            // If this node no longer has a replica of the Raft group, the group's in-memory timers are gone too, so its
-            // runs can be discarded.
-            let Some(group) = self.0.parts.groups.get(id) else {
+        for (group_id, runs) in runs_by_group {
+            let Some(group) = self.0.parts.groups.get(group_id) else {
+                // The Raft group has moved to other nodes, which will send these runs.
                 continue;
             };
-            let enqueued = self.queue_of(&group, runs);
-            if let Err(fault) = enqueued {
+            if let Err(fault) = self.enqueue_as_due_now(&group, runs) {
                 self.0.parts.failure.report(fault.to_string());
             }
         }
@@ -53,76 +78,77 @@ impl Dispatcher {
 
     /// Queues runs of one group, and starts as many as the limits allow.
     pub fn queue_of(&self, group: &Group, runs: Vec<Queued>) -> Result<(), StoreError> {
+        self.enqueue_as_due_now(group, runs)
+    }
+
+    /// Queues runs of one Raft group as if they had just become due, and starts as many as the limits allow.
+    fn enqueue_as_due_now(&self, group: &Group, runs: Vec<Queued>) -> Result<(), StoreError> {
         let now_ms = self.0.parts.trusted_clock.best_ms();
         self.queue_due(group, runs.into_iter().map(|run| (run, now_ms)))
     }
 
     /// Queues due runs of one Raft group for sending, and starts as many as the limits allow. Each run comes with the
-    /// time at which it became due. Its `target` is the key of its flow: a set of tasks that share a queue and limits.
+    /// time at which it became due.
     pub(crate) fn queue_due(&self, group: &Group, runs: impl Iterator<Item = (Queued, u64)>) -> Result<(), StoreError> {
         let mut runs: Vec<_> = runs.map(|(run, due_ms)| QueuedRun::new(run, due_ms)).collect();
-        let window = self.0.parts.windows.of(group.id());
+        let scheduler = self.0.parts.windows.of(group.id());
         let now_ms = self.0.parts.trusted_clock.best_ms();
 
-        let flows = self.describe_flows_and_drop_deleted(group, window, &mut runs, now_ms)?;
-        let flows_over_limit = count_flows_and_list_excess(window, &flows);
-        self.push_to_queues(&runs, &flows);
-        self.start_allowed();
+        let FlowLookup { flows, deleted_runs } = self.look_up_flows(group, &runs)?;
 
-        // A namespace may keep only a limited number of flows waiting in memory. The flows over that limit have just
-        // had their chance to start runs. Their remaining runs are dropped, and reloaded from disk later.
-        for (flow, namespace) in flows_over_limit {
-            let is_of_group = |queued: &QueuedRun| queued.run.group == group.id();
-            let unstarted = self.0.queues.lock().withdraw(flow, is_of_group);
-            for QueuedRun { run, .. } in unstarted {
-                drop_until_reloaded(window, &run, namespace, now_ms);
-            }
+        // Discard the runs whose tasks no longer exist.
+        for run in &deleted_runs {
+            release_unstarted(scheduler, run, now_ms);
         }
+        runs.retain(|queued| !deleted_runs.contains(&queued.run));
 
+        self.enqueue_and_start(group.id(), &runs, &flows, now_ms);
         Ok(())
     }
 
-    /// Looks up the namespace, host and parent of each flow that occurs in `runs`.
+    /// Adds one Raft group's `runs` to the queues of their `flows`, and starts as many as the limits allow.
     ///
-    /// For a flow without a queue, this reads a run's task. If that task has been deleted, the run is removed from
-    /// `runs` and handed back to `window`, the group's in-memory schedule.
-    fn describe_flows_and_drop_deleted(
-        &self,
-        group: &Group,
-        window: &GroupWindow,
-        runs: &mut Vec<QueuedRun>,
-        now_ms: u64,
-    ) -> Result<BTreeMap<Target, FlowFacts>, StoreError> {
-        let mut flows = BTreeMap::new();
-        let mut deleted = Vec::new();
-        for QueuedRun { run, .. } in &*runs {
-            let flow = run.target;
-            let Entry::Vacant(entry) = flows.entry(flow) else {
-                continue;
-            };
-            if let Some(facts) = self.flow_facts(group, run)? {
-                entry.insert(facts);
-            } else {
-                deleted.push(*run);
+    /// A namespace may keep only a limited number of flows waiting in memory. The runs of further flows either start at
+    /// once or are evicted, to be reloaded from disk later.
+    fn enqueue_and_start(&self, group: GroupId, runs: &[QueuedRun], flows: &BTreeMap<FlowKey, FlowFacts>, now_ms: u64) {
+        let scheduler = self.0.parts.windows.of(group);
+        let flows_without_room = reserve_room_for_flows(scheduler, flows);
+
+        self.push_to_queues(runs, flows);
+        self.start_allowed();
+
+        for (flow, namespace) in flows_without_room {
+            let is_of_group = |queued: &QueuedRun| queued.run.group == group;
+            let unstarted = self.0.queues.lock().withdraw(flow, is_of_group);
+            for queued in unstarted {
+                drop_until_reloaded(scheduler, &queued.run, namespace, now_ms);
             }
         }
-
-        for run in &deleted {
-            release_unstarted(window, run, now_ms);
-        }
-        runs.retain(|queued| !deleted.contains(&queued.run));
-        Ok(flows)
     }
 
-    /// Takes the facts from the flow's queue if it has one, and otherwise from the run's task.
-    fn flow_facts(&self, group: &Group, run: &Queued) -> Result<Option<FlowFacts>, StoreError> {
-        match self.known_facts(run.target) {
-            Some(facts) => Ok(Some(facts)),
-            None => read_flow_facts(group, run),
+    /// Looks up each flow that occurs in `runs`. Also lists the runs whose tasks it finds to be deleted.
+    fn look_up_flows(&self, group: &Group, runs: &[QueuedRun]) -> Result<FlowLookup, StoreError> {
+        let mut lookup = FlowLookup::default();
+
+        for QueuedRun { run, .. } in runs {
+            let Entry::Vacant(new_flow) = lookup.flows.entry(run.flow()) else {
+                // An earlier run belongs to the same flow.
+                continue;
+            };
+
+            if let Some(cached_facts) = self.facts_from_queue(run.flow()) {
+                new_flow.insert(cached_facts);
+            } else if let Some(task) = group.store().task(run.key)? {
+                new_flow.insert(facts_from_task(run, &task));
+            } else {
+                lookup.deleted_runs.push(*run);
+            }
         }
+        Ok(lookup)
     }
 
-    fn known_facts(&self, flow: Target) -> Option<FlowFacts> {
+    /// Returns what the flow's queue remembers about it, or `None` if there is no such queue or it may be outdated.
+    fn facts_from_queue(&self, flow: FlowKey) -> Option<FlowFacts> {
         let queues = self.0.queues.lock();
         Some(FlowFacts {
             owner: queues.owner(flow)?,
@@ -130,30 +156,29 @@ impl Dispatcher {
         })
     }
 
-    /// Appends each run to the queue of its flow (a set of tasks that share limits), whose key is the run's `target`.
-    /// `flows` must have an entry for each of those flows.
-    fn push_to_queues(&self, runs: &[QueuedRun], flows: &BTreeMap<Target, FlowFacts>) {
+    /// Appends each run to the queue of its flow. `flows` must have an entry for each of those flows.
+    fn push_to_queues(&self, runs: &[QueuedRun], flows: &BTreeMap<FlowKey, FlowFacts>) {
         let mut queues = self.0.queues.lock();
-        let mut throttled = 0;
+        let mut throttled_count = 0;
 
         for &queued in runs {
-            let flow = queued.run.target;
+            let flow = queued.run.flow();
             let facts = &flows[&flow];
+            // `owner` is the flow's namespace and host, towards whose concurrency limits the run will count.
             queues.push_for(flow, &facts.owner, queued);
 
-            // A flow with a parent must obey the parent's limits too.
+            // For example, the flow `timers-HASH:HANDLER` must also obey the limits of its parent, `timers-HASH`.
             if let Some(parent_flow) = facts.parent_flow {
                 queues.inherit_limits(flow, parent_flow);
             }
-            // The runs of a flow with limits wait until the limiter, a background loop, lets them start.
-            let waits_for_limiter = queues.needs_permit(flow);
-            if waits_for_limiter {
-                throttled += 1;
+            if queues.needs_permit(flow) {
+                throttled_count += 1;
             }
         }
 
-        if throttled > 0 {
-            self.0.parts.metrics.throttled.add(throttled);
+        // The runs of a flow with limits wait until the limiter, a background loop, gives them permits.
+        if throttled_count > 0 {
+            self.0.parts.metrics.throttled.add(throttled_count);
             self.wake_flow_limiter();
         }
     }
@@ -164,65 +189,68 @@ impl Dispatcher {
     }
 }
 
-/// Counts each flow towards its namespace's limit on flows in the window. Returns those beyond the limit, each with its
-/// namespace.
-fn count_flows_and_list_excess<'f>(
-    window: &GroupWindow,
-    flows: &'f BTreeMap<Target, FlowFacts>,
-) -> Vec<(Target, &'f Arc<str>)> {
-    let mut over_limit = Vec::new();
-    window.with(|window| {
+/// Reserves room for each flow in a Raft group's `scheduler`, which holds only a limited number of flows per namespace.
+/// Returns the flows that got no room, each with its namespace.
+fn reserve_room_for_flows<'f>(
+    scheduler: &GroupWindow,
+    flows: &'f BTreeMap<FlowKey, FlowFacts>,
+) -> Vec<(FlowKey, &'f Arc<str>)> {
+    let mut flows_without_room = Vec::new();
+    scheduler.with(|timers| {
         for (flow, facts) in flows {
-            if !window.admit(*flow, &facts.owner.namespace) {
-                over_limit.push((*flow, &facts.owner.namespace));
+            let namespace = &facts.owner.namespace;
+            let has_got_room = timers.admit(*flow, namespace);
+            if !has_got_room {
+                flows_without_room.push((*flow, namespace));
             }
         }
     });
-    over_limit
+    flows_without_room
 }
 
-/// Tells the window that the dispatcher no longer holds the run, without scheduling another try.
-fn release_unstarted(window: &GroupWindow, run: &Queued, now_ms: u64) {
-    window.released(&run.ticket(), Next::Nothing, now_ms);
+/// Tells a Raft group's `scheduler` that the dispatcher has given the run up, without scheduling another try.
+pub(super) fn release_unstarted(scheduler: &GroupWindow, run: &Queued, now_ms: u64) {
+    scheduler.released(&run.ticket(), Next::Nothing, now_ms);
 }
 
-/// Drops a run from memory, and has the window read it from disk again later.
-fn drop_until_reloaded(window: &GroupWindow, run: &Queued, namespace: &Arc<str>, now_ms: u64) {
-    window.with(|window| window.drop_waiting(&run.ticket(), namespace));
-    release_unstarted(window, run, now_ms);
+/// Drops a run from memory, and has its Raft group's `scheduler` read it from disk again later.
+fn drop_until_reloaded(scheduler: &GroupWindow, run: &Queued, namespace: &Arc<str>, now_ms: u64) {
+    scheduler.with(|timers| timers.drop_waiting(&run.ticket(), namespace));
+    release_unstarted(scheduler, run, now_ms);
 }
 
-/// Reads the run's task to find the namespace, host and parent of its flow (the set of tasks that share its queue).
-/// Returns `None` if the task was deleted.
-fn read_flow_facts(group: &Group, run: &Queued) -> Result<Option<FlowFacts>, StoreError> {
-    let Some(task) = group.store().task(run.key)? else {
-        return Ok(None);
-    };
+/// Derives the namespace and host of the run's flow from its `task`, and any parent flow whose limits also apply.
+fn facts_from_task(run: &Queued, task: &Task) -> FlowFacts {
     let namespace = task.id.namespace();
+    let flow_name = explicit_flow_name(run, task);
 
-    // A notification of a run's result goes to the task's `on_result` URL, so the task's `flow` setting does not apply.
-    let flow_name = if run.is_result {
-        None
-    } else {
-        task.definition.flow.as_deref()
-    };
     let host = match flow_name {
         Some(_) => host_key(namespace, &task.definition.callback.url),
-        // Runs without a named flow are already queued under the key of their host.
-        None => run.target,
+        // By default each host is one flow, so the flow's key is also the host's.
+        None => run.flow(),
     };
 
-    Ok(Some(FlowFacts {
+    FlowFacts {
         owner: FlowOwner {
             namespace: namespace.into(),
             host,
         },
         parent_flow: flow_name.and_then(|name| parent_flow_of(&task.id, name)),
-    }))
+    }
+}
+
+/// Returns the name of the flow that the user has chosen for the run, if any. The task's `flow` setting applies only to
+/// its callback, and not to notifications to its `on_result` URL.
+fn explicit_flow_name<'t>(run: &Queued, task: &'t Task) -> Option<&'t str> {
+    if run.is_result_notification() {
+        None
+    } else {
+        task.definition.flow.as_deref()
+    }
 }
 
 /// Hashes the namespace together with the URL's scheme, host and port.
-fn host_key(namespace: &str, url: &str) -> Target {
+fn host_key(namespace: &str, url: &str) -> HostKey {
     let is_default = namespace == Namespace::default().as_str();
     let scope = if is_default { None } else { Some(namespace) };
     target_in(scope, url)
@@ -230,7 +258,7 @@ fn host_key(namespace: &str, url: &str) -> Target {
 
 /// Returns the flow `timers-HASH` for the names `timers-HASH` and `timers-HASH:HANDLER`, which the SDKs give to
 /// transactional timers. Other flows have no parent.
-fn parent_flow_of(task_id: &TaskId, flow_name: &str) -> Option<Target> {
+fn parent_flow_of(task_id: &TaskId, flow_name: &str) -> Option<FlowKey> {
     let parent_name = timers_flow_of(flow_name)?;
     // The key of a named flow does not depend on a URL, so none is passed.
     Some(target_of_flow(&flow_key_of(task_id, Some(parent_name), "")))

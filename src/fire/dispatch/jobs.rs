@@ -13,7 +13,7 @@ use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::{Op, Reply};
 use xcron_core::reason::Reason;
 use xcron_core::target::Target;
-use xcron_core::task::{FireKey, Task, TaskView};
+use xcron_core::task::{FireKey, JobTerms, StoredReport, Task, TaskState, TaskView};
 use xcron_outbound::deliver::{ReportTo, redact_live_output, redact_report};
 use xcron_storage::store::StoreError;
 use xcron_types::id::{GroupId, TaskKey};
@@ -31,28 +31,10 @@ impl Dispatcher {
         now_ms: u64,
     ) -> Option<Box<ReportTo>> {
         let time_limits = task.job?;
-        let task_key = run.key;
-        let run_within_task = attempt.fire;
-        // A run keeps its id when its task is edited. So the id may be derived from an older revision than the present.
-        let edits_since_run_id = task.state.revision - task.state.id_revision(run_within_task);
-
         // The ticket is signed into the report URL, so that a report identifies its attempt.
-        let ticket = JobTicket {
-            key: task_key,
-            revision: task.state.revision,
-            edits: edits_since_run_id,
-            fire: run_within_task,
-            attempt: attempt.attempt,
-            // A report may arrive before the job's start is recorded, and must then advance the schedule itself: from
-            // the due time `expected_ms`, past any `skipped` ones, to `next_due_ms`.
-            expected_ms: attempt.expected_ms,
-            skipped: attempt.skipped,
-            next_due_ms: attempt.next_due_ms,
-            terms: time_limits,
-            expire_ms: now_ms.saturating_add(task.timeout_ms + time_limits.timeout_ms + REPORT_LATE_MS_MAX),
-        };
+        let ticket = job_ticket(run.key, task, attempt, time_limits, now_ms);
 
-        // Any node may receive the report, and older releases cannot read a token that contains the namespace.
+        // Any node may receive the report, and older releases cannot read a URL whose token contains the namespace.
         let namespace = self.all_nodes_read_namespace(run.group).then(|| task.id.namespace());
         Some(Box::new(self.0.parts.report_urls.headers_in(namespace, &ticket)))
     }
@@ -67,28 +49,26 @@ impl Dispatcher {
 
     /// Enforces the deadlines of the task's long jobs. Returns the due time and entry of the timer for the next such
     /// check, if one is needed.
+    ///
+    /// `leader_times` has the present time, and says since when this leader has been able to receive the jobs' reports.
     pub(crate) async fn end_overdue(
         &self,
         group: &Group,
         key: TaskKey,
-        watch: JobWatch,
+        leader_times: JobWatch,
     ) -> Result<Option<(u64, DueEntry)>, StoreError> {
-        // A node without the Raft group's leader lease rejects the reports of jobs. It must not time jobs out then,
-        // because a job may have tried to report in time.
-        let has_lease = group.may_act();
-        let store = group.store();
+        // While this node rejects reports, it must not time jobs out: they may have tried to report in time.
+        let accepts_reports = has_leader_lease(group);
 
-        if let (Some(state), Some(task)) = (store.state(key)?, store.task(key)?)
-            && has_lease
+        if let Some(task) = read_task_with_state(group, key)?
+            && accepts_reports
         {
-            let view = TaskView { task, state };
-            release_silent_workers(group, &view, watch).await;
-            self.time_out_or_extend_jobs(group, &view, watch).await;
+            release_silent_workers(group, &task, leader_times).await;
+            self.time_out_or_extend_jobs(group, &task, leader_times).await;
         }
 
-        // Read the state again, because those operations have moved or removed the timer.
-        let timers = store.state(key)?.as_ref().map(timers_of).unwrap_or_default();
-        Ok(timers.into_iter().find(|(_, entry)| entry.kind == TimerKind::Job))
+        // Those operations may have moved or removed the timer.
+        read_job_timer(group, key)
     }
 
     /// Times out each of the task's jobs that is past its deadline. Extends the deadline instead if the job's reports
@@ -144,6 +124,30 @@ impl Dispatcher {
                 left_out,
                 "job failed; left_out counts suppressed log lines for this target"
             );
+        }
+    }
+
+    /// Follows up on a job's final `report`: frees its live output, counts a failure, and publishes the run's events.
+    fn follow_up_on_final_report(&self, group: &Group, ticket: &JobTicket, report: &StoredReport, will_rerun: bool) {
+        self.0.live_outputs.forget(ticket.key, ticket.fire);
+
+        let end_reason = reason_of(report);
+        if end_reason == Some(Reason::JobFailed) {
+            self.count_and_log_failure(group, ticket.key, ticket.fire, Reason::JobFailed, will_rerun);
+        }
+        self.publish_skips_and_outcome(group, ticket, report.at_ms, end_reason);
+    }
+
+    /// Publishes the missed due times that were skipped in favour of a job's run, if its heartbeat at `at_ms` has
+    /// recorded them.
+    ///
+    /// The skips are recorded with the job's start. That normally happens when the receiver accepts the job, but a
+    /// heartbeat that arrives earlier records the start itself.
+    fn publish_skipped_due_times(&self, group: &Group, ticket: &JobTicket, at_ms: u64) {
+        if skips_due_times(ticket) {
+            // The run itself has not ended.
+            let end_reason = None;
+            self.publish_skips_and_outcome(group, ticket, at_ms, end_reason);
         }
     }
 
@@ -208,20 +212,10 @@ impl JobHost for Dispatcher {
     /// Follows up on a committed job operation: frees live output, counts failures, and publishes the run's events.
     fn recorded(&self, group: &Group, op: &JobOp) {
         match op {
-            // A heartbeat can arrive before the receiver's 202 response. It then records the job's start, and with it
-            // any missed due times that were skipped in favour of this run. Publish those skips.
-            JobOp::Heartbeat { ticket, report } if skips_due_times(ticket) => {
-                self.publish_skips_and_outcome(group, ticket, report.at_ms, None);
-            }
+            JobOp::Heartbeat { ticket, report } => self.publish_skipped_due_times(group, ticket, report.at_ms),
             JobOp::Finish { ticket, report, ending } => {
-                self.0.live_outputs.forget(ticket.key, ticket.fire);
-
-                let reason = reason_of(report);
-                if reason == Some(Reason::JobFailed) {
-                    let will_rerun = ending.retry_ms.is_some();
-                    self.count_and_log_failure(group, ticket.key, ticket.fire, Reason::JobFailed, will_rerun);
-                }
-                self.publish_skips_and_outcome(group, ticket, report.at_ms, reason);
+                let will_rerun = ending.retry_ms.is_some();
+                self.follow_up_on_final_report(group, ticket, report, will_rerun);
             }
             JobOp::TimeOut {
                 job,
@@ -241,15 +235,67 @@ impl JobHost for Dispatcher {
                     self.publish_outcome(group, *key, *fire, stamp.at_ms, Some(Reason::Cancelled));
                 }
             }
-            // A report that arrived late may have ended a run that was waiting to be rerun, so publish the run's
-            // events.
+            // A report that arrives after its job has timed out can still end a run that is waiting to be rerun.
             JobOp::Late { key, attempt, report } => {
                 self.publish_outcome(group, *key, attempt.fire, report.at_ms, reason_of(report));
             }
-            // These end no run. The events of `Accept`, the 202 response, are published where attempts are recorded.
-            JobOp::Accept { .. } | JobOp::Heartbeat { .. } | JobOp::Extend { .. } => {}
+            // Starting a job or extending its deadline needs no follow-up here.
+            JobOp::Accept { .. } | JobOp::Extend { .. } => {}
         }
     }
+}
+
+/// Builds the ticket that identifies a long job's `attempt`, which starts at `now_ms`, in the job's reports.
+fn job_ticket(task_key: TaskKey, task: &Fired, attempt: DueAttempt, time_limits: JobTerms, now_ms: u64) -> JobTicket {
+    // The URL must outlast the request, the job, and the time in which a late report is still accepted.
+    let url_lifetime_ms = task.timeout_ms + time_limits.timeout_ms + REPORT_LATE_MS_MAX;
+
+    JobTicket {
+        // Which attempt of which run the reports are about.
+        key: task_key,
+        revision: task.state.revision,
+        edits: edits_since_run_id(&task.state, attempt.fire),
+        fire: attempt.fire,
+        attempt: attempt.attempt,
+
+        // How this run advances the schedule. A report needs that if it arrives before the job's start is recorded.
+        expected_ms: attempt.expected_ms,
+        skipped: attempt.skipped,
+        next_due_ms: attempt.next_due_ms,
+
+        terms: time_limits,
+        expire_ms: now_ms.saturating_add(url_lifetime_ms),
+    }
+}
+
+/// Counts the edits of a task since the revision from which a run's id is derived. A run can keep its id when its task
+/// is edited. For example, an id from revision 3 of a task that is now at revision 5 gives 2.
+fn edits_since_run_id(state: &TaskState, run: FireKey) -> u32 {
+    state.revision - state.id_revision(run)
+}
+
+/// Whether this node leads the Raft group, and no other leader can have been elected. Only then does it accept the
+/// reports of jobs.
+fn has_leader_lease(group: &Group) -> bool {
+    group.may_act()
+}
+
+/// Reads a task's definition and state. Returns `None` if the task was deleted.
+fn read_task_with_state(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError> {
+    let store = group.store();
+    match (store.state(key)?, store.task(key)?) {
+        (Some(state), Some(task)) => Ok(Some(TaskView { task, state })),
+        _ => Ok(None),
+    }
+}
+
+/// Reads the due time and entry of the timer at which the deadlines of the task's jobs are next checked, if any.
+fn read_job_timer(group: &Group, key: TaskKey) -> Result<Option<(u64, DueEntry)>, StoreError> {
+    let Some(state) = group.store().state(key)? else {
+        return Ok(None);
+    };
+    let timers = timers_of(&state);
+    Ok(timers.into_iter().find(|(_, entry)| entry.kind == TimerKind::Job))
 }
 
 /// Stops waiting for the task's workers that have been silent for too long. A worker may still be running after its

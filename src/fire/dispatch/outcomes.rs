@@ -1,5 +1,5 @@
-//! Tracks a run from its start until its task is released, that is, handed back to the Raft group's window
-//! (its in-memory timers) for further scheduling.
+//! Tracks a run from its start until its task is released, that is, handed back to the Raft group's scheduler: its
+//! window of in-memory timers.
 //!
 //! A queued run becomes `ActiveRun` when it starts, and `PendingOutcome` once it has an outcome to record. The task is
 //! released after the log write, or at once if there is no outcome. For example, after a 200 response the task stays
@@ -11,11 +11,13 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue};
+use crate::dispatch::enqueue::release_unstarted;
 use crate::dispatch::fired::Settled;
 use crate::dispatch::responses::push_attempt;
 use crate::dispatch::{Dispatcher, Pressure, Queued, REQUEUE_MS};
-use crate::outbox::TICK;
+use crate::outbox::{Outbox, TICK};
 use crate::window::Next;
+use crate::windows::GroupWindow;
 use xcron_cluster::raft::{FireGuard, Group};
 use xcron_core::apply::{DueEntry, TimerKind};
 use xcron_core::op::{EncodedOps, Reply};
@@ -23,6 +25,8 @@ use xcron_types::id::GroupId;
 
 /// The time in `NextStep::Defer` that makes a task due again without any delay.
 pub(super) const AT_ONCE: u64 = 0;
+/// The step that makes a task due again without any delay.
+pub(super) const REVISIT_AT_ONCE: NextStep = NextStep::Defer(AT_ONCE);
 
 impl AttemptReport {
     /// A report whose `outcome` must be written to the log before the task takes its `next_step`.
@@ -40,6 +44,48 @@ pub(super) struct ActiveRun {
     pub(super) run: Queued,
     pub(super) group: Group,
     _transfer_guard: FireGuard,
+}
+
+impl ActiveRun {
+    /// Registers the run with its Raft group, so that a transfer of the group's leadership waits until it is dropped.
+    fn new(run: Queued, group: Group) -> Self {
+        Self {
+            run,
+            _transfer_guard: group.begin_fire(),
+            group,
+        }
+    }
+}
+
+impl Queued {
+    /// Translates the dispatcher's decision about this run's task (`next_step`) into an instruction for the scheduler
+    /// (a [`Next`]), which needs an exact time and a timer for any further try.
+    fn scheduler_instruction(&self, next_step: NextStep, now_ms: u64) -> Next {
+        let target = self.flow();
+        let kind = self.timer_kind_for_next_try();
+
+        match next_step {
+            NextStep::Nothing => Next::Nothing,
+            // Nothing was due yet, so the task waits for its own timers again.
+            NextStep::PutBack(stored_timers) => Next::PutBack(stored_timers),
+            // `AT_ONCE` is no real time. Use exactly `now_ms`, because the scheduler is woken only for a due task.
+            NextStep::Defer(AT_ONCE) => Next::Defer(now_ms, DueEntry { kind, target }),
+            // Wait at least a millisecond, so that a time in the past cannot cause a busy loop.
+            NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
+            // The task could not proceed, or its receiver was busy: try again after a fixed pause.
+            NextStep::Requeue | NextStep::Busy => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
+        }
+    }
+
+    /// The kind of timer that brings this run back to the dispatcher. A postponed first attempt also gets a `Retry`
+    /// timer, which only makes the dispatcher read the task again.
+    fn timer_kind_for_next_try(&self) -> TimerKind {
+        if self.is_result_notification() {
+            TimerKind::Result
+        } else {
+            TimerKind::Retry
+        }
+    }
 }
 
 /// A run whose last outcome is not recorded yet.
@@ -61,27 +107,20 @@ impl Dispatcher {
     /// Marks a queued run as started, so that shutdown and leadership transfer wait for it. Gives the run up and
     /// returns `None` if its task was deleted or updated, or this node no longer leads its Raft group.
     pub(super) fn activate(&self, run: Queued) -> Option<ActiveRun> {
-        // The window is the leader's in-memory schedule of the group, and knows the run by its ticket.
-        let window = self.0.parts.windows.of(run.group);
-        let ticket = run.ticket();
+        let scheduler = self.0.parts.windows.of(run.group);
 
-        let has_started = window.with(|window| window.begin(&ticket)) == Some(true);
+        let has_started = try_mark_started(scheduler, &run);
         if has_started && let Some(group) = self.0.parts.groups.get(run.group) {
             self.0.active.fetch_add(1, Ordering::SeqCst);
-            return Some(ActiveRun {
-                run,
-                _transfer_guard: group.begin_fire(),
-                group,
-            });
+            return Some(ActiveRun::new(run, group));
         }
 
-        // Hand the ticket back, without scheduling another try.
-        window.released(&ticket, Next::Nothing, self.0.parts.trusted_clock.best_ms());
+        release_unstarted(scheduler, &run, self.0.parts.trusted_clock.best_ms());
         None
     }
 
-    /// Has the outcome in `report` written to the Raft log in the background, after which the task is handed back to
-    /// the scheduler. If there is no outcome, hands the task back at once.
+    /// Finishes a run. If `report` has an outcome, passes it to a background writer, which writes it to the Raft log
+    /// and then hands the task back to its scheduler. Otherwise hands the task back at once.
     ///
     /// `pressure` says how busy the run's queue is, which decides whether the write may be delayed.
     pub(super) fn record_and_release(
@@ -90,14 +129,12 @@ impl Dispatcher {
         report: Result<AttemptReport, Requeue>,
         pressure: Pressure,
     ) {
-        let parts = &self.0.parts;
         let report = report.unwrap_or(AttemptReport::without_outcome(NextStep::Requeue));
         let Some(record) = report.outcome else {
-            self.release_task(active, report.next_step, parts.trusted_clock.best_ms());
+            self.release_task(active, report.next_step, self.0.parts.trusted_clock.best_ms());
             return;
         };
 
-        let group = active.run.group;
         let outcome = PendingOutcome {
             active,
             record,
@@ -108,20 +145,36 @@ impl Dispatcher {
 
         // The outbox buffers unwritten outcomes. During a burst it holds them back, so that log writes do not compete
         // with the remaining callbacks.
+        let is_burst = pressure > Pressure::Calm;
         let mut outbox = self.0.outbox.lock();
-        if report.may_delay_write && pressure > Pressure::Calm && outbox.has_room() {
-            let has_backlog = pressure == Pressure::Backlog;
-            self.make_room_for_next_run(&outcome, has_backlog);
-
-            let needs_writer = outbox.push_delayed(group, outcome, has_backlog, parts.clock.monotonic());
-            if needs_writer {
-                tokio::spawn(self.clone().write_delayed());
-            }
+        if report.may_delay_write && is_burst && outbox.has_room() {
+            self.write_later(&mut outbox, outcome, pressure);
         } else {
-            let needs_writer = outbox.push_immediate(group, outcome);
-            if needs_writer {
-                self.spawn_immediate_writer(group);
-            }
+            self.write_now(&mut outbox, outcome);
+        }
+    }
+
+    /// Holds an outcome back in the `outbox` until the burst eases. Starts the writer of such outcomes if it is not
+    /// running.
+    fn write_later(&self, outbox: &mut Outbox<PendingOutcome>, outcome: PendingOutcome, pressure: Pressure) {
+        let group = outcome.active.run.group;
+        let has_waiting_runs = pressure == Pressure::Backlog;
+        // The flow's next run must not have to wait for the delayed write.
+        self.make_room_for_next_run(&outcome, has_waiting_runs);
+
+        // The outbox counts the outcomes of flows with waiting runs, to notice when the burst eases.
+        let needs_writer = outbox.push_delayed(group, outcome, has_waiting_runs, self.0.parts.clock.monotonic());
+        if needs_writer {
+            tokio::spawn(self.clone().write_delayed());
+        }
+    }
+
+    /// Adds an outcome to those that its Raft group writes next. Starts a writer for them unless one is about to run.
+    fn write_now(&self, outbox: &mut Outbox<PendingOutcome>, outcome: PendingOutcome) {
+        let group = outcome.active.run.group;
+        let needs_writer = outbox.push_immediate(group, outcome);
+        if needs_writer {
+            self.spawn_immediate_writer(group);
         }
     }
 
@@ -155,8 +208,7 @@ impl Dispatcher {
                 biased;
                 () = &mut tick => {
                     tick.set(tokio::time::sleep(TICK));
-                    // A client, a leadership transfer or shutdown may be waiting for some of the outcomes.
-                    self.expedite_awaited_outcomes();
+                    self.tick_outbox();
                 }
                 () = self.0.write_finished.notified() => {}
             }
@@ -185,59 +237,81 @@ impl Dispatcher {
         });
     }
 
-    /// Tells the outbox (the buffer of unwritten run outcomes) which Raft groups' outcomes to write now, because a
-    /// client, a leadership transfer or shutdown is waiting for them.
-    fn expedite_awaited_outcomes(&self) {
-        let groups: Vec<Group> = {
-            let outbox = self.0.outbox.lock();
-            outbox
-                .oldest_of_each_group()
-                .map(|(_, outcome)| outcome.active.group.clone())
-                .collect()
-        };
+    /// Performs the periodic check (tick) of the outbox, which holds run outcomes back during a burst. The outbox finds
+    /// out whether the burst has eased, and expedites the outcomes that someone is waiting for.
+    fn tick_outbox(&self) {
+        let groups = self.groups_with_delayed_outcomes();
         let is_stopping = self.0.is_stopping.load(Ordering::SeqCst);
 
-        let mut awaited = Vec::new();
+        let mut urgent_groups = Vec::new();
         for group in &groups {
-            // A client that waits for an outcome sets a flag on the group's in-memory schedule, its window.
-            let has_waiting_client = self.0.parts.windows.of(group.id()).take_awaited();
-            // A leader may not start runs while it transfers its leadership, or after its lease has expired.
-            let may_lose_leadership = || !group.may_fire();
-            if has_waiting_client || is_stopping || may_lose_leadership() {
-                awaited.push(group.id());
+            let has_waiting_client = self.read_and_clear_waiting_client_flag(group.id());
+            if has_waiting_client || is_stopping || may_lose_leadership(group) {
+                urgent_groups.push(group.id());
             }
         }
 
-        self.0.outbox.lock().tick_and_expedite(awaited.into_iter());
+        self.0.outbox.lock().tick_and_expedite(urgent_groups.into_iter());
     }
 
-    /// Writes run outcomes of one Raft group to its log, publishes them to event subscribers, and hands their tasks
-    /// back to the scheduler. A task is requeued if its outcome may not have reached the log.
+    /// Lists the Raft groups that have outcomes held back in the outbox.
+    fn groups_with_delayed_outcomes(&self) -> Vec<Group> {
+        let outbox = self.0.outbox.lock();
+        outbox
+            .oldest_of_each_group()
+            .map(|(_, outcome)| outcome.active.group.clone())
+            .collect()
+    }
+
+    /// Whether a client has begun to wait for one of the Raft group's outcomes since the last call.
+    fn read_and_clear_waiting_client_flag(&self, group: GroupId) -> bool {
+        let scheduler = self.0.parts.windows.of(group);
+        scheduler.take_awaited()
+    }
+
+    /// Writes run outcomes of one Raft group to its log, in as many entries as they need. Then publishes them to event
+    /// subscribers, and hands their tasks back to the scheduler.
     async fn write_outcomes(&self, mut outcomes: Vec<PendingOutcome>) {
         while let Some(first) = outcomes.first() {
             let group = first.active.group.clone();
             let first_run = first.active.run;
             // Responses are left out while some node's release cannot read them.
             let may_store_responses = self.0.parts.nodes.may_record(&group);
-            let (ops, outcomes_in_entry) = encode_log_entry(&outcomes, first_run.generation, may_store_responses);
+            let (entry, outcome_count) = encode_log_entry(&outcomes, first_run.generation, may_store_responses);
 
-            // There is one reply per operation. `None` means that the entry may not have reached the log.
-            let replies = self.propose_with_retries(&group, first_run, &ops).await;
+            let replies_if_committed = self.propose_with_retries(&group, first_run, &entry).await;
 
-            let now_ms = self.0.parts.trusted_clock.best_ms();
-            let mut reply_index = 0;
-            for outcome in outcomes.drain(..outcomes_in_entry) {
-                let operation_count = outcome.log_operation_count();
-                let next_step = if let Some(replies) = &replies {
-                    self.check_reply_and_publish(&group, &outcome, replies[reply_index]);
-                    outcome.next_step
-                } else {
-                    NextStep::Requeue
-                };
-
-                reply_index += operation_count;
-                self.release_task(outcome.active, next_step, now_ms);
+            let entry_outcomes = outcomes.drain(..outcome_count);
+            match replies_if_committed {
+                Some(replies) => self.publish_and_release(&group, entry_outcomes, &replies),
+                // The entry may not have reached the log, so its tasks must be tried again.
+                None => self.requeue_tasks(entry_outcomes),
             }
+        }
+    }
+
+    /// Publishes the `outcomes` of a committed log entry, and hands their tasks back to the scheduler. `replies` has
+    /// the state machine's reply to each of the entry's operations.
+    fn publish_and_release(&self, group: &Group, outcomes: impl Iterator<Item = PendingOutcome>, replies: &[Reply]) {
+        let now_ms = self.0.parts.trusted_clock.best_ms();
+        let mut reply_index = 0;
+
+        for outcome in outcomes {
+            // An outcome's first operation records the attempt. A second may list the run for an early retry, but its
+            // reply says nothing about the attempt and is skipped.
+            let attempt_reply = replies[reply_index];
+            reply_index += outcome.log_operation_count();
+
+            self.check_reply_and_publish(group, &outcome, attempt_reply);
+            self.release_task(outcome.active, outcome.next_step, now_ms);
+        }
+    }
+
+    /// Discards the `outcomes`, and has the scheduler try their tasks again after a pause.
+    fn requeue_tasks(&self, outcomes: impl Iterator<Item = PendingOutcome>) {
+        let now_ms = self.0.parts.trusted_clock.best_ms();
+        for outcome in outcomes {
+            self.release_task(outcome.active, NextStep::Requeue, now_ms);
         }
     }
 
@@ -247,33 +321,15 @@ impl Dispatcher {
         self.tell_settled(group, &outcome.record);
     }
 
-    /// Ends a run's activity, and hands its task back to the window: the in-memory timers of its Raft group.
-    /// `next_step` decides which timer, if any, is set for the task.
+    /// Hands a run's task back to the scheduler of its Raft group, and stops counting the run as active. `next_step`
+    /// decides when, if at all, the task is tried again.
     fn release_task(&self, active: ActiveRun, next_step: NextStep, now_ms: u64) {
         let run = active.run;
-        let target = run.target;
-        let is_result_notification = run.is_result;
-        // A postponed first attempt also gets a `Retry` timer, which only makes the dispatcher read the task again.
-        let kind = if is_result_notification {
-            TimerKind::Result
-        } else {
-            TimerKind::Retry
-        };
+        let instruction = run.scheduler_instruction(next_step, now_ms);
 
-        let next_timer = match next_step {
-            NextStep::Nothing => Next::Nothing,
-            // Nothing was due yet, so the task waits for its own timers again.
-            NextStep::PutBack(stored_timers) => Next::PutBack(stored_timers),
-            // Use exactly `now_ms`: the window wakes its group's loop only for a task that is already due.
-            NextStep::Defer(AT_ONCE) => Next::Defer(now_ms, DueEntry { kind, target }),
-            // Wait at least a millisecond, so that a time in the past cannot cause a busy loop.
-            NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
-            // The task could not proceed, or its receiver was busy: try again after a fixed pause.
-            NextStep::Requeue | NextStep::Busy => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
-        };
-
-        let window = self.0.parts.windows.of(run.group);
-        window.released(&run.ticket(), next_timer, now_ms);
+        // The scheduler knows the run by the ticket under which it handed the run out.
+        let scheduler = self.0.parts.windows.of(run.group);
+        scheduler.released(&run.ticket(), instruction, now_ms);
         self.deactivate(active);
     }
 
@@ -284,6 +340,19 @@ impl Dispatcher {
             self.0.became_idle.notify_waiters();
         }
     }
+}
+
+/// Marks a run as started in its Raft group's `scheduler`. Returns `false` if the run's task has changed, or this node
+/// no longer leads the group.
+fn try_mark_started(scheduler: &GroupWindow, run: &Queued) -> bool {
+    let has_started_if_leader = scheduler.with(|timers| timers.begin(&run.ticket()));
+    has_started_if_leader.unwrap_or(false)
+}
+
+/// Whether this node may soon stop leading the Raft group. The sign is that it may not start runs, as during a
+/// leadership transfer or after its lease has expired.
+fn may_lose_leadership(group: &Group) -> bool {
+    !group.may_fire()
 }
 
 /// Encodes a prefix of `outcomes` as the operations of one log entry. Stops when the entry is full, or at a run

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use crate::dispatch::Dispatcher;
+use crate::dispatch::batch::QueuedRun;
+use crate::dispatch::enqueue::FlowKey;
 use crate::dispatch::fired::Fired;
+use crate::queues::Queues;
 use xcron_core::target::Target;
 use xcron_outbound::deliver::{Pacing, Precedence};
 
@@ -30,33 +33,37 @@ impl Dispatcher {
             .store(nodes.min(SENDING_NODES_MAX), Ordering::Relaxed);
     }
 
-    /// Builds the inputs for the adaptive limit on concurrent requests to a host: the attempt's priority, and which
-    /// responses mean that the receiver is overloaded.
-    ///
-    /// Several flows (queues of runs) may share the host. A flow with few requests in flight gets priority, so that
-    /// it does not wait behind another's burst, unless its receiver has stopped responding.
-    pub(super) fn pacing(&self, flow_key: Target, task: &Fired) -> Pacing {
-        let overload_responses = self.busy_rule(flow_key, task);
+    /// Builds the inputs that the adaptive limit on concurrent requests to a host needs for one attempt of `task`.
+    pub(super) fn pacing(&self, flow: FlowKey, task: &Fired) -> Pacing {
+        // This rule says which responses mean that the receiver is busy.
+        let busy_rule = self.busy_rule(flow, task);
 
         let queues = self.0.queues.lock();
-        let precedence = if queues.has_own_concurrency_limit(flow_key) {
-            // A `concurrency` that the user has set replaces the adaptive limit.
-            Precedence::Exempt
-        } else {
-            let (_waiting, in_flight) = queues.counts(flow_key);
-            let is_receiver_responding = || !queues.is_silent(flow_key);
-            if in_flight <= QUIET_FLOW_MAX && is_receiver_responding() {
-                Precedence::Priority
-            } else {
-                Precedence::Normal
-            }
-        };
-
+        let precedence = precedence_of(flow, &queues);
         // The nodes divide the initial limit, so that a cluster starts no more requests than a single node would.
         let sending_nodes = self.0.sending_nodes.load(Ordering::Relaxed);
+
         let mut pacing = Pacing::new(precedence, sending_nodes);
-        pacing.flow = flow_key;
-        pacing.busy = overload_responses;
+        pacing.flow = flow;
+        pacing.busy = busy_rule;
         pacing
+    }
+}
+
+/// Decides how a flow's requests rank under the adaptive concurrency limit of their host, which several flows may
+/// share.
+///
+/// A flow with few requests in flight gets priority, so that it does not wait behind another flow's burst. It loses
+/// that priority if its receiver has stopped responding.
+fn precedence_of(flow: FlowKey, queues: &Queues<FlowKey, QueuedRun>) -> Precedence {
+    if queues.has_own_concurrency_limit(flow) {
+        return Precedence::Exempt;
+    }
+
+    let (_waiting, in_flight) = queues.counts(flow);
+    if in_flight <= QUIET_FLOW_MAX && !queues.is_silent(flow) {
+        Precedence::Priority
+    } else {
+        Precedence::Normal
     }
 }

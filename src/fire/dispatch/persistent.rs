@@ -8,23 +8,24 @@ use crate::dispatch::fired::{Ended, Fired};
 use crate::recovery::{ROUND_INTERVAL_MS, ResponseKind};
 use xcron_core::features::recovery::{park, route_of};
 use xcron_core::op::{AttemptResult, Settle};
-use xcron_core::task::parked::{ParkedRun, is_unavailable, position_of};
+use xcron_core::task::parked::{ParkedRun, Route, is_unavailable, position_of};
 use xcron_storage::store::StoreError;
 
 /// Delay before the early retry of a run that has failed while others were recovering.
 const EARLY_RETRY_MS: u64 = 10_000;
 
 impl Dispatcher {
-    /// Tells the recovery logic how an attempt has ended, if its task has persistent retries. That logic retries failed
-    /// runs early once their receiver works again, and may bring forward the retry in the attempt's log `record`.
+    /// Reports a finished `attempt` to the recovery logic, if its task has persistent retries. That logic retries
+    /// failed runs early once their receiver works again. It may bring forward the retry in this attempt's
+    /// `log_record`.
     ///
-    /// If the retry is still far away, returns the index entry by which the recovery logic can find the run later. Such
-    /// a run is called parked.
+    /// If the retry is still far away, the run is *parked*: this returns the index entry by which the recovery logic
+    /// can find it later.
     pub(super) fn note_attempt_and_park(
         &self,
         task: &Fired,
         attempt: Ended,
-        record: &mut Settle,
+        log_record: &mut Settle,
     ) -> Option<Box<ParkedRun>> {
         if !task.retry.is_persistent() {
             return None;
@@ -32,24 +33,27 @@ impl Dispatcher {
 
         // A route groups the runs that probably recover together, because they call the same part of a receiver.
         let route = route_of(task.id.namespace(), &task.state, &task.url);
-        let run_key = record.of.fire;
-        let position_in_route = position_of(record.of.key, run_key);
-        let was_parked = task.state.tracking.parked.iter().any(|run| run.fire == run_key);
-        let response = classify_response(record);
-        let should_retry_early = self
-            .0
-            .recovery
-            .note_attempt(route, position_in_route, response, was_parked);
+        let should_retry_early = self.report_to_recovery(route, task, log_record);
 
-        // Even an early retry respects `Retry-After`, and gives a receiver that has timed out a pause.
-        let retry_delay_ms_min = attempt.answer.persistent_rest_ms(attempt.elapsed_ms);
-        let not_before_ms = attempt.at_ms + retry_delay_ms_min;
-        if should_retry_early && let AttemptResult::Retry { at_ms: retry_ms } = &mut record.result {
-            let early_retry_ms = not_before_ms.max(attempt.at_ms + EARLY_RETRY_MS);
-            *retry_ms = early_retry_ms.min(*retry_ms);
+        let not_before_ms = earliest_allowed_retry_ms(attempt);
+        if should_retry_early {
+            bring_retry_forward(log_record, attempt.at_ms, not_before_ms);
         }
 
-        park(record, &task.state, &task.retry, route, not_before_ms).map(Box::new)
+        park(log_record, &task.state, &task.retry, route, not_before_ms).map(Box::new)
+    }
+
+    /// Passes the attempt in `log_record` to the recovery logic, as evidence of whether the endpoint `route` works.
+    /// Returns `true` if the attempt has failed and should be retried soon, regardless of its backoff.
+    fn report_to_recovery(&self, route: Route, task: &Fired, log_record: &Settle) -> bool {
+        let task_key = log_record.of.key;
+        let run_key = log_record.of.fire;
+
+        // The recovery logic identifies a run by its position in the order of due times.
+        let position = position_of(task_key, run_key);
+        let was_parked = task.state.tracking.parked.iter().any(|run| run.fire == run_key);
+        let response = classify_response(log_record);
+        self.0.recovery.note_attempt(route, position, response, was_parked)
     }
 
     /// Wakes parked runs until the node stops. On the test clock, [`Self::recover_now`] does that instead.
@@ -85,35 +89,41 @@ impl Dispatcher {
         }
     }
 
-    /// Takes one step of [`Self::recover`] on the test clock, during an advance that began at `advance_began_ms`.
+    /// Takes one step of [`Self::recover`] on the test clock, which moves only when a user's test advances it. The
+    /// present advance began at `advance_began_ms`.
     ///
-    /// If a failing receiver works again, retries some of the runs that wait for it. Otherwise probes the failing
-    /// receivers, if the next round of probes is due.
-    ///
-    /// Returns when to call this again, which is the present time if runs may have become due. `None` means that no run
-    /// is waiting for a receiver, or that this node may not start runs.
+    /// Returns when to take the next step, or `None` if there is nothing to do.
     pub(crate) async fn recover_now(&self, advance_began_ms: u64) -> Result<Option<u64>, StoreError> {
         let Some(now_ms) = self.now_ms_if_runs_may_start() else {
             return Ok(None);
         };
-        if self.retry_for_recovered_receivers(now_ms).await? {
+
+        let has_recovered_receiver = self.retry_for_recovered_receivers(now_ms).await?;
+        if has_recovered_receiver {
+            // Some of its runs may now be due, and more may follow, so the clock must not move on yet.
             return Ok(Some(now_ms));
         }
-        let Some(last_round_ms) = self.0.recovery.last_round_ms_if_any_parked().await? else {
+
+        self.probe_receivers_if_due(now_ms, advance_began_ms).await
+    }
+
+    /// On the test clock, probes the failing receivers if that is due. A probe retries one run, to find out whether its
+    /// receiver works again.
+    ///
+    /// Returns when to check again, or `None` if no failed run is waiting for a receiver.
+    async fn probe_receivers_if_due(&self, now_ms: u64, advance_began_ms: u64) -> Result<Option<u64>, StoreError> {
+        let Some(last_probe_ms) = self.0.recovery.last_round_ms_if_any_parked().await? else {
+            // No run is waiting (parked), so there is nothing to probe.
             return Ok(None);
         };
 
-        // A user's test suite usually repairs its receiver between two advances, so a receiver that fails early in an
-        // advance will probably fail throughout. The interval therefore grows to a quarter of the time advanced so far,
-        // and a day of failures takes dozens of steps instead of thousands.
-        let advanced_ms = last_round_ms.saturating_sub(advance_began_ms);
-        let interval_ms = ROUND_INTERVAL_MS.max(advanced_ms / 4);
-        let next_round_ms = last_round_ms + interval_ms;
-        if now_ms < next_round_ms {
-            return Ok(Some(next_round_ms));
+        let next_probe_ms = last_probe_ms + test_clock_probe_interval_ms(last_probe_ms, advance_began_ms);
+        if now_ms < next_probe_ms {
+            return Ok(Some(next_probe_ms));
         }
 
         self.0.recovery.probe_receivers(now_ms).await?;
+        // The probes are due now, so the clock must not move on yet.
         Ok(Some(now_ms))
     }
 
@@ -136,6 +146,34 @@ impl Dispatcher {
             None
         }
     }
+}
+
+/// The time before which even an early retry may not follow `attempt`. It respects the receiver's `Retry-After`, and
+/// gives a receiver that has timed out a pause.
+fn earliest_allowed_retry_ms(attempt: Ended) -> u64 {
+    let ended_ms = attempt.at_ms;
+    let delay_ms_min = attempt.answer.persistent_rest_ms(attempt.elapsed_ms);
+    ended_ms + delay_ms_min
+}
+
+/// Moves the retry in `log_record`, if there is one, to [`EARLY_RETRY_MS`] after the failure, but not before
+/// `not_before_ms`. A retry that is planned for an earlier time stays as it is.
+fn bring_retry_forward(log_record: &mut Settle, failed_at_ms: u64, not_before_ms: u64) {
+    if let AttemptResult::Retry { at_ms: planned_ms } = &mut log_record.result {
+        let early_ms = not_before_ms.max(failed_at_ms + EARLY_RETRY_MS);
+        if early_ms < *planned_ms {
+            *planned_ms = early_ms;
+        }
+    }
+}
+
+/// The time between two probes of the failing receivers while a user's test advances the test clock. It grows to a
+/// quarter of the time advanced so far: 8 hours into an advance, the next probe comes 2 hours later.
+///
+/// A test usually repairs its receiver between two advances, so frequent probes during one advance would only slow it.
+fn test_clock_probe_interval_ms(last_probe_ms: u64, advance_began_ms: u64) -> u64 {
+    let advanced_ms = last_probe_ms.saturating_sub(advance_began_ms);
+    ROUND_INTERVAL_MS.max(advanced_ms / 4)
 }
 
 /// Classifies an attempt by what it says about the health of its receiver.

@@ -35,6 +35,26 @@ struct ResumePoint {
     give_up_ms: u64,
 }
 
+impl ResumePoint {
+    /// Marks the task at `from` as the first of its namespace that did not fit in the cache at `now_ms`.
+    fn new(from: DuePosition, namespace: &str, now_ms: u64) -> Self {
+        let (due_ms, _task_key) = from;
+        Self {
+            from,
+            namespace: namespace.to_owned(),
+            give_up_ms: due_ms.max(now_ms).saturating_add(RESUMABLE_MS),
+        }
+    }
+}
+
+/// The timers of a Raft group that are due soon, and that no earlier prefetch has covered.
+enum NewTimers {
+    /// This node does not lead the group.
+    NotLeader,
+    NothingDue,
+    ToLoad(ToPrepare),
+}
+
 /// The loading of one Raft group's tasks that are due between `now_ms` and `to_ms`.
 struct GroupPrefetch {
     group: Group,
@@ -100,31 +120,38 @@ impl Dispatcher {
 
         let mut prefetches = Vec::new();
         for group in parts.groups.with_tasks() {
-            // `begin_prepare` returns the part of the range that earlier prefetches have not covered, and marks it as
-            // covered. It returns `None` if nothing is due in the range.
-            let timers = parts.windows.of(group.id());
-            let Some(new_timers) = timers.with(|timers| timers.begin_prepare(now_ms, to_ms)) else {
-                // This node does not lead the group.
-                continue;
-            };
-
             let resume_point = resume_points
                 .remove(&group.id())
                 .filter(|point| now_ms < point.give_up_ms);
-            let may_have_new_tasks = new_timers.is_some();
-            if may_have_new_tasks || resume_point.is_some() {
-                prefetches.push(GroupPrefetch {
-                    group,
-                    now_ms,
-                    to_ms,
-                    bytes_max: self.0.prepared_bytes_max,
-                    new_timers,
-                    resume_point,
-                    flow_namespaces: BTreeMap::new(),
-                });
-            }
+
+            let new_timers = match self.take_new_timers(group.id(), now_ms, to_ms) {
+                NewTimers::ToLoad(timers) => Some(timers),
+                NewTimers::NothingDue if resume_point.is_some() => None,
+                NewTimers::NothingDue | NewTimers::NotLeader => continue,
+            };
+
+            prefetches.push(GroupPrefetch {
+                group,
+                now_ms,
+                to_ms,
+                bytes_max: self.0.prepared_bytes_max,
+                new_timers,
+                resume_point,
+                flow_namespaces: BTreeMap::new(),
+            });
         }
         prefetches
+    }
+
+    /// Returns the Raft group's timers between `now_ms` and `to_ms` that no earlier prefetch has covered, and marks
+    /// them as covered.
+    fn take_new_timers(&self, group: GroupId, now_ms: u64, to_ms: u64) -> NewTimers {
+        let scheduler = self.0.parts.windows.of(group);
+        let new_timers_if_leader = scheduler.with(|timers| match timers.begin_prepare(now_ms, to_ms) {
+            Some(uncovered) => NewTimers::ToLoad(uncovered),
+            None => NewTimers::NothingDue,
+        });
+        new_timers_if_leader.unwrap_or(NewTimers::NotLeader)
     }
 }
 
@@ -195,37 +222,53 @@ impl GroupPrefetch {
         room.free >= room.used.max(1)
     }
 
-    /// Prefetches tasks from position `from` of the due index. If `only_namespace` names a namespace, loads just its
-    /// tasks and stops when its share of the cache is full.
-    fn prefetch_from(&mut self, mut from: DuePosition, only_namespace: Option<&str>) -> Result<(), StoreError> {
-        let to_ms = self.to_ms;
-        let is_in_range = |(due_ms, _): DuePosition| due_ms < to_ms;
+    /// Prefetches tasks in order of due time, one page of timers after another, starting at `from`. If `only_namespace`
+    /// names a namespace, loads just its tasks and stops once one of them does not fit in the cache.
+    fn prefetch_from(&mut self, from: DuePosition, only_namespace: Option<&str>) -> Result<(), StoreError> {
+        let mut next_page_start = Some(from);
 
-        while is_in_range(from) && self.group.leads().is_some() {
-            // `prefetch_entries` sets the resume point when a task does not fit.
-            let is_share_full = only_namespace.is_some() && self.resume_point.is_some();
-            if is_share_full {
-                break;
-            }
-
-            // Read one extra entry, at which the next page starts.
-            let page = self.group.store().dues_bounded(from, to_ms, SCAN_ROWS + 1)?;
-            let (entries, extra) = page.found.split_at(page.found.len().min(SCAN_ROWS));
-            let has_loaded = self.prefetch_entries(entries, only_namespace)?;
-
-            from = match extra.first() {
-                Some((at_ms, key, _)) if has_loaded => (*at_ms, *key),
-                // Nothing on this page was loaded, probably because the cache is full. The other entries of this due
-                // time are unlikely to fit, so skip them.
-                Some((at_ms, ..)) => (at_ms + 1, LOWEST_KEY),
-                // A scan stops early if it meets many deleted rows. Otherwise it has reached the end of the range.
-                None => match page.stopped_at {
-                    Some(position) => position,
-                    None => break,
-                },
-            };
+        while let Some(page_start) = next_page_start
+            && self.should_prefetch_page(page_start, only_namespace)
+        {
+            next_page_start = self.prefetch_page(page_start, only_namespace)?;
         }
         Ok(())
+    }
+
+    /// Whether the page of timers that begins at `start` is due soon enough, and may still have tasks worth loading.
+    fn should_prefetch_page(&self, start: DuePosition, only_namespace: Option<&str>) -> bool {
+        let (due_ms, _task_key) = start;
+        let is_leader = || self.group.leads().is_some();
+
+        // A resume point marks a task that did not fit in its namespace's share of the cache. Only the tasks of other
+        // namespaces may still fit then.
+        let may_have_room = self.resume_point.is_none() || only_namespace.is_none();
+        due_ms < self.to_ms && is_leader() && may_have_room
+    }
+
+    /// Prefetches the tasks of one page of timers, which begins at `start`. Returns where to continue, or `None` if
+    /// this was the last page.
+    fn prefetch_page(
+        &mut self,
+        start: DuePosition,
+        only_namespace: Option<&str>,
+    ) -> Result<Option<DuePosition>, StoreError> {
+        // Read one timer more than fits, to learn where the next page starts.
+        let scan = self.group.store().dues_bounded(start, self.to_ms, SCAN_ROWS + 1)?;
+        let (page, beyond_page) = scan.found.split_at(scan.found.len().min(SCAN_ROWS));
+        let has_loaded_any = self.prefetch_entries(page, only_namespace)?;
+
+        let Some(&(next_due_ms, next_task_key, _)) = beyond_page.first() else {
+            // This is the last page, unless the scan gave up early because it met many deleted rows.
+            return Ok(scan.stopped_at);
+        };
+
+        if has_loaded_any {
+            Ok(Some((next_due_ms, next_task_key)))
+        } else {
+            // The cache is probably full, so skip the other timers of this due time.
+            Ok(Some((next_due_ms + 1, LOWEST_KEY)))
+        }
     }
 
     /// Loads the tasks of the sorted timer `entries` into the cache, as far as each namespace's share of it allows.
@@ -234,34 +277,33 @@ impl GroupPrefetch {
         // Timers do not contain their namespace, so look it up first. It is kept in `self.flow_namespaces`.
         self.learn_flow_namespaces(entries)?;
 
-        let mut has_loaded = false;
-        for (namespace, positions) in group_by_namespace(entries, &self.flow_namespaces, only_namespace) {
-            // Earlier tasks of this namespace are waiting for room, and must get it first.
-            if let Some(point) = &self.resume_point
-                && point.namespace == namespace
-                && point.from <= positions[0]
-            {
+        let mut has_loaded_any = false;
+        for (namespace, timers) in group_by_namespace(entries, &self.flow_namespaces, only_namespace) {
+            // Tasks that are due earlier must get the room first.
+            if self.has_earlier_task_waiting_for_room(namespace, timers[0]) {
                 continue;
             }
 
-            let loaded_count = self.load_while_room(namespace, &positions)?;
-            has_loaded |= loaded_count > 0;
+            let loaded_count = self.load_while_room(namespace, &timers)?;
+            has_loaded_any |= loaded_count > 0;
 
-            // A group keeps one resume point, for the first namespace that overflows. A task that is never prefetched
-            // is simply read when its run starts.
+            // Only the first namespace that overflows is resumed. The tasks of others are read when their runs start.
             if self.resume_point.is_none()
-                && let Some(&(due_ms, key)) = positions.get(loaded_count)
+                && let Some(&first_left_out) = timers.get(loaded_count)
             {
-                self.resume_point = Some(ResumePoint {
-                    from: (due_ms, key),
-                    namespace: namespace.to_owned(),
-                    // A burst that has freed no cache space by then is too slow to benefit from prefetching.
-                    give_up_ms: due_ms.max(self.now_ms).saturating_add(RESUMABLE_MS),
-                });
+                self.resume_point = Some(ResumePoint::new(first_left_out, namespace, self.now_ms));
             }
         }
 
-        Ok(has_loaded)
+        Ok(has_loaded_any)
+    }
+
+    /// Whether the prefetching of `namespace` has stopped for lack of room at `timer`, or at an earlier one. Timers are
+    /// ordered by due time, and then by task key.
+    fn has_earlier_task_waiting_for_room(&self, namespace: &str, timer: DuePosition) -> bool {
+        self.resume_point
+            .as_ref()
+            .is_some_and(|point| point.namespace == namespace && point.from <= timer)
     }
 
     /// Reads one task of each new flow to learn its namespace, because the due index names only flows.

@@ -5,23 +5,27 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
+use crate::dispatch::enqueue::FlowKey;
 use crate::dispatch::fired::{Ended, Fired, Settled};
-use crate::dispatch::outcomes::{AT_ONCE, ActiveRun};
+use crate::dispatch::outcomes::{ActiveRun, REVISIT_AT_ONCE};
 use crate::dispatch::{Dispatcher, Queued};
-use crate::window::Window;
-use xcron_cluster::raft::Group;
 use xcron_core::batch::{self, Item};
 use xcron_core::due::DueAttempt;
 use xcron_core::retry::TargetAnswer;
-use xcron_core::target::Target;
-use xcron_core::task::{BodyFault, Captured};
+use xcron_core::task::Captured;
 use xcron_outbound::deliver::{Attempt, Batched, Delivered, Extras, Learned, MaySend, Reading};
-use xcron_types::id::{FireId, GroupId};
-use xcron_types::task::Capture;
+use xcron_types::id::FireId;
+
+use self::checks::{Verdict, split_by_group};
+use self::response::BatchResponse;
+
+mod checks;
+mod response;
 
 /// Maximum number of times a batch request is built. It is rebuilt whenever one of its runs fails the check just before
 /// sending. After this many builds, the unsent runs are requeued for later.
@@ -39,20 +43,77 @@ pub(super) struct Member {
     id: FireId,
     /// The task's next step once this run's outcome is recorded.
     next_step: NextStep,
+    /// Set once the run has failed the check before connecting.
+    is_blocked: bool,
 }
 
-/// The runs of a batch that belong to one Raft group. They are checked together just before the request is sent.
-struct GroupRuns {
-    group: Group,
-    runs: Vec<(Queued, DueAttempt)>,
+/// A batch that is being sent. Each run moves from `members` to `reports` once its next step is known.
+struct OutgoingBatch {
+    /// The run whose concurrency permit the request uses.
+    permit_holder: Queued,
+    /// Sorted by Raft group, because the runs of one group are checked together.
+    members: Vec<Member>,
+    reports: Vec<(ActiveRun, AttemptReport)>,
 }
 
 /// The HTTP request of a batch, and the means to read its response.
 struct BatchRequest {
     request: Attempt,
     response_handling: Extras,
-    /// While reading the response, the sender notes here which runs the receiver rejects.
-    run_results: Option<Arc<Batched>>,
+    /// While reading the response, the HTTP client notes here which runs the receiver rejects.
+    rejected_runs: Option<Arc<Batched>>,
+}
+
+/// What came of one try to send a batch's request.
+struct Exchange {
+    result: Delivered,
+    /// When the try began, by the monotonic clock and by the wall clock.
+    began: Duration,
+    began_ms: u64,
+    connection_info: Learned,
+    /// The runs that failed the pre-send check.
+    refusals: Arc<Refusals>,
+    /// The runs that the receiver's response lists as failed.
+    rejected_runs: Option<Arc<Batched>>,
+    /// The response, as captured for the history.
+    captured: Option<Box<Captured>>,
+}
+
+impl BatchRequest {
+    fn new(request: Attempt, response_rules: Reading) -> Self {
+        // Keep a handle to the list in which the reader of the response notes the rejected runs.
+        let rejected_runs = response_rules.batch.clone();
+        let response_handling = Extras {
+            reading: response_rules,
+            // Only a long job needs a URL to report to.
+            report_to: None,
+        };
+
+        Self {
+            request,
+            response_handling,
+            rejected_runs,
+        }
+    }
+}
+
+impl OutgoingBatch {
+    fn new(permit_holder: Queued, mut members: Vec<Member>) -> Self {
+        let reports = Vec::with_capacity(members.len());
+        members.sort_by_key(|member| member.active.run.group);
+        Self {
+            permit_holder,
+            members,
+            reports,
+        }
+    }
+
+    /// Returns the reports of all runs. Those of the runs that are still unsent say to try again after a pause.
+    fn requeue_unsent_and_finish(mut self) -> Vec<(ActiveRun, AttemptReport)> {
+        let requeue = |member: Member| member.unsent(NextStep::Requeue);
+        self.reports.extend(self.members.into_iter().map(requeue));
+        self.reports
+    }
 }
 
 impl Member {
@@ -64,6 +125,7 @@ impl Member {
             attempt,
             id,
             next_step,
+            is_blocked: false,
         }
     }
 
@@ -82,9 +144,21 @@ impl Member {
         self.attempt.attempt > 1
     }
 
-    /// The run's Raft group, and the generation of the leadership under which the run was queued.
-    fn leadership(&self) -> (GroupId, u64) {
-        (self.active.run.group, self.active.run.generation)
+    fn task_and_attempt(&self) -> (&Fired, DueAttempt) {
+        (&*self.task, self.attempt)
+    }
+
+    /// Finishes a run that was sent, with the `outcome` to write to the Raft log.
+    fn into_report(self, outcome: Settled) -> (ActiveRun, AttemptReport) {
+        // During a burst, the write may be delayed if the task has nothing more to do.
+        let has_nothing_more_to_do = matches!(self.next_step, NextStep::Nothing);
+        let may_delay_write = has_nothing_more_to_do && self.task.may_delay_write(&outcome);
+
+        let report = AttemptReport {
+            may_delay_write,
+            ..AttemptReport::with_outcome(outcome, self.next_step)
+        };
+        (self.active, report)
     }
 
     fn unsent(self, next_step: NextStep) -> (ActiveRun, AttemptReport) {
@@ -93,142 +167,143 @@ impl Member {
 }
 
 impl Dispatcher {
-    /// Sends the members in one request, and returns each run's outcome and next step.
-    ///
-    /// A run can become unsendable while the connection opens, for example because its task is deleted. The request is
-    /// then withdrawn, and rebuilt without that run. Runs that remain unsent are requeued.
-    ///
-    /// `permit_holder` is the run whose concurrency permit the request uses.
+    /// Sends the members in one request, and returns each run's outcome and next step. The request uses the concurrency
+    /// permit of the run `permit_holder`.
     pub(super) async fn send_batch(
         &self,
         permit_holder: Queued,
-        mut members: Vec<Member>,
+        members: Vec<Member>,
     ) -> Vec<(ActiveRun, AttemptReport)> {
-        let parts = &self.0.parts;
-        let flow = permit_holder.target;
-        let mut reports = Vec::with_capacity(members.len());
-        // The checks are made per Raft group, so keep each group's runs together.
-        members.sort_by_key(|member| member.active.run.group);
+        let mut batch = OutgoingBatch::new(permit_holder, members);
 
         for _ in 0..BUILDS_MAX {
-            let Some(first) = members.first() else { break };
-            // This may wait for a DNS lookup.
-            let is_ready = parts.deliver.is_ready_for(&first.task.id, &first.task.url).await;
-            let node_can_send = is_ready && !self.0.is_stopping.load(Ordering::SeqCst);
-
-            // Tasks may have changed during that wait. Remove their runs even if nothing can be sent, so that they are
-            // not requeued with the rest.
-            reports.extend(self.remove_blocked_members(&mut members));
-            let Some(first) = members.first() else { break };
-            let Some(now_ms) = parts.trusted_clock.wall_ms() else {
+            let Some(now_ms) = self.prepare_to_send(&mut batch).await else {
                 break;
             };
-            if !node_can_send {
-                break;
-            }
+            let exchange = self.send_request(permit_holder, &batch.members, now_ms).await;
 
-            let BatchRequest {
-                request,
-                response_handling,
-                run_results,
-            } = self.build_batch_request(&members, now_ms);
-            let first_run = (&*first.task, first.attempt);
-
-            let began = parts.clock.monotonic();
-            let (pre_send_check, refusals) = self.build_pre_send_check(permit_holder, &members);
-            let ((delivered, captured), connection_info) = self
-                .deliver(permit_holder, first_run, request, response_handling, pre_send_check)
-                .await;
-
-            match delivered {
+            match exchange.result {
                 Delivered::Ended { answer, is_sent } => {
-                    parts.metrics.batches.inc();
-                    let must_split = self.handle_too_large(flow, &members, answer);
-                    if must_split {
-                        // Make the runs due again at once, so that they form smaller batches.
-                        let due_again = |member: Member| member.unsent(NextStep::Defer(AT_ONCE));
-                        reports.extend(members.into_iter().map(due_again));
-                        return reports;
-                    }
-
-                    let run_count = members.len() as u64;
-                    let response = (answer, is_sent, connection_info);
-                    let timed_response = self.measure_request(flow, first_run, response, (began, now_ms), run_count);
-                    let run_results = run_results.as_deref();
-                    for member in members {
-                        reports.push(self.member_report(member, timed_response, run_results, captured.as_deref()));
-                    }
-                    return reports;
+                    self.finish_members(&mut batch, &exchange, answer, is_sent);
+                    break;
                 }
-                // Nothing was sent, so try again with the runs that passed the check.
-                Delivered::Withdrawn => {
-                    self.remove_failing_pre_send_check(&mut members, &refusals, connection_info, &mut reports);
-                }
-                // The obstacle is on this node, so no run has used up an attempt.
-                Delivered::NotTried(local_obstacle) => {
-                    self.log_not_tried(local_obstacle);
+                // Nothing was sent, for example because a task was deleted while the connection opened. Try again with
+                // the runs that may still be sent.
+                Delivered::Withdrawn => self.remove_refused_members(&mut batch, &exchange),
+                // This node lacks a resource, such as a free port, so no run has used up an attempt.
+                Delivered::NotTried(lacking_resource) => {
+                    self.log_not_tried(lacking_resource);
                     break;
                 }
             }
         }
 
-        reports.extend(members.into_iter().map(|member| member.unsent(NextStep::Requeue)));
-        reports
+        batch.requeue_unsent_and_finish()
     }
 
-    /// Removes the runs that failed the pre-send check from `members`, and adds their next steps to `reports`. If the
-    /// request was withdrawn before that check, `refusals` is empty and all runs are removed.
-    fn remove_failing_pre_send_check(
-        &self,
-        members: &mut Vec<Member>,
-        refusals: &Refusals,
-        connection_info: Learned,
-        reports: &mut Vec<(ActiveRun, AttemptReport)>,
-    ) {
-        let mut is_refused = std::mem::take(&mut *refusals.lock()).into_iter();
-        for member in members.extract_if(.., |_| is_refused.next().unwrap_or(true)) {
-            let ActiveRun { run, group, .. } = &member.active;
-            let next_step = self.after_withdrawal(group, *run, (&member.task, member.attempt), connection_info);
-            reports.push(member.unsent(next_step));
+    /// Waits for any DNS lookup, and then removes the runs that may no longer start. Returns the present time if the
+    /// remaining runs can be sent, and `None` if none remain or this node cannot send now.
+    async fn prepare_to_send(&self, batch: &mut OutgoingBatch) -> Option<u64> {
+        let parts = &self.0.parts;
+        // All members have the same URL.
+        let task = &batch.members.first()?.task;
+        let is_client_ready = parts.deliver.is_ready_for(&task.id, &task.url).await;
+        let can_send = is_client_ready && !self.0.is_stopping.load(Ordering::SeqCst);
+
+        // Do this even if nothing can be sent, so that the runs of deleted tasks are not requeued with the rest.
+        batch.reports.extend(self.remove_blocked_members(&mut batch.members));
+        if batch.members.is_empty() {
+            return None;
+        }
+
+        let now_ms = parts.trusted_clock.wall_ms()?;
+        can_send.then_some(now_ms)
+    }
+
+    /// Makes one try to send the `members`, of which there must be at least one, and waits for the response.
+    async fn send_request(&self, permit_holder: Queued, members: &[Member], now_ms: u64) -> Exchange {
+        let BatchRequest {
+            request,
+            response_handling,
+            rejected_runs,
+        } = self.build_batch_request(members, now_ms);
+        let first_attempt = members[0].task_and_attempt();
+
+        let began = self.0.parts.clock.monotonic();
+        let (pre_send_check, refusals) = self.build_pre_send_check(permit_holder, members);
+        // During this call, the check fills in `refusals`, and the reader of the response fills in `rejected_runs`.
+        let ((result, captured), connection_info) = self
+            .deliver(permit_holder, first_attempt, request, response_handling, pre_send_check)
+            .await;
+
+        Exchange {
+            result,
+            began,
+            began_ms: now_ms,
+            connection_info,
+            refusals,
+            rejected_runs,
+            captured,
         }
     }
 
-    /// Removes the runs that may not start now, and returns their next steps. A run may start if its task is unchanged,
-    /// it is due by a trusted clock, and this node still leads its Raft group.
-    ///
-    /// The same is checked again once the connection is open. That alone is not enough, because a failure to connect
-    /// already counts as an attempt.
-    fn remove_blocked_members(&self, members: &mut Vec<Member>) -> Vec<(ActiveRun, AttemptReport)> {
-        // `may_fire` checks the group's leader lease. The members are sorted by group, so remembering the latest result
-        // avoids repeating that check.
-        let mut last_lease_check = None;
+    /// Turns every member into a report, now that the batch's request has ended with `answer`. `is_sent` says whether
+    /// any of the request may have reached the receiver.
+    fn finish_members(&self, batch: &mut OutgoingBatch, exchange: &Exchange, answer: TargetAnswer, is_sent: bool) {
+        self.0.parts.metrics.batches.inc();
 
-        let blocked = members.extract_if(.., |member| {
+        let must_split = self.handle_too_large(batch.permit_holder.flow(), &batch.members, answer);
+        if must_split {
+            // Make the runs due again at once, so that they form smaller batches.
+            let due_again = |member: Member| member.unsent(REVISIT_AT_ONCE);
+            batch.reports.extend(batch.members.drain(..).map(due_again));
+            return;
+        }
+
+        let response = BatchResponse {
+            ended: self.measure_batch_request(batch, exchange, answer, is_sent),
+            rejected_runs: exchange.rejected_runs.as_deref(),
+            captured: exchange.captured.as_deref(),
+        };
+        for member in batch.members.drain(..) {
+            let outcome = self.count_and_decide_outcome(&member, &response);
+            batch.reports.push(member.into_report(outcome));
+        }
+    }
+
+    /// Counts a batch's request in the statistics of its flow. Returns its `answer` together with its timing.
+    fn measure_batch_request(
+        &self,
+        batch: &OutgoingBatch,
+        exchange: &Exchange,
+        answer: TargetAnswer,
+        is_sent: bool,
+    ) -> Ended {
+        let flow = batch.permit_holder.flow();
+        let first_attempt = batch.members[0].task_and_attempt();
+        let result = (answer, is_sent, exchange.connection_info);
+        let start_time = (exchange.began, exchange.began_ms);
+        let run_count = batch.members.len() as u64;
+        self.measure_request(flow, first_attempt, result, start_time, run_count)
+    }
+
+    /// Removes the runs that failed the check just before sending, and reports their next steps.
+    fn remove_refused_members(&self, batch: &mut OutgoingBatch, exchange: &Exchange) {
+        // There is one flag per member. If the request was withdrawn before the check, there are none, and all runs are
+        // removed.
+        let mut refusal_flags = std::mem::take(&mut *exchange.refusals.lock()).into_iter();
+        let refused_members = batch.members.extract_if(.., |_| refusal_flags.next().unwrap_or(true));
+
+        for member in refused_members {
             let ActiveRun { run, group, .. } = &member.active;
-            let has_lease = match last_lease_check {
-                Some((group_id, has_lease)) if group_id == run.group => has_lease,
-                _ => group.may_fire(),
-            };
-            last_lease_check = Some((run.group, has_lease));
-
-            // `look` checks the task and the clock, and asks the closure about the lease.
-            match self.look(*run, member.attempt, || has_lease) {
-                Ok(_now_ms) => false,
-                Err(obstacle) => {
-                    member.next_step = obstacle.next_step(*run, &member.task.state);
-                    true
-                }
-            }
-        });
-
-        blocked
-            .map(|member| (member.active, AttemptReport::without_outcome(member.next_step)))
-            .collect()
+            let next_step = self.after_withdrawal(group, *run, member.task_and_attempt(), exchange.connection_info);
+            batch.reports.push(member.unsent(next_step));
+        }
     }
 
     /// Adapts the flow's limit on batch size if the receiver has rejected the request with 413 (Content Too Large).
     /// Returns whether the runs should be sent again in smaller batches, which is impossible for a single run.
-    fn handle_too_large(&self, flow: Target, members: &[Member], answer: TargetAnswer) -> bool {
+    fn handle_too_large(&self, flow: FlowKey, members: &[Member], answer: TargetAnswer) -> bool {
         let is_too_large = matches!(answer, TargetAnswer::Status { code: TOO_LARGE, .. });
         // A 413 is not a rejection if a task lists it among its success statuses.
         if !is_too_large || members.iter().any(|member| member.task.success.includes(TOO_LARGE)) {
@@ -250,200 +325,64 @@ impl Dispatcher {
         runs > 1
     }
 
-    /// Builds one HTTP request (an [`Attempt`]) for the due attempts of all `members`, of which there must be at least
-    /// one.
+    /// Builds the HTTP request for the `members`, of which there must be at least one, and the rules for reading its
+    /// response.
     fn build_batch_request(&self, members: &[Member], now_ms: u64) -> BatchRequest {
-        // A batch contains several runs, so it is sent under a random id of its own.
-        let mut batch_id = [0; 16];
-        self.0.parts.entropy.fill(&mut batch_id);
-
-        // All members have the same URL, method and headers, so the first supplies them.
-        let first = &members[0];
-        let request = Attempt {
-            body: batch::body(members.iter().map(Member::item)).into(),
-            fire_id: batch_id.into(),
-            // Retries avoid pooled connections, which the receiver may be closing at this very moment.
-            needs_own_connection: members.iter().any(Member::is_retry),
-            ..first.task.request(first.active.run, first.attempt, now_ms)
-        };
+        let request = self.merge_into_one_request(members, now_ms);
         let response_rules = self.combined_response_rules(members);
 
         // After a restore from a backup, a header warns the receiver that it may have seen some of the runs before.
-        let runs = members.iter().map(|member| (&*member.task, member.attempt));
-        BatchRequest {
-            request: self.with_restore_header(request, runs),
-            run_results: response_rules.batch.clone(),
-            response_handling: Extras {
-                reading: response_rules,
-                // Only a long job needs a URL to report to.
-                report_to: None,
-            },
+        let request = self.with_restore_header(request, members.iter().map(Member::task_and_attempt));
+        BatchRequest::new(request, response_rules)
+    }
+
+    /// Builds one HTTP request (an [`Attempt`]) whose body lists the runs of all `members`.
+    fn merge_into_one_request(&self, members: &[Member], now_ms: u64) -> Attempt {
+        let mut random_id = [0; 16];
+        self.0.parts.entropy.fill(&mut random_id);
+
+        // All members have the same URL, method and headers, so the first supplies them.
+        let first = &members[0];
+        Attempt {
+            body: batch::body(members.iter().map(Member::item)).into(),
+            // This becomes the `webhook-id` header. It normally identifies the run, but a batch has several.
+            fire_id: random_id.into(),
+            // Retries avoid pooled connections, which the receiver may be closing at this very moment.
+            needs_own_connection: members.iter().any(Member::is_retry),
+            ..first.task.request(first.active.run, first.attempt, now_ms)
         }
     }
 
-    /// Merges the settings by which each member's task reads a response into one set for the whole batch.
-    fn combined_response_rules(&self, members: &[Member]) -> Reading {
-        // A header that is secret for any task is secret for the batch.
-        let mut secret_headers = Vec::new();
-        for member in members {
-            secret_headers.extend_from_slice(&member.task.response_rules.secret_headers);
-        }
-        secret_headers.sort_unstable();
-        secret_headers.dedup();
-
-        // Capture the response if any run may want it. Each run applies its own capture setting afterwards.
-        let has_disk_space = self.0.parts.space.takes_more();
-        let is_captured = has_disk_space
-            && members
-                .iter()
-                .any(|member| member.task.response_rules.capture != Capture::Never);
-
-        // The response may list the ids of failed runs, so its reader must know which runs the request contains.
-        let runs = members
-            .iter()
-            .map(|member| (member.id, member.attempt.fire.trigger, member.attempt.run));
-        Reading {
-            capture: if is_captured { Capture::Always } else { Capture::Never },
-            secret_headers,
-            batch: Some(Arc::new(Batched::new(runs.collect()))),
-            ..Reading::default()
-        }
-    }
-
-    /// Builds the check that the sender calls once the connection is open, which passes only if every run may still be
-    /// sent. Also returns the list in which the check flags the members that failed.
+    /// Builds the check that the HTTP client calls once its connection is open, just before it writes the request.
     ///
-    /// `permit_holder` is the run whose concurrency permit the request uses.
+    /// The check marks as in flight each run that may still be sent, and passes only if all may. It writes one flag per
+    /// member to the returned list: `true` if that run was refused.
     fn build_pre_send_check(&self, permit_holder: Queued, members: &[Member]) -> (MaySend, Arc<Refusals>) {
         let refusals = Arc::new(Refusals::default());
-        let mut groups = Vec::new();
-        for chunk in members.chunk_by(|member, next| member.leadership() == next.leadership()) {
-            groups.push(GroupRuns {
-                group: chunk[0].active.group.clone(),
-                runs: chunk.iter().map(|member| (member.active.run, member.attempt)).collect(),
-            });
-        }
+        let runs_by_group = split_by_group(members);
 
         let dispatcher = self.clone();
         let shared_refusals = refusals.clone();
         let check: MaySend = Box::new(move || {
-            // On a node that is short of file descriptors, a request holds a second permit until it has connected.
-            let has_freed_permit = dispatcher.release_connect_permit(permit_holder);
-            if has_freed_permit {
-                // Start a queued run that was waiting for that permit.
-                dispatcher.start_allowed();
-            }
+            dispatcher.note_batch_connected(permit_holder);
 
-            // Collect one flag per member, in their order: `true` if the run must not be sent.
             let mut refused = shared_refusals.lock();
-            *refused = groups
+            *refused = runs_by_group
                 .iter()
-                .flat_map(|runs| dispatcher.refuse_or_mark_in_flight(runs))
+                .flat_map(|runs| dispatcher.check_and_mark_in_flight(runs))
+                .map(|verdict| verdict == Verdict::Refused)
                 .collect();
             !refused.contains(&true)
         });
         (check, refusals)
     }
 
-    /// Checks one Raft group's runs just before their request is written. Returns `true` for each run that must not be
-    /// sent, and marks the others as in flight.
-    fn refuse_or_mark_in_flight(&self, GroupRuns { group, runs }: &GroupRuns) -> Vec<bool> {
-        let parts = &self.0.parts;
-        let node_may_send = !self.0.is_stopping.load(Ordering::SeqCst) && group.may_fire();
-        let now_ms = parts.trusted_clock.wall_ms();
-
-        // The window is the group's in-memory schedule. Its `pass` method marks a run as in flight. It returns `false`
-        // instead if the run's task has changed or is being deleted.
-        let check_runs = |window: &mut Window| {
-            let mut refusals = Vec::with_capacity(runs.len());
-            for (run, attempt) in runs {
-                // No run counts as due while the clock is not trusted.
-                let is_due = now_ms.is_some_and(|now_ms| now_ms >= attempt.not_before_ms);
-                let is_in_flight = node_may_send && is_due && window.pass(&run.ticket(), attempt.fire.due_ms);
-                refusals.push(!is_in_flight);
-            }
-            refusals
-        };
-
-        // A node that no longer leads the group has no window for it, and refuses every run.
-        let refusals = parts.windows.of(group.id()).with(check_runs);
-        refusals.unwrap_or_else(|| vec![true; runs.len()])
-    }
-
-    /// Derives one run's outcome from the result of the whole batch request.
-    ///
-    /// `run_results` says which runs the response lists as failed, and `captured` is the response as kept for the
-    /// history.
-    fn member_report(
-        &self,
-        member: Member,
-        batch_result: Ended,
-        run_results: Option<&Batched>,
-        captured: Option<&Captured>,
-    ) -> (ActiveRun, AttemptReport) {
-        let Member {
-            active,
-            task,
-            attempt,
-            id,
-            next_step,
-        } = member;
-
-        let rejection = rejection_of_run(&task, id, batch_result.answer, run_results);
-        let mut result = batch_result;
-        if rejection.is_some() {
-            result.answer = batch_result.answer.rejected();
+    /// Notes that the request of `permit_holder` has connected. On a node that is short of file descriptors, a request
+    /// holds an extra concurrency permit until then, which a queued run can now use.
+    fn note_batch_connected(&self, permit_holder: Queued) {
+        let has_freed_permit = self.release_connect_permit(permit_holder);
+        if has_freed_permit {
+            self.start_allowed();
         }
-        let captured = response_for_history(&task, batch_result.answer, rejection, captured);
-
-        self.count_run(active.run.target, (&task, attempt), result);
-
-        // The task's retry policy decides whether the run has succeeded, will be retried, or has failed for good.
-        let log_record = self.decide_outcome(&active.group, active.run, &task, attempt, result);
-        let outcome = Settled { captured, ..log_record };
-        // During a burst, writing the outcome to the Raft log may be delayed if the task has nothing more to do.
-        let may_delay_write = matches!(next_step, NextStep::Nothing) && task.may_delay_write(&outcome);
-        let report = AttemptReport {
-            may_delay_write,
-            ..AttemptReport::with_outcome(outcome, next_step)
-        };
-        (active, report)
     }
-}
-
-/// Returns why the body of a batch's response fails the run `id`, although the status is a success for its `task`.
-/// Returns `None` if the body accepts the run, or if the request as a whole has failed.
-fn rejection_of_run(
-    task: &Fired,
-    id: FireId,
-    answer: TargetAnswer,
-    run_results: Option<&Batched>,
-) -> Option<BodyFault> {
-    match answer {
-        TargetAnswer::Status { code, .. } if task.success.includes(code) => run_results?.rejection(id),
-        _ => None,
-    }
-}
-
-/// Copies a batch's `captured` response for the history of one run, and notes that run's own `rejection` in the copy.
-/// Returns `None` if nothing was captured, or if the task's capture setting does not keep such a response.
-fn response_for_history(
-    task: &Fired,
-    answer: TargetAnswer,
-    rejection: Option<BodyFault>,
-    captured: Option<&Captured>,
-) -> Option<Box<Captured>> {
-    let is_kept = match answer {
-        TargetAnswer::Status { code, .. } => task.response_rules.keeps(code, rejection.is_some()),
-        _ => task.response_rules.capture != Capture::Never,
-    };
-    if !is_kept {
-        return None;
-    }
-
-    let mut copy = Box::new(captured?.clone());
-    if let Captured::Response { rejection: stored, .. } = &mut *copy {
-        *stored = rejection;
-    }
-    Some(copy)
 }
