@@ -4,43 +4,45 @@
 //! A base and its log form a *series*, which goes through three states:
 //!
 //! 1. Awaiting its snapshot: the log is saved while the base is written and verified. A failure discards the series.
-//! 2. Restorable: the base is verified, and the log keeps growing.
-//! 3. Closed: a newer series has become restorable, or this one has a gap or is damaged. It is pruned eventually.
+//! 2. Active: the base is verified, so the series can be restored. Its log keeps growing.
+//! 3. Closed: a newer series has become active, or this one has a gap or is damaged. It is pruned eventually.
 //!
 //! For example, while Tuesday's base is being written, new entries go to both Monday's and Tuesday's series, so every
 //! point in time stays restorable. See doc/design/backups.md#continuous-backups.
 
+mod keys;
 mod open_series;
 mod progress;
+mod snapshot;
 
 use std::num::NonZeroUsize;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::Context;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::timeout;
 
 use crate::error::{BackupError, FailureKind};
+use crate::follow::keys::key_id;
 use crate::follow::open_series::OpenSeries;
 use crate::follow::progress::{PendingSeries, Progress};
+use crate::follow::snapshot::save_snapshot;
 use crate::history::{directory_in, lineage_of};
-use crate::key::{BackupKey, KeySource, PUBLIC_KEY_WARNING, pem_refusal};
+use crate::key::{BackupKey, KeySource};
 use crate::location::Location;
 use crate::manifest::{SERIES, SeriesStart};
 use crate::output::notify;
+use crate::probe;
 use crate::problems::{Problems, Work};
 use crate::rotation::{self, CONTINUOUS};
 use crate::series::{self, BackupSeries, Histories, position_of};
-use crate::{create, probe, verify};
 use xcron_client::Client;
 use xcron_core::backup::BackupPart;
-use xcron_core::backup::log::{ChainLink, LogObject, LogRead};
+use xcron_core::backup::log::LogRead;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::backup::BackupLogRequest;
 use xcron_types::id::GroupId;
-use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -64,11 +66,11 @@ struct Follower {
     problems: Problems,
     progress: Progress,
     /// Wakes the polling loop early, so that a failed base snapshot is reported at once.
-    snapshot_failure: Rc<Notify>,
+    snapshot_failure_signal: Rc<Notify>,
 }
 
 /// When to fetch the next batch of log entries.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 enum NextPoll {
     Immediately,
     AfterInterval,
@@ -108,43 +110,27 @@ pub async fn run(
     let is_reloadable = key_file.is_reloadable();
     probe::warn_of_temporary_credentials(location);
 
-    let mut follower = Follower {
-        client,
-        root: Location::create(location).await?,
-        keep,
-        keys,
-        forces_new_snapshot,
-        clock: SystemClock::default(),
-        problems: Problems::default(),
-        progress: Progress::default(),
-        snapshot_failure: Rc::default(),
-    };
+    let root = Location::create(location).await?;
+    let mut follower = Follower::new(client, root, keep, keys, forces_new_snapshot);
 
     loop {
-        let next_poll_at = follower.clock.monotonic() + POLL_INTERVAL;
+        let interval_end = follower.clock.monotonic() + POLL_INTERVAL;
 
-        // The keys must not change while `adopt_cluster` has yet to check them against the existing backups.
-        if follower.progress.has_adopted_cluster() {
+        // Pick up a rotated key, but only once the initial keys have been checked against the existing backups.
+        if follower.progress.has_checked_existing_backups() {
             follower.refresh_keys(key_file, is_reloadable);
         }
 
-        let next_poll = match read_log(&follower.client, &follower.progress.next_request()).await {
-            Ok(batch) if batch.cluster == follower.progress.cluster => Box::pin(follower.handle_batch(batch)).await?,
-            // This is the first batch after startup, or another cluster now responds at the same address.
-            Ok(batch) => Box::pin(follower.handle_new_cluster(&batch)).await?,
-            Err(error) if is_fatal(&error) => return Err(error),
-            Err(error) => {
-                notify(&format!("warning: cannot read the cluster; retrying: {error:#}"));
-                NextPoll::AfterInterval
-            }
-        };
-
-        if next_poll == NextPoll::AfterInterval {
-            // A failed snapshot ends the sleep early, so that it is reported at once.
-            let delay = next_poll_at.saturating_sub(follower.clock.monotonic());
-            let _ = timeout(delay, follower.snapshot_failure.notified()).await;
+        match follower.fetch_and_save_batch().await? {
+            NextPoll::Immediately => {}
+            NextPoll::AfterInterval => follower.sleep_until(interval_end).await,
         }
     }
+}
+
+/// Whether `batch` reaches the newest log entry of every Raft group.
+fn reaches_end_of_log(batch: &LogRead) -> bool {
+    batch.is_whole()
 }
 
 /// Whether the cluster has more log entries than fitted into `batch`.
@@ -163,46 +149,54 @@ fn is_fatal(error: &anyhow::Error) -> bool {
     )
 }
 
-fn key_id(key: Option<&BackupKey>) -> Option<&String> {
-    key.map(|key| &key.id)
-}
-
 async fn result_of(task: BackgroundTask) -> anyhow::Result<()> {
     task.await?
 }
 
 impl Follower {
-    /// Reads the key file again, so that a key can be rotated without a restart. If the file is unusable, reports a
-    /// problem and keeps the previous keys. Also warns for as long as the key in use is one that anybody can guess.
-    fn refresh_keys(&mut self, key_file: KeySource<'_>, is_reloadable: bool) {
-        let keys = if is_reloadable {
-            key_file.read()
-        } else {
-            // A pipe cannot be read twice.
-            Ok(self.keys.clone())
-        };
-
-        if let Err(error) = keys.and_then(|keys| self.replace_keys(keys)) {
-            let problem = format!("the previous key stays in use: {error:#}");
-            self.problems.set(Work::Key, problem);
-        } else if self.keys.first().is_some_and(|key| key.is_public) {
-            self.problems.set(Work::Key, PUBLIC_KEY_WARNING.to_owned());
-        } else {
-            self.problems.clear(Work::Key);
+    fn new(
+        client: Client,
+        root: Location,
+        keep: NonZeroUsize,
+        keys: Vec<BackupKey>,
+        forces_new_snapshot: bool,
+    ) -> Self {
+        Self {
+            client,
+            root,
+            keep,
+            keys,
+            forces_new_snapshot,
+            clock: SystemClock::default(),
+            problems: Problems::default(),
+            progress: Progress::default(),
+            snapshot_failure_signal: Rc::default(),
         }
     }
 
-    /// Replaces the keys, unless that would switch to a key that anybody can know.
-    fn replace_keys(&mut self, keys: Vec<BackupKey>) -> anyhow::Result<()> {
-        if let Some(key) = keys.first()
-            && key.is_public
-            && key_id(self.keys.first()) != Some(&key.id)
-        {
-            return Err(pem_refusal());
-        }
+    /// Fetches the next batch of log entries from the cluster, and saves it. Fails only if retrying cannot help.
+    async fn fetch_and_save_batch(&mut self) -> anyhow::Result<NextPoll> {
+        let batch = match read_log(&self.client, &self.progress.next_request()).await {
+            Ok(batch) => batch,
+            Err(error) if is_fatal(&error) => return Err(error),
+            Err(error) => {
+                notify(&format!("warning: cannot read the cluster; retrying: {error:#}"));
+                return Ok(NextPoll::AfterInterval);
+            }
+        };
 
-        self.keys = keys;
-        Ok(())
+        if batch.cluster == self.progress.cluster {
+            Box::pin(self.handle_batch(batch)).await
+        } else {
+            // This is the first batch after startup, or another cluster now responds at the same address.
+            Box::pin(self.handle_new_cluster(&batch)).await
+        }
+    }
+
+    /// Sleeps until the monotonic time `deadline`. Wakes early if a snapshot fails, so that this is reported at once.
+    async fn sleep_until(&self, deadline: Duration) {
+        let delay = deadline.saturating_sub(self.clock.monotonic());
+        let _ = timeout(delay, self.snapshot_failure_signal.notified()).await;
     }
 
     /// Saves a batch of log entries, and then reports the backup's current problems to the cluster.
@@ -242,26 +236,39 @@ impl Follower {
         self.progress.close_all_series().await;
         self.progress = Progress::default();
 
-        let series_by_cluster = series::survey(&self.root, &self.keys).await?;
-        self.check_may_use_location(batch, &series_by_cluster).await?;
-        self.check_key(&series_by_cluster)?;
+        let backups_by_cluster = series::survey(&self.root, &self.keys).await?;
+        self.check_may_use_location(batch, &backups_by_cluster).await?;
+        self.check_key(&backups_by_cluster)?;
 
-        if let Some(latest_first) = series_by_cluster.get(&batch.cluster) {
-            // Never append to a series whose directory a person has renamed.
-            let resumable = latest_first
-                .iter()
-                .find(|series| series.has_finished_snapshot() && series.has_generated_name());
-            if let Some(series) = resumable {
-                self.resume_if_possible(series).await?;
-            }
-
-            // Remember the furthest log position that was ever saved, to notice if the cluster's log was rolled back.
-            let furthest_saved = latest_first.iter().map(BackupSeries::reach).max();
-            self.progress.epoch_and_position = furthest_saved.unwrap_or_default();
+        if let Some(own_backups) = backups_by_cluster.get(&batch.cluster) {
+            self.resume_latest_series(own_backups).await?;
+            self.progress.load_log_position(own_backups);
         }
 
         self.progress.cluster.clone_from(&batch.cluster);
         Ok(())
+    }
+
+    /// Tries to continue the latest backup series (a snapshot and the log that follows it) that has a finished
+    /// snapshot. `history` lists the cluster's series, latest first.
+    async fn resume_latest_series(&mut self, history: &[BackupSeries]) -> anyhow::Result<()> {
+        // Never append to a series whose directory a person has renamed.
+        let latest = history
+            .iter()
+            .find(|series| series.has_finished_snapshot() && series.has_generated_name());
+
+        match latest {
+            Some(series) if self.may_append_to(series) => self.resume_if_intact(series).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the options of this process allow continuing an existing backup series, instead of starting a new one.
+    fn may_append_to(&self, series: &BackupSeries) -> bool {
+        // A process that was given a key must never write plain text, and one without a key cannot encrypt.
+        let is_series_encrypted = series.location.key.is_some();
+        let wants_encryption = self.encryption_key().is_some();
+        !self.forces_new_snapshot && is_series_encrypted == wants_encryption
     }
 
     /// Checks that the cluster that sent `batch` may write to the backup location. It may if the location is empty,
@@ -292,79 +299,70 @@ impl Follower {
         Err(BackupError::new(FailureKind::Conflict, text).next(advice).into())
     }
 
-    /// Refuses a public key, unless the backup uses it already: an upgrade must not stop a running backup.
-    fn check_key(&self, histories: &Histories) -> anyhow::Result<()> {
-        let Some(key) = self.keys.first().filter(|key| key.is_public) else {
-            return Ok(());
-        };
-
-        let mut all_series = histories.values().flatten();
-        let is_in_use = all_series.any(|series| key_id(series.location.key.as_ref()) == Some(&key.id));
-        if is_in_use { Ok(()) } else { Err(pem_refusal()) }
-    }
-
-    /// Reopens an existing backup series, so that new log entries are appended to it. Leaves it closed if a new
-    /// snapshot was requested, if its encryption does not match, or if its first or last log file is unreadable.
-    async fn resume_if_possible(&mut self, series: &BackupSeries) -> anyhow::Result<()> {
+    /// Makes an existing backup series the active one, to which new log entries are appended. Does nothing if its first
+    /// or last log file is unreadable.
+    async fn resume_if_intact(&mut self, series: &BackupSeries) -> anyhow::Result<()> {
         let location = &series.location;
-
-        // A process that was given a key must never write plain text, and one without a key cannot encrypt.
-        let is_series_encrypted = location.key.is_some();
-        let wants_encryption = !self.keys.is_empty();
-        if self.forces_new_snapshot || is_series_encrypted != wants_encryption {
-            return Ok(());
-        }
-
-        // Log files are numbered from 1, and each holds one batch. The first records the cluster's release when the
-        // series began. The last has the checksum that the next file must include.
         let log_file_count = series.length;
-        let Some(LogObject { read: first_batch, .. }) = location.intact_log_object(1).await? else {
+
+        // The first file tells which release the cluster ran when the series began. The last tells where to continue.
+        let Some(first_file) = location.intact_log_file(1).await? else {
             return Ok(());
         };
-        let Some(last_file) = location.intact_log_object(log_file_count).await? else {
+        let Some(last_file) = location.intact_log_file(log_file_count).await? else {
             return Ok(());
         };
 
         notify(&format!("continuing {}", location.text));
-        self.progress.restorable = Some(OpenSeries {
+        self.progress.active_series = Some(OpenSeries {
             location: location.clone(),
             start: series.start.clone(),
-            release: first_batch.release,
+            release: first_file.batch.release,
             log_file_count,
             last_checksum: last_file.checksum,
         });
-        self.progress.last_batch = Some(last_file.read);
+        self.progress.last_batch = Some(last_file.batch);
         Ok(())
     }
 
     /// Appends a batch of log entries to each open backup series (a snapshot and the log that follows it). Before that,
     /// closes any series that is broken, and begins a new one if a snapshot is due.
     async fn save(&mut self, batch: LogRead) -> anyhow::Result<()> {
-        self.close_series_on_gap(&batch).await;
-        self.check_stored_files().await?;
-        self.handle_finished_pruning().await;
-        self.handle_finished_snapshot().await;
+        self.close_broken_series(&batch).await?;
+        self.handle_finished_background_tasks().await;
 
-        let reaches_end_of_log = batch.is_whole();
-        if reaches_end_of_log {
+        // Only a batch that leaves no entries to fetch shows the cluster's current position, and can begin a series.
+        let is_caught_up = reaches_end_of_log(&batch);
+        if is_caught_up {
             self.progress.record_log_position(position_of(&batch));
             self.begin_series_if_due(&batch).await;
         }
 
-        // Until a new series has its snapshot, only the old series can be restored, so both get the batch.
-        if let Some(series) = &mut self.progress.restorable {
-            series.append(&batch, &self.client, &mut self.problems).await?;
+        self.append_to_open_series(&batch).await?;
+        self.progress.advance_past(batch);
+        Ok(())
+    }
+
+    /// Closes each open backup series that `batch` cannot extend, because of missing log entries or damaged files.
+    async fn close_broken_series(&mut self, batch: &LogRead) -> anyhow::Result<()> {
+        self.close_series_on_gap(batch).await;
+        self.check_stored_files().await
+    }
+
+    async fn handle_finished_background_tasks(&mut self) {
+        self.handle_finished_pruning().await;
+        self.handle_finished_snapshot().await;
+    }
+
+    /// Writes `batch` to the log of the active backup series, and to that of a new series that still awaits its
+    /// snapshot. Both need it, because only the active series can be restored until that snapshot is finished.
+    async fn append_to_open_series(&mut self, batch: &LogRead) -> anyhow::Result<()> {
+        if let Some(series) = &mut self.progress.active_series {
+            series.append(batch, &self.client, &mut self.problems).await?;
         }
         if let Some(pending) = &mut self.progress.awaiting_snapshot {
-            pending.series.append(&batch, &self.client, &mut self.problems).await?;
+            pending.series.append(batch, &self.client, &mut self.problems).await?;
         }
-
-        if reaches_end_of_log {
-            // No write that was acknowledged before this time is left to fetch.
-            self.progress.saved_ms = Some(batch.began_ms);
-        }
-        let has_open_series = self.progress.restorable.is_some() || self.progress.awaiting_snapshot.is_some();
-        self.progress.last_batch = if has_open_series { Some(batch) } else { None };
         Ok(())
     }
 
@@ -383,7 +381,7 @@ impl Follower {
     async fn check_stored_files(&mut self) -> anyhow::Result<()> {
         let mut result = self.abandon_pending_series_if_damaged().await;
         if result.is_ok() {
-            result = self.close_restorable_series_if_damaged().await;
+            result = self.close_active_series_if_damaged().await;
         }
 
         match result {
@@ -415,11 +413,11 @@ impl Follower {
             return false;
         }
 
-        if let Some(series) = &self.progress.restorable {
+        if let Some(series) = &self.progress.active_series {
             let cluster_now_ms = batch.began_ms;
             let is_recent = cluster_now_ms.abs_diff(series.start.began_ms) < SNAPSHOT_INTERVAL_MS;
             let was_upgraded = batch.release > series.release;
-            let has_current_key = key_id(series.location.key.as_ref()) == key_id(self.keys.first());
+            let has_current_key = key_id(series.location.key.as_ref()) == key_id(self.encryption_key());
             if is_recent && !was_upgraded && has_current_key {
                 return false;
             }
@@ -434,39 +432,35 @@ impl Follower {
         last.is_none_or(|last| self.clock.monotonic() >= last + interval)
     }
 
-    /// Begins a new backup series: creates its directory, and starts writing its snapshot in the background. The caller
-    /// then appends `first_batch` to the series' empty log.
+    /// Begins a new backup series, and starts writing its snapshot in the background. The caller then appends
+    /// `first_batch` to the series' empty log.
     async fn begin_series(&mut self, first_batch: &LogRead) -> anyhow::Result<()> {
-        let directory_name = rotation::name_at(first_batch.began_ms) + CONTINUOUS;
-        let mut location = self.root.child(&directory_name)?;
-        location.key = self.keys.first().cloned();
+        let location = self.new_series_location(first_batch.began_ms)?;
 
-        // Write `series.json`. Its log position lets a restore order the series without trusting clocks. The epoch
-        // counts how often the cluster's log was rolled back.
-        let (epoch, position) = self.progress.epoch_and_position;
-        let start = SeriesStart {
-            cluster: first_batch.cluster.clone(),
-            epoch,
-            position,
-            began_ms: first_batch.began_ms,
-        };
+        // Record where the series starts in the cluster's log, so that a restore can order series without using clocks.
+        let start = self.progress.series_start(first_batch);
         location.put_new(SERIES, &start.encode()?.into()).await?;
 
-        // A failure wakes the polling loop, so that it is reported at once.
-        let saving = save_snapshot(self.client.clone(), location.clone(), start.clone());
-        let snapshot_failure = self.snapshot_failure.clone();
-        let snapshot_task = spawn_local(async move { saving.await.inspect_err(|_| snapshot_failure.notify_one()) });
-
-        let series = OpenSeries {
-            location,
-            start,
-            release: first_batch.release,
-            log_file_count: 0,
-            // Each log file includes its predecessor's checksum, which is all zeros for the first.
-            last_checksum: ChainLink::default(),
-        };
+        let snapshot_task = self.spawn_snapshot(location.clone(), start.clone());
+        let series = OpenSeries::with_empty_log(location, start, first_batch.release);
         self.progress.awaiting_snapshot = Some(PendingSeries { series, snapshot_task });
         Ok(())
+    }
+
+    /// The subdirectory for a backup series that begins at `began_ms`. Its name is that time, followed by
+    /// `-continuous`. Files in it are encrypted with the current key, if there is one.
+    fn new_series_location(&self, began_ms: u64) -> anyhow::Result<Location> {
+        let directory_name = rotation::name_at(began_ms) + CONTINUOUS;
+        let mut location = self.root.child(&directory_name)?;
+        location.key = self.encryption_key().cloned();
+        Ok(location)
+    }
+
+    /// Writes a snapshot in the background. A failure wakes the polling loop, so that it is reported at once.
+    fn spawn_snapshot(&self, location: Location, start: SeriesStart) -> BackgroundTask {
+        let saving = save_snapshot(self.client.clone(), location, start);
+        let failure_signal = self.snapshot_failure_signal.clone();
+        spawn_local(async move { saving.await.inspect_err(|_| failure_signal.notify_one()) })
     }
 
     /// Reports the result of the background task that deletes old backups, if it has finished.
@@ -499,7 +493,7 @@ impl Follower {
             Ok(()) => {
                 self.problems.clear(Work::Snapshot);
                 self.progress.pruning = Some(self.spawn_pruning(series.start.clone()));
-                self.progress.restorable = Some(series);
+                self.progress.active_series = Some(series);
             }
             Err(error) => self.abandon_snapshot(series, &format!("{error:#}")),
         }
@@ -538,10 +532,10 @@ impl Follower {
         Ok(())
     }
 
-    /// Stops appending to the current backup series if its files are missing or damaged, which causes a new snapshot.
+    /// Stops appending to the active backup series if its files are missing or damaged, which causes a new snapshot.
     /// Reads the last log file on every call, but lists all files only once per `FILE_LISTING_INTERVAL`.
-    async fn close_restorable_series_if_damaged(&mut self) -> anyhow::Result<()> {
-        let Some(series) = &self.progress.restorable else {
+    async fn close_active_series_if_damaged(&mut self) -> anyhow::Result<()> {
+        let Some(series) = &self.progress.active_series else {
             return Ok(());
         };
         let mut is_intact = series.is_last_log_file_intact().await?;
@@ -554,40 +548,8 @@ impl Follower {
             let path = &series.location.text;
             let problem = format!("files of {path} are missing or damaged; taking a new base");
             self.problems.set(Work::Snapshot, problem);
-            self.progress.restorable = None;
+            self.progress.active_series = None;
         }
         Ok(())
     }
-}
-
-/// Writes the full snapshot that a continuous backup's log builds on, and verifies it by reading all of it back.
-async fn save_snapshot(client: Client, location: Location, start: SeriesStart) -> anyhow::Result<()> {
-    const UNREADABLE: &str = "it cannot be read back";
-
-    let mut manifest = create::save_parts(&client, &location).await?;
-
-    // An empty request fetches the cluster's id and its current time, which is when the snapshot ended.
-    let end = read_log(&client, &BackupLogRequest::default()).await?;
-    anyhow::ensure!(
-        end.cluster == start.cluster,
-        "another cluster responds at the same address"
-    );
-    manifest.began_at = rfc3339_ms(start.began_ms);
-    manifest.details.ended_ms = Some(end.ended_ms);
-
-    // Writing the manifest (`finish`) makes the snapshot usable, so verify the parts before that. Afterwards, check
-    // that the manifest can be read too.
-    verify::read_parts(&location, &manifest, async |_| Ok(()))
-        .await
-        .context(UNREADABLE)?;
-    location.finish(&manifest).await?;
-    location.manifest().await.context(UNREADABLE)?;
-
-    // Update the cluster's metric that shows when the last backup finished.
-    create::record(&client).await;
-    notify(&format!(
-        "saved a base of {} tasks in {}",
-        manifest.tasks, location.text
-    ));
-    Ok(())
 }

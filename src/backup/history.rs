@@ -29,30 +29,33 @@ struct Summary {
     lineage: Lineage,
     /// Whether the cluster's runs were on hold (`--hold-firing`) when its latest base snapshot was taken.
     are_runs_on_hold: bool,
-    open_log_ends: Vec<Tip>,
+    /// Where the logs that may still grow end now.
+    current_log_ends: Vec<Tip>,
     /// The number of tasks in the cluster's latest base snapshot. `None` if there is no usable snapshot.
     tasks: Option<u64>,
     /// When the cluster last wrote to its backup. The time is by the cluster's clock if the last log file can be
     /// decoded, and otherwise by the backup store's clock.
     last_write_ms: u64,
-    /// When the backup store received the oldest base snapshot, by the store's clock. `last_stored_ms` uses the same
+    /// When the backup store received the oldest base snapshot, by the store's clock. `last_upload_ms` uses the same
     /// clock.
-    first_stored_ms: u64,
-    last_stored_ms: u64,
+    first_upload_ms: u64,
+    last_upload_ms: u64,
 }
 
 impl Summary {
-    /// Summarises one cluster's backups: when they were written, and which clusters it was restored from.
+    /// Summarises one cluster's backups: when they were written, and which clusters it was restored from. Facts that
+    /// cannot be read keep their defaults.
     async fn read(cluster: &str, histories: &Histories) -> anyhow::Result<Self> {
         let history = &histories[cluster];
         let mut summary = Self::read_write_times(cluster, history).await?;
+        summary.current_log_ends = tips(history).collect();
 
+        // The remaining facts come from the latest snapshot that is readable.
         let Some((series, manifest)) = readable_snapshots(history).next() else {
             return Ok(summary);
         };
         summary.tasks = Some(manifest.tasks);
 
-        // If the settings are unreadable, the cluster's origin stays unknown, so it replaces no other cluster.
         if let Some(settings) = read_cluster_settings(series, manifest).await? {
             summary.lineage = lineage_of(&settings, cluster, series.start.began_ms, histories);
             summary.are_runs_on_hold = settings.firing_held_ms.is_some();
@@ -60,53 +63,77 @@ impl Summary {
         Ok(summary)
     }
 
-    /// Starts a summary with when the cluster's backups were written and where their logs end. `history` holds the
-    /// cluster's backup series, latest first, and must not be empty.
+    /// Starts a summary with the times at which the cluster's backups were written. `history` holds the cluster's
+    /// backup series, latest first, and must not be empty.
     async fn read_write_times(cluster: &str, history: &[BackupSeries]) -> anyhow::Result<Self> {
         let latest = &history[0];
 
-        // Ask the store when it received the latest log file. If there is none, use the start of the series.
-        let last_log_file = log_name(latest.length);
-        let last_log_stored_ms = latest.location.stored_ms(&last_log_file).await?;
-        let last_stored_ms = last_log_stored_ms.unwrap_or(latest.start.began_ms);
-        let oldest_snapshot_stored_ms = history.iter().filter_map(|series| series.finished_ms).min();
+        // Upload times are by the backup store's clock.
+        let snapshot_upload_times = history.iter().filter_map(|series| series.finished_ms);
+        let first_upload_ms = snapshot_upload_times.min().unwrap_or(0);
+        let last_upload_ms = read_last_upload_ms(latest).await?;
+
+        // The time of the last write is by the cluster's clock, unless the end of the log is unreadable.
+        let last_write_ms = match latest.end {
+            Some(log_end) => log_end.at_ms,
+            None => last_upload_ms,
+        };
 
         Ok(Self {
             cluster: cluster.to_owned(),
-            open_log_ends: tips(history).collect(),
-            // Prefer the time that the cluster itself recorded in that log file.
-            last_write_ms: latest.end.map_or(last_stored_ms, |end| end.at_ms),
-            first_stored_ms: oldest_snapshot_stored_ms.unwrap_or(0),
-            last_stored_ms,
+            last_write_ms,
+            first_upload_ms,
+            last_upload_ms,
             ..Self::default()
         })
     }
 
     /// Whether this cluster replaces `other`, because it was restored after `other` stopped writing backups.
     fn replaces(&self, other: &Self) -> bool {
-        // A cluster that was restored to an earlier time, and may not run its tasks yet, may exist only for inspection.
-        // It must not replace the original cluster, whose backups contain later writes.
-        if self.lineage.is_rewound && self.are_runs_on_hold {
+        // A copy for inspection must not replace the original cluster, whose backups contain later writes.
+        if self.may_be_copy_for_inspection() {
             return false;
         }
 
-        // A restore normally records where each backup's log ended. `other` has stopped if its logs still end there.
-        let log_ends_at_restore = &self.lineage.seen;
-        if log_ends_at_restore
-            .iter()
-            .any(|(cluster, ..)| *cluster == other.cluster)
-        {
-            return other.open_log_ends.iter().all(|end| log_ends_at_restore.contains(end));
+        // A restore normally records where the existing backups ended, which shows whether they have grown since.
+        if self.has_recorded_log_ends_of(other) {
+            return !other.has_grown_since_restore_of(self);
         }
 
         // There is no such record if this cluster was rebuilt from a node's disk, restored from a one-off backup, or
-        // restored by release 0.3.0. Compare times instead, and require two independent clocks to agree.
+        // restored by release 0.3.0. Compare times instead.
+        let descends_from_other = self.lineage.ancestors.contains(&other.cluster);
+        descends_from_other && self.began_after_last_write_of(other)
+    }
+
+    /// Whether this cluster was restored to an earlier time than the backup's end, and may not run its tasks yet.
+    fn may_be_copy_for_inspection(&self) -> bool {
+        self.lineage.is_rewound && self.are_runs_on_hold
+    }
+
+    /// Whether the restore that created this cluster recorded where the backup logs of `other` ended.
+    fn has_recorded_log_ends_of(&self, other: &Self) -> bool {
+        let log_ends_at_restore = &self.lineage.seen;
+        log_ends_at_restore
+            .iter()
+            .any(|(cluster, _began_ms, _file_count)| *cluster == other.cluster)
+    }
+
+    /// Whether any backup log of this cluster now ends elsewhere than it did when the cluster `restored` was created.
+    fn has_grown_since_restore_of(&self, restored: &Self) -> bool {
+        let log_ends_at_restore = &restored.lineage.seen;
+        self.current_log_ends
+            .iter()
+            .any(|end| !log_ends_at_restore.contains(end))
+    }
+
+    /// Whether this cluster began after `other` last wrote to its backup. A clock can be wrong, so the clusters' own
+    /// clocks and that of the backup store must agree.
+    fn began_after_last_write_of(&self, other: &Self) -> bool {
         let restored_at_ms = self.lineage.since_ms;
-        let stopped_first_by_cluster_clocks = other.last_write_ms <= restored_at_ms;
-        let stopped_first_by_store_clock = other.last_stored_ms <= self.first_stored_ms;
-        self.lineage.ancestors.contains(&other.cluster)
-            && stopped_first_by_cluster_clocks
-            && stopped_first_by_store_clock
+        let by_cluster_clocks = other.last_write_ms <= restored_at_ms;
+        let by_store_clock = other.last_upload_ms <= self.first_upload_ms;
+        by_cluster_clocks && by_store_clock
     }
 
     /// Whether this cluster already existed at `at_ms`, judging by the time of its restore or by any of its snapshots.
@@ -134,6 +161,14 @@ impl Summary {
         let last_write = rfc3339_ms(self.last_write_ms);
         format!("\n  {}  last write {last_write}, {base}{origin}", self.cluster)
     }
+}
+
+/// When the backup store received the last log file of `series`. If there is no such file, when the series began.
+async fn read_last_upload_ms(series: &BackupSeries) -> anyhow::Result<u64> {
+    // Log files are numbered from 1, so the log's length is the number of its last file.
+    let last_file_name = log_name(series.length);
+    let upload_ms = series.location.stored_ms(&last_file_name).await?;
+    Ok(upload_ms.unwrap_or(series.start.began_ms))
 }
 
 /// The current end of each series (a full snapshot and its log) to which `xcron backup follow` may still append: the
@@ -166,25 +201,38 @@ async fn read_cluster_settings(series: &BackupSeries, manifest: &Manifest) -> an
 }
 
 /// Determines which clusters `cluster` was restored or rebuilt from. `settings` are its replicated settings as of
-/// `at_ms`, which record its origin.
-pub(crate) fn lineage_of(settings: &Directory, cluster: &str, at_ms: u64, histories: &Histories) -> Lineage {
-    // A cluster that was rebuilt from a node's disk has a new id, but its settings still have the old one. In that
-    // case, `held_by` adds the old id to the ancestors.
-    let mut lineage = settings.lineage().held_by(cluster, at_ms);
+/// `at_ms`, and `backups_by_cluster` has all the backups in the location.
+pub(crate) fn lineage_of(settings: &Directory, cluster: &str, at_ms: u64, backups_by_cluster: &Histories) -> Lineage {
+    let mut lineage = lineage_in_settings(settings, cluster, at_ms);
 
     // A restore by release 0.3.0 recorded no ancestors, only fingerprints of the old cluster's secret.
     if let Some(restore) = settings.restored()
         && lineage.ancestors.is_empty()
     {
         lineage.since_ms = restore.at_ms;
-        for (other_cluster, history) in histories {
-            if other_cluster != cluster && has_any_fingerprint(history, &restore.secrets) {
-                lineage.ancestors.push(other_cluster.clone());
-            }
-        }
+        lineage.ancestors = other_clusters_with_secret(cluster, &restore.secrets, backups_by_cluster);
     }
 
     lineage
+}
+
+/// The ancestors of `cluster` according to its replicated settings.
+///
+/// A cluster that was rebuilt from a node's disk has a new id, but its settings still have the old one. The old id then
+/// becomes the nearest ancestor, as of `at_ms`.
+fn lineage_in_settings(settings: &Directory, cluster: &str, at_ms: u64) -> Lineage {
+    settings.lineage().held_by(cluster, at_ms)
+}
+
+/// The ids of the clusters, except `own_cluster`, whose backups show a secret with one of these `fingerprints`.
+fn other_clusters_with_secret(own_cluster: &str, fingerprints: &[String], histories: &Histories) -> Vec<String> {
+    let mut clusters = Vec::new();
+    for (cluster, history) in histories {
+        if cluster != own_cluster && has_any_fingerprint(history, fingerprints) {
+            clusters.push(cluster.clone());
+        }
+    }
+    clusters
 }
 
 /// Whether any snapshot in `history` was taken of a cluster whose secret has one of these `fingerprints`.
@@ -219,12 +267,7 @@ pub async fn choose(
         return Ok(only_cluster.clone());
     }
 
-    let mut candidates = Vec::new();
-    for cluster in histories.keys() {
-        candidates.push(Summary::read(cluster, histories).await?);
-    }
-    // Messages list an original cluster before those that were restored from it.
-    candidates.sort_by_key(|summary| summary.lineage.ancestors.len());
+    let mut candidates = summarise_clusters(histories).await?;
     let candidate_list: String = candidates.iter().map(Summary::line).collect();
 
     if let Some(wanted) = wanted {
@@ -232,24 +275,49 @@ pub async fn choose(
         return Ok(wanted.clone());
     }
 
-    // Start with the cluster that no other has replaced, and go back to the one that existed at `until_ms`. Give up if
-    // there is no single latest cluster.
-    while let [latest] = not_replaced(&candidates)[..] {
-        let cluster = latest.cluster.clone();
-        if latest.existed_at(until_ms, histories) || candidates.len() == 1 {
-            return Ok(cluster);
-        }
-
-        // The time to restore to is before this cluster was itself restored, so try the cluster that it replaced.
-        candidates.retain(|summary| summary.cluster != cluster);
+    drop_clusters_restored_after(until_ms, &mut candidates, histories);
+    if let Some(latest) = latest_cluster(&candidates) {
+        return Ok(latest.cluster.clone());
     }
 
-    // The record of which cluster replaced which is encrypted, so a missing key may be the real cause.
+    // The record of which cluster replaced which is encrypted, so a missing key may be why the choice is ambiguous.
     check_can_decrypt_any(&candidates, histories, keys)?;
+    Err(ambiguous_choice_error(&candidate_list))
+}
 
+/// Summarises the backups of each cluster. An original cluster comes before those that were restored from it.
+async fn summarise_clusters(histories: &Histories) -> anyhow::Result<Vec<Summary>> {
+    let mut summaries = Vec::new();
+    for cluster in histories.keys() {
+        summaries.push(Summary::read(cluster, histories).await?);
+    }
+    summaries.sort_by_key(|summary| summary.lineage.ancestors.len());
+    Ok(summaries)
+}
+
+/// The only cluster that no other has replaced. `None` if there are several such clusters, or none.
+fn latest_cluster(candidates: &[Summary]) -> Option<&Summary> {
+    let remaining = not_replaced(candidates);
+    if remaining.len() == 1 { Some(remaining[0]) } else { None }
+}
+
+/// Removes the latest cluster for as long as it is one that did not exist yet at `at_ms`. Keeps at least one cluster.
+///
+/// For example, if B was restored from A at 12:00 and `at_ms` is 11:00, B is removed, which makes A the latest.
+fn drop_clusters_restored_after(at_ms: u64, candidates: &mut Vec<Summary>, histories: &Histories) {
+    while candidates.len() > 1 {
+        let too_new = match latest_cluster(candidates) {
+            Some(latest) if !latest.existed_at(at_ms, histories) => latest.cluster.clone(),
+            _ => return,
+        };
+        candidates.retain(|summary| summary.cluster != too_new);
+    }
+}
+
+fn ambiguous_choice_error(candidate_list: &str) -> anyhow::Error {
     let text = format!("several clusters have written here, and none of them replaces all others:{candidate_list}");
     let advice = "choose the cluster that served your users with --history ID, or with the Helm value restore.history";
-    Err(BackupError::new(FailureKind::Conflict, text).next(advice).into())
+    BackupError::new(FailureKind::Conflict, text).next(advice).into()
 }
 
 /// Fails if the `wanted` cluster has no backups here, and warns if another cluster has replaced it.
@@ -298,21 +366,21 @@ mod tests {
     fn original(length: u64) -> Summary {
         Summary {
             cluster: "a".into(),
-            open_log_ends: vec![("a".into(), 1, length)],
+            current_log_ends: vec![("a".into(), 1, length)],
             last_write_ms: 100,
-            last_stored_ms: 100,
+            last_upload_ms: 100,
             ..Summary::default()
         }
     }
 
-    fn restored(cluster: &str, seen: &[Tip], at_ms: u64, first_stored_ms: u64) -> Summary {
+    fn restored(cluster: &str, seen: &[Tip], at_ms: u64, first_upload_ms: u64) -> Summary {
         let lineage = Lineage::default()
             .restored_from("a", seen, at_ms)
             .held_by(cluster, at_ms);
         Summary {
             cluster: cluster.into(),
             lineage,
-            first_stored_ms,
+            first_upload_ms,
             ..Summary::default()
         }
     }
@@ -320,7 +388,7 @@ mod tests {
     #[test]
     fn a_history_is_replaced_unless_it_has_grown_whatever_the_clocks_say() {
         for clock_ms in [0, 1_000] {
-            let new = restored("b", &original(5).open_log_ends, clock_ms, clock_ms);
+            let new = restored("b", &original(5).current_log_ends, clock_ms, clock_ms);
             assert!(new.replaces(&original(5)) && !new.replaces(&original(6)) && !original(6).replaces(&new));
         }
     }
@@ -333,13 +401,13 @@ mod tests {
 
     #[test]
     fn two_restores_that_did_not_see_each_other_both_remain() {
-        let [first, second] = ["b", "c"].map(|cluster| restored(cluster, &original(5).open_log_ends, 200, 200));
+        let [first, second] = ["b", "c"].map(|cluster| restored(cluster, &original(5).current_log_ends, 200, 200));
         assert_eq!(not_replaced(&[original(5), first, second]).len(), 2);
     }
 
     #[test]
     fn a_recovery_adds_an_ancestor_and_the_stored_text_is_frozen() {
-        let recovered = restored("b", &original(5).open_log_ends, 7, 7)
+        let recovered = restored("b", &original(5).current_log_ends, 7, 7)
             .lineage
             .held_by("c", 9)
             .held_by("c", 11);

@@ -98,11 +98,10 @@ pub fn pem_refusal() -> anyhow::Error {
 /// anybody can guess. Such keys are flagged but still returned, because existing backups may be encrypted with them.
 fn read(path: &Path) -> anyhow::Result<Vec<BackupKey>> {
     let name = path.display();
-    let (text, _has_bom) = read_key_file(path).with_context(|| format!("cannot read {name}"))?;
-    let is_pem_or_ssh_file = has_public_key(&text);
+    let text = read_without_byte_order_mark(path).with_context(|| format!("cannot read {name}"))?;
+    let is_pem_or_ssh_file = has_pem_or_ssh_boilerplate(&text);
 
-    let without_bom = text.trim_start_matches('\u{feff}');
-    let lines = match key_lines(without_bom) {
+    let lines = match key_lines(&text) {
         Ok(lines) => lines,
         // Tell the user that this is the wrong kind of file, rather than which of its lines is invalid.
         Err(_) if is_pem_or_ssh_file => return Err(usage(format!("{name}: {PEM_REFUSAL}"))),
@@ -111,13 +110,28 @@ fn read(path: &Path) -> anyhow::Result<Vec<BackupKey>> {
 
     let mut keys = Vec::new();
     for line in lines {
-        // A PEM file may start with descriptive text, which is guessable too. Spaces tell it from key material.
+        // A PEM file may start with descriptive text, which is guessable too. Unlike key material, it has spaces.
         let is_description = is_pem_or_ssh_file && line.contains(' ');
-        let is_well_known_line = has_public_key(line);
-        let is_guessable = is_well_known_line || is_description;
+        let is_guessable = has_pem_or_ssh_boilerplate(line) || is_description;
         keys.push(BackupKey::of(line, is_guessable));
     }
     Ok(keys)
+}
+
+/// Reads a key file, and removes a leading byte order mark, so that it does not become part of the first key.
+fn read_without_byte_order_mark(path: &Path) -> std::io::Result<String> {
+    const BYTE_ORDER_MARK: char = '\u{feff}';
+
+    let (mut text, _) = read_key_file(path)?;
+    while text.starts_with(BYTE_ORDER_MARK) {
+        text.remove(0);
+    }
+    Ok(text)
+}
+
+/// Whether `text` has a line that is no secret, such as `-----BEGIN PRIVATE KEY-----` or an SSH public key.
+fn has_pem_or_ssh_boilerplate(text: &str) -> bool {
+    has_public_key(text)
 }
 
 impl BackupKey {

@@ -3,9 +3,11 @@
 //! The manifest is written last, and never over another one. Without it there is no backup. A continuous backup adds
 //! `series.json`, and numbered objects in `log/`. Only "not found" means that a file is absent: any other error of the store is returned.
 
+mod write_mode;
+
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -17,13 +19,14 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
-use xcron_core::backup::log::LogObject;
+use xcron_core::backup::log::{ChainLink, LogObject, LogRead};
 
 use crate::error::{BackupError, FailureKind, usage};
 use crate::key::BackupKey;
+use crate::location::write_mode::WriteMode;
 use crate::manifest::{MANIFEST, Manifest, SERIES};
 use crate::output::notify;
-use crate::s3::{self, Credentials, Variables};
+use crate::s3::{self, Credentials, KeyPrefixes, Variables};
 use xcron_core::backup::BackupPart;
 use xcron_core::backup::file::{checksum, compress, decompress};
 use xcron_storage::identity::DataDirectory;
@@ -42,8 +45,8 @@ pub struct Location {
     pub key: Option<BackupKey>,
     backend: Arc<Backend>,
     prefix: Path,
-    /// The second [prefix](s3::prefixes) of a path in S3, if it has no backup itself. Backups of release 0.1.0 may lie inside it.
-    /// Credentials need not cover it, so a denied access there is no error.
+    /// The legacy [prefix](s3::prefixes) of a path in S3, if it has no backup itself. Backups of release 0.1.0
+    /// may lie inside it. Credentials need not cover it, so a denied access there is no error.
     legacy_prefix: Option<Path>,
 }
 
@@ -61,6 +64,20 @@ struct Backend {
 struct Bucket {
     name: String,
     credentials: Credentials,
+}
+
+/// What the store has under the name of a file that is about to be created.
+#[derive(PartialEq, Eq)]
+enum StoredFile {
+    Absent,
+    Identical,
+}
+
+/// The content of one numbered file in the log of a continuous backup.
+pub(crate) struct LogFile {
+    pub(crate) batch: LogRead,
+    /// The checksum that the next file must include.
+    pub(crate) checksum: ChainLink,
 }
 
 impl Location {
@@ -109,20 +126,26 @@ impl Location {
         };
         let mut location = Self::new(text, Arc::new(variables.open(bucket_name)?), Some(bucket));
 
-        // Release 0.1.0 percent-encoded some characters of the path, so its backups may be under a different key
-        // prefix. Switch to that legacy prefix only if it has a backup and the normal prefix has none.
-        let mut prefixes = s3::prefixes(path)?.into_iter();
-        location.prefix = prefixes.next().expect("a path has a prefix");
-        if let Some(legacy_prefix) = prefixes.next() {
-            if location.has_visible_manifest(&legacy_prefix).await?
-                && !location.has_visible_manifest(&location.prefix).await?
-            {
-                location.prefix = legacy_prefix;
-            } else {
-                location.legacy_prefix = Some(legacy_prefix);
-            }
-        }
+        location.select_key_prefix(path).await?;
         Ok(location)
+    }
+
+    /// Chooses the S3 key prefix for `path`. Release 0.1.0 percent-encoded some characters of the path, so its backups
+    /// may be under a different, legacy prefix.
+    async fn select_key_prefix(&mut self, path: &str) -> anyhow::Result<()> {
+        let KeyPrefixes { current, legacy } = s3::prefixes(path)?;
+        self.prefix = current;
+        let Some(legacy) = legacy else { return Ok(()) };
+
+        let only_legacy_has_backup =
+            self.has_visible_manifest(&legacy).await? && !self.has_visible_manifest(&self.prefix).await?;
+        if only_legacy_has_backup {
+            self.prefix = legacy;
+        } else {
+            // Old backups may still be in its subdirectories, so listings and deletes must cover it too.
+            self.legacy_prefix = Some(legacy);
+        }
+        Ok(())
     }
 
     /// Whether these credentials see a manifest under `prefix`. S3 denies access to a missing key to those who may not list it.
@@ -251,44 +274,37 @@ impl Location {
     /// Uses a conditional write ("create if absent"). If the store does not support that, falls back on a plain write,
     /// and remembers to do so next time.
     pub(crate) async fn put_new(&self, name: &str, file: &Bytes) -> anyhow::Result<()> {
+        use object_store::Error::{AlreadyExists, Generic, NotImplemented};
+
         // Look first, because some stores ignore the condition and would overwrite the file.
-        if self.is_already_stored(name, file).await? {
+        if self.fail_if_content_differs(name, file).await? == StoredFile::Identical {
             return Ok(());
         }
 
-        let mut is_conditional = !self.backend.lacks_conditional_writes.load(Ordering::Relaxed);
+        let mut mode = self.backend.supported_write_mode();
         let mut tries = 0;
-        loop {
-            let mode = if is_conditional {
-                PutMode::Create
-            } else {
-                PutMode::Overwrite
-            };
-            let Err(error) = self.put(name, file, mode).await else {
-                self.backend
-                    .lacks_conditional_writes
-                    .store(!is_conditional, Ordering::Relaxed);
-                return Ok(());
-            };
-
+        while let Err(error) = self.put(name, file, mode.to_put_mode()).await {
             // The file may have been written despite the error, for example if only the response was lost.
-            if self.is_already_stored(name, file).await? {
+            if self.fail_if_content_differs(name, file).await? == StoredFile::Identical {
                 return Ok(());
             }
 
             tries += 1;
-            match error {
+            match (&error, mode) {
                 // The read above found no file, so the conflict is with a write that is still in progress. Wait for it.
-                object_store::Error::AlreadyExists { .. } if tries < TRIES_MAX => tokio::time::sleep(PAUSE).await,
-                object_store::Error::NotImplemented { .. } if is_conditional => is_conditional = false,
+                (AlreadyExists { .. }, _) if tries < TRIES_MAX => tokio::time::sleep(PAUSE).await,
+                (NotImplemented { .. }, WriteMode::Conditional) => mode = WriteMode::Plain,
                 // Some stores report missing support only as a generic error.
-                object_store::Error::Generic { .. } if is_conditional => {
+                (Generic { .. }, WriteMode::Conditional) => {
                     self.warn_of_failed_conditional_write(name);
-                    is_conditional = false;
+                    mode = WriteMode::Plain;
                 }
                 _ => return Err(self.failed(&error)),
             }
         }
+
+        self.backend.remember_write_mode(mode);
+        Ok(())
     }
 
     /// Suggests turning conditional writes off. Says nothing for a local directory, because the setting is for S3 only.
@@ -301,8 +317,8 @@ impl Location {
         }
     }
 
-    /// Whether the file `name` exists with exactly these bytes. Other content is an error.
-    async fn is_already_stored(&self, name: &str, file: &Bytes) -> anyhow::Result<bool> {
+    /// Fails if the file `name` exists with other bytes than `file`. Otherwise returns whether it exists.
+    async fn fail_if_content_differs(&self, name: &str, file: &Bytes) -> anyhow::Result<StoredFile> {
         let unknown = "the backup may be incomplete; check it with 'xcron backup verify'";
         match self.read(name).await.context(unknown)? {
             Some(stored) if stored != file => {
@@ -311,7 +327,8 @@ impl Location {
                     .next("use a separate location for each backup")
                     .into())
             }
-            stored => Ok(stored.is_some()),
+            Some(_) => Ok(StoredFile::Identical),
+            None => Ok(StoredFile::Absent),
         }
     }
 
@@ -394,10 +411,14 @@ impl Location {
         }
     }
 
-    /// Like [`Self::log_object`], but returns `None` for an object that is missing, damaged or encrypted with another key.
-    pub(crate) async fn intact_log_object(&self, number: u64) -> anyhow::Result<Option<LogObject>> {
+    /// Reads the log file with this number. Returns `None` if it is missing, damaged or encrypted with another key.
+    pub(crate) async fn intact_log_file(&self, number: u64) -> anyhow::Result<Option<LogFile>> {
         let file = self.read(&log_name(number)).await?;
-        Ok(file.and_then(|file| LogObject::decode(&self.decrypt(file).ok()?).ok()))
+        let decoded = file.and_then(|file| LogObject::decode(&self.decrypt(file).ok()?).ok());
+        Ok(decoded.map(|object| LogFile {
+            batch: object.read,
+            checksum: object.checksum,
+        }))
     }
 
     pub async fn log_object(&self, number: u64) -> anyhow::Result<LogObject> {

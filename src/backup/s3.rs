@@ -226,21 +226,36 @@ fn is_host_part(text: &str) -> bool {
         && is_url(&format!("https://{text}.amazonaws.com"))
 }
 
-/// The S3 key prefixes under which the backups of `path` may be stored. New backups use the first.
+/// The S3 key prefixes under which the backups of one path may be stored.
+pub(crate) struct KeyPrefixes {
+    /// The prefix of new backups.
+    pub(crate) current: Path,
+    /// The prefix that release 0.1.0 used, if it is a different one.
+    pub(crate) legacy: Option<Path>,
+}
+
+/// Converts a path in a bucket to its S3 key prefixes.
 ///
-/// The first prefix is the path as typed, without repeated slashes. The second is the form of release 0.1.0, which
-/// percent-encoded some characters. A path that no URL can express, such as one with `..`, has only the encoded form.
-pub(crate) fn prefixes(path: &str) -> Result<Vec<Path>, BackupError> {
+/// The current prefix is the path as typed, without repeated slashes. Release 0.1.0 percent-encoded some characters. A
+/// path that no URL can express, such as one with `..`, has only the encoded form.
+pub(crate) fn prefixes(path: &str) -> Result<KeyPrefixes, BackupError> {
     if path.len() > KEY_BYTES_MAX {
         let text = format!("the path is longer than the S3 key limit of {KEY_BYTES_MAX} bytes");
         return Err(BackupError::new(FailureKind::Usage, text));
     }
 
     let segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
-    let mut prefixes: Vec<_> = Path::parse(segments.join("/")).into_iter().collect();
-    prefixes.push(Path::from(path));
-    prefixes.dedup();
-    Ok(prefixes)
+    let encoded = Path::from(path);
+    Ok(match Path::parse(segments.join("/")) {
+        Ok(as_typed) if as_typed != encoded => KeyPrefixes {
+            current: as_typed,
+            legacy: Some(encoded),
+        },
+        _ => KeyPrefixes {
+            current: encoded,
+            legacy: None,
+        },
+    })
 }
 
 /// Extracts the content of an XML element from an error's text, the only place where `object_store` keeps S3's

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 use crate::key::BackupKey;
-use crate::location::Location;
+use crate::location::{Location, LogFile};
 use crate::manifest::{MANIFEST, Manifest, SERIES, SeriesStart};
 use crate::output::notify;
 use crate::rotation::{ABANDONED_MS, CONTINUOUS, time_of};
-use xcron_core::backup::log::{LogObject, LogRead};
+use xcron_core::backup::log::LogRead;
 use xcron_types::instant::instant_ms;
 
 /// The backup series (each a full snapshot and the log that follows it) of each cluster, by cluster id, latest first.
@@ -66,19 +66,20 @@ impl BackupSeries {
     /// Reads the metadata of the series (a full snapshot and its log) in the directory `location`. A damaged file only
     /// leaves fields unset, but a failed request to the backup store is an error.
     pub async fn inspect(mut location: Location, keys: &[BackupKey]) -> anyhow::Result<Self> {
-        // The snapshot may finish between these two requests. Its manifest is then ignored, so that a series never has
-        // a manifest without a finish time.
+        // A snapshot's manifest is written last, so the time at which it was stored is when the snapshot finished.
         let finished_ms = location.stored_ms(MANIFEST).await?;
         let manifest = match location.read(MANIFEST).await? {
-            Some(file) if finished_ms.is_some() => Manifest::decode(&file).ok(),
-            _ => None,
+            // The manifest was not there a moment ago, so treat the snapshot as still unfinished.
+            Some(_) if finished_ms.is_none() => None,
+            Some(file) => Manifest::decode(&file).ok(),
+            None => None,
         };
 
         let log_file_count = location.log_length().await?;
         let last_log_file = select_key_and_read_log(&mut location, log_file_count, manifest.as_ref(), keys).await?;
-        let end = last_log_file.map(|LogObject { read: batch, .. }| SeriesEnd {
-            position: position_of(&batch),
-            at_ms: batch.ended_ms,
+        let end = last_log_file.map(|file| SeriesEnd {
+            position: position_of(&file.batch),
+            at_ms: file.batch.ended_ms,
         });
 
         let (start, start_source) = read_start(&location, manifest.as_ref()).await?;
@@ -153,31 +154,47 @@ impl BackupSeries {
     }
 }
 
-/// Reads log file `number`, and sets `location.key` to the key that decrypts it. Returns `None` if the file is missing
-/// or no key can decode it.
-///
-/// If there is a manifest, only the key that it names is tried, and that key stays set even if the file is unreadable.
+/// Sets `location.key` to the backup's encryption key, which must be one of `keys`, and reads log file `number` with
+/// it. Returns `None` if the key is not among them, or if the file is missing or damaged.
 async fn select_key_and_read_log(
     location: &mut Location,
     number: u64,
     manifest: Option<&Manifest>,
     keys: &[BackupKey],
-) -> anyhow::Result<Option<LogObject>> {
-    // The last candidate, `None`, stands for an unencrypted backup.
-    for key in keys.iter().map(Some).chain([None]) {
-        let key_id = key.map(|key| &key.id);
-        if let Some(manifest) = manifest
-            && manifest.details.key.as_ref() != key_id
-        {
-            continue;
-        }
+) -> anyhow::Result<Option<LogFile>> {
+    // Only the manifest says which key was used.
+    let Some(manifest) = manifest else {
+        return read_log_trying_each_key(location, number, keys).await;
+    };
 
-        location.key = key.cloned();
-        if let Some(object) = location.intact_log_object(number).await? {
-            return Ok(Some(object));
+    if let Some(key_id) = &manifest.details.key {
+        let Some(key) = keys.iter().find(|key| key.id == *key_id) else {
+            return Ok(None);
+        };
+        location.key = Some(key.clone());
+    } else {
+        // The backup is not encrypted.
+        location.key = None;
+    }
+    location.intact_log_file(number).await
+}
+
+/// Tries to read log file `number` with each of `keys`, and finally as an unencrypted file. Leaves `location.key` set
+/// to the key that worked, or to `None` if none did.
+async fn read_log_trying_each_key(
+    location: &mut Location,
+    number: u64,
+    keys: &[BackupKey],
+) -> anyhow::Result<Option<LogFile>> {
+    for key in keys {
+        location.key = Some(key.clone());
+        if let Some(file) = location.intact_log_file(number).await? {
+            return Ok(Some(file));
         }
     }
-    Ok(None)
+
+    location.key = None;
+    location.intact_log_file(number).await
 }
 
 /// Reads the cluster, time and log position at which a backup series began, and also returns where they came from.
@@ -192,10 +209,10 @@ async fn read_start(location: &Location, manifest: Option<&Manifest>) -> anyhow:
     }
 
     let mut start = SeriesStart::default();
-    if let Some(first) = location.intact_log_object(1).await? {
-        start.position = position_of(&first.read);
-        start.began_ms = first.read.began_ms;
-        start.cluster = first.read.cluster;
+    if let Some(first) = location.intact_log_file(1).await? {
+        start.position = position_of(&first.batch);
+        start.began_ms = first.batch.began_ms;
+        start.cluster = first.batch.cluster;
         return Ok((start, StartSource::FirstLogObject));
     }
 
@@ -281,22 +298,27 @@ fn sort_latest_first(history: &mut [BackupSeries]) {
 /// Moves an older backup series in front of the newest restorable one if its log extends further. `history` must be
 /// sorted by start, latest first.
 ///
-/// This happens if a second `xcron backup follow` process began a new series and then stopped, while the first process
-/// kept appending to the older one.
+/// For example, a second `xcron backup follow` process begins series B and then stops, while the first process keeps
+/// appending to the older series A. Then A has the latest data, so `[B, A]` becomes `[A, B]`.
 fn promote_series_with_longest_log(history: &mut [BackupSeries]) {
-    // A series is restorable only once its snapshot is finished.
-    let Some(best) = history.iter().position(BackupSeries::has_finished_snapshot) else {
+    // Series that are still writing their snapshot cannot be restored, and keep their places.
+    let Some(first_finished) = history.iter().position(BackupSeries::has_finished_snapshot) else {
         return;
     };
+    let candidates = &mut history[first_finished..];
+
     // Without a readable last log file, there is no end to compare with.
-    if history[best].end.is_none() {
+    if candidates[0].end.is_none() {
         return;
     }
 
-    for older in best + 1..history.len() {
-        if history[older].has_readable_snapshot() && history[older].log_extends_beyond(&history[best]) {
-            // Move the older series to the index `best`, and keep the order of the others.
-            history[best..=older].rotate_right(1);
+    for index in 1..candidates.len() {
+        let longest_so_far = &candidates[0];
+        let older = &candidates[index];
+        // Do not promote a series that cannot be restored because its snapshot's manifest is missing or damaged.
+        if older.has_readable_snapshot() && older.log_extends_beyond(longest_so_far) {
+            // Move it to the front, and keep the order of the others.
+            candidates[..=index].rotate_right(1);
         }
     }
 }

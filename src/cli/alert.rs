@@ -121,8 +121,19 @@ impl Fields {
         })
     }
 
-    /// The conditions that the flags select. `None` leaves the choice to the server's defaults.
+    /// The rule's conditions, as the flags set them. `None` if no flag sets any, so that the server's defaults apply.
     fn conditions(&self) -> Option<AlertConditions> {
+        let mut conditions = self.reported_run_events();
+        conditions.overdue = self.overdue;
+        conditions.cluster = self.cluster;
+        conditions.incidents = self.incidents;
+
+        let is_empty = conditions == AlertConditions::default();
+        if is_empty { None } else { Some(conditions) }
+    }
+
+    /// The conditions that say which events of runs to report, as chosen by flags such as `--failed` and `--late`.
+    fn reported_run_events(&self) -> AlertConditions {
         let after = self.failed_after.map(Into::into);
         let reports_failures = self.failed || after.is_some();
         let when = AlertWhen {
@@ -132,24 +143,16 @@ impl Fields {
             running_longer_than: self.running_longer_than,
             no_success_for: self.no_success_for,
         };
-        let mut conditions = AlertConditions::new(when, self.lost);
+        let mut events = AlertConditions::new(when, self.lost);
 
-        // A rule without conditions reports failed, lost and overdue runs. If `--overdue=false` is the only condition,
-        // the user still wants the other two, so set them explicitly.
-        let no_conditions = AlertConditions::default();
-        if conditions == no_conditions && self.overdue == Some(false) {
-            conditions.failed = Some(WhenFailed::default());
-            conditions.lost = true;
+        // By default, a rule reports failed, lost and overdue runs. A user who chooses no event, and turns off overdue
+        // runs, still wants the other two.
+        let chose_no_event = events == AlertConditions::default();
+        if chose_no_event && self.overdue == Some(false) {
+            events.failed = Some(WhenFailed::default());
+            events.lost = true;
         }
-
-        conditions.overdue = self.overdue;
-        conditions.cluster = self.cluster;
-        conditions.incidents = self.incidents;
-        if conditions == no_conditions {
-            None
-        } else {
-            Some(conditions)
-        }
+        events
     }
 }
 

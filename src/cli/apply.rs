@@ -4,19 +4,21 @@
 //! the changes, `report.rs` formats the plan, and `execute.rs` applies it. There is no state file, so repeating an
 //! interrupted apply completes it.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use compare::Options;
 use planner::Plan;
 
-use crate::apply::manifest::{Item, RequiredDestination};
+use crate::apply::manifest::{Item, RequiredDestination, RequiredValue};
 use crate::exit::{Exit, usage};
 use crate::online::{Api, Online};
 use crate::task::selection::confirm;
 use crate::{complain, print};
 use xcron_client::Client;
 use xcron_types::id::{DEFAULT, Namespace, TaskId};
+use xcron_types::json::Timestamp;
 use xcron_types::text::escaped_json;
 use xcron_types::tokens::IdentityInCluster;
 
@@ -176,6 +178,40 @@ impl Sources {
         let (items, destination) = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
 
         let api = self.online.api()?;
+        let target = Target::connect(&api, &destination).await?;
+        let plan = target.plan_changes(&items, self.options(target.now)).await?;
+
+        complain(&format!("target: {target} at {}", api.url()));
+        for note in &plan.notes {
+            complain(&format!("note: {note}"));
+        }
+        Ok((target.client, plan))
+    }
+
+    fn options(&self, now: Timestamp) -> Options<'_> {
+        Options {
+            owner: self.owner.as_deref(),
+            prunes: self.prune || self.prune_all,
+            prunes_all: self.prune_all,
+            takes_over: self.take_over,
+            now,
+        }
+    }
+}
+
+/// The cluster and the namespace that the files are applied to.
+struct Target {
+    /// A client for `namespace`. It retries, and moves on to other nodes.
+    client: Client,
+    namespace: Namespace,
+    caller: IdentityInCluster,
+    /// The node's time at the start of the command.
+    now: Timestamp,
+}
+
+impl Target {
+    /// Contacts the node, and chooses the namespace. Fails if the files are meant for another namespace or cluster.
+    async fn connect(api: &Api, destination: &RequiredDestination) -> anyhow::Result<Self> {
         // The flag `--curl` prints requests instead of sending them, but planning needs the responses.
         api.refuse_curl()?;
 
@@ -183,31 +219,41 @@ impl Sources {
         let client_without_retries = api.auxiliary_client();
         let now = client_without_retries.clock().await?.now;
         let caller: IdentityInCluster = client_without_retries.whoami().decode_as().await?;
-        let namespace = target_namespace(&api, &caller, &destination)?;
+
+        let namespace = target_namespace(api, &caller, destination)?;
         let client = api.with_failover().await?.with_namespace(namespace.clone());
-
-        let options = Options {
-            owner: self.owner.as_deref(),
-            prunes: self.prune || self.prune_all,
-            prunes_all: self.prune_all,
-            takes_over: self.take_over,
+        Ok(Self {
+            client,
+            namespace,
+            caller,
             now,
-        };
+        })
+    }
+
+    /// Plans the creates, updates and deletes that make the namespace match `items`, and checks that they can succeed.
+    async fn plan_changes(&self, items: &[Item], options: Options<'_>) -> anyhow::Result<Plan> {
+        let client = &self.client;
         // Release 0.3.0 added both `period` and the cluster id, so a node that reports the id supports periods.
-        let node_supports_periods = caller.cluster.is_some();
-        let mut plan = planner::plan(&client, &items, options, node_supports_periods).await?;
-        prune::add_deletes(&client, &items, options, &mut plan).await?;
-        check_and_annotate(&client, &items, options, &mut plan).await?;
+        let node_supports_periods = self.caller.cluster.is_some();
 
-        let token_namespace = caller.identity.namespace.as_deref();
-        limits::check_plan_fits(&client, &items, &plan.steps, namespace.as_str(), token_namespace).await?;
+        let mut plan = planner::plan(client, items, options, node_supports_periods).await?;
+        prune::add_deletes(client, items, options, &mut plan).await?;
+        check_and_annotate(client, items, options, &mut plan).await?;
 
-        let cluster = caller.cluster.map_or(String::new(), |id| format!(" of cluster {id}"));
-        complain(&format!("target: namespace {namespace}{cluster} at {}", api.url()));
-        for note in &plan.notes {
-            complain(&format!("note: {note}"));
+        // A token that is restricted to one namespace has tighter limits.
+        let token_restriction = self.caller.identity.namespace.as_deref();
+        limits::check_plan_fits(client, items, &plan.steps, self.namespace.as_str(), token_restriction).await?;
+        Ok(plan)
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "namespace {}", self.namespace)?;
+        if let Some(id) = &self.caller.cluster {
+            write!(f, " of cluster {id}")?;
         }
-        Ok((client, plan))
+        Ok(())
     }
 }
 
@@ -235,33 +281,40 @@ fn target_namespace(
     caller: &IdentityInCluster,
     destination: &RequiredDestination,
 ) -> anyhow::Result<Namespace> {
-    const UNKNOWN_CLUSTER: &str = "one whose release does not tell its id";
-
     let flag_or_env_namespace = api.requested_namespace();
     let token_namespace = caller.identity.namespace.as_deref();
     let selected = flag_or_env_namespace.or(token_namespace);
+
     if let Some(namespace) = selected {
-        check_destination_key(destination, "namespace", namespace)?;
+        check_files_allow(destination, "namespace", namespace)?;
     }
+    check_files_allow_cluster(destination, caller.cluster.as_deref())?;
 
-    // Older releases report no cluster id. Files that require one are then refused, with this phrase in the error.
-    let cluster = caller.cluster.as_deref().unwrap_or(UNKNOWN_CLUSTER);
-    check_destination_key(destination, "cluster", cluster)?;
+    match destination.get("namespace") {
+        Some(required) => parse_namespace(&required.value, Some(&required.file_position)),
+        None => parse_namespace(selected.unwrap_or(DEFAULT), None),
+    }
+}
 
-    // The error for an invalid name starts with its file and line. That position is empty if the name is not in a file.
-    let (name, file_position) = match destination.get("namespace") {
-        Some((name, file_position)) => (name.as_str(), file_position.as_str()),
-        None => (selected.unwrap_or(DEFAULT), ""),
-    };
+/// Validates a namespace's name. If the name comes from a file, the error starts with its `file_position`.
+fn parse_namespace(name: &str, file_position: Option<&str>) -> anyhow::Result<Namespace> {
+    let file_position = file_position.unwrap_or_default();
     Namespace::parse(name).map_err(|reason| manifest::refusal(&[format!("{file_position}: `namespace` {reason}")]))
 }
 
-/// Fails if the files set the top-level `key` to another value than `actual`.
-fn check_destination_key(destination: &RequiredDestination, key: &str, actual: &str) -> anyhow::Result<()> {
-    if let Some((required, place)) = destination.get(key)
-        && required != actual
+/// Fails if the files require another cluster than the one with this `id`. Older releases report no id, so they are
+/// refused whenever the files require a cluster.
+fn check_files_allow_cluster(destination: &RequiredDestination, id: Option<&str>) -> anyhow::Result<()> {
+    let name_in_error = id.unwrap_or("one whose release does not tell its id");
+    check_files_allow(destination, "cluster", name_in_error)
+}
+
+/// Fails if the files set the top-level `key`, which is `namespace` or `cluster`, to another value than `actual`.
+fn check_files_allow(destination: &RequiredDestination, key: &str, actual: &str) -> anyhow::Result<()> {
+    if let Some(RequiredValue { value, file_position }) = destination.get(key)
+        && value != actual
     {
-        let message = format!("{place}: it is for the {key} {required:?}, but this command would change {actual}");
+        let message = format!("{file_position}: it is for the {key} {value:?}, but this command would change {actual}");
         return Err(manifest::refusal(&[message]));
     }
     Ok(())

@@ -18,7 +18,7 @@ pub(crate) const NO_LIMITS: &str = r#"{"rate":null,"concurrency":null}"#;
 /// them.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Stored {
+pub(crate) struct ResourceMetadata {
     pub(crate) name: String,
     pub(crate) owner: Option<String>,
     pub(crate) target: Option<String>,
@@ -31,11 +31,11 @@ pub(crate) struct Stored {
 }
 
 /// Splits an API response about a resource into its metadata and its definition.
-pub(crate) fn split(kind: &ResourceKind, json: &str) -> serde_json::Result<(Stored, RawJson)> {
+pub(crate) fn split(kind: &ResourceKind, json: &str) -> serde_json::Result<(ResourceMetadata, RawJson)> {
     Ok((serde_json::from_str(json)?, (kind.extract)(json)?))
 }
 
-pub(crate) async fn list(client: &Client, kind: &ResourceKind) -> anyhow::Result<Vec<(Stored, RawJson)>> {
+pub(crate) async fn list(client: &Client, kind: &ResourceKind) -> anyhow::Result<Vec<(ResourceMetadata, RawJson)>> {
     let body = client.resource::<()>(Method::GET, kind.word, None).raw().await?.body;
     let array = JsonMembers::parse(&body)?.get(&format!("{}s", kind.word));
     let items: Vec<&RawValue> = serde_json::from_str(array.map_or("", RawValue::get))?;

@@ -26,6 +26,17 @@ pub(super) struct OpenSeries {
 }
 
 impl OpenSeries {
+    pub(super) fn with_empty_log(location: Location, start: SeriesStart, release: u16) -> Self {
+        Self {
+            location,
+            start,
+            release,
+            log_file_count: 0,
+            // Each log file includes its predecessor's checksum, which is all zeros for the first.
+            last_checksum: ChainLink::default(),
+        }
+    }
+
     /// Writes a batch of log entries as the next log file, and retries for as long as the backup store is down. Fails
     /// only if encryption fails, or if another `xcron backup follow` process has written that file.
     ///
@@ -64,7 +75,7 @@ impl OpenSeries {
     /// Whether the log file that was written last can be read back intact. Fails if a second `xcron backup follow`
     /// process has overwritten it, which is possible on stores without conditional writes.
     pub(super) async fn is_last_log_file_intact(&self) -> anyhow::Result<bool> {
-        match self.location.intact_log_object(self.log_file_count).await? {
+        match self.location.intact_log_file(self.log_file_count).await? {
             Some(last) if last.checksum != self.last_checksum => Err(self.other_writer_error()),
             last => Ok(last.is_some()),
         }

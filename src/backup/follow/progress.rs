@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use crate::follow::open_series::OpenSeries;
-use crate::follow::{BackgroundTask, result_of};
+use crate::follow::{BackgroundTask, reaches_end_of_log, result_of};
+use crate::manifest::SeriesStart;
+use crate::series::BackupSeries;
 use xcron_core::backup::log::LogRead;
 use xcron_types::backup::BackupLogRequest;
 use xcron_types::json::Timestamp;
@@ -19,16 +21,17 @@ pub(super) struct Progress {
     /// The id of the cluster being backed up. Empty until `Follower::adopt_cluster` has checked that this cluster may
     /// write to the backup location.
     pub(super) cluster: String,
-    /// How far the cluster's Raft logs have got, as `(epoch, position)`. The epoch counts how often the log positions
-    /// have gone backwards, as when disks are reset to a snapshot. The position is the sum of all Raft groups' log
-    /// positions. The pair orders backups without relying on clocks; see `SeriesStart`.
-    pub(super) epoch_and_position: (u64, u64),
+    /// How often the cluster's log position has gone backwards, as when disks are reset to a snapshot.
+    epoch: u64,
+    /// The sum of all Raft groups' log positions. Together with `epoch`, it orders backups without relying on clocks.
+    log_position: u64,
     /// The latest batch of log entries that was saved to the backup. The next request to the cluster asks for the
     /// entries that follow it.
     pub(super) last_batch: Option<LogRead>,
-    pub(super) saved_ms: Option<u64>,
+    /// The backup has every write that was acknowledged before this time.
+    saved_ms: Option<u64>,
     /// The series whose snapshot is finished, and whose log is still being extended.
-    pub(super) restorable: Option<OpenSeries>,
+    pub(super) active_series: Option<OpenSeries>,
     pub(super) awaiting_snapshot: Option<PendingSeries>,
     pub(super) pruning: Option<BackgroundTask>,
     pub(super) snapshot_failed_at: Option<Duration>,
@@ -36,14 +39,14 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn has_adopted_cluster(&self) -> bool {
+    pub(super) fn has_checked_existing_backups(&self) -> bool {
         !self.cluster.is_empty()
     }
 
     /// Stops appending log entries to any series (a full snapshot and its log). A series whose snapshot is still
     /// unfinished is deleted.
     pub(super) async fn close_all_series(&mut self) {
-        self.restorable = None;
+        self.active_series = None;
         if let Some(PendingSeries { series, snapshot_task }) = self.awaiting_snapshot.take() {
             snapshot_task.abort();
             if result_of(snapshot_task).await.is_err() {
@@ -52,13 +55,41 @@ impl Progress {
         }
     }
 
+    /// Loads the furthest log position that any of the cluster's backups has reached. If the cluster later reports a
+    /// lower one, its log was rolled back.
+    pub(super) fn load_log_position(&mut self, backups: &[BackupSeries]) {
+        let furthest = backups.iter().map(BackupSeries::reach).max();
+        (self.epoch, self.log_position) = furthest.unwrap_or_default();
+    }
+
     /// Records the cluster's latest log position. A position that has gone backwards starts a new epoch.
     pub(super) fn record_log_position(&mut self, position: u64) {
-        let (mut epoch, previous_position) = self.epoch_and_position;
-        if position < previous_position {
-            epoch += 1;
+        if position < self.log_position {
+            self.epoch += 1;
         }
-        self.epoch_and_position = (epoch, position);
+        self.log_position = position;
+    }
+
+    /// Describes the start of a backup series that begins at the current log position, with `first_batch`.
+    pub(super) fn series_start(&self, first_batch: &LogRead) -> SeriesStart {
+        SeriesStart {
+            cluster: first_batch.cluster.clone(),
+            epoch: self.epoch,
+            position: self.log_position,
+            began_ms: first_batch.began_ms,
+        }
+    }
+
+    /// Records that `batch` has been handled, so that the next request asks for the log entries after it.
+    pub(super) fn advance_past(&mut self, batch: LogRead) {
+        if reaches_end_of_log(&batch) {
+            // No write that was acknowledged before this time is left to fetch.
+            self.saved_ms = Some(batch.began_ms);
+        }
+
+        // Without an open backup series, there is no log that the next batch has to continue.
+        let has_open_series = self.active_series.is_some() || self.awaiting_snapshot.is_some();
+        self.last_batch = if has_open_series { Some(batch) } else { None };
     }
 
     /// Builds the request for the log entries after the last saved batch. It also reports how current the backup is.
@@ -67,7 +98,7 @@ impl Progress {
         request.cluster.clone_from(&self.cluster);
         request.positions = self.last_batch.as_ref().map(LogRead::positions).unwrap_or_default();
         request.saved_at = self.saved_ms.map(Timestamp::from_millis);
-        request.restorable = self.restorable.is_some();
+        request.restorable = self.active_series.is_some();
         request
     }
 }

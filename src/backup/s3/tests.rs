@@ -108,7 +108,8 @@ fn a_path_is_used_as_typed_and_also_read_in_its_encoded_form() {
         ("ä~[1]/100%", &["ä~[1]/100%", "%C3%A4%7E%5B1%5D/100%25"]),
         ("a/../b", &["a/%2E%2E/b"]),
     ] {
-        let found: Vec<_> = prefixes(path).expect("short").into_iter().map(String::from).collect();
+        let KeyPrefixes { current, legacy } = prefixes(path).expect("short");
+        let found: Vec<_> = std::iter::once(current).chain(legacy).map(String::from).collect();
         assert_eq!(found, wanted);
     }
     let lengths = [KEY_BYTES_MAX, KEY_BYTES_MAX + 1, 10 * KEY_BYTES_MAX];

@@ -1,14 +1,16 @@
 //! Compares one item of the files with its stored version. The node validates and compares each task in a dry run, so
 //! the CLI need not duplicate the API's rules.
 
+mod dry_run;
+mod resources;
+
+use crate::apply::compare::dry_run::DryRunError;
 use crate::apply::manifest::{Body, Item, Kind};
-use crate::apply::runs::{self, Runs};
-use crate::resource::{self, NO_LIMITS, Stored, found};
+use crate::apply::runs::Runs;
+use crate::resource::found;
 use xcron_client::{Client, Error, Request};
-use xcron_core::directory::resource::ResourceKind;
 use xcron_core::explain::unlimited_flow;
 use xcron_core::form::schedule::ScheduleEnd;
-use xcron_core::task::HIDDEN;
 use xcron_types::alerts::AlertRuleDefinition;
 use xcron_types::json::diff::{FieldChange, changes};
 use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp};
@@ -28,8 +30,12 @@ pub(super) struct Options<'a> {
 }
 
 pub(super) enum ComparisonError {
-    /// The item in the file is invalid. Holds the offending field, if known, and the message.
-    Invalid(Option<String>, String),
+    /// The item in the file is invalid.
+    Invalid {
+        /// The offending field, if known.
+        field: Option<String>,
+        reason: String,
+    },
     Other(anyhow::Error),
 }
 
@@ -38,7 +44,10 @@ impl From<Error> for ComparisonError {
         match error.problem() {
             Some(problem) if [400, 404, 409, 413, 422].contains(&problem.status) => {
                 let field = problem.errors.first().map(|field| field.pointer.clone());
-                Self::Invalid(field, problem.detail.clone())
+                Self::Invalid {
+                    field,
+                    reason: problem.detail.clone(),
+                }
             }
             _ => Self::Other(error.into()),
         }
@@ -47,7 +56,10 @@ impl From<Error> for ComparisonError {
 
 impl From<Invalid> for ComparisonError {
     fn from(invalid: Invalid) -> Self {
-        Self::Invalid(invalid.field().map(str::to_owned), invalid.message)
+        Self::Invalid {
+            field: invalid.field().map(str::to_owned),
+            reason: invalid.message,
+        }
     }
 }
 
@@ -57,11 +69,32 @@ impl From<serde_json::Error> for ComparisonError {
     }
 }
 
+/// What an apply has to do with an item in the files.
+#[derive(Default)]
+pub(super) enum Verdict {
+    /// The cluster does not have the item yet.
+    #[default]
+    Create,
+    /// These fields differ from the stored version. There is at least one.
+    Update(Vec<FieldChange>),
+    Unchanged,
+}
+
+impl Verdict {
+    /// The verdict for an item that exists, and differs from its stored version by `changes`.
+    fn of_changes(changes: Vec<FieldChange>) -> Self {
+        if changes.is_empty() {
+            Self::Unchanged
+        } else {
+            Self::Update(changes)
+        }
+    }
+}
+
 /// The result of comparing an item in the files with its stored version.
 #[derive(Default)]
 pub(super) struct Comparison {
-    /// The fields that differ; empty if the item is unchanged. `None` if the cluster does not have the item yet.
-    pub(super) changes: Option<Vec<FieldChange>>,
+    pub(super) verdict: Verdict,
     pub(super) stored_name: Option<String>,
     pub(super) owner: Option<String>,
     pub(super) revision: Option<u32>,
@@ -70,10 +103,23 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
+    /// Converts the node's response to the dry run of writing a task. It has a diff only if the task exists.
+    fn of_dry_run(explanation: Explanation) -> Self {
+        let mut comparison = Self {
+            notes: explanation.notes,
+            ..Self::default()
+        };
+        if let Some(diff) = explanation.diff {
+            comparison.revision = Some(diff.revision);
+            comparison.verdict = Verdict::of_changes(changes_in(diff));
+        }
+        comparison
+    }
+
     /// The result for an item that the apply leaves alone, with a note that says why.
     fn skipped(note: String) -> Self {
         Self {
-            changes: Some(Vec::new()),
+            verdict: Verdict::Unchanged,
             notes: vec![note],
             ..Self::default()
         }
@@ -86,9 +132,6 @@ enum OwnerCheck {
     /// Leave the task as it is, and show this note.
     Skip(String),
 }
-
-/// The node's response to a dry run: what the write would do, or why the request failed.
-type DryRunResponse = Result<Explanation, Error>;
 
 pub(super) struct Comparer<'a> {
     pub(super) client: &'a Client,
@@ -108,17 +151,38 @@ pub(super) fn put_task_request(
     let mut task = task.clone();
     // `paused` in a file applies only to a new task, so that an apply never undoes a manual pause or resume.
     if !is_new {
-        task.paused = Patch::Keep;
+        omit_paused(&mut task);
     }
 
+    // If a recurring task has no `period`, `put` adds `"period": null` to the body, to remove any stored period.
     let request = client.tasks().put(id, &task);
     if node_supports_periods {
         return Ok(request);
     }
 
-    // For a task without a period, the client's body has `"period": null`, which release 0.2.0 rejects as an unknown
-    // field. Replace the body with the task's plain JSON, which omits it.
-    Ok(request.json(serde_json::to_string(&task)?))
+    // An older node would reject that field as unknown, so send the task's JSON without the addition.
+    let plain_body = serde_json::to_string(&task)?;
+    Ok(request.json(plain_body))
+}
+
+/// Whether the task's definition has the field `paused`, with any value.
+fn sets_paused(task: &TaskSpec) -> bool {
+    !task.paused.is_keep()
+}
+
+/// Leaves the field `paused` out of a task's definition, so that writing it keeps the task's current state.
+fn omit_paused(task: &mut TaskSpec) {
+    task.paused = Patch::Keep;
+}
+
+/// Whether the task's field `paused` asks for a pause that has ended by `now`.
+fn has_expired_pause(task: &TaskSpec, now: Timestamp) -> bool {
+    // The value is raw JSON: `true`, `false`, or an object such as `{"until": "2027-03-01T00:00:00Z"}`.
+    let Some(json) = task.paused.value() else { return false };
+    let Ok(pause) = serde_json::from_str::<PauseRequest>(json.as_str()) else {
+        return false;
+    };
+    pause.until.is_some_and(|until| until <= now)
 }
 
 impl Comparer<'_> {
@@ -141,12 +205,9 @@ impl Comparer<'_> {
             task.schedule.fixed_delay = None;
         }
 
-        // Drop a pause whose `until` has passed since the file was written, because the node would refuse it.
-        if let Some(json) = task.paused.value()
-            && let Ok(pause) = serde_json::from_str::<PauseRequest>(json.as_str())
-            && pause.until.is_some_and(|until| until <= self.options.now)
-        {
-            task.paused = Patch::Keep;
+        // The end of a pause may have passed since the file was written, and the node would refuse such a pause.
+        if has_expired_pause(task, self.options.now) {
+            omit_paused(task);
         }
         body
     }
@@ -158,177 +219,100 @@ impl Comparer<'_> {
         }
     }
 
-    /// Compares a calendar, flow, channel or alert rule with its stored version. If there is no stored version, the
-    /// result's `changes` is `None`, which means that the resource must be created.
-    async fn compare_resource(
-        &self,
-        kind: &ResourceKind,
-        name: &str,
-        definition: &str,
-    ) -> Result<Comparison, ComparisonError> {
-        let (preview, new_definition) = self.preview_resource(kind, name, definition).await?;
-        self.check_channels(&new_definition).await?;
-
-        let mut comparison = Comparison {
-            runs: preview.effect.map(runs::of_calendar).unwrap_or_default(),
-            notes: preview.warning.into_iter().chain(preview.notes).collect(),
-            owner: self.options.owner.map(str::to_owned),
-            ..Comparison::default()
-        };
-        // Fetch the affected tasks' time zones, so that their runs are shown in local time.
-        comparison.runs.add_zones(self.client).await;
-
-        let Some(response) = found(resource::get(self.client, kind.word, name).await)? else {
-            return Ok(comparison);
-        };
-        let (stored, old_definition) = resource::split(kind, response.as_str())?;
-        comparison.stored_name = Some(stored.name);
-
-        // The API never responds 404 for a flow: it returns an unknown flow as one without limits. Such a flow is
-        // unchanged if the file sets no limits either, and must be created otherwise.
-        if old_definition.as_str() == NO_LIMITS {
-            if old_definition == new_definition {
-                comparison.changes = Some(Vec::new());
-            }
-            return Ok(comparison);
-        }
-
-        let mut differences = changes(&old_definition, &new_definition)?;
-        // The API masks a channel's URL and secrets, so only the dry run reveals that one of them has changed.
-        if differences.is_empty() && preview.changed == Some(true) {
-            differences.push(text_change("url or secret", Some(HIDDEN), Some(HIDDEN)));
-        }
-
-        comparison.owner = self.plan_owner_change(stored.owner.as_deref(), &mut differences, &mut comparison.notes);
-        comparison.changes = Some(differences);
-        Ok(comparison)
-    }
-
-    /// Validates a resource's definition without storing it. Returns what the node reports about the write, which is
-    /// empty if the node was not asked, and the definition in the form in which it would be stored.
-    async fn preview_resource(
-        &self,
-        kind: &ResourceKind,
-        name: &str,
-        definition: &str,
-    ) -> Result<(Stored, RawJson), ComparisonError> {
-        // Only a node knows which runs a calendar affects, and whether a channel's secrets have changed. Other kinds
-        // are validated locally, because a dry run requires write permission.
-        if !["calendar", "channel"].contains(&kind.word) {
-            return Ok((Stored::default(), (kind.normalize)(definition)?));
-        }
-
-        let dry_run = resource::put(self.client, kind.word, name, definition).param("dry_run", true);
-        let response = dry_run.await?;
-        Ok(resource::split(kind, response.as_str())?)
-    }
-
-    /// Fails if an alert rule sends to a channel that neither the files nor the cluster have.
-    async fn check_channels(&self, definition: &RawJson) -> Result<(), ComparisonError> {
-        for channel in channels_of(definition) {
-            if !self.files_define("channel", &channel) && found(self.client.get_channel(&channel).await)?.is_none() {
-                let reason = format!("`channels`: no channel is named {channel:?}");
-                return Err(ComparisonError::Invalid(Some("channels".to_owned()), reason));
-            }
-        }
-        Ok(())
-    }
-
-    /// Decides whether an existing resource gets `--owner` as its new owner. If so, adds that to `changes` and returns
-    /// the owner to write. `None` keeps the stored owner.
-    ///
-    /// The files of several owners may define the same resource, so a different owner alone does not cause a write.
-    fn plan_owner_change(
-        &self,
-        stored_owner: Option<&str>,
-        changes: &mut Vec<FieldChange>,
-        notes: &mut Vec<String>,
-    ) -> Option<String> {
-        let new_owner = self.options.owner;
-        if stored_owner == new_owner {
-            return None;
-        }
-
-        // Adopt a resource without an owner if it is written anyway, or so that `--prune-all` can delete it later.
-        let adopts_unowned = stored_owner.is_none() && (self.options.prunes_all || !changes.is_empty());
-        if self.options.takes_over || adopts_unowned {
-            changes.push(text_change("owner", stored_owner, new_owner));
-            // Without `--owner`, write an empty name, which removes the owner.
-            return Some(new_owner.unwrap_or_default().to_owned());
-        }
-
-        if let Some(owner) = stored_owner {
-            notes.push(format!(
-                "it belongs to the owner {owner:?}, whose files can change or prune it"
-            ));
-        }
-        None
-    }
-
-    /// Compares a task in the files with its stored version, by a dry run on the node. The result's `changes` is `None`
-    /// if the task is new. May replace the callback body in `task` with the stored one, if the two are equivalent.
+    /// Compares a task in the files with its stored version, by a dry run on the node. May replace the callback body in
+    /// `task` with the stored one, if the two are equivalent.
     async fn compare_task(&self, id: &str, task: &mut TaskSpec) -> Result<Comparison, ComparisonError> {
-        let calendar = task.schedule.calendar.as_ref().and_then(|rule| rule.name.as_deref());
-        let is_calendar_in_files = calendar.is_some_and(|name| self.files_define("calendar", name));
-
-        let (diff, mut notes) = match self.dry_run(id, task).await? {
-            Ok(explanation) => (explanation.diff, explanation.notes),
-            // The task's calendar does not exist yet, but this apply will create it.
-            Err(error) if is_calendar_in_files && error.code() == Some(&Code::UnknownCalendar) => {
-                let diff = self.diff_without_new_calendar(id, task).await?;
-                let note = if diff.is_none() { past_periods_note(task) } else { None };
-                (diff, Vec::from_iter(note))
+        let comparison = match self.dry_run(id, task).await {
+            Ok(explanation) => Comparison::of_dry_run(explanation),
+            Err(DryRunError::Request(error)) if self.is_calendar_yet_to_be_created(task, &error) => {
+                self.compare_before_calendar_exists(id, task).await?
             }
-            // The schedule has expired, as when a one-shot's time has passed since the file was written.
-            Err(error) if has_ended(&error) && has_begun(task, self.options.now) => {
+            Err(DryRunError::Request(error)) if self.has_schedule_expired(task, &error) => {
                 return self.skip_expired_task(id).await;
             }
             Err(error) => return Err(error.into()),
         };
 
-        // Drop the node's note that the task's flow has no limits, if this apply is about to set them.
-        if let Some(flow) = &task.flow
-            && self.files_define("flow", flow)
+        if let Verdict::Update(changes) = &comparison.verdict
+            && let OwnerCheck::Skip(note) = self.check_task_owner(changes)?
         {
-            notes.retain(|note| *note != unlimited_flow(flow, Language::English));
+            return Ok(Comparison::skipped(note));
         }
 
-        let revision = diff.as_ref().map(|diff| diff.revision);
-        let changes: Option<Vec<FieldChange>> = diff.map(|diff| diff.changes.into_iter().map(Into::into).collect());
-        if let Some(changes) = &changes {
-            if let OwnerCheck::Skip(note) = self.check_task_owner(changes)? {
-                return Ok(Comparison::skipped(note));
-            }
-            // The node's notes describe a write, and an unchanged task is not written.
-            if changes.is_empty() {
-                notes.clear();
-            }
-            self.reconcile_with_stored_task(id, task, changes, &mut notes).await?;
+        self.finish_task_comparison(id, task, comparison).await
+    }
+
+    /// Whether the node has refused `task` for an unknown calendar that this apply will create.
+    fn is_calendar_yet_to_be_created(&self, task: &TaskSpec, error: &Error) -> bool {
+        let calendar = task.schedule.calendar.as_ref().and_then(|rule| rule.name.as_deref());
+        let is_calendar_in_files = calendar.is_some_and(|name| self.files_define("calendar", name));
+        is_calendar_in_files && error.code() == Some(&Code::UnknownCalendar)
+    }
+
+    /// Whether the node has refused `task` because all its runs are in the past, as when a one-shot's time has passed
+    /// since the file was written.
+    fn has_schedule_expired(&self, task: &TaskSpec, error: &Error) -> bool {
+        let has_no_future_run = has_ended(error);
+        // A schedule that has no runs although its `start_at` is still ahead is a mistake in the file.
+        let start = task.schedule.start_at.and_then(ScheduleTime::timestamp);
+        let starts_later = start.is_some_and(|start| start > self.options.now);
+        has_no_future_run && !starts_later
+    }
+
+    /// Completes a task's comparison: removes the node's notes that do not apply, and adds what a dry run cannot tell.
+    async fn finish_task_comparison(
+        &self,
+        id: &str,
+        task: &mut TaskSpec,
+        mut comparison: Comparison,
+    ) -> Result<Comparison, ComparisonError> {
+        self.remove_inapplicable_notes(task, &mut comparison);
+
+        let is_new = matches!(comparison.verdict, Verdict::Create);
+        if !is_new {
+            self.reuse_body_and_note_ignored_pause(id, task, &mut comparison)
+                .await?;
         }
 
         if task.schedule.max_runs.is_some() {
-            notes.push(
-                "with `max_runs`, it starts again once its retention has ended; `end_at` ends it for good".to_owned(),
-            );
+            let note = "with `max_runs`, it starts again once its retention has ended; `end_at` ends it for good";
+            comparison.notes.push(note.to_owned());
         }
-        Ok(Comparison {
-            changes,
-            revision,
-            notes,
-            ..Comparison::default()
-        })
+        Ok(comparison)
+    }
+
+    /// Removes those of the node's notes on writing `task` that will not be true of this apply.
+    fn remove_inapplicable_notes(&self, task: &TaskSpec, comparison: &mut Comparison) {
+        // The node says that the task's flow has no limits, but this apply is about to set them.
+        if let Some(flow) = &task.flow
+            && self.files_define("flow", flow)
+        {
+            comparison
+                .notes
+                .retain(|note| *note != unlimited_flow(flow, Language::English));
+        }
+
+        // All the notes describe a write, and an unchanged task is not written.
+        if matches!(comparison.verdict, Verdict::Unchanged) {
+            comparison.notes.clear();
+        }
     }
 
     /// Checks that `changes` do not take a task away from its owner, which requires `--take-over`.
     fn check_task_owner(&self, changes: &[FieldChange]) -> Result<OwnerCheck, ComparisonError> {
-        let owner_change = changes.iter().find(|change| change.field == "owner");
-        let previous_owner = owner_change.and_then(|change| change.from.as_ref());
-        let owner = match previous_owner {
-            Some(owner) if !self.options.takes_over => owner.as_str(),
-            _ => return Ok(OwnerCheck::MayChange),
-        };
+        if self.options.takes_over {
+            return Ok(OwnerCheck::MayChange);
+        }
 
-        // If the user merely left out `--owner`, and the task otherwise matches its file, there is no reason to fail.
+        let owner_change = changes.iter().find(|change| change.field == "owner");
+        let Some(displaced_owner) = owner_change.and_then(|change| change.from.as_ref()) else {
+            // The task keeps its owner, or has had none.
+            return Ok(OwnerCheck::MayChange);
+        };
+        let owner = displaced_owner.as_str();
+
+        // If the user merely left out `--owner`, and the task otherwise matches its file, do not fail. Skip the task,
+        // and tell the user which `--owner` to pass in order to change it.
         let only_owner_differs = changes.len() == 1;
         if self.options.owner.is_none() && only_owner_differs {
             let note = format!("it belongs to the owner {owner}, and a change needs that as --owner");
@@ -336,36 +320,32 @@ impl Comparer<'_> {
         }
 
         let reason = format!("it belongs to the owner {owner}: pass that as --owner, or add --take-over");
-        Err(ComparisonError::Invalid(None, reason))
+        Err(ComparisonError::Invalid { field: None, reason })
     }
 
-    /// Handles the two parts of an existing task that a dry run does not cover, and fetches the task only if needed:
-    ///
-    /// - If an update leaves the callback body's JSON value unchanged, `task` gets the stored body. The receiver then
-    ///   keeps getting the same bytes, however the file formats them.
-    /// - If `paused` in the file differs from the task's state, `notes` gets a note that the setting is ignored.
-    async fn reconcile_with_stored_task(
+    /// Makes the two adjustments that need an existing task's stored version, so that it is fetched at most once.
+    async fn reuse_body_and_note_ignored_pause(
         &self,
         id: &str,
         task: &mut TaskSpec,
-        changes: &[FieldChange],
-        notes: &mut Vec<String>,
+        comparison: &mut Comparison,
     ) -> Result<(), ComparisonError> {
-        let is_updated = !changes.is_empty();
-        let is_body_changed = changes.iter().any(|change| change.field.starts_with("callback.body"));
-        let reuses_stored_body = task.callback.body.is_some() && is_updated && !is_body_changed;
-        let file_sets_paused = !task.paused.is_keep();
-        if !reuses_stored_body && !file_sets_paused {
+        let reuses_body = is_update_with_same_body(task, &comparison.verdict);
+        let needs_stored_task = reuses_body || sets_paused(task);
+        if !needs_stored_task {
             return Ok(());
         }
-
         let stored = self.client.tasks().get(id).await?;
-        if reuses_stored_body {
-            task.callback.body = stored.definition.callback.body;
-        }
-        if file_sets_paused {
+
+        // An apply never pauses or resumes an existing task, so tell the user if the file asks for that.
+        if sets_paused(task) {
             let is_paused = stored.paused.is_some();
-            notes.extend(ignored_pause_note(id, task, is_paused));
+            comparison.notes.extend(ignored_pause_note(id, task, is_paused));
+        }
+
+        // Write the stored callback body back, so that the receiver gets the same bytes however the file formats them.
+        if reuses_body {
+            task.callback.body = stored.definition.callback.body;
         }
         Ok(())
     }
@@ -379,86 +359,54 @@ impl Comparer<'_> {
             let reason = format!(
                 "`schedule` has no future run, but the stored task runs at {next}: correct the time, or remove the task and prune"
             );
-            return Err(ComparisonError::Invalid(Some("schedule".to_owned()), reason));
+            return Err(ComparisonError::Invalid {
+                field: Some("schedule".to_owned()),
+                reason,
+            });
         }
 
         Ok(Comparison::skipped(SKIPPED.to_owned()))
     }
 
-    /// Asks the node what writing `task` would do. Fails only if the task cannot be serialised.
-    ///
-    /// The node rejects `needs` if it lists tasks that this apply has yet to create. The dry run is then repeated
-    /// without that field, which is safe because `needs.rs` has already validated it.
-    async fn dry_run(&self, id: &str, task: &TaskSpec) -> serde_json::Result<DryRunResponse> {
-        match self.dry_run_put(id, task).await? {
-            Err(error) if error.code() == Some(&Code::BadNeeds) => {}
-            result => return Ok(result),
-        }
-
-        let mut without_needs = task.clone();
-        let needs = without_needs.needs.take();
-        let mut result = self.dry_run_put(id, &without_needs).await?;
-
-        // The diff now wrongly shows `needs` as removed. Replace that with the real change to the file's value.
-        if let Ok(Explanation { diff: Some(diff), .. }) = &mut result {
-            let removal = diff
-                .changes
-                .extract_if(.., |change| change.field.starts_with("needs"))
-                .last();
-            let change = FieldChange {
-                field: "needs".to_owned(),
-                from: removal.and_then(|removal| removal.from),
-                to: Some(RawJson::of(&needs)?),
-            };
-            diff.changes.push(change.into());
-        }
-        Ok(result)
-    }
-
-    /// Dry-runs the write without `paused`, and again with it if the task is new: `paused` applies only on creation.
-    async fn dry_run_put(&self, id: &str, task: &TaskSpec) -> serde_json::Result<DryRunResponse> {
-        let update = put_task_request(self.client, id, task, false, self.node_supports_periods)?;
-        let result = update.revive().dry_run().await;
-
-        let is_new = result.as_ref().is_ok_and(|explanation| explanation.diff.is_none());
-        if task.paused.is_keep() || !is_new {
-            return Ok(result);
-        }
-
-        let create = put_task_request(self.client, id, task, true, self.node_supports_periods)?;
-        Ok(create.revive().dry_run().await)
-    }
-
     /// Compares a task with its stored version when the task's calendar does not exist yet, so that the node rejects a
-    /// normal dry run. Returns `None` if the task is new.
-    async fn diff_without_new_calendar(&self, id: &str, task: &TaskSpec) -> Result<Option<TaskDiff>, ComparisonError> {
-        let Some(old) = found(self.client.tasks().get(id).await)? else {
-            return Ok(None);
+    /// normal dry run.
+    async fn compare_before_calendar_exists(&self, id: &str, task: &TaskSpec) -> Result<Comparison, ComparisonError> {
+        let Some(stored) = found(self.client.tasks().get(id).await)? else {
+            return Ok(Comparison {
+                verdict: Verdict::Create,
+                notes: Vec::from_iter(past_periods_note(task)),
+                ..Comparison::default()
+            });
         };
 
-        // Compare the schedule and the owner locally. This is the whole result if the dry run below fails.
-        let mut differences = changes(&schedule_and_owner(&old.definition), &schedule_and_owner(task))?;
+        // Without the node's help, only the schedule and the owner can be compared.
+        let mut changed_fields = changes(&schedule_and_owner(&stored.definition), &schedule_and_owner(task))?;
 
-        // Let the node compare the other fields, in a dry run with the old calendar. That can fail: for example, a
-        // placeholder for business days, such as `{{due-1bd}}`, is rejected if the task had no calendar.
-        let mut with_old_calendar = task.clone();
-        with_old_calendar
-            .schedule
-            .calendar
-            .clone_from(&old.definition.schedule.calendar);
-        let is_new = false;
-        let request = put_task_request(self.client, id, &with_old_calendar, is_new, self.node_supports_periods)?;
-        if let Ok(Explanation { diff: Some(diff), .. }) = request.dry_run().await {
-            // The node's diff covers everything but the calendar, so keep only that from the local comparison.
-            differences.retain(|change| change.field.starts_with("schedule.calendar"));
-            differences.extend(diff.changes.into_iter().map(Into::into));
+        // If the node can compare everything except the calendar, use its result for those fields.
+        if let Some(other_fields) = self.changes_except_calendar(id, task, &stored.definition).await? {
+            changed_fields.retain(|change| change.field.starts_with("schedule.calendar"));
+            changed_fields.extend(other_fields);
         }
 
-        let mut diff = TaskDiff::default();
-        diff.revision = old.revision;
-        diff.changes = differences.into_iter().map(Into::into).collect();
-        Ok(Some(diff))
+        Ok(Comparison {
+            verdict: Verdict::of_changes(changed_fields),
+            revision: Some(stored.revision),
+            ..Comparison::default()
+        })
     }
+}
+
+/// Whether the task is updated, but has a callback body whose JSON value stays the same.
+fn is_update_with_same_body(task: &TaskSpec, verdict: &Verdict) -> bool {
+    let Verdict::Update(changes) = verdict else {
+        return false;
+    };
+    let is_body_changed = changes.iter().any(|change| change.field.starts_with("callback.body"));
+    task.callback.body.is_some() && !is_body_changed
+}
+
+fn changes_in(diff: TaskDiff) -> Vec<FieldChange> {
+    diff.changes.into_iter().map(Into::into).collect()
 }
 
 /// Returns a note that `paused` in the file is ignored for an existing task, with the command to run instead. `None` if
@@ -495,24 +443,9 @@ pub(super) fn has_ended(error: &Error) -> bool {
     })
 }
 
-/// Whether the schedule's `start_at` is absent or has passed. A schedule that has no runs although it has not started
-/// is a mistake in the file, and must not be skipped as expired.
-fn has_begun(task: &TaskSpec, now: Timestamp) -> bool {
-    let start = task.schedule.start_at.and_then(ScheduleTime::timestamp);
-    start.is_none_or(|start| start <= now)
-}
-
 /// The channels that an alert rule's definition sends to. Empty for any other kind of definition.
 pub(super) fn channels_of(definition: &RawJson) -> Vec<String> {
     serde_json::from_str(definition.as_str()).map_or(Vec::new(), |rule: AlertRuleDefinition| rule.channels)
-}
-
-fn text_change(field: &str, from: Option<&str>, to: Option<&str>) -> FieldChange {
-    FieldChange {
-        field: field.to_owned(),
-        from: from.and_then(|text| RawJson::of(&text).ok()),
-        to: to.and_then(|text| RawJson::of(&text).ok()),
-    }
 }
 
 /// A copy of the task's schedule and owner, with defaults for all other fields.

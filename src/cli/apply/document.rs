@@ -2,6 +2,7 @@
 //! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::Peekable;
 
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::value::RawValue;
@@ -200,9 +201,8 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, ParseError> {
         Err(error) => Err((error.marker().line(), format!("{}; {ADVICE}", error.info()))),
     });
     let mut reader = YamlReader {
-        events,
+        events: events.peekable(),
         anchors: BTreeMap::new(),
-        last_was_unquoted: false,
     };
 
     let mut documents = Vec::new();
@@ -292,11 +292,17 @@ fn is_yaml_number(text: &str) -> bool {
     is_decimal || [".inf", "+.inf", "-.inf", ".nan"].contains(&text.to_ascii_lowercase().as_str())
 }
 
-struct YamlReader<I> {
-    events: I,
+struct YamlReader<I: Iterator> {
+    events: Peekable<I>,
     anchors: BTreeMap<usize, Value>,
-    /// Whether the latest parser event was an unquoted scalar. Only an unquoted `<<` is a merge key.
-    last_was_unquoted: bool,
+}
+
+/// The key of a member of a YAML map.
+struct MapKey {
+    name: String,
+    line: usize,
+    /// Whether this is YAML's merge key, an unquoted `<<`. In quotes, that is an ordinary name.
+    is_merge_key: bool,
 }
 
 impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<I> {
@@ -306,34 +312,32 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
             return Ok(None);
         };
         check_depth(line, depth)?;
-
-        // `read_map` needs this to tell YAML's merge key `<<` from the ordinary string "<<".
-        self.last_was_unquoted = matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..));
+        refuse_tag(&event, line)?;
 
         let (value, anchor) = match event {
-            Event::Scalar(.., Some(tag)) | Event::SequenceStart(_, Some(tag)) | Event::MappingStart(_, Some(tag)) => {
-                let name = &tag.suffix;
-                let message = format!("tags such as !{name} are not supported; quotes make a value a string");
-                return Err((line, message));
-            }
-            Event::Scalar(text, style, anchor, None) => (scalar(&text, style), anchor),
-            Event::SequenceStart(anchor, None) => (self.read_list(depth + 1)?, anchor),
-            Event::MappingStart(anchor, None) => (self.read_map(depth + 1)?, anchor),
-            Event::Alias(anchor) => {
-                // An anchor is stored only once its value is complete, so a missing one is still being read.
-                let Some(value) = self.anchors.get(&anchor) else {
-                    return Err((line, "an alias cannot be inside its own anchor".to_owned()));
-                };
-                check_depth(line, depth + height(value))?;
-                (value.clone(), NO_ANCHOR)
-            }
+            Event::Scalar(text, style, anchor, _) => (scalar(&text, style), anchor),
+            Event::SequenceStart(anchor, _) => (self.read_list(depth + 1)?, anchor),
+            Event::MappingStart(anchor, _) => (self.read_map(depth + 1)?, anchor),
+            Event::Alias(target) => (self.resolve_alias(target, line, depth)?, NO_ANCHOR),
+            // No other event starts a value. Here it is the `SequenceEnd` or `MappingEnd` of the enclosing list or map.
             _ => return Ok(None),
         };
 
+        // Keep a value that is marked with `&name`, because a later `*name` copies it.
         if anchor != NO_ANCHOR {
             self.anchors.insert(anchor, value.clone());
         }
         Ok(Some(Node { line, value }))
+    }
+
+    /// Copies the value that an alias (`*name`) refers to. `line` and `depth` are those of the alias.
+    fn resolve_alias(&self, anchor: usize, line: usize, depth: usize) -> Result<Value, ParseError> {
+        // An anchor is stored only once its value is complete, so a missing one is still being read.
+        let Some(value) = self.anchors.get(&anchor) else {
+            return Err((line, "an alias cannot be inside its own anchor".to_owned()));
+        };
+        check_depth(line, depth + height(value))?;
+        Ok(value.clone())
     }
 
     /// Reads the items of a list, up to its end.
@@ -345,22 +349,22 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
         Ok(Value::List(items))
     }
 
-    /// Reads the members of a map. The merge key `<<` adds the members of other maps, without overriding this map's
-    /// own.
+    /// Reads the members of a map, up to its end. The merge key `<<` adds the members of other maps, without overriding
+    /// this map's own.
     fn read_map(&mut self, depth: usize) -> Result<Value, ParseError> {
         let mut members = Vec::new();
         let mut maps_to_merge = Vec::new();
-        while let Some(Node { line, value: key }) = self.read_node(depth)? {
-            let (Value::Text(name) | Value::Literal(name)) = key else {
-                let message = "a key must be a string; a value that begins with {{ needs quotes";
-                return Err((line, message.to_owned()));
-            };
-            let is_merge_key = name == "<<" && self.last_was_unquoted;
-
+        while let Some(MapKey {
+            name,
+            line,
+            is_merge_key,
+        }) = self.read_key(depth)?
+        {
             // The parser emits a value after every key, even for a bare `key:`, so the `else` is only a safeguard.
             let Some(Node { value, .. }) = self.read_node(depth)? else {
                 continue;
             };
+
             match value {
                 Value::List(maps) if is_merge_key => maps_to_merge.extend(maps),
                 value if is_merge_key => maps_to_merge.push(Node { line, value }),
@@ -370,6 +374,47 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
 
         add_merged_members(&mut members, maps_to_merge)?;
         map_without_duplicates(members)
+    }
+
+    /// Reads the key of a map's next member. Returns `None` at the end of the map.
+    fn read_key(&mut self, depth: usize) -> Result<Option<MapKey>, ParseError> {
+        let is_unquoted = self.is_next_value_unquoted();
+        let Some(Node { line, value }) = self.read_node(depth)? else {
+            return Ok(None);
+        };
+
+        let (Value::Text(name) | Value::Literal(name)) = value else {
+            // The usual cause is an unquoted placeholder: YAML reads `{{due}}` as a map whose key is the map `{due}`.
+            let message = "a key must be a string; a value that begins with {{ needs quotes";
+            return Err((line, message.to_owned()));
+        };
+
+        let is_merge_key = is_unquoted && name == "<<";
+        Ok(Some(MapKey {
+            name,
+            line,
+            is_merge_key,
+        }))
+    }
+
+    /// Whether the next value is a scalar without quotes. Does not consume it.
+    fn is_next_value_unquoted(&mut self) -> bool {
+        let Some(Ok((event, _line))) = self.events.peek() else {
+            return false;
+        };
+        matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..))
+    }
+}
+
+/// Fails if `event` starts a value that has a YAML tag, such as `!secret`.
+fn refuse_tag(event: &Event<'_>, line: usize) -> Result<(), ParseError> {
+    match event {
+        Event::Scalar(.., Some(tag)) | Event::SequenceStart(_, Some(tag)) | Event::MappingStart(_, Some(tag)) => {
+            let name = &tag.suffix;
+            let message = format!("tags such as !{name} are not supported; quotes make a value a string");
+            Err((line, message))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::apply::manifest::{Body, Kind, refusal};
-use crate::apply::needs::parents_if_has_period;
+use crate::apply::needs::parents_of;
 use crate::apply::planner::{Action, Plan};
 use crate::resource::found;
 use xcron_client::Client;
@@ -21,7 +21,7 @@ pub(super) async fn check_parents_exist(client: &Client, plan: &Plan) -> anyhow:
 
     for step in task_steps.filter(|step| step.action == Action::Create) {
         let Some(Body::Task(task)) = &step.body else { continue };
-        for parent in parents_if_has_period(task).unwrap_or_default() {
+        for parent in parents_of(task) {
             if known_ids.contains(&parent) {
                 continue;
             }

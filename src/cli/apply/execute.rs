@@ -8,7 +8,7 @@ use crate::apply::compare::{SKIPPED, has_ended, put_task_request};
 use crate::apply::manifest::{Body, Kind};
 use crate::apply::planner::{AT_ONCE, Action, Plan, Step};
 use crate::complain;
-use crate::resource::{self, NO_LIMITS, Stored, found};
+use crate::resource::{self, NO_LIMITS, ResourceMetadata, found};
 use xcron_client::{Client, Error};
 use xcron_types::json::RawJson;
 use xcron_types::problem::Code;
@@ -94,7 +94,7 @@ async fn write_resource(client: &Client, step: &Step, definition: &RawJson) -> a
     let request = resource::put(client, kind, name, definition.as_str());
     let response = resource::with_owner(request, step.owner.as_deref()).await?;
 
-    let lagging_groups = serde_json::from_str::<Stored>(response.as_str())?.unconfirmed_groups;
+    let lagging_groups = serde_json::from_str::<ResourceMetadata>(response.as_str())?.unconfirmed_groups;
     if !lagging_groups.is_empty() {
         complain(&format!(
             "warning: groups {lagging_groups:?} get {kind} {name} once they have a leader"

@@ -26,20 +26,35 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
     let (tasks, omitted_count) = fetch_exportable_tasks(client, owner).await?;
 
     // Assemble the document as JSON text. A `serde_json::Value` could reorder fields and change the digits of numbers.
-    let mut resource_lists = Vec::new();
+    let mut members = Vec::new();
     for kind in RESOURCES {
-        let list = fetch_resources_as_json(client, kind).await?;
-        resource_lists.push(format!("\"{}s\":{list}", kind.word));
+        let resources = fetch_resources_as_json(client, kind).await?;
+        members.push(list_member(kind.word, &resources));
     }
-    let task_list = to_raw_value(&named_objects("id", tasks)?)?;
-    let json = RawValue::from_string(format!("{{{},\"tasks\":{task_list}}}", resource_lists.join(",")))?;
+    let tasks = to_raw_value(&objects_with_name_field("id", tasks)?)?;
+    members.push(list_member("task", &tasks));
+    let document = json_object(&members)?;
 
-    // Escape `${`, which `xcron apply` would read as a variable.
-    let text = yaml::with_strings(&json, |text| text.replace("${", "$${"))?;
-    out.write_all(text.as_bytes())?;
+    let yaml = to_yaml_without_variables(&document)?;
+    out.write_all(yaml.as_bytes())?;
 
-    print_export_notes(&text, omitted_count);
+    print_export_notes(&yaml, omitted_count);
     Ok(())
+}
+
+/// Formats a top-level list as a member of a JSON object. For the kind `task`, that is `"tasks":[...]`.
+fn list_member(kind: &str, list: &RawValue) -> String {
+    format!(r#""{kind}s":{list}"#)
+}
+
+/// Joins members such as `"tasks":[]` into a JSON object.
+fn json_object(members: &[String]) -> serde_json::Result<Box<RawValue>> {
+    RawValue::from_string(["{", members.join(",").as_str(), "}"].concat())
+}
+
+/// Converts JSON to YAML, and escapes each `${` in its strings, which `xcron apply` would read as a variable.
+fn to_yaml_without_variables(json: &RawValue) -> anyhow::Result<String> {
+    yaml::with_strings(json, |text| text.replace("${", "$${"))
 }
 
 /// Fetches the resources of one kind, such as all calendars, as a JSON array. Each object has a field `name`.
@@ -51,7 +66,7 @@ async fn fetch_resources_as_json(client: &Client, kind: &ResourceKind) -> anyhow
     let named = resources
         .into_iter()
         .map(|(stored, definition)| (stored.name, definition));
-    Ok(to_raw_value(&named_objects("name", named)?)?)
+    Ok(to_raw_value(&objects_with_name_field("name", named)?)?)
 }
 
 /// Tells the user how many tasks the exported `text` omits, and that it may contain plain or masked secrets.
@@ -124,7 +139,7 @@ fn prepare_for_export(mut definition: TaskSpec) -> TaskSpec {
 }
 
 /// Serialises each definition as a JSON object, with its name inserted as the first field under `key`.
-fn named_objects<T: Serialize>(
+fn objects_with_name_field<T: Serialize>(
     key: &str,
     named: impl IntoIterator<Item = (String, T)>,
 ) -> serde_json::Result<Vec<Box<RawValue>>> {

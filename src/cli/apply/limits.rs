@@ -51,21 +51,36 @@ fn simulate_step(
         return Ok(());
     };
 
-    // Check the size limits, and that an alert rule's channels exist.
-    settings.check_alerting(&edit).map_err(|error| error.to_string())?;
+    check_edit_allowed(settings, &edit, token_namespace)?;
+
+    let Some(edited_settings) = settings.edited(&edit) else {
+        return check_refused_edit(step.kind);
+    };
+    *settings = edited_settings;
+    Ok(())
+}
+
+/// Makes the checks that a node makes before it edits the cluster's `settings`. `token_namespace` is the namespace to
+/// which the caller's token is restricted, if any.
+fn check_edit_allowed(settings: &Directory, edit: &Edit, token_namespace: Option<&str>) -> Result<(), String> {
+    // This covers the size limits of calendars, channels and alert rules, and that a rule's channels exist.
+    settings.check_alerting(edit).map_err(|error| error.to_string())?;
+
     // A token that is restricted to one namespace may use only a fair share of the cluster's limits.
     if let Some(token_namespace) = token_namespace {
         settings
-            .allows(token_namespace, &edit)
+            .allows(token_namespace, edit)
             .map_err(|error| error.to_string())?;
     }
+    Ok(())
+}
 
-    match settings.edited(&edit) {
-        Some(edited) => *settings = edited,
-        // A flow's edit fails only if the table of flows is full.
-        None if kind.word == "flow" => return Err(format!("at most {FLOWS_MAX} flows can have limits")),
-        // Leave other failures for the node to report.
-        None => {}
+/// Handles an edit that the local copy of the settings has refused without giving a reason. Fails if the reason follows
+/// from the `kind` of item. Otherwise returns `Ok`, which leaves the problem for the node to report.
+fn check_refused_edit(kind: Kind) -> Result<(), String> {
+    // A flow's edit is refused only if the table of flows is full.
+    if kind.is_flow() {
+        return Err(format!("at most {FLOWS_MAX} flows can have limits"));
     }
     Ok(())
 }
@@ -112,16 +127,12 @@ fn step_error(items: &[Item], step: &Step, reason: String) -> anyhow::Error {
 async fn copy_cluster_settings(client: &Client, namespace: &str) -> anyhow::Result<Directory> {
     let mut settings = Directory::default();
     for kind in RESOURCES {
-        for (stored, mut definition) in resource::list(client, kind).await? {
-            // A paused flow counts towards the maximum number of flows even if it has no limits. The local copy does
-            // not record pauses, so give the flow a dummy limit to make it count here too.
-            if definition.as_str() == NO_LIMITS {
-                definition = RawJson::from_slice(br#"{"concurrency":1}"#)?;
-            }
+        for (metadata, definition) in resource::list(client, kind).await? {
+            let definition = with_dummy_limit_if_paused_flow(definition)?;
 
             // Leave out a resource that cannot be copied. That only makes this early check more lenient, and the node
             // still enforces the limits.
-            let key = format!("{namespace}/{}", stored.name);
+            let key = format!("{namespace}/{}", metadata.name);
             if let Some(edit) = edit_for(kind, &key, &definition)
                 && let Some(edited) = settings.edited(&edit)
             {
@@ -130,6 +141,19 @@ async fn copy_cluster_settings(client: &Client, namespace: &str) -> anyhow::Resu
         }
     }
     Ok(settings)
+}
+
+/// Replaces the definition of a flow that has no limits with one that has a dummy limit. Returns any other definition
+/// unchanged.
+///
+/// The cluster stores a flow without limits only while it is paused, and it then counts towards the maximum number of
+/// flows. The local copy of the settings does not record pauses, so the flow needs a limit to count there too.
+fn with_dummy_limit_if_paused_flow(definition: RawJson) -> anyhow::Result<RawJson> {
+    // Only a flow can have this definition.
+    if definition.as_str() == NO_LIMITS {
+        return Ok(RawJson::from_slice(br#"{"concurrency":1}"#)?);
+    }
+    Ok(definition)
 }
 
 /// Builds the edit that would store a resource in the directory (the replicated cluster settings), for estimating the

@@ -41,9 +41,7 @@ pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], pla
         let task = client.tasks().get(id).await?;
         // Only a task with a `period` can be needed by other tasks.
         may_have_dependent_tasks |= task.definition.period.is_some();
-        for loss in describe_losses(client, &task).await? {
-            plan.notes.push(format!("deleting task {id} {loss}"));
-        }
+        plan.notes.extend(describe_losses(client, &task).await?);
     }
     if deleted_tasks.len() > TASKS_MAX {
         plan.notes.push(format!(
@@ -68,37 +66,45 @@ fn note_dangling_references(
             continue;
         }
 
-        let (kind, name) = referrer;
-        let effect = match kind {
-            // The delete may be half of a rename. The rule would then keep watching the old id.
-            "alert" => "does not follow a rename",
-            _ => "will wait for it",
-        };
         for id in task_ids.iter().filter(|id| deleted_tasks.contains(id)) {
-            plan.notes
-                .push(format!("{kind} {name} names the deleted task {id}, and {effect}"));
+            plan.notes.push(dangling_reference_note(&referrer, id));
         }
     }
 }
 
-/// Describes what deleting `task` would lose. Each text is a phrase that starts with a verb, such as "discards its
-/// failed runs", to which the caller adds the subject.
+/// Describes what happens to `referrer`, an alert rule or a task, once the task `id` that it refers to is deleted.
+fn dangling_reference_note(referrer: &KindAndName, id: &str) -> String {
+    let (kind, name) = referrer;
+    if *kind == Kind::TASK.word() {
+        // The task lists the deleted one in `needs`.
+        format!("task {name} names the deleted task {id}, and will wait for it")
+    } else {
+        // The delete may be half of a rename. The alert rule would then keep watching the old id.
+        format!("{kind} {name} names the deleted task {id}, and does not follow a rename")
+    }
+}
+
+/// Returns a note for each kind of state that deleting `task` would lose.
 async fn describe_losses(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
     let id = &task.id;
+
+    // A task with a `period` records its finished and failed work in a ledger, which outlives the task. So one note
+    // about that ledger covers everything.
     if task.definition.period.is_some() {
         return Ok(vec![describe_ledger_after_delete(client, id).await?]);
     }
 
-    let mut losses = Vec::new();
+    let mut notes = Vec::new();
     let open_failures = count_open_failures(client, id).await?;
     if open_failures > 0 {
-        losses.push(format!(
-            "discards its failed runs that are still open ({open_failures}): retry or resolve them first"
+        notes.push(format!(
+            "deleting task {id} discards its failed runs that are still open ({open_failures}): retry or resolve them first"
         ));
     }
 
-    losses.extend(describe_template_risk(&task.definition)?);
-    Ok(losses)
+    // A task that replaces this one would not know up to which date the data has been processed.
+    notes.extend(describe_lost_progress(id, &task.definition)?);
+    Ok(notes)
 }
 
 /// Describes what happens to a deleted task's ledger, the record of which periods it has finished. The cluster keeps
@@ -109,15 +115,15 @@ async fn describe_ledger_after_delete(client: &Client, id: &str) -> anyhow::Resu
 
     Ok(match unfinished_labels {
         Some(labels) => format!(
-            "leaves unfinished periods behind: {labels}. They are reported until you close each with 'xcron task resolve {id} --period LABEL --note TEXT'"
+            "deleting task {id} leaves unfinished periods behind: {labels}. They are reported until you close each with 'xcron task resolve {id} --period LABEL --note TEXT'"
         ),
-        None => "keeps its ledger for 90 days, for this id only".to_owned(),
+        None => format!("deleting task {id} keeps its ledger for 90 days, for this id only"),
     })
 }
 
-/// Describes the risk of replacing a recurring task whose callback template uses `{{last_success}}` or `{{due}}` to
-/// select the data to process. Returns `None` for any other task.
-fn describe_template_risk(task: &TaskSpec) -> serde_json::Result<Option<String>> {
+/// Warns that data may be missed or processed twice if a recurring task is replaced by a new one. That can happen if
+/// its callback selects the data with the placeholder `{{last_success}}` or `{{due}}`. `None` for any other task.
+fn describe_lost_progress(id: &str, task: &TaskSpec) -> serde_json::Result<Option<String>> {
     let is_recurring_template = task.callback.template == Some(true) && task.schedule.is_recurring();
     if !is_recurring_template {
         return Ok(None);
@@ -125,15 +131,22 @@ fn describe_template_risk(task: &TaskSpec) -> serde_json::Result<Option<String>>
 
     // Remove spaces, so that `{{ due }}` is found too.
     let template = serde_json::to_string(&task.callback)?.replace(' ', "");
-    let risk = if template.contains("{{last_success") {
-        // Each run processes the time window since the last success, and a new task does not know when that was.
-        "discards its `last_success`, so the first window of a new task leaves a gap"
-    } else if template.contains("{{due") {
-        "may drop or repeat a date if a new task takes its place"
-    } else {
-        return Ok(None);
-    };
-    Ok(Some(format!("{risk}. {ADVICE}")))
+
+    // Each run processes the time window since the last success, and a new task does not know when that was.
+    if template.contains("{{last_success") {
+        return Ok(Some(format!(
+            "deleting task {id} discards its `last_success`, so the first window of a new task leaves a gap. {ADVICE}"
+        )));
+    }
+
+    // Each run processes the date on which it is due. If the old task has run today at 01:00, and the new one is due at
+    // 02:00, today is processed twice. With the times the other way round, today may be dropped.
+    if template.contains("{{due") {
+        return Ok(Some(format!(
+            "deleting task {id} may drop or repeat a date if a new task takes its place. {ADVICE}"
+        )));
+    }
+    Ok(None)
 }
 
 async fn count_open_failures(client: &Client, id: &str) -> anyhow::Result<usize> {

@@ -20,9 +20,16 @@ use xcron_types::v1::TaskSpec;
 const ERRORS_SHOWN: usize = 20;
 
 /// The top-level keys `namespace` and `cluster` of the files, which restrict where `xcron apply` may apply them. Maps
-/// each key to a pair: its value, and the file and line that set it. The manual calls these keys "pins".
-pub(super) type RequiredDestination = BTreeMap<String, (String, String)>;
+/// each key to its value. The manual calls these keys "pins".
+pub(super) type RequiredDestination = BTreeMap<String, RequiredValue>;
 pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+#[derive(Debug)]
+pub(super) struct RequiredValue {
+    pub(super) value: String,
+    /// The file and the line that set the value, such as `xcron.yaml, line 1`.
+    pub(super) file_position: String,
+}
 
 /// The kind of an item in a file for `xcron apply`: an index into [`RESOURCES`] (calendars, flows, channels and alert
 /// rules), or one past the end for a task. Items are written to the cluster in the order of this index.
@@ -50,6 +57,10 @@ impl Kind {
     /// The kind's singular name, such as `task`. Adding an `s` gives the name of its list in a file.
     pub(super) fn word(self) -> &'static str {
         self.resource().map_or("task", |kind| kind.word)
+    }
+
+    pub(super) fn is_flow(self) -> bool {
+        self.word() == "flow"
     }
 
     /// The field that identifies an item of this kind in a file.
@@ -296,30 +307,43 @@ fn parse_entries(
 fn record_destination_key(
     destination: &mut RequiredDestination,
     name: &str,
-    mut node: Node,
+    node: Node,
     file: &str,
     variables: Variables<'_>,
 ) -> Result<(), ParseError> {
-    // `substitute` collects the fields that may hold secrets. These two keys never do.
-    let mut unused_templates = BTreeMap::new();
-    substitute(&mut node, name, variables, &mut unused_templates)?;
+    let line = node.line;
+    let value = expanded_string(node, name, variables)?;
 
-    let value = match node.value {
-        Value::Text(value) => value,
-        // Accept an unquoted number or boolean as its text.
-        Value::Literal(value) if value != "null" => value,
-        _ => return Err((node.line, format!("`{name}` must be a string"))),
-    };
-
-    let place = format!("{file}, line {}", node.line);
-    let (first_value, first_place) = destination.entry(name.to_owned()).or_insert((value.clone(), place));
-    if *first_value != value {
-        return Err((
-            node.line,
-            format!("`{name}` is {value:?}, but {first_value:?} in {first_place}"),
-        ));
+    match destination.get(name) {
+        Some(earlier) if earlier.value == value => Ok(()),
+        Some(earlier) => {
+            let message = format!(
+                "`{name}` is {value:?}, but {:?} in {}",
+                earlier.value, earlier.file_position
+            );
+            Err((line, message))
+        }
+        None => {
+            let file_position = format!("{file}, line {line}");
+            destination.insert(name.to_owned(), RequiredValue { value, file_position });
+            Ok(())
+        }
     }
-    Ok(())
+}
+
+/// Reads the value of the field `name` as a string, with each `${VARIABLE}` expanded. The result is not masked in
+/// messages, so the field must not be one that holds a secret.
+fn expanded_string(mut node: Node, name: &str, variables: Variables<'_>) -> Result<String, ParseError> {
+    // `substitute` also saves the unexpanded texts, which are needed only for masking.
+    let mut unexpanded_texts = BTreeMap::new();
+    substitute(&mut node, name, variables, &mut unexpanded_texts)?;
+
+    match node.value {
+        Value::Text(value) => Ok(value),
+        // Accept an unquoted number or boolean as its text.
+        Value::Literal(value) if value != "null" => Ok(value),
+        _ => Err((node.line, format!("`{name}` must be a string"))),
+    }
 }
 
 /// How one item uses variables. Their values may be secrets, so this is kept in order to mask them in output.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::apply::manifest::{Body, Item, refusal};
 use crate::resource::found;
 use xcron_client::Client;
-use xcron_core::features::periods::form;
+use xcron_core::features::periods::form::parents as validate_parent_ids;
 use xcron_core::features::periods::needs::Ancestors;
 use xcron_types::v1::TaskSpec;
 
@@ -17,29 +17,27 @@ pub(super) fn parents_if_has_period(task: &TaskSpec) -> Option<Vec<String>> {
         .map(|_| task.needs.clone().unwrap_or_default().tasks)
 }
 
-/// The direct parents of each task that has been read so far. `None` if the task does not exist, or has no `period`.
-type ParentsById = BTreeMap<String, Option<Vec<String>>>;
+/// The ids of the tasks that this task `needs`. Only a task with a `period` can have any.
+pub(super) fn parents_of(task: &TaskSpec) -> Vec<String> {
+    parents_if_has_period(task).unwrap_or_default()
+}
 
 /// Counts the ancestors of each task in `items`: the tasks that it `needs`, directly or indirectly. Tasks without any
 /// are left out. Fails on a cycle or an unknown parent.
 ///
 /// A parent always has fewer ancestors than its child, so writing tasks in order of this count creates parents first.
 pub(super) async fn count_ancestors(client: &Client, items: &[Item]) -> anyhow::Result<BTreeMap<String, usize>> {
-    let mut parents_by_id = ParentsById::new();
-    for item in items {
-        if let Body::Task(task) = &item.body {
-            parents_by_id.insert(item.name.clone(), parents_if_has_period(task));
-        }
-    }
+    let mut graph = DependencyGraph::of_files(client, items);
 
     let mut ancestor_counts = BTreeMap::new();
     for item in items {
         let Body::Task(task) = &item.body else { continue };
-        let Some(parent_ids) = parents_if_has_period(task) else {
+        let parent_ids = parents_of(task);
+        if parent_ids.is_empty() {
             continue;
-        };
+        }
 
-        let count = count_ancestors_of(client, items, item, parent_ids, &mut parents_by_id).await?;
+        let count = graph.count_ancestors_of(item, parent_ids).await?;
         if count > 0 {
             ancestor_counts.insert(item.name.clone(), count);
         }
@@ -47,41 +45,68 @@ pub(super) async fn count_ancestors(client: &Client, items: &[Item]) -> anyhow::
     Ok(ancestor_counts)
 }
 
-/// Counts the ancestors of the task `child`, starting from its direct parents. An ancestor that `parents_by_id` lacks
-/// is fetched from the cluster, and cached there.
-async fn count_ancestors_of(
-    client: &Client,
-    items: &[Item],
-    child: &Item,
-    parent_ids: Vec<String>,
-    parents_by_id: &mut ParentsById,
-) -> anyhow::Result<usize> {
-    let Ok(valid_parent_ids) = form::parents(parent_ids) else {
-        // The list is empty, or has a mistake that the node will report when the task is compared.
-        return Ok(0);
-    };
+/// Which task needs which after the apply. Tasks that the files do not define are fetched from the cluster on demand.
+struct DependencyGraph<'a> {
+    client: &'a Client,
+    items: &'a [Item],
+    /// The direct parents of each task that has been read so far. `None` if the task cannot be a parent itself, because
+    /// it does not exist or has no `period`.
+    parents_by_id: BTreeMap<String, Option<Vec<String>>>,
+}
 
-    // The search does no I/O. `wanted` names the next ancestor, and `found` is then given that ancestor's parents.
-    let mut search = Ancestors::new(&child.name, valid_parent_ids.into_iter());
-    let mut count = 0;
-    while let Some(ancestor) = search.wanted().cloned() {
-        if !parents_by_id.contains_key(&ancestor) {
-            parents_by_id.insert(ancestor.clone(), stored_parents(client, &ancestor).await?);
+impl<'a> DependencyGraph<'a> {
+    /// Starts with the tasks in the files, which take precedence over their stored versions.
+    fn of_files(client: &'a Client, items: &'a [Item]) -> Self {
+        let mut parents_by_id = BTreeMap::new();
+        for item in items {
+            if let Body::Task(task) = &item.body {
+                parents_by_id.insert(item.name.clone(), parents_if_has_period(task));
+            }
         }
-
-        let mut ancestor_parents = parents_by_id[&ancestor].clone();
-        let is_missing = ancestor_parents.is_none();
-        if is_missing && is_leftover_parent(client, items, child, &ancestor).await? {
-            // A task may keep a parent that was deleted later. Avoid an error by treating that parent as existing.
-            ancestor_parents = Some(Vec::new());
+        Self {
+            client,
+            items,
+            parents_by_id,
         }
-
-        search
-            .found(ancestor_parents)
-            .map_err(|reason| refusal(&[child.message_at(Some("needs.tasks"), reason)]))?;
-        count += 1;
     }
-    Ok(count)
+
+    /// Counts the ancestors of the task `child`, starting from its direct parents. Fails on a cycle or an unknown
+    /// parent.
+    async fn count_ancestors_of(&mut self, child: &Item, parent_ids: Vec<String>) -> anyhow::Result<usize> {
+        let Ok(parent_ids) = validate_parent_ids(parent_ids) else {
+            // The node will report the mistake when the task is compared.
+            return Ok(0);
+        };
+
+        // The walk does no I/O: it asks for one ancestor at a time, and we answer with that ancestor's parents.
+        let mut walk = Ancestors::new(&child.name, parent_ids.into_iter());
+        let mut count = 0;
+        while let Some(ancestor) = walk.wanted().cloned() {
+            let parents = self.parents_of_ancestor(&ancestor, child).await?;
+            if let Err(reason) = walk.found(parents) {
+                return Err(refusal(&[child.message_at(Some("needs.tasks"), reason)]));
+            }
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    /// The direct parents of `ancestor`, a task that `child` depends on. Returns `None` if `ancestor` does not exist,
+    /// or has no `period`, which a task must have in order to be needed.
+    async fn parents_of_ancestor(&mut self, ancestor: &String, child: &Item) -> anyhow::Result<Option<Vec<String>>> {
+        if !self.parents_by_id.contains_key(ancestor) {
+            let stored = stored_parents(self.client, ancestor).await?;
+            self.parents_by_id.insert(ancestor.clone(), stored);
+        }
+
+        let parents = self.parents_by_id[ancestor].clone();
+        let is_missing = parents.is_none();
+        if is_missing && is_leftover_parent(self.client, self.items, child, ancestor).await? {
+            // A task may keep a parent that was deleted later. Treat that parent as existing, without parents.
+            return Ok(Some(Vec::new()));
+        }
+        Ok(parents)
+    }
 }
 
 /// The parents of the stored task `id`. `None` if it does not exist, or has no `period`.

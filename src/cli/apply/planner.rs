@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
-use crate::apply::compare::{Comparer, Comparison, ComparisonError, Options};
+use crate::apply::compare::{Comparer, Comparison, ComparisonError, Options, Verdict};
 use crate::apply::manifest::{Body, Item, Kind, refusal};
 use crate::apply::needs;
 use crate::apply::runs::{self, Runs};
@@ -105,7 +105,7 @@ pub(super) async fn plan(
     while let Some((item, body, result)) = comparisons.next().await {
         match result {
             Ok(comparison) => plan.record_comparison(item, body, comparison, &ancestor_counts),
-            Err(ComparisonError::Invalid(field, reason)) => errors.push(item.message_at(field.as_deref(), reason)),
+            Err(ComparisonError::Invalid { field, reason }) => errors.push(item.message_at(field.as_deref(), reason)),
             Err(ComparisonError::Other(error)) => return Err(error.context(item.message_at(None, "cannot compare it"))),
         }
     }
@@ -138,14 +138,13 @@ impl Plan {
             self.notes.push(item.message_at(field, note));
         }
 
-        let (action, changes) = match comparison.changes {
-            // The cluster does not have the item yet.
-            None => (Action::Create, Vec::new()),
-            Some(changes) if changes.is_empty() => {
+        let (action, changes) = match comparison.verdict {
+            Verdict::Create => (Action::Create, Vec::new()),
+            Verdict::Update(changes) => (Action::Update, changes),
+            Verdict::Unchanged => {
                 self.unchanged += 1;
                 return;
             }
-            Some(changes) => (Action::Update, changes),
         };
 
         // The counts are keyed by task id, and a resource may have the same name as a task.

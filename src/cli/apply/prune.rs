@@ -8,7 +8,7 @@ use crate::apply::compare::{Options, channels_of};
 use crate::apply::manifest::{Body, Item, Kind};
 use crate::apply::planner::{Action, Plan, Step};
 use crate::apply::runs::Runs;
-use crate::resource::{self, Stored};
+use crate::resource::{self, ResourceMetadata};
 use xcron_client::Client;
 use xcron_types::tasks::Filter;
 
@@ -134,7 +134,12 @@ async fn has_tasks_of_other_owners(
 ) -> anyhow::Result<bool> {
     // A dry run of writing the calendar unchanged reports how many tasks use it, whoever owns them.
     let dry_run = resource::put(client, "calendar", calendar, definition).param("dry_run", true);
-    let all_tasks = dry_run.decode_as::<Stored>().await?.effect.unwrap_or_default().tasks;
+    let all_tasks = dry_run
+        .decode_as::<ResourceMetadata>()
+        .await?
+        .effect
+        .unwrap_or_default()
+        .tasks;
 
     let own_tasks = own_tasks_per_calendar.get(calendar).copied().unwrap_or(0);
     Ok(all_tasks > own_tasks)

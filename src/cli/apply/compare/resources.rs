@@ -1,0 +1,203 @@
+//! Compares a calendar, flow, channel or alert rule in the files with its stored version.
+
+use crate::apply::compare::{Comparer, Comparison, ComparisonError, Verdict, channels_of};
+use crate::apply::runs::{self, Runs};
+use crate::resource::{self, NO_LIMITS, found};
+use xcron_core::directory::resource::ResourceKind;
+use xcron_core::task::HIDDEN;
+use xcron_types::json::RawJson;
+use xcron_types::json::diff::{FieldChange, changes};
+
+/// Writing this as a resource's owner removes the owner.
+const NO_OWNER: &str = "";
+
+/// What writing a resource would do.
+struct WritePreview {
+    /// The definition as the API would return it afterwards, with defaults filled in and secrets masked.
+    definition: RawJson,
+    /// Whether the node has reported that the write would change the stored resource.
+    node_reports_change: bool,
+    runs: Runs,
+    notes: Vec<String>,
+}
+
+impl WritePreview {
+    fn into_comparison(self, verdict: Verdict) -> Comparison {
+        Comparison {
+            verdict,
+            runs: self.runs,
+            notes: self.notes,
+            ..Comparison::default()
+        }
+    }
+
+    /// The fields in which the write would change the `stored` definition.
+    fn changes_from(&self, stored: &RawJson) -> serde_json::Result<Vec<FieldChange>> {
+        let mut changed_fields = changes(stored, &self.definition)?;
+        // The API masks a channel's URL and secrets, so only the node can tell that one of them has changed.
+        if changed_fields.is_empty() && self.node_reports_change {
+            changed_fields.push(text_change("url or secret", Some(HIDDEN), Some(HIDDEN)));
+        }
+        Ok(changed_fields)
+    }
+}
+
+impl Comparer<'_> {
+    /// Compares a calendar, flow, channel or alert rule with its stored version.
+    pub(super) async fn compare_resource(
+        &self,
+        kind: &ResourceKind,
+        name: &str,
+        definition: &str,
+    ) -> Result<Comparison, ComparisonError> {
+        let mut preview = self.preview_write(kind, name, definition).await?;
+        self.check_channels(&preview.definition).await?;
+        // Fetch the affected tasks' time zones, so that their runs are shown in local time.
+        preview.runs.add_zones(self.client).await;
+
+        let Some(response) = found(resource::get(self.client, kind.word, name).await)? else {
+            return Ok(self.plan_create(preview));
+        };
+        let (metadata, stored_definition) = resource::split(kind, response.as_str())?;
+
+        let mut comparison = if stored_definition.as_str() == NO_LIMITS {
+            // The API never responds 404 for a flow. It returns an unknown flow as one without limits.
+            self.plan_unknown_flow(preview, &stored_definition)
+        } else {
+            self.plan_update(preview, &stored_definition, metadata.owner.as_deref())?
+        };
+        comparison.stored_name = Some(metadata.name);
+        Ok(comparison)
+    }
+
+    /// Validates a resource's definition, and finds out what writing it would do. Stores nothing.
+    async fn preview_write(
+        &self,
+        kind: &ResourceKind,
+        name: &str,
+        definition: &str,
+    ) -> Result<WritePreview, ComparisonError> {
+        // Only a node knows which runs a calendar affects, and whether a channel's secrets have changed.
+        if ["calendar", "channel"].contains(&kind.word) {
+            return self.preview_write_on_node(kind, name, definition).await;
+        }
+
+        // Validate the other kinds locally, because a dry run requires write permission.
+        Ok(WritePreview {
+            definition: (kind.normalize)(definition)?,
+            node_reports_change: false,
+            runs: Runs::default(),
+            notes: Vec::new(),
+        })
+    }
+
+    /// Previews the write of a resource by a dry run.
+    async fn preview_write_on_node(
+        &self,
+        kind: &ResourceKind,
+        name: &str,
+        definition: &str,
+    ) -> Result<WritePreview, ComparisonError> {
+        let dry_run = resource::put(self.client, kind.word, name, definition).param("dry_run", true);
+        let response = dry_run.await?;
+
+        // The response is one JSON object, with the node's report next to the fields of the definition.
+        let (report, normalized_definition) = resource::split(kind, response.as_str())?;
+        Ok(WritePreview {
+            definition: normalized_definition,
+            node_reports_change: report.changed == Some(true),
+            runs: report.effect.map(runs::of_calendar).unwrap_or_default(),
+            notes: report.warning.into_iter().chain(report.notes).collect(),
+        })
+    }
+
+    /// Fails if an alert rule sends to a channel that neither the files nor the cluster have.
+    async fn check_channels(&self, definition: &RawJson) -> Result<(), ComparisonError> {
+        for channel in channels_of(definition) {
+            if !self.files_define("channel", &channel) && found(self.client.get_channel(&channel).await)?.is_none() {
+                let reason = format!("`channels`: no channel is named {channel:?}");
+                return Err(ComparisonError::Invalid {
+                    field: Some("channels".to_owned()),
+                    reason,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// The result for a resource that the cluster does not have. It is created with `--owner` as its owner.
+    fn plan_create(&self, preview: WritePreview) -> Comparison {
+        let mut comparison = preview.into_comparison(Verdict::Create);
+        comparison.owner = self.options.owner.map(str::to_owned);
+        comparison
+    }
+
+    /// The result for a flow whose stored definition is `no_limits`. It is created, unless the file sets no limits
+    /// either.
+    fn plan_unknown_flow(&self, preview: WritePreview, no_limits: &RawJson) -> Comparison {
+        if preview.definition == *no_limits {
+            preview.into_comparison(Verdict::Unchanged)
+        } else {
+            self.plan_create(preview)
+        }
+    }
+
+    /// The result for a resource that exists: which fields change, and whether `--owner` becomes its owner.
+    fn plan_update(
+        &self,
+        mut preview: WritePreview,
+        stored_definition: &RawJson,
+        stored_owner: Option<&str>,
+    ) -> serde_json::Result<Comparison> {
+        let mut changed_fields = preview.changes_from(stored_definition)?;
+        let is_written_anyway = !changed_fields.is_empty();
+
+        let mut owner_to_write = None;
+        if self.should_replace_owner(stored_owner, is_written_anyway) {
+            changed_fields.push(text_change("owner", stored_owner, self.options.owner));
+            owner_to_write = Some(self.options.owner.unwrap_or(NO_OWNER).to_owned());
+        } else {
+            preview.notes.extend(self.other_owner_note(stored_owner));
+        }
+
+        let mut comparison = preview.into_comparison(Verdict::of_changes(changed_fields));
+        comparison.owner = owner_to_write;
+        Ok(comparison)
+    }
+
+    /// Whether `--owner` replaces `stored_owner` as the owner of an existing resource.
+    fn should_replace_owner(&self, stored_owner: Option<&str>, is_written_anyway: bool) -> bool {
+        if stored_owner == self.options.owner {
+            return false;
+        }
+        if self.options.takes_over {
+            return true;
+        }
+
+        match stored_owner {
+            // The files of several owners may define the same resource, so it stays with its current owner.
+            Some(_) => false,
+            // Claim it if that needs no extra write, or so that `--prune-all` can delete it later.
+            None => is_written_anyway || self.options.prunes_all,
+        }
+    }
+
+    /// Returns a note if a resource belongs to another owner than `--owner`.
+    fn other_owner_note(&self, stored_owner: Option<&str>) -> Option<String> {
+        let owner = stored_owner?;
+        if self.options.owner == Some(owner) {
+            return None;
+        }
+        Some(format!(
+            "it belongs to the owner {owner:?}, whose files can change or prune it"
+        ))
+    }
+}
+
+fn text_change(field: &str, from: Option<&str>, to: Option<&str>) -> FieldChange {
+    FieldChange {
+        field: field.to_owned(),
+        from: from.and_then(|text| RawJson::of(&text).ok()),
+        to: to.and_then(|text| RawJson::of(&text).ok()),
+    }
+}
