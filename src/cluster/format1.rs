@@ -6,14 +6,17 @@
 //!
 //! - `records.rs` decodes the old records, `machine.rs` applies the old operations, and `convert.rs` converts records
 //!   to the current format.
-//! - `state.rs` reads the old store, and `group.rs` migrates one group.
+//! - `state.rs` reads the old store, and `old_replica.rs` describes one group's replica in it.
+//! - `group.rs` migrates one group, and writes its rows through `row_writer.rs`.
 
 mod convert;
 mod error;
 mod files;
 mod group;
 mod machine;
+mod old_replica;
 mod records;
+mod row_writer;
 mod state;
 
 use std::path::Path;
@@ -162,19 +165,19 @@ fn migrate_groups(
     new: &DataDirectory,
     identity: &Identity,
 ) -> Result<Fingerprint, MigrationError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().build();
-    let runtime = runtime.map_err(files::io_error_at(new.path()))?;
+    // The store's API is async, but the migration runs on a plain thread.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .map_err(files::io_error_at(new.path()))?;
     let kv = open_state(new)?;
     let (log, mut writer) = open_log(new)?;
 
     let mut fingerprint = Fingerprint::default();
-    for group in identity.groups.with_directory() {
+    for group in all_group_ids(identity) {
         let migration = GroupMigration {
             old_state,
             old_log,
-            // Format 1 has no directory group (the Raft group that stores cluster settings). Build it from group 0's
-            // Raft history without the tasks, so that all nodes agree on its members.
-            old_group: if group == GroupId::DIRECTORY { GroupId(0) } else { group },
+            old_group: source_group_of(group),
             new_group: group,
             identity,
             kv: &kv,
@@ -186,6 +189,23 @@ fn migrate_groups(
     runtime.block_on(async { kv.persist().await })?;
     flush_and_close(log, writer)?;
     Ok(fingerprint)
+}
+
+/// Returns the ids of all Raft groups: those that hold tasks, and then the one that holds the cluster's settings.
+fn all_group_ids(identity: &Identity) -> impl Iterator<Item = GroupId> {
+    identity.groups.with_directory()
+}
+
+/// Returns the format 1 group from which `new_group` is built.
+///
+/// Format 1 has no group for the cluster's settings (`GroupId::DIRECTORY`). That group takes over the Raft history of
+/// group 0, so that all nodes agree on its members.
+fn source_group_of(new_group: GroupId) -> GroupId {
+    if new_group == GroupId::DIRECTORY {
+        GroupId(0)
+    } else {
+        new_group
+    }
 }
 
 /// Finishes the log's pending writes, and closes it.
@@ -211,7 +231,8 @@ fn verify(new: &DataDirectory, identity: &Identity, written: Fingerprint) -> Res
     }
 }
 
-/// Replaces the old files with the migrated ones, the identity file last. Safe to repeat after a crash at any point.
+/// Replaces the old files in `data` with the migrated ones from `work_directory`, the identity file last. Safe to
+/// repeat after a crash at any point.
 fn move_into_place(data: &Path, work_directory: &Path) -> Result<(), MigrationError> {
     let stored_identity = DataDirectory::open(work_directory)?.stored()?;
     let identity = stored_identity.ok_or_else(|| MigrationError::Lost(work_directory.to_owned()))?;
@@ -219,23 +240,35 @@ fn move_into_place(data: &Path, work_directory: &Path) -> Result<(), MigrationEr
     // Discard the snapshots received from other nodes, which are in the old format.
     files::remove(&data.join(SPOOL_DIRECTORY))?;
     for name in [LOG_DIRECTORY, STATE_DIRECTORY] {
-        // An earlier attempt may have moved this directory before it crashed. It must then not be removed from `data`.
-        let awaits_move = work_directory
-            .join(name)
-            .try_exists()
-            .map_err(files::io_error_at(work_directory))?;
-        if awaits_move {
-            files::remove(&data.join(name))?;
-            files::rename(work_directory, data, name)?;
-        } else if !is_established_member(&identity) {
-            // A node that was still creating or joining its cluster has no migrated directory at all. Whatever is in
-            // `data` is therefore in the old format.
-            files::remove(&data.join(name))?;
-        }
+        replace_subdirectory(data, work_directory, name, &identity)?;
     }
 
     files::rename(work_directory, data, IDENTITY_FILE)?;
     files::remove(work_directory)
+}
+
+/// Replaces the subdirectory `name` of `data` with its migrated copy from `work_directory`. Safe to repeat.
+fn replace_subdirectory(
+    data: &Path,
+    work_directory: &Path,
+    name: &str,
+    identity: &Identity,
+) -> Result<(), MigrationError> {
+    let has_migrated_copy = work_directory
+        .join(name)
+        .try_exists()
+        .map_err(files::io_error_at(work_directory))?;
+
+    if has_migrated_copy {
+        files::remove(&data.join(name))?;
+        files::rename(work_directory, data, name)
+    } else if is_established_member(identity) {
+        // A member's data is always migrated, so an earlier attempt must have moved the copy before it crashed.
+        Ok(())
+    } else {
+        // The node was still creating or joining its cluster, so nothing was migrated. Discard its old files.
+        files::remove(&data.join(name))
+    }
 }
 
 fn open_state(data: &DataDirectory) -> Result<Arc<dyn Kv>, KvError> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{oneshot, watch};
 
@@ -31,18 +31,24 @@ pub(super) struct Checkup {
     /// `None` until the disk has been measured, and always on a single node.
     pub own: Mutex<Option<Vitals>>,
     pub hand_over: watch::Sender<HandOver>,
-    /// Each peer's last response, with its monotonic time.
-    responses: Mutex<BTreeMap<NodeId, (Duration, Response)>>,
+    responses: Mutex<BTreeMap<NodeId, CachedResponse>>,
+}
+
+/// A peer's last valid response to a poll.
+struct CachedResponse {
+    /// On the monotonic clock.
+    received_at: Duration,
+    response: Response,
 }
 
 #[derive(Clone, Copy)]
 enum Response {
     Vitals(Vitals),
-    /// An older release reports only its last log sync, which may be hours ago on an idle node. `changed` is when the
-    /// value last differed from the response before, which proves a recent sync.
+    /// An older release reports only its last log sync, which may be hours ago on an idle node. `changed_at` is when
+    /// the value last differed from the response before, which proves a recent sync.
     LastSync {
         sync_us: u64,
-        changed: Option<Duration>,
+        changed_at: Option<Duration>,
     },
 }
 
@@ -84,6 +90,15 @@ impl Cluster {
 
     pub(super) fn own_vitals(&self) -> Option<Vitals> {
         *self.checkup().own.lock()
+    }
+
+    /// Stores this node's latest measurements, where its peers' polls find them.
+    pub(super) fn share_vitals_with_peers(&self, vitals: Vitals) {
+        *self.checkup().own.lock() = Some(vitals);
+    }
+
+    fn lock_response_cache(&self) -> MutexGuard<'_, BTreeMap<NodeId, CachedResponse>> {
+        self.checkup().responses.lock()
     }
 
     pub(super) fn vitals_for_peer(&self) -> Answer {
@@ -145,22 +160,15 @@ impl Cluster {
         self.cache_response(node, answer);
     }
 
-    /// Caches a peer's response to a poll. If there is no valid response, the previous one stays in the cache.
+    /// Caches a peer's answer to a health poll. If the answer is missing or invalid, the previous one stays cached.
     fn cache_response(&self, node: NodeId, answer: Option<Answer>) {
-        let now = self.0.clock.monotonic();
-        let mut responses = self.checkup().responses.lock();
-        let response = match answer {
-            Some(Answer::Vitals(json)) => serde_json::from_str(&json).ok().map(Response::Vitals),
-            Some(Answer::Activity(activity)) => {
-                // That sync may be hours old. Only a change since the previous response proves that it is recent.
-                let previous_response = responses.get(&node).map(|(_, response)| *response);
-                Some(Response::from_last_sync(activity.sync_us, previous_response, now))
-            }
-            _ => None,
-        };
+        let received_at = self.0.clock.monotonic();
+        let mut cache = self.lock_response_cache();
+        let Some(answer) = answer else { return };
 
-        if let Some(response) = response {
-            responses.insert(node, (now, response));
+        let previous_response = cache.get(&node).map(|cached| cached.response);
+        if let Some(response) = Response::from_answer(answer, previous_response, received_at) {
+            cache.insert(node, CachedResponse { received_at, response });
         }
     }
 
@@ -169,18 +177,17 @@ impl Cluster {
     /// Reads the cached responses to this node's polls, and removes the expired ones from the cache.
     pub(super) fn peer_readings(&self, view: &ClusterView) -> BTreeMap<NodeId, PeerReading> {
         let now = self.0.clock.monotonic();
-        let mut responses = self.checkup().responses.lock();
-        responses.retain(|_, (received_at, _)| now < *received_at + RESPONSE_KEPT);
+        let mut cache = self.lock_response_cache();
+        cache.retain(|_, cached| now < cached.received_at + RESPONSE_KEPT);
 
         let mut readings = BTreeMap::new();
         for peer in self.running_peers(view) {
-            let reading = match responses.get(&peer.facts.node) {
-                Some((_, response)) => response.reading(now),
-                None if supports_vitals(peer) => PeerReading::Unknown,
-                // The peer runs a release without vitals, and has not recently reported a log sync either.
-                None => PeerReading::OlderRelease { log_sync_ms: None },
+            let node = peer.facts.node;
+            let reading = match cache.get(&node) {
+                Some(cached) => cached.response.reading(now),
+                None => reading_of_silent_peer(peer),
             };
-            readings.insert(peer.facts.node, reading);
+            readings.insert(node, reading);
         }
         readings
     }
@@ -219,26 +226,51 @@ fn supports_vitals(peer: &Member) -> bool {
     Feature::Recovery.is_read_by(release)
 }
 
+/// Returns what is known about a peer that has not responded to a poll recently. Gossip still shows its release.
+fn reading_of_silent_peer(peer: &Member) -> PeerReading {
+    let runs_current_release = supports_vitals(peer);
+    if runs_current_release {
+        PeerReading::Unknown
+    } else {
+        PeerReading::OlderRelease { log_sync_ms: None }
+    }
+}
+
 impl Response {
-    /// Records the duration of a peer's last log sync. A value that differs from the response `before` proves a new
-    /// sync.
-    fn from_last_sync(sync_us: u64, before: Option<Self>, now: Duration) -> Self {
-        let changed = match before {
+    /// Extracts a peer's measurements from its `answer` to a health poll. Returns `None` if the answer has none.
+    fn from_answer(answer: Answer, previous_response: Option<Self>, now: Duration) -> Option<Self> {
+        match answer {
+            // A current release sends all its measurements, which are called its vitals.
+            Answer::Vitals(json) => serde_json::from_str(&json).ok().map(Self::Vitals),
+            // An older release sends its activity report instead. The only useful figure in that report is how long
+            // the peer's last log sync took.
+            Answer::Activity(report) => Some(Self::from_last_sync(report.sync_us, previous_response, now)),
+            _ => None,
+        }
+    }
+
+    /// Records that a peer's last log sync took `sync_us`, and when that figure last changed.
+    ///
+    /// An idle peer repeats the same figure for hours. Only a change since its `previous_response` proves that the sync
+    /// is recent.
+    fn from_last_sync(sync_us: u64, previous_response: Option<Self>, now: Duration) -> Self {
+        let changed_at = match previous_response {
             Some(Self::LastSync {
-                sync_us: old_us,
-                changed,
-            }) if old_us == sync_us => changed,
+                sync_us: previous_us,
+                changed_at,
+            }) if previous_us == sync_us => changed_at,
             Some(Self::LastSync { .. }) => Some(now),
+            // There is no earlier figure to compare with.
             Some(Self::Vitals(_)) | None => None,
         };
-        Self::LastSync { sync_us, changed }
+        Self::LastSync { sync_us, changed_at }
     }
 
     fn reading(self, now: Duration) -> PeerReading {
         match self {
             Self::Vitals(vitals) => PeerReading::Measured(vitals),
-            Self::LastSync { sync_us, changed } => {
-                let is_recent = changed.is_some_and(|at| now < at + RESPONSE_KEPT);
+            Self::LastSync { sync_us, changed_at } => {
+                let is_recent = changed_at.is_some_and(|at| now < at + RESPONSE_KEPT);
                 let log_sync_ms = is_recent.then_some(sync_us / 1_000);
                 PeerReading::OlderRelease { log_sync_ms }
             }

@@ -48,13 +48,31 @@ impl PeerReading {
         }
     }
 
-    /// Whether the peer's vitals pass `check`. A peer that has not responded recently fails. A peer on an older release
-    /// passes, because it has no vitals and can be judged only by the health that it gossips.
-    fn passes(&self, check: impl FnOnce(&Vitals) -> bool) -> bool {
+    /// Whether the peer's disk is known to be much faster than this node's, whose measurements are `own`.
+    fn has_much_faster_disk_than(&self, own: &Vitals) -> bool {
+        self.disk_ms()
+            .is_some_and(|peer_ms| is_own_disk_much_slower(own, peer_ms))
+    }
+
+    /// Whether the peer loses less than half as many leader leases as this node, whose measurements are `own`.
+    ///
+    /// Zero losses are not required, because even a sound leader loses some leases if its followers are faulty.
+    fn loses_far_fewer_leases_than(&self, own: &Vitals) -> bool {
         match self {
-            Self::Unknown => false,
+            Self::Measured(peer) => peer.lost_leases < own.lost_leases / 2,
+            // An older release does not measure this, and gets the benefit of the doubt.
             Self::OlderRelease { .. } => true,
-            Self::Measured(vitals) => check(vitals),
+            Self::Unknown => false,
+        }
+    }
+
+    /// Whether the peer's disk is fast enough that the peer is not about to stall.
+    fn has_responsive_disk(&self) -> bool {
+        match self {
+            Self::Measured(peer) => peer.disk_worst_ms() < DISK_STALLING_MS,
+            // An older release does not measure this, and gets the benefit of the doubt.
+            Self::OlderRelease { .. } => true,
+            Self::Unknown => false,
         }
     }
 }
@@ -62,41 +80,59 @@ impl PeerReading {
 /// Tracks whether this node's disk is much slower than the disks of at least half of its peers.
 #[derive(Debug, Default)]
 pub(super) struct DiskVerdict {
+    state: DiskState,
+    /// Number of consecutive health samples in which the disk was much slower than the peers' disks.
     outlier_samples: u32,
-    /// While the disk counts as slow, the latency below which it is well again. The limit is fixed when the fault
-    /// begins, so that work does not return merely because the peers have become slow too.
-    recovery_threshold_ms: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum DiskState {
+    #[default]
+    Normal,
+    /// The disk is well again below `recovery_threshold_ms`. That limit is fixed when the fault begins, so that work
+    /// does not return merely because the peers have become slow too.
+    Slow { recovery_threshold_ms: u64 },
 }
 
 impl DiskVerdict {
-    /// Adds a health sample, and returns whether the disk counts as slow.
+    /// Adds a sample of this node's `own` measurements and its `peers`', and returns whether its disk counts as slow.
     ///
-    /// The disk counts as slow after `OUTLIER_SAMPLES` consecutive samples far above the peers' median latency. To
-    /// prevent flapping, it then stays slow until its latency falls below a separate recovery threshold.
+    /// To prevent flapping, a slow disk stays slow until its latency falls below a recovery threshold.
     pub fn observe(&mut self, own: &Vitals, peers: &BTreeMap<NodeId, PeerReading>) -> bool {
-        if let Some(threshold_ms) = self.recovery_threshold_ms
-            && own.disk_typical_ms >= threshold_ms
-        {
-            return true;
+        let is_still_slow = match self.state {
+            DiskState::Slow { recovery_threshold_ms } => own.disk_typical_ms >= recovery_threshold_ms,
+            DiskState::Normal => false,
+        };
+        if !is_still_slow {
+            self.state = self.track_against_peers(own, peers);
         }
-        self.recovery_threshold_ms = None;
+        matches!(self.state, DiskState::Slow { .. })
+    }
 
-        let is_outlier =
-            |peer_median_ms: &u64| own.disk_typical_ms >= DISK_SLOW_MS && is_much_slower(own, *peer_median_ms);
-        let Some(peer_median_ms) = median_disk_ms(peers).filter(is_outlier) else {
+    /// Counts the consecutive samples in which this node's disk is much slower than its peers' median. Returns `Slow`
+    /// once there are `OUTLIER_SAMPLES` of them.
+    fn track_against_peers(&mut self, own: &Vitals, peers: &BTreeMap<NodeId, PeerReading>) -> DiskState {
+        let Some(peer_median_ms) = median_disk_ms(peers) else {
+            // Too few peers have reported their latency for a comparison.
             self.outlier_samples = 0;
-            return false;
+            return DiskState::Normal;
         };
 
-        self.outlier_samples = self.outlier_samples.saturating_add(1);
-        // The typical latency covers several probes, so it stays high for a while after a fault has ended.
-        let may_have_recovered = own.disk_latest_ms < DISK_SLOW_MS;
-        if self.outlier_samples < OUTLIER_SAMPLES || may_have_recovered {
-            return false;
-        }
+        let is_outlier = own.disk_typical_ms >= DISK_SLOW_MS && is_own_disk_much_slower(own, peer_median_ms);
+        self.outlier_samples = if is_outlier {
+            self.outlier_samples.saturating_add(1)
+        } else {
+            0
+        };
 
-        self.recovery_threshold_ms = Some(DISK_WELL_MS.max(2 * peer_median_ms));
-        true
+        // The typical latency stays high for a while after a fault has ended, so check the latest measurement too.
+        let is_slow_right_now = own.disk_latest_ms >= DISK_SLOW_MS;
+        if self.outlier_samples >= OUTLIER_SAMPLES && is_slow_right_now {
+            let recovery_threshold_ms = DISK_WELL_MS.max(2 * peer_median_ms);
+            DiskState::Slow { recovery_threshold_ms }
+        } else {
+            DiskState::Normal
+        }
     }
 }
 
@@ -107,7 +143,9 @@ fn median_disk_ms(peers: &BTreeMap<NodeId, PeerReading>) -> Option<u64> {
     known.get(peers.len().saturating_sub(1) / 2).copied()
 }
 
-fn is_much_slower(own: &Vitals, peer_ms: u64) -> bool {
+/// Whether this node's disk takes at least `DISK_FACTOR` times as long as a peer's. A disk that is faster than
+/// `DISK_WELL_MS` never counts as much slower.
+fn is_own_disk_much_slower(own: &Vitals, peer_ms: u64) -> bool {
     own.disk_typical_ms >= DISK_WELL_MS && own.disk_typical_ms / DISK_FACTOR >= peer_ms
 }
 
@@ -152,7 +190,7 @@ pub(super) fn finding(vitals: &Vitals) -> Option<HealthFinding> {
 
 /// Everything that is wrong with this node.
 #[derive(Debug, Default)]
-pub(super) struct Symptoms {
+pub(super) struct Diagnosis {
     pub health: Health,
     pub vitals: Vitals,
     /// Whether the node stands down for its disk.
@@ -161,24 +199,27 @@ pub(super) struct Symptoms {
     pub unblocked_peers: Option<BTreeSet<NodeId>>,
 }
 
-impl Symptoms {
+impl Diagnosis {
     /// Whether `peer` may take over this node's Raft leaderships, because it does not share this node's fault.
     ///
-    /// Placement separately checks the health that the peer gossips. That alone is not enough, because a peer may not
-    /// have noticed its own fault yet. So this compares the peer's measurements (`reading`) with this node's.
-    pub fn may_hand_over_to(&self, peer: NodeId, reading: &PeerReading) -> bool {
+    /// A peer may not have noticed its own fault yet, so the health that it gossips is not enough. This checks its
+    /// measurements too. A peer that has not responded recently fails any check of its measurements.
+    pub fn may_hand_over_to(&self, peer: NodeId, peer_measurements: &PeerReading) -> bool {
+        let own_measurements = &self.vitals;
         match self.health {
             // This node has no current fault, so it hands nothing over.
             Health::Healthy | Health::Busy | Health::Returning | Health::Recovering => false,
-            Health::EgressBlocked => self.unblocked_peers.as_ref().is_some_and(|peers| peers.contains(&peer)),
-            Health::StoreBehind if self.has_slow_disk => reading
-                .disk_ms()
-                .is_some_and(|peer_ms| is_much_slower(&self.vitals, peer_ms)),
-            // A peer with a backlog or a nearly full disk says so in gossip, so there is nothing to compare.
+            Health::EgressBlocked => self.can_peer_reach_blocked_targets(peer),
+            Health::LosingLeases => peer_measurements.loses_far_fewer_leases_than(own_measurements),
+            Health::Stalled => peer_measurements.has_responsive_disk(),
+            Health::StoreBehind if self.has_slow_disk => peer_measurements.has_much_faster_disk_than(own_measurements),
+            // A peer always notices its own backlog or nearly full disk, and says so in gossip. No check is needed.
             Health::StoreBehind | Health::DiskReserve => true,
-            // Even a sound leader loses some leases if its followers are faulty, so do not require zero losses.
-            Health::LosingLeases => reading.passes(|other| other.lost_leases < self.vitals.lost_leases / 2),
-            Health::Stalled => reading.passes(|other| other.disk_worst_ms() < DISK_STALLING_MS),
         }
+    }
+
+    /// Whether `peer` can connect to all callback targets from which this node is blocked.
+    fn can_peer_reach_blocked_targets(&self, peer: NodeId) -> bool {
+        self.unblocked_peers.as_ref().is_some_and(|peers| peers.contains(&peer))
     }
 }

@@ -43,6 +43,14 @@ const COOLDOWN: Duration = Duration::from_secs(2);
 /// How long a peer may take to send an alert. Mail servers can be slow.
 const ALERT_DEADLINE: Duration = Duration::from_mins(1);
 
+/// A peer that can connect to a callback target to which this node has failed to connect.
+#[derive(Clone, Copy)]
+struct Witness {
+    node: NodeId,
+    /// How long the peer took to connect.
+    latency: Duration,
+}
+
 /// Whether the peer's release can respond to [`Request::Probe`].
 fn supports_probes(peer: &Facts) -> bool {
     let release = peer.commands;
@@ -100,33 +108,54 @@ impl Cluster {
     /// Looks for evidence that this node is blocked from a callback target: a peer, called the witness, can connect to
     /// the target while this node cannot.
     ///
-    /// Returns `None` if this node connects after all, or if the probes are inconclusive.
+    /// Returns `None` if this node connects after all, or if the connection probes are inconclusive.
     async fn examine(&self, suspect: &Suspect) -> Option<BlockEvidence> {
-        let Suspect { namespace, origin, .. } = suspect;
-        let earlier_witness = suspect.block_evidence.as_ref().map(|block| block.witness);
-        let pause = self.probe_pause(namespace);
+        // Every probe waits this long first, so that the target is not flooded with connections.
+        let pause = self.probe_pause(&suspect.namespace);
 
-        let connected_peer = self
-            .find_peer_that_connects(namespace, origin, earlier_witness, pause)
-            .await;
-        let Some((witness, witness_latency)) = connected_peer else {
-            return self.recheck_while_target_is_down(suspect, pause).await;
+        let Some(witness) = self.find_witness(suspect, pause).await else {
+            // No peer connects either, so the target is down. No new evidence is possible then.
+            return self.keep_earlier_evidence_if_still_failing(suspect, pause).await;
         };
-
-        let round_timeout = ROUND_ALLOWANCE + 2 * witness_latency;
-        let is_already_proven = earlier_witness.is_some();
-        if !is_already_proven && !self.only_witness_connects(suspect, witness, pause, round_timeout).await {
+        if !self.is_block_confirmed(suspect, witness, pause).await {
             return None;
         }
 
-        // Try once more with a generous timeout, in case this node is merely further from the target than the witness.
-        let last_timeout = round_timeout.max(PROBE_TIMEOUT);
-        if !self.fails_to_connect(suspect, pause, last_timeout).await {
-            return None;
+        let reached_by = self.peers_that_reach(suspect, witness.node, pause).await;
+        Some(BlockEvidence {
+            witness: witness.node,
+            reached_by,
+        })
+    }
+
+    /// Finds a peer that can connect to the suspect target. Prefers the peer that could do so last time. Each probe
+    /// waits for `pause` first.
+    async fn find_witness(&self, suspect: &Suspect, pause: Duration) -> Option<Witness> {
+        let earlier_witness = suspect.block_evidence.as_ref().map(|evidence| evidence.witness);
+        let (node, latency) = self
+            .find_peer_that_connects(&suspect.namespace, &suspect.origin, earlier_witness, pause)
+            .await?;
+        Some(Witness { node, latency })
+    }
+
+    /// Whether further probes confirm that this node cannot connect to a target that the peer `witness` has just
+    /// connected to. Each probe waits for `pause` first.
+    async fn is_block_confirmed(&self, suspect: &Suspect, witness: Witness, pause: Duration) -> bool {
+        let short_timeout = ROUND_ALLOWANCE + 2 * witness.latency;
+
+        // The target may just be flaky. Rule that out with a series of probes, unless an earlier series already has.
+        let was_confirmed_before = suspect.block_evidence.is_some();
+        if !was_confirmed_before
+            && !self
+                .only_witness_connects(suspect, witness.node, pause, short_timeout)
+                .await
+        {
+            return false;
         }
 
-        let reached_by = self.peers_that_reach(suspect, witness, pause).await;
-        Some(BlockEvidence { witness, reached_by })
+        // This node may just be further from the target than the witness. Rule that out with a generous timeout.
+        let long_timeout = short_timeout.max(PROBE_TIMEOUT);
+        self.fails_to_connect(suspect, pause, long_timeout).await
     }
 
     /// Handles a target to which no peer can connect. Returns evidence only if this node was already known to be
@@ -134,7 +163,11 @@ impl Cluster {
     ///
     /// If the outage erased that evidence, this node would take its leaderships back, and its callbacks would keep
     /// failing after the target has recovered.
-    async fn recheck_while_target_is_down(&self, suspect: &Suspect, pause: Duration) -> Option<BlockEvidence> {
+    async fn keep_earlier_evidence_if_still_failing(
+        &self,
+        suspect: &Suspect,
+        pause: Duration,
+    ) -> Option<BlockEvidence> {
         let witness = suspect.block_evidence.as_ref()?.witness;
         if !self.fails_to_connect(suspect, pause, PROBE_TIMEOUT).await {
             return None;

@@ -41,6 +41,30 @@ struct State {
     log_limit: LogLimit<()>,
 }
 
+impl State {
+    /// Records a sender whose gossip arrives while this node has no cluster, which stops this node from creating one.
+    ///
+    /// Such gossip suggests that this node was a member of the sender's cluster, and has lost its disk. The exception
+    /// is a new node with the same secret, which was started together with this one.
+    fn record_if_stranger(&mut self, sender: DatagramSender, from: SocketAddr) {
+        let is_waiting_to_join_this_node = sender.cluster.is_none() && sender.has_known_key;
+        if !is_waiting_to_join_this_node {
+            self.sender_before_bootstrap = Some(from);
+        }
+    }
+
+    /// Records that gossip from another `cluster` has arrived, and logs an error at a limited rate.
+    fn record_and_log_other_cluster(&mut self, cluster: u128, from: SocketAddr, now: Duration) {
+        self.last_foreign_cluster = Some((cluster, from, now));
+
+        // The rate limiter returns `None` to suppress this line, and otherwise how many lines it has suppressed.
+        // All senders share one limit, so its key is `()`.
+        if let Some(suppressed_lines) = self.log_limit.line((), now) {
+            tracing::error!(unlogged = suppressed_lines, "{}", describe(cluster, from));
+        }
+    }
+}
+
 impl std::fmt::Debug for State {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Leave out `keys`, because they are secret.
@@ -96,23 +120,16 @@ impl ForeignTraffic {
         let Some(sender) = DatagramSender::of(datagram, &state.keys) else {
             return;
         };
+        let Some(own_cluster) = state.cluster else {
+            // This node has not created or joined a cluster yet.
+            state.record_if_stranger(sender, from);
+            return;
+        };
 
-        match (state.cluster, sender.cluster) {
-            // Neither node has a cluster yet, and they share a secret: the sender was started to join this node.
-            (None, None) if sender.has_known_key => {}
-            // This node has no cluster, yet gets gossip, so it may be a former member that has lost its disk.
-            // Recording the sender stops this node from bootstrapping a second cluster.
-            (None, _) => state.sender_before_bootstrap = Some(from),
-            (Some(own), Some(cluster)) if cluster != own => {
-                let now = self.clock.monotonic();
-                state.last_foreign_cluster = Some((cluster, from, now));
-                // All senders share one rate limit, so its key is `()`. `unlogged` counts the suppressed lines.
-                if let Some(unlogged) = state.log_limit.line((), now) {
-                    tracing::error!(unlogged, "{}", describe(cluster, from));
-                }
-            }
-            // The sender is in this node's cluster, or in none yet.
-            (Some(_), _) => {}
+        if let Some(senders_cluster) = sender.cluster
+            && senders_cluster != own_cluster
+        {
+            state.record_and_log_other_cluster(senders_cluster, from, self.clock.monotonic());
         }
     }
 }

@@ -42,10 +42,11 @@ pub(super) struct Sample {
 pub(super) struct HealthMonitor {
     health: Health,
     applied: u64,
-    /// Number of consecutive samples with a full backlog. Likewise, `stuck` counts those without progress, and `calm`
-    /// those without any trouble.
-    full: u32,
+    /// Number of consecutive samples in which the store's backlog was at its limit.
+    backlogged: u32,
+    /// Number of consecutive samples in which log entries were waiting and none was applied.
     stuck: u32,
+    /// Number of consecutive samples without any trouble.
     calm: u32,
 }
 
@@ -54,7 +55,8 @@ impl HealthMonitor {
     ///
     /// Health worsens at once, but returns to `Healthy` only after `CALM_SAMPLES` healthy samples in a row.
     pub fn observe(&mut self, sample: Sample) -> Health {
-        let measured = self.measure(sample);
+        self.update_fault_streaks(sample);
+        let measured = self.classify(sample);
         self.calm = extend_streak(self.calm, measured == Health::Healthy);
 
         self.health = if self.calm >= CALM_SAMPLES {
@@ -67,27 +69,36 @@ impl HealthMonitor {
         self.health
     }
 
-    /// Returns the store's condition at this sample, and updates the counts of consecutive `full` and `stuck` samples.
-    /// A backlog or a lack of progress is a fault only if it lasts for several samples.
+    /// Updates the counts of consecutive samples in which the store was backlogged, and in which it was stuck.
     ///
-    /// `sample.backlog` is the storage engine's pending background work. `sample.progress` is about the Raft log
-    /// entries that wait to be synced or applied.
-    fn measure(&mut self, sample: Sample) -> Health {
-        let has_progressed = sample.progress.applied != self.applied;
+    /// The backlog is the storage engine's pending background work. The store is stuck if Raft log entries are waiting
+    /// and none gets applied.
+    fn update_fault_streaks(&mut self, sample: Sample) {
+        let is_backlog_at_limit = sample.backlog >= BACKLOG_FULL;
+        self.backlogged = extend_streak(self.backlogged, is_backlog_at_limit);
+
+        let has_applied_entries = sample.progress.applied != self.applied;
         self.applied = sample.progress.applied;
+        let is_stuck = self.has_waiting_entries(sample) && !has_applied_entries;
+        self.stuck = extend_streak(self.stuck, is_stuck);
+    }
 
-        // Replicas that have fallen far behind do not report waiting log entries. So once the store is stalled, a full
-        // backlog also counts as waiting entries; otherwise the stall would seem to have ended.
-        let is_full = sample.backlog >= BACKLOG_FULL;
-        let is_waiting = sample.progress.is_waiting || (self.health == Health::Stalled && is_full);
-        self.full = extend_streak(self.full, is_full);
-        self.stuck = extend_streak(self.stuck, is_waiting && !has_progressed);
+    /// Whether Raft log entries are waiting to be synced or applied.
+    fn has_waiting_entries(&self, sample: Sample) -> bool {
+        // In a long stall, the replicas fall so far behind that they stop reporting waiting entries. That must not look
+        // like a recovery, so assume that entries still wait for as long as the backlog is at its limit.
+        let is_stall_continuing = self.health == Health::Stalled && sample.backlog >= BACKLOG_FULL;
+        sample.progress.is_waiting || is_stall_continuing
+    }
 
+    /// Returns the worst condition that applies to the store. Being stuck or backlogged is a fault only if it has
+    /// lasted for several consecutive samples, which `self.stuck` and `self.backlogged` count.
+    fn classify(&self, sample: Sample) -> Health {
         if self.stuck >= STALLED_SAMPLES {
             Health::Stalled
         } else if sample.is_disk_nearly_full {
             Health::DiskReserve
-        } else if self.full >= BEHIND_SAMPLES {
+        } else if self.backlogged >= BEHIND_SAMPLES {
             Health::StoreBehind
         } else if sample.backlog >= BACKLOG_BUSY {
             Health::Busy
@@ -116,34 +127,53 @@ pub(super) fn election_delay(own: Health, view: &ClusterView) -> Duration {
     }
 }
 
-/// Logs the health changes that matter to an operator. A nearly full disk is logged elsewhere, where free space is
-/// monitored.
+/// Logs a change of this node's health from `before` to `health`, if it matters to an operator.
 pub(super) fn log_change(before: Health, health: Health, bottleneck: Option<Bottleneck>) {
-    let was_accepting_leaderships = before.takes_leaderships();
+    if is_caused_by_lack_of_cpu(health, bottleneck) {
+        tracing::warn!(
+            health = health.label(),
+            "short of CPU time: transferring leaderships to healthier voters if there are any"
+        );
+        return;
+    }
+
     match health {
-        Health::StoreBehind | Health::LosingLeases | Health::Stalled if bottleneck == Some(Bottleneck::Cpu) => {
-            tracing::warn!(
-                health = health.label(),
-                "short of CPU time: transferring leaderships to healthier voters if there are any"
-            );
-        }
-        Health::StoreBehind if bottleneck == Some(Bottleneck::Disk) => {
-            tracing::warn!("the disk is slow: transferring leaderships to healthier voters if there are any");
-        }
         Health::Stalled => tracing::error!(
             "the store is stalled: not ready, transferring leaderships to healthier voters; check the disk"
         ),
-        Health::StoreBehind if was_accepting_leaderships => tracing::warn!(
-            "the store is behind: rejecting new tasks, transferring leaderships to healthier voters if there are any"
-        ),
-        _ if health.has_network_fault() => tracing::warn!(
+        Health::StoreBehind => log_store_behind(before, bottleneck),
+        Health::LosingLeases | Health::EgressBlocked => tracing::warn!(
             cause = health.label(),
             "transferring leaderships to other voters; check this node's network"
         ),
-        Health::Healthy if !was_accepting_leaderships => {
-            tracing::info!("recovered: accepting leaderships again");
-        }
-        _ => {}
+        Health::Healthy => log_recovery(before),
+        // A nearly full disk is logged where free space is monitored. The other states need no action.
+        Health::DiskReserve | Health::Busy | Health::Returning | Health::Recovering => {}
+    }
+}
+
+/// Whether a node's fault only looks like one of its store or network, and really comes from a lack of CPU time.
+fn is_caused_by_lack_of_cpu(health: Health, bottleneck: Option<Bottleneck>) -> bool {
+    let can_be_caused_by_cpu = matches!(health, Health::StoreBehind | Health::LosingLeases | Health::Stalled);
+    can_be_caused_by_cpu && bottleneck == Some(Bottleneck::Cpu)
+}
+
+/// Logs that the store has fallen behind. A slow disk is always logged. A mere backlog is logged only if the node was
+/// fit to lead `before`, so that a backlog that comes and goes is not logged each time.
+fn log_store_behind(before: Health, bottleneck: Option<Bottleneck>) {
+    if bottleneck == Some(Bottleneck::Disk) {
+        tracing::warn!("the disk is slow: transferring leaderships to healthier voters if there are any");
+    } else if before.takes_leaderships() {
+        tracing::warn!(
+            "the store is behind: rejecting new tasks, transferring leaderships to healthier voters if there are any"
+        );
+    }
+}
+
+/// Logs that the node is healthy again, if its state `before` kept it from accepting leaderships.
+fn log_recovery(before: Health) {
+    if !before.takes_leaderships() {
+        tracing::info!("recovered: accepting leaderships again");
     }
 }
 

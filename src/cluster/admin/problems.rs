@@ -1,6 +1,7 @@
 //! Gathers the cluster's problems from all their sources, most severe first.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use futures_util::future::join3;
 
@@ -9,44 +10,62 @@ use crate::admin::status::{self, Answer, Request};
 use crate::admin::{Cluster, names, verify};
 use crate::router::DirectoryAge;
 use xcron_core::directory::Directory;
-use xcron_types::cluster::{ClusterProblem, ClusterStatus, NamedStatus};
+use xcron_types::cluster::{ClusterProblem, ClusterStatus, NamedStatus, NodeAddress};
 use xcron_types::id::NodeId;
 
 impl Cluster {
-    /// Queries all nodes, and returns the cluster's status with the nodes' names and all problems, most severe first.
+    /// Queries all nodes, and returns the cluster's status with the nodes' names and all problems.
     pub(super) async fn status_with_problems(&self) -> NamedStatus {
-        let (status, replica_problems, stale_directories) =
+        let (status, faulty_replicas, stale_directories) =
             join3(self.reports(), self.faulty_replicas(), self.stale_directories()).await;
 
-        let mut problems = replica_problems;
-        let foreign_cluster = self.0.foreign.as_ref().and_then(ForeignTraffic::finding);
-        problems.extend(foreign_cluster);
+        // Operators see the problems in this order, so the most severe kinds are added first.
+        let mut problems = faulty_replicas;
+        problems.extend(self.gossip_from_other_cluster_problem());
         problems.extend(self.locally_known_problems(&status));
         problems.extend(stale_directories);
         problems.extend(self.zone_problems(&status).await);
 
-        let mut named = NamedStatus::new(status, names::by_id(&self.0.view.borrow()));
+        let node_names = names::by_id(&self.0.view.borrow());
+        let mut named_status = NamedStatus::new(status, node_names);
         for problem in problems {
-            named.push_problem(problem);
+            named_status.push_problem(problem);
         }
-        named
+        named_status
     }
 
-    /// Returns the problems that follow from `status` and this node's own state, without asking another node.
+    /// Returns a problem if gossip from another cluster has recently reached this node. Only a node that creates its
+    /// cluster automatically watches for such traffic.
+    fn gossip_from_other_cluster_problem(&self) -> Option<ClusterProblem> {
+        let monitor: &ForeignTraffic = self.0.foreign.as_ref()?;
+        monitor.finding()
+    }
+
+    /// Returns the problems that can be found without asking another node. They follow from the cluster's `status`,
+    /// which the caller has already collected, and from this node's copies of the gossip and the cluster's settings.
     fn locally_known_problems(&self, status: &ClusterStatus) -> Vec<ClusterProblem> {
-        let parts = &self.0;
-        let view = parts.view.borrow().clone();
-        let directory = parts.directory.borrow().clone().unwrap_or_default();
+        let gossip = self.0.view.borrow().clone();
+        let settings = self.0.directory.borrow().clone().unwrap_or_default();
 
-        let leaderless_members = self.members_of_leaderless_groups(&directory);
-        let last_known_addresses = (parts.remembered)();
-        let missing_from_gossip = status::unheard_nodes(status, &leaderless_members, &last_known_addresses);
+        let missing_nodes = self.nodes_missing_from_gossip(status, &settings);
+        let mut problems = status::problems_of(status, &self.bottlenecks(&gossip), missing_nodes);
 
-        let mut problems = status::problems_of(status, &self.bottlenecks(&view), missing_from_gossip);
-        // Report it if runs are on hold in the whole cluster.
-        problems.extend(directory.hold_finding());
-        problems.extend(names::duplicate_name_problems(&view, status));
+        // The settings say whether all runs are on hold, for example during a freeze.
+        let runs_on_hold_problem = settings.hold_finding();
+        problems.extend(runs_on_hold_problem);
+        problems.extend(names::duplicate_name_problems(&gossip, status));
         problems
+    }
+
+    /// Returns the nodes that some Raft group depends on but gossip does not know, with their last known addresses.
+    fn nodes_missing_from_gossip(&self, status: &ClusterStatus, settings: &Directory) -> Vec<NodeAddress> {
+        let leaderless_members = self.members_of_leaderless_groups(settings);
+        status::unheard_nodes(status, &leaderless_members, &self.last_known_addresses())
+    }
+
+    fn last_known_addresses(&self) -> BTreeMap<NodeId, SocketAddr> {
+        let read_remembered_addresses = &self.0.remembered;
+        read_remembered_addresses()
     }
 
     /// Returns the members of the groups without a known leader, according to this node's replicas. Nodes that were

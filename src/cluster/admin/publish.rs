@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use crate::admin::Cluster;
 use crate::admin::checkup::DiskProbe;
-use crate::admin::diagnosis::{DiskVerdict, PeerReading, Symptoms, bottleneck};
+use crate::admin::diagnosis::{Diagnosis, DiskVerdict, PeerReading, bottleneck};
 use crate::admin::health::{HealthMonitor, Sample, election_delay, log_change};
-use crate::admin::stand_down::{FaultSigns, StandDown};
+use crate::admin::stand_down::{ObservedFaults, StandDown};
 use crate::admin::status::{fewer_replicas, first_node_short_of_cpu, node_text};
 use crate::admin::suspects::SuspectTargets;
 use crate::admin::vitals::SAMPLE_INTERVAL;
-use crate::admin::vitals::{Vitals, VitalsHistory};
-use crate::gossip::{ClusterView, Health, UNREACHABLE_MAX};
+use crate::admin::vitals::{Bottleneck, Vitals, VitalsHistory};
+use crate::gossip::{ClusterView, Health, Member, UNREACHABLE_MAX};
+use crate::net::Offset;
 use crate::placement::HandOver;
 use xcron_core::directory::Directory;
 use xcron_types::health::{FindingKind, HealthFinding};
@@ -34,6 +35,24 @@ struct Monitors {
     stand_down: StandDown,
     /// When the next sample should be taken, on the monotonic clock.
     next_sample_at: Option<Duration>,
+}
+
+impl Monitors {
+    /// Returns how late the sample at `now` is, which shows how long the process waits for the CPU. Also notes when the
+    /// next sample is due.
+    fn measure_cpu_delay(&mut self, now: Duration) -> Duration {
+        let scheduled_at = self.next_sample_at.unwrap_or(now);
+        self.next_sample_at = Some(now + SAMPLE_INTERVAL);
+        now.saturating_sub(scheduled_at)
+    }
+}
+
+/// Returns the number of lost leader leases per 1,000 groups that this node leads. For example, 2 losses in 8 groups
+/// give 250.
+fn lost_leases_per_thousand_groups(lost_leases: usize, led_groups: usize) -> u64 {
+    // Losing a lease can end the leadership, so there may be more losses than led groups. Cap the result at 1,000.
+    let groups = led_groups.max(lost_leases);
+    (1_000 * lost_leases).checked_div(groups).unwrap_or(0) as u64
 }
 
 /// The live peers whose pings keep timing out.
@@ -91,79 +110,79 @@ impl Cluster {
         }
     }
 
-    /// Measures this node's disk latency, CPU delay and rate of lost leases, and stores them for its peers to fetch.
+    /// Measures this node's vitals (its disk latency, CPU delay and rate of lost leases), and shares them with its
+    /// peers.
     ///
-    /// `lost_leases` is the number of groups whose leader lease has run out since the last sample. A single node has no
-    /// peer to compare with, and measures nothing.
+    /// `lost_leases` is the number of groups whose leader lease has run out since the last sample.
     fn update_vitals(&self, monitors: &mut Monitors, lost_leases: usize) -> Vitals {
-        let parts = &self.0;
-        if parts.gossip.is_none() {
+        // Vitals are only used for comparison with peers.
+        let is_single_node = self.0.gossip.is_none();
+        if is_single_node {
             return Vitals::default();
         }
 
-        // The lateness of this sample shows how long the process waits for the CPU.
-        let now = parts.clock.monotonic();
-        let scheduled_at = monitors.next_sample_at.unwrap_or(now);
-        let cpu_delay = now.saturating_sub(scheduled_at);
-        monitors.next_sample_at = Some(now + SAMPLE_INTERVAL);
+        let groups = &self.0.groups;
+        let cpu_delay = monitors.measure_cpu_delay(self.0.clock.monotonic());
+        let lease_loss_rate = lost_leases_per_thousand_groups(lost_leases, groups.led_count());
+        let disk_probe = monitors.disk_probe.poll(groups);
 
-        // A group whose lease was lost may no longer be led, but still belongs in the total.
-        let led_groups = parts.groups.led_count().max(lost_leases).max(1);
-        let lost_permille = (1_000 * lost_leases / led_groups) as u64;
-
-        let disk_probe = monitors.disk_probe.poll(&parts.groups);
-        let mut vitals = monitors.history.observe(disk_probe, cpu_delay, lost_permille);
-
-        // A node stays unfit to lead for a while after its fault. Keep the previous bottleneck for that time, so that
-        // the health report still names the cause.
-        vitals.bottleneck = bottleneck(&vitals);
-        if vitals.bottleneck.is_none() && self.health().is_unfit_to_lead() {
-            vitals.bottleneck = self.own_vitals().and_then(|previous| previous.bottleneck);
-        }
+        let mut vitals = monitors.history.observe(disk_probe, cpu_delay, lease_loss_rate);
+        vitals.bottleneck = self.bottleneck_to_report(&vitals);
 
         // Before the first measurement, peers would mistake the latency of 0 for a fast disk.
         if monitors.history.has_measured_disk() {
-            *self.checkup().own.lock() = Some(vitals);
+            self.share_vitals_with_peers(vitals);
         }
         vitals
     }
 
-    /// Checks this node for a slow disk, lost leases and blocked callback targets. Returns its symptoms, with the worse
-    /// of the resulting health and `store_health`.
+    /// Returns what slows this node down according to its latest `vitals`, if anything does.
     ///
-    /// Each of these faults can make the node stand down, which means giving up its Raft leaderships. So this also
-    /// publishes which peers may take them over.
-    fn diagnose(&self, monitors: &mut Monitors, store_health: Health, view: &ClusterView) -> Symptoms {
-        let lost_leases = self.0.groups.take_lost_leases();
-        let vitals = self.update_vitals(monitors, lost_leases);
-        let peer_vitals = self.peer_readings(view);
-        let unblocked_peers = self.unreachable_targets().and_then(SuspectTargets::unblocked_peers);
+    /// A node stays unfit to lead for a while after its fault has ended. For that time, this keeps returning the last
+    /// bottleneck, so that the health report can still say why the node is unfit.
+    fn bottleneck_to_report(&self, vitals: &Vitals) -> Option<Bottleneck> {
+        let current_bottleneck = bottleneck(vitals);
+        if current_bottleneck.is_none() && self.health().is_unfit_to_lead() {
+            let previous_vitals = self.own_vitals()?;
+            return previous_vitals.bottleneck;
+        }
+        current_bottleneck
+    }
 
-        let signs = FaultSigns {
+    /// Checks this node for lost leader leases, blocked callback targets and a slow disk. Each of these faults can make
+    /// it stand down, which means giving up its Raft leaderships. So this also publishes which peers may take them
+    /// over.
+    ///
+    /// `store_health` is the result of the store's separate check. The diagnosis has the worse of the two results.
+    fn diagnose(&self, monitors: &mut Monitors, store_health: Health, view: &ClusterView) -> Diagnosis {
+        let lost_leases = self.0.groups.take_lost_leases();
+        let own_measurements = self.update_vitals(monitors, lost_leases);
+        let peer_measurements = self.peer_readings(view);
+        let egress_block = self.unreachable_targets().and_then(SuspectTargets::egress_block);
+
+        let faults = ObservedFaults {
             has_lost_lease: lost_leases > 0,
-            // `unblocked_peers` is `None` unless this node is blocked from some callback target.
-            is_blocked: unblocked_peers.is_some(),
-            is_disk_slow: monitors.disk.observe(&vitals, &peer_vitals),
+            is_blocked: egress_block.is_some(),
+            is_disk_slow: monitors.disk.observe(&own_measurements, &peer_measurements),
         };
-        let stand_down_health = monitors.stand_down.observe(signs, view);
-        let symptoms = Symptoms {
+        let stand_down_health = monitors.stand_down.observe(faults, view);
+
+        let diagnosis = Diagnosis {
             // `Health` is ordered from best to worst.
             health: store_health.max(stand_down_health),
-            vitals,
-            // `StoreBehind` here means standing down for a slow disk. It lasts for a while after the disk recovers.
-            has_slow_disk: stand_down_health == Health::StoreBehind,
-            unblocked_peers,
+            vitals: own_measurements,
+            has_slow_disk: monitors.stand_down.is_caused_by_slow_disk(),
+            unblocked_peers: egress_block.map(|block| block.unblocked_peers),
         };
-
-        self.publish_successors(&symptoms, peer_vitals);
-        symptoms
+        self.publish_successors(&diagnosis, peer_measurements);
+        diagnosis
     }
 
     /// Tells placement which of `peers` are free of this node's fault, and so may take over its leaderships.
-    fn publish_successors(&self, symptoms: &Symptoms, mut peers: BTreeMap<NodeId, PeerReading>) {
-        peers.retain(|peer, reading| symptoms.may_hand_over_to(*peer, reading));
+    fn publish_successors(&self, diagnosis: &Diagnosis, mut peers: BTreeMap<NodeId, PeerReading>) {
+        peers.retain(|peer, reading| diagnosis.may_hand_over_to(*peer, reading));
         self.checkup().hand_over.send_replace(HandOver {
-            has_slow_disk: symptoms.has_slow_disk,
+            has_slow_disk: diagnosis.has_slow_disk,
             successors: Some(peers.into_keys().collect()),
         });
     }
@@ -171,25 +190,47 @@ impl Cluster {
     /// Takes one health sample, and updates the metrics and election timing from it. Logs and gossips a change of
     /// health.
     fn publish_health(&self, monitors: &mut Monitors, view: &ClusterView) {
-        let parts = &self.0;
-        let sample = Sample {
-            backlog: parts.groups.kv().backlog(),
-            is_disk_nearly_full: !parts.space.takes_more(),
-            progress: parts.groups.progress(),
-        };
+        let sample = self.sample_store();
         let store_health = monitors.store.observe(sample);
-        let Symptoms { health, vitals, .. } = self.diagnose(monitors, store_health, view);
+        let diagnosis = self.diagnose(monitors, store_health, view);
 
-        parts.metrics.disk_in_reserve.set(sample.is_disk_nearly_full);
-        parts.metrics.store_stalled.set(health == Health::Stalled);
+        self.update_health_metrics(sample, diagnosis.health);
+        self.adjust_election_timing(diagnosis.health, view);
+        self.set_health(&diagnosis);
+    }
 
-        // Give votes from slow disks more time, and let healthier nodes start an election first.
-        parts.groups.allow_for_slow_disks(&self.slow_disks(view));
-        parts.groups.delay_elections(election_delay(health, view));
+    /// Reads the store's current backlog, disk space and progress in applying the Raft logs.
+    fn sample_store(&self) -> Sample {
+        let groups = &self.0.groups;
+        let backlog = groups.kv().backlog();
+        let has_room_for_new_data = self.0.space.takes_more();
+        Sample {
+            backlog,
+            is_disk_nearly_full: !has_room_for_new_data,
+            progress: groups.progress(),
+        }
+    }
 
-        let before = std::mem::replace(&mut *parts.health.lock(), health);
+    fn update_health_metrics(&self, sample: Sample, health: Health) {
+        let metrics = &self.0.metrics;
+        // A nearly full disk has only its reserved space left.
+        metrics.disk_in_reserve.set(sample.is_disk_nearly_full);
+        metrics.store_stalled.set(health == Health::Stalled);
+    }
+
+    /// Gives nodes with slow disks more time to vote, and lets healthier nodes start an election before this one does.
+    fn adjust_election_timing(&self, own_health: Health, view: &ClusterView) {
+        let groups = &self.0.groups;
+        groups.allow_for_slow_disks(&self.slow_disks(view));
+        groups.delay_elections(election_delay(own_health, view));
+    }
+
+    /// Stores the diagnosed health as this node's current one. If it has changed, logs and gossips it.
+    fn set_health(&self, diagnosis: &Diagnosis) {
+        let health = diagnosis.health;
+        let before = std::mem::replace(&mut *self.0.health.lock(), health);
         if before != health {
-            log_change(before, health, vitals.bottleneck);
+            log_change(before, health, diagnosis.vitals.bottleneck);
             self.gossip_facts(|facts| facts.health = health);
         }
     }
@@ -263,28 +304,40 @@ impl Cluster {
     /// Returns this node and every node that it can call, directly or through a relay.
     pub fn reachable(&self) -> BTreeSet<NodeId> {
         let view = self.0.view.borrow().clone();
-        let links = &self.0.routes.links;
-
-        // A peer's clock offset is measured from its responses, so a known offset proves that the peer is reachable.
-        // A node that has just started can use this before its first round of pings.
-        let since_startup = Duration::ZERO;
-        let peers = self.0.peers.as_ref();
-        let clock_offsets = peers
-            .map(|peers| peers.offsets_since(since_startup))
-            .unwrap_or_default();
+        let responsive_peers = self.peers_that_have_responded();
 
         let mut reachable = BTreeSet::new();
         for (&node, member) in &view.members {
-            let is_reached = if links.is_down(member) {
-                links.relay_for(&view, node).is_some()
-            } else {
-                // A link is neither up nor down before its first ping, or while too few pings have failed to tell.
-                node == view.me || links.is_up(member) || clock_offsets.contains_key(&node)
-            };
-            if is_reached {
+            let has_responded = responsive_peers.contains_key(&node);
+            if self.can_call(member, has_responded, &view) {
                 reachable.insert(node);
             }
         }
         reachable
+    }
+
+    /// Whether this node can call `member`, directly or through a relay. `has_responded` says whether any response has
+    /// recently come from that member.
+    fn can_call(&self, member: &Member, has_responded: bool, view: &ClusterView) -> bool {
+        let links = &self.0.routes.links;
+        let node = member.facts.node;
+
+        if links.is_down(member) {
+            links.relay_for(view, node).is_some()
+        } else if node == view.me || links.is_up(member) {
+            true
+        } else {
+            // There have been too few pings to tell whether the link works, for example right after startup.
+            has_responded
+        }
+    }
+
+    /// Returns the peers that have recently responded to this node, each with the clock offset that its responses show.
+    fn peers_that_have_responded(&self) -> BTreeMap<NodeId, Offset> {
+        let Some(peers) = &self.0.peers else {
+            return BTreeMap::new();
+        };
+        // The monotonic clock starts at zero, so this covers all responses that are still on record.
+        peers.offsets_since(Duration::ZERO)
     }
 }

@@ -23,7 +23,7 @@ pub enum Takeover {
 impl Cluster {
     /// Asks the group leaders for their voters, and returns whether dead voters still have to be replaced.
     pub async fn takeover(&self) -> Takeover {
-        takeover(&self.reports().await)
+        voter_replacement_progress(&self.reports().await)
     }
 
     /// Returns the number of members that this node can reach, including itself, and the total number of members.
@@ -83,31 +83,43 @@ impl Cluster {
     }
 }
 
-/// Checks whether any group still has a dead Raft voter that a running node could replace.
-fn takeover(status: &ClusterStatus) -> Takeover {
+/// Checks whether the Raft voters on dead nodes have been replaced, as far as running nodes are available for that.
+fn voter_replacement_progress(status: &ClusterStatus) -> Takeover {
+    if let Some(id) = find_replaceable_dead_voter(status) {
+        return Takeover::Pending(format!(
+            "node {id} is not responding and still votes. Restart it, wait until it is replaced, or run 'xcron cluster remove {id}'"
+        ));
+    }
+
+    // Only a leader reports its group's voters. So if a group has none, the result covers only the led groups.
+    let has_unchecked_groups = status.all_groups().any(GroupStatus::is_leaderless);
+    if has_unchecked_groups {
+        Takeover::DoneWhereLed
+    } else {
+        Takeover::Done
+    }
+}
+
+/// Returns the id of a dead node that is still a Raft voter of some group, and that a running node could replace.
+fn find_replaceable_dead_voter(status: &ClusterStatus) -> Option<&String> {
     let replaceable_voters = status
         .all_groups()
         .filter(|group| has_spare_node(status, group))
         .flat_map(|group| &group.voters);
 
-    // A group whose leader is known only from gossip has not reported its voters. Assume that this leader is
-    // replaceable.
-    let unresponsive_leaders = status.all_groups().filter_map(|group| group.gossiped_leader.as_ref());
+    // If a group's leader has not responded, its voters are unknown. But gossip still names that leader, which is a
+    // voter itself. Assume that it can be replaced.
+    let leaders_known_from_gossip = status.all_groups().filter_map(|group| group.gossiped_leader.as_ref());
 
-    // Use `responds` instead of gossip, which shows a node as alive for some seconds after its death.
-    let is_running = |id: &str| status.nodes.iter().any(|node| node.responds && node.id == id);
-    let dead_voter = replaceable_voters
-        .chain(unresponsive_leaders)
-        .find(|id| !is_running(id));
+    replaceable_voters
+        .chain(leaders_known_from_gossip)
+        .find(|id| !has_responded(status, id))
+}
 
-    match dead_voter {
-        Some(id) => Takeover::Pending(format!(
-            "node {id} is not responding and still votes. Restart it, wait until it is replaced, or run 'xcron cluster remove {id}'"
-        )),
-        // Only the groups that have a leader could be checked.
-        None if status.all_groups().any(GroupStatus::is_leaderless) => Takeover::DoneWhereLed,
-        None => Takeover::Done,
-    }
+/// Whether the node `id` has responded to the request for its status. This is more current than gossip, which shows a
+/// node as alive for some seconds after its death.
+fn has_responded(status: &ClusterStatus, id: &str) -> bool {
+    status.nodes.iter().any(|node| node.responds && node.id == id)
 }
 
 /// Whether some running node could become a new voter of `group`.
@@ -158,14 +170,17 @@ mod tests {
 
     #[test]
     fn a_takeover_is_pending_while_a_live_node_could_replace_a_dead_voter() {
-        let pending = takeover(&status(&[1, 2, 4], &[&[1, 2, 4], &[], &[1, 2, 3]]));
+        let pending = voter_replacement_progress(&status(&[1, 2, 4], &[&[1, 2, 4], &[], &[1, 2, 3]]));
         assert!(
             matches!(&pending, Takeover::Pending(why) if why.contains(&node_text(3))),
             "{pending:?}"
         );
-        assert_eq!(takeover(&status(&[1, 2], &[&[1, 2, 3]])), Takeover::Done);
         assert_eq!(
-            takeover(&status(&[1, 2, 4], &[&[1, 2, 4], &[]])),
+            voter_replacement_progress(&status(&[1, 2], &[&[1, 2, 3]])),
+            Takeover::Done
+        );
+        assert_eq!(
+            voter_replacement_progress(&status(&[1, 2, 4], &[&[1, 2, 4], &[]])),
             Takeover::DoneWhereLed
         );
     }

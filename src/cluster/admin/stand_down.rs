@@ -15,6 +15,8 @@ use std::collections::BTreeSet;
 use crate::gossip::{ClusterView, Health, Member};
 use xcron_core::plan::ZONES_MIN;
 
+/// The state of a node that stands down because of a slow disk. `Health` has no separate variant for that.
+const SLOW_DISK: Health = Health::StoreBehind;
 const BACKOFF_SAMPLES_MIN: u32 = 60;
 /// The longest wait, in health samples, before a node that gave up its leaderships takes them back. After being healthy
 /// for this long, the node starts again from the shortest wait.
@@ -27,9 +29,9 @@ const RETURNING_SAMPLES: u32 = 50;
 /// many health samples ago. Losses closer together are one outage that several groups have noticed.
 const REPEAT_SAMPLES: std::ops::Range<u32> = 4..120;
 
-/// The signs of a fault in one health sample.
+/// The faults that were seen in one health sample.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct FaultSigns {
+pub(super) struct ObservedFaults {
     pub has_lost_lease: bool,
     pub is_blocked: bool,
     pub is_disk_slow: bool,
@@ -38,8 +40,8 @@ pub(super) struct FaultSigns {
 #[derive(Debug, Default)]
 pub(super) struct StandDown {
     health: Health,
-    /// Number of health samples taken since the last fault or change of `health`.
-    calm_samples: u32,
+    /// Number of health samples since the node last entered its state, `health`. Each fault enters the state anew.
+    samples_in_state: u32,
     backoff_samples: u32,
     /// Health samples since this node last lost a Raft leader lease, or `None` if no loss is recent. The count pauses
     /// while the node has given up its leaderships, because it then has no leases to lose.
@@ -49,44 +51,58 @@ pub(super) struct StandDown {
 }
 
 impl StandDown {
-    /// Adds a health sample, and returns the node's new state.
+    /// Advances the state machine by one health sample, and returns the node's new state.
     ///
-    /// A fault makes the node stand down, which means giving up its leaderships. After a backoff without a fault it is
-    /// `Returning`, and gets them back gradually. Then it is `Healthy` again.
-    pub fn observe(&mut self, signs: FaultSigns, view: &ClusterView) -> Health {
-        let is_losing_leases = self.track_lease_losses(signs.has_lost_lease, view);
-        let fault = cause_to_stand_down(signs, is_losing_leases, view);
+    /// A fault makes the node stand down, which means giving up its leaderships. Without faults, it recovers in steps.
+    pub fn observe(&mut self, observed: ObservedFaults, view: &ClusterView) -> Health {
+        let is_losing_leases = self.track_lease_losses(observed.has_lost_lease, view);
+        self.samples_in_state = self.samples_in_state.saturating_add(1);
 
-        // Count this sample as calm for now. `restart_in_state` resets the count on a fault or a change of state.
-        self.calm_samples = self.calm_samples.saturating_add(1);
-        if let Some(cause) = fault {
-            let is_new_fault = !self.has_given_up_leaderships();
-            if is_new_fault {
-                self.backoff_samples = self.next_backoff();
-            }
-            self.restart_in_state(cause);
-        } else if self.has_given_up_leaderships() && self.should_lead_again(view) {
-            self.restart_in_state(Health::Returning);
-        } else if self.health == Health::Returning && self.calm_samples >= RETURNING_SAMPLES {
-            self.restart_in_state(Health::Healthy);
+        match fault_state(observed, is_losing_leases, view) {
+            Some(state) => self.stand_down_in(state),
+            None => self.advance_recovery(view),
         }
         self.health
+    }
+
+    /// Whether the node is standing down because of a slow disk. This lasts for a while after the disk has recovered.
+    pub(super) fn is_caused_by_slow_disk(&self) -> bool {
+        self.health == SLOW_DISK
+    }
+
+    /// Makes the node give up its leaderships, and restarts its wait to get them back. `state` names the fault.
+    fn stand_down_in(&mut self, state: Health) {
+        let is_new_fault = !self.has_given_up_leaderships();
+        if is_new_fault {
+            self.backoff_samples = self.next_backoff();
+        }
+        self.enter_state(state);
+    }
+
+    /// Takes the next step of recovery if it is due. A node that has stood down first becomes `Returning`, and gets its
+    /// leaderships back gradually. After that it is `Healthy`.
+    fn advance_recovery(&mut self, view: &ClusterView) {
+        if self.has_given_up_leaderships() && self.should_lead_again(view) {
+            self.enter_state(Health::Returning);
+        } else if self.health == Health::Returning && self.samples_in_state >= RETURNING_SAMPLES {
+            self.enter_state(Health::Healthy);
+        }
     }
 
     /// Whether a node that has given up its leaderships should take them back: either its backoff is over, or too many
     /// nodes have given up theirs.
     fn should_lead_again(&self, view: &ClusterView) -> bool {
-        self.calm_samples >= self.backoff_samples || !may_stand_down(self.health, view)
+        self.samples_in_state >= self.backoff_samples || !may_stand_down(self.health, view)
     }
 
-    fn restart_in_state(&mut self, health: Health) {
+    fn enter_state(&mut self, health: Health) {
         self.health = health;
-        self.calm_samples = 0;
+        self.samples_in_state = 0;
     }
 
     /// Doubles the backoff after a relapse, and starts over after a long time without a fault.
     fn next_backoff(&self) -> u32 {
-        if self.calm_samples >= BACKOFF_SAMPLES_MAX {
+        if self.samples_in_state >= BACKOFF_SAMPLES_MAX {
             return BACKOFF_SAMPLES_MIN;
         }
         (2 * self.backoff_samples).clamp(BACKOFF_SAMPLES_MIN, BACKOFF_SAMPLES_MAX)
@@ -138,12 +154,12 @@ impl StandDown {
 }
 
 /// Returns the first of this node's faults for which it may give up its leaderships, as the health to report.
-fn cause_to_stand_down(signs: FaultSigns, is_losing_leases: bool, view: &ClusterView) -> Option<Health> {
-    let FaultSigns {
+fn fault_state(observed: ObservedFaults, is_losing_leases: bool, view: &ClusterView) -> Option<Health> {
+    let ObservedFaults {
         is_blocked,
         is_disk_slow,
         ..
-    } = signs;
+    } = observed;
     let faults = [
         (is_disk_slow, Health::StoreBehind),
         (is_blocked, Health::EgressBlocked),
@@ -159,37 +175,40 @@ fn cause_to_stand_down(signs: FaultSigns, is_losing_leases: bool, view: &Cluster
 }
 
 /// Whether this node may stand down (give up its leaderships) for `cause`. Enough nodes must remain to lead, so at most
-/// a third may stand down, or all nodes of one zone if there are three or more zones.
+/// a third may stand down, or all nodes of one zone.
 fn may_stand_down(cause: Health, view: &ClusterView) -> bool {
-    // A slow disk, which is reported as `StoreBehind`, needs no limit. A disk counts as slow only if half of the peers
-    // have much faster ones, and those peers can lead.
-    if cause == Health::StoreBehind {
+    // This needs no limit: a disk counts as slow only if half of the peers have much faster ones, and those can lead.
+    if cause == SLOW_DISK {
         return true;
     }
 
-    let own = &view.own().facts;
-    let others = peers_standing_down_first(cause, view);
+    let peers = peers_counting_against_limit(cause, view);
+    are_at_most_a_third(&peers, view) || are_in_one_of_several_zones(&peers, view)
+}
 
-    // Count members that are down too. Otherwise a rolling restart would lower the limit, and make a faulty node take
-    // its leaderships back.
-    let members = view.members.values().filter(|member| is_permanent_member(member));
-    let zones: BTreeSet<&String> = members
-        .clone()
+/// Whether this node and `others` together are at most a third of the cluster's members.
+fn are_at_most_a_third(others: &[&Member], view: &ClusterView) -> bool {
+    3 * (others.len() + 1) <= permanent_members(view).count()
+}
+
+/// Whether this node and `others` are all in the same zone, in a cluster with at least `ZONES_MIN` zones.
+fn are_in_one_of_several_zones(others: &[&Member], view: &ClusterView) -> bool {
+    let named_zones: BTreeSet<&String> = permanent_members(view)
         .map(|member| &member.facts.zone)
         .filter(|zone| !zone.is_empty())
         .collect();
 
-    let are_all_in_own_zone = zones.contains(&own.zone) && others.iter().all(|other| other.facts.zone == own.zone);
-    // The 1 is this node.
-    let is_within_a_third = 3 * (others.len() + 1) <= members.count();
-    is_within_a_third || (zones.len() >= ZONES_MIN && are_all_in_own_zone)
+    let own_zone = &view.own().facts.zone;
+    let are_all_in_own_zone = others.iter().all(|other| other.facts.zone == *own_zone);
+    named_zones.len() >= ZONES_MIN && named_zones.contains(own_zone) && are_all_in_own_zone
 }
 
-/// Returns the live peers that have stood down for `cause`, and have priority over this node in doing so.
+/// Returns the live peers that have stood down (given up their leaderships) for `cause`, and so limit whether this node
+/// may.
 ///
-/// All of them have priority unless this node has stood down for `cause` too. Then only those with lower ids do, so if
-/// too many nodes stand down at the same time, those with the highest ids lead again.
-fn peers_standing_down_first(cause: Health, view: &ClusterView) -> Vec<&Member> {
+/// If this node has already stood down too, only peers with lower ids count. That breaks the tie when too many nodes
+/// stand down at once: if nodes 2 and 5 do so and only one may, node 2 stays down and node 5 leads again.
+fn peers_counting_against_limit(cause: Health, view: &ClusterView) -> Vec<&Member> {
     let own = &view.own().facts;
     let has_stood_down = own.health == cause;
     view.live()
@@ -198,9 +217,14 @@ fn peers_standing_down_first(cause: Health, view: &ClusterView) -> Vec<&Member> 
         .collect()
 }
 
-/// Whether the node has joined the cluster, and is neither replaced nor leaving.
-fn is_permanent_member(member: &Member) -> bool {
-    member.facts.cluster.is_some() && member.successor.is_none() && !member.facts.draining
+/// Returns the nodes that have joined the cluster, and are neither replaced nor leaving.
+///
+/// This includes nodes that are down. Otherwise a rolling restart would lower the number of nodes that may give up
+/// their leaderships, and a faulty node would take its own back.
+fn permanent_members(view: &ClusterView) -> impl Iterator<Item = &Member> {
+    view.members
+        .values()
+        .filter(|member| member.facts.cluster.is_some() && member.successor.is_none() && !member.facts.draining)
 }
 
 #[cfg(test)]
@@ -208,12 +232,12 @@ mod tests {
     use super::*;
     use crate::gossip::testing::view;
 
-    const LOST_LEASE: FaultSigns = FaultSigns {
+    const LOST_LEASE: ObservedFaults = ObservedFaults {
         has_lost_lease: true,
         is_blocked: false,
         is_disk_slow: false,
     };
-    const BLOCKED: FaultSigns = FaultSigns {
+    const BLOCKED: ObservedFaults = ObservedFaults {
         has_lost_lease: false,
         is_blocked: true,
         is_disk_slow: false,
@@ -222,7 +246,7 @@ mod tests {
     /// Feeds fault-free samples to `node`, and returns how many it takes to reach `health`.
     fn samples_until(node: &mut StandDown, health: Health) -> Option<u32> {
         let view = view(1, 1..=3);
-        (1..5_000).find(|_| node.observe(FaultSigns::default(), &view) == health)
+        (1..5_000).find(|_| node.observe(ObservedFaults::default(), &view) == health)
     }
 
     #[test]
@@ -230,7 +254,14 @@ mod tests {
         for (gap, expected) in [(1, Health::Healthy), (20, Health::LosingLeases), (130, Health::Healthy)] {
             let (mut node, view) = (StandDown::default(), view(1, 1..=3));
             for sample in 0..gap {
-                node.observe(if sample == 0 { LOST_LEASE } else { FaultSigns::default() }, &view);
+                node.observe(
+                    if sample == 0 {
+                        LOST_LEASE
+                    } else {
+                        ObservedFaults::default()
+                    },
+                    &view,
+                );
             }
             assert_eq!(node.observe(LOST_LEASE, &view), expected, "{gap}");
         }

@@ -50,6 +50,29 @@ pub(super) struct BlockEvidence {
     pub reached_by: BTreeSet<NodeId>,
 }
 
+impl BlockEvidence {
+    /// Whether no peer could connect to the target in the latest round of probes.
+    fn is_down_for_everyone(&self) -> bool {
+        self.reached_by.is_empty()
+    }
+}
+
+/// Says that this node is blocked from at least one callback target, and which peers are not.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct EgressBlock {
+    /// The peers that can connect to all of those targets. Empty if no peer is known to.
+    pub(super) unblocked_peers: BTreeSet<NodeId>,
+}
+
+/// Returns the nodes that are in all `sets`. Returns no nodes if there are no sets.
+fn intersection<'a>(mut sets: impl Iterator<Item = &'a BTreeSet<NodeId>>) -> BTreeSet<NodeId> {
+    let mut common = sets.next().cloned().unwrap_or_default();
+    for set in sets {
+        common.retain(|node| set.contains(node));
+    }
+    common
+}
+
 /// The targets to which this node has failed to connect, by namespace.
 #[derive(Debug, Default)]
 pub struct SuspectTargets {
@@ -132,28 +155,23 @@ impl SuspectTargets {
         }
     }
 
-    /// Returns the peers that can connect to every blocked target, or `None` if no target is blocked.
-    ///
-    /// A callback target is blocked if probes have shown that a peer could connect to it while this node could not.
-    /// Targets that have since gone down for everyone are ignored. If that leaves no target, the set is empty.
-    pub(super) fn unblocked_peers(&self) -> Option<BTreeSet<NodeId>> {
+    /// Returns `Some` if this node is blocked from any callback target, which means that a peer could connect to the
+    /// target while this node could not. The result lists the peers that can connect to all such targets.
+    pub(super) fn egress_block(&self) -> Option<EgressBlock> {
         let by_namespace = self.by_namespace.lock();
-        let mut blocks = by_namespace
-            .values()
-            .flatten()
+        let suspects = by_namespace.values().flatten();
+        let mut blocked_targets = suspects
             .filter_map(|suspect| suspect.block_evidence.as_ref())
             .peekable();
-        let is_any_target_blocked = blocks.peek().is_some();
+        let is_any_target_blocked = blocked_targets.peek().is_some();
         if !is_any_target_blocked {
             return None;
         }
 
-        let mut peer_sets = blocks.map(|block| &block.reached_by).filter(|peers| !peers.is_empty());
-        let mut common_peers = peer_sets.next().cloned().unwrap_or_default();
-        for peers in peer_sets {
-            common_peers.retain(|peer| peers.contains(peer));
-        }
-        Some(common_peers)
+        // Ignore a target that has since gone down, because it would rule out every peer.
+        let running_targets = blocked_targets.filter(|target| !target.is_down_for_everyone());
+        let unblocked_peers = intersection(running_targets.map(|target| &target.reached_by));
+        Some(EgressBlock { unblocked_peers })
     }
 
     /// Returns an entry for the health report for each callback target that a peer can reach and this node cannot.
@@ -219,7 +237,7 @@ mod tests {
         for namespace in ["a", "b", "c"] {
             targets.note_failure(namespace, URL, NOW);
         }
-        assert_eq!(targets.unblocked_peers(), None);
+        assert_eq!(targets.egress_block(), None);
 
         for (suspect, block) in targets
             .due(NOW)
@@ -228,7 +246,8 @@ mod tests {
         {
             targets.conclude(suspect, Some(&block), NOW);
         }
-        assert_eq!(targets.unblocked_peers(), Some([2].into()));
+        let unblocked_peers = [2].into();
+        assert_eq!(targets.egress_block(), Some(EgressBlock { unblocked_peers }));
     }
 
     #[test]

@@ -85,28 +85,43 @@ fn finding(group: GroupId, node: NodeId, integrity: Option<Integrity>) -> Option
 /// A damaged replica is repaired by a snapshot from the leader. A disputed replica may or may not be damaged, and
 /// cannot be repaired automatically.
 pub(super) fn problems(node: NodeId, faults: &[(GroupId, Integrity)]) -> Vec<ClusterProblem> {
+    let disputed = faults.iter().filter_map(|(group, integrity)| match integrity {
+        Integrity::Disputed(cause) => Some((*group, cause.as_str())),
+        _ => None,
+    });
+    let damaged = faults.iter().filter_map(|(group, integrity)| match integrity {
+        Integrity::Damaged(cause) => Some((*group, cause.as_str())),
+        _ => None,
+    });
+
     let mut problems = Vec::new();
-
-    // The first pass reports the disputed replicas, and the second the damaged ones.
-    for repairable in [false, true] {
-        let mut replicas = faults.iter().filter_map(|(group, integrity)| match integrity {
-            Integrity::Disputed(cause) if !repairable => Some((group, cause)),
-            Integrity::Damaged(cause) if repairable => Some((group, cause)),
-            _ => None,
-        });
-
-        // Name the first faulty replica, and only count the rest.
-        if let Some((group, cause)) = replicas.next() {
-            problems.push(ClusterProblem::FaultyReplicas {
-                node: NodeHex(node).to_string(),
-                group: group.0,
-                more: replicas.count(),
-                cause: cause.clone(),
-                repairable,
-            });
-        }
-    }
+    problems.extend(summarise_replicas(node, disputed, Repair::Manual));
+    problems.extend(summarise_replicas(node, damaged, Repair::Automatic));
     problems
+}
+
+/// How a faulty replica gets repaired.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repair {
+    Automatic,
+    Manual,
+}
+
+/// Returns one problem that names the first of a node's faulty `replicas`, and counts the rest. Each replica is given
+/// as its group and the cause of its fault. Returns `None` if there are no replicas.
+fn summarise_replicas<'a>(
+    node: NodeId,
+    mut replicas: impl Iterator<Item = (GroupId, &'a str)>,
+    repair: Repair,
+) -> Option<ClusterProblem> {
+    let (GroupId(group), cause) = replicas.next()?;
+    Some(ClusterProblem::FaultyReplicas {
+        node: NodeHex(node).to_string(),
+        group,
+        more: replicas.count(),
+        cause: cause.to_owned(),
+        repairable: repair == Repair::Automatic,
+    })
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admin::Cluster;
 use crate::admin::status::{Answer, ClusterStatus, DiskUse, GroupStatus, Request, node_text};
-use crate::placement::{AskForRoom, current_plan, zones_come_first};
+use crate::placement::{AskForRoom, all_nodes_spread_by_zone, current_plan};
 use xcron_core::plan::ZONES_MIN;
 use xcron_types::cluster::ClusterProblem;
 use xcron_types::id::NodeId;
@@ -123,6 +123,17 @@ fn lost_zones_problem(status: &ClusterStatus) -> Option<ClusterProblem> {
     })
 }
 
+/// Returns a problem if the zones themselves cannot protect the cluster, however its replicas are placed.
+fn unusable_zones_problem(status: &ClusterStatus) -> Option<ClusterProblem> {
+    let has_enough_zones = live_zones(status).len() >= ZONES_MIN;
+    if has_enough_zones {
+        // A missing or misspelt zone name can make the cluster look safer than it is.
+        zone_setting_problem(status)
+    } else {
+        lost_zones_problem(status)
+    }
+}
+
 fn has_majority(group: &GroupStatus, nodes: &BTreeSet<&String>) -> bool {
     2 * group.voters.iter().filter(|voter| nodes.contains(voter)).count() > group.voters.len()
 }
@@ -160,37 +171,35 @@ fn zone_majority_problems(status: &ClusterStatus) -> Vec<ClusterProblem> {
 
 impl Cluster {
     /// Returns the problems that make the cluster vulnerable to a zone outage.
-    ///
-    /// Returns none until every node runs a release that spreads replicas over zones first. Reporting them earlier
-    /// would block a rolling upgrade, in which the operator waits for a status without problems after each node.
     pub(super) async fn zone_problems(&self, status: &ClusterStatus) -> Vec<ClusterProblem> {
+        // Older releases do not spread replicas by zone. Reporting that would block a rolling upgrade, in which the
+        // operator waits for a status without problems after each node.
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
-        let is_upgrade_pending = !zones_come_first(&self.0.view.borrow(), &directory);
-        if is_upgrade_pending {
+        if !all_nodes_spread_by_zone(&self.0.view.borrow(), &directory) {
             return Vec::new();
         }
 
         let mut problems = zone_majority_problems(status);
-        if !problems.is_empty() {
+        let has_zone_with_majority = !problems.is_empty();
+        if has_zone_with_majority {
             // A lack of disk space may be the reason why the replicas have not been spread.
-            for (node, bytes) in self.disk_shortfall_by_node().await {
-                if bytes > 0 {
-                    problems.push(ClusterProblem::ZoneLacksSpace {
-                        node: node_text(node),
-                        missing_mib: bytes.div_ceil(BYTES_PER_MIB),
-                    });
-                }
-            }
-            return problems;
+            problems.extend(self.disk_space_problems().await);
+        } else {
+            problems.extend(unusable_zones_problem(status));
         }
-
-        // No zone was found to hold a majority. But that check cannot see missing or misspelt zone names, and it is
-        // skipped if too few zones are alive.
-        if live_zones(status).len() >= ZONES_MIN {
-            problems.extend(zone_setting_problem(status));
-        }
-        problems.extend(lost_zones_problem(status));
         problems
+    }
+
+    /// Returns a problem for each node that lacks the disk space for the replicas that it should receive.
+    async fn disk_space_problems(&self) -> Vec<ClusterProblem> {
+        let shortfalls = self.disk_shortfall_by_node().await.into_iter();
+        shortfalls
+            .filter(|(_, missing_bytes)| *missing_bytes > 0)
+            .map(|(node, missing_bytes)| ClusterProblem::ZoneLacksSpace {
+                node: node_text(node),
+                missing_mib: missing_bytes.div_ceil(BYTES_PER_MIB),
+            })
+            .collect()
     }
 
     /// Returns the callback with which placement asks which nodes have disk space for more replicas.

@@ -38,33 +38,47 @@ pub(super) fn rows(rows: &old::Rows) -> NewRows {
 }
 
 /// Converts a task's state. `encoded_task` is its converted definition, which is `None` for a deleted task.
-fn task_state(old: &old::State, target: Target, encoded_task: Option<&[u8]>) -> TaskState {
-    let live = live_runs(old);
+/// `callback_target` identifies the host to which its callbacks go.
+fn task_state(old: &old::State, callback_target: Target, encoded_task: Option<&[u8]>) -> TaskState {
+    let unfinished_runs = live_runs(old);
     let outcomes = outcomes(old);
-    // The failed runs of a deleted task cannot be retried.
-    let is_retryable_failure = |outcome: &&Outcome| outcome.verdict == Verdict::Failed && old.life != Life::Deleted;
+    let fields_copied_from_definition = encoded_task.map(stored::extract_of).unwrap_or_default();
+    // Format 1 does not count the runs that have begun, so derive their number.
+    let begun_runs = old.counts.delivered + old.counts.failed + unfinished_runs.len() as u64;
 
     // Fields that format 1 lacks are those of a new task. The due time is replaced below.
     let placeholder_due_ms = 0;
-    let defaults = TaskState::new(placeholder_due_ms, target);
+    let defaults = TaskState::new(placeholder_due_ms, callback_target);
 
     TaskState {
+        // These values are unchanged. Two of them have a different name in the current format.
         revision: old.revision,
         life: old.life,
         next_due_ms: old.next_due_ms,
-        dues_past: old.due_times_passed,
-        // Format 1 does not count the runs that have begun, so derive their number.
-        begun: old.counts.delivered + old.counts.failed + live.len() as u64,
-        counts: old.counts,
-        // The state keeps a copy of some fields of the definition.
-        extract: encoded_task.map(stored::extract_of).unwrap_or_default(),
-        failed: outcomes.iter().filter(is_retryable_failure).copied().collect(),
-        repeated: old.duplicate_reports,
-        live,
-        outcomes,
         expire_ms: old.expire_ms,
+        counts: old.counts,
+        dues_past: old.due_times_passed,
+        repeated: old.duplicate_reports,
+
+        begun: begun_runs,
+        extract: fields_copied_from_definition,
+        failed: retryable_failures(old, &outcomes),
+        live: unfinished_runs,
+        outcomes,
         ..defaults
     }
+}
+
+/// Returns the failed runs among a task's `outcomes`. Returns none for a deleted task, whose runs cannot be retried.
+fn retryable_failures(state: &old::State, outcomes: &[Outcome]) -> Vec<Outcome> {
+    if state.life == Life::Deleted {
+        return Vec::new();
+    }
+    outcomes
+        .iter()
+        .filter(|outcome| outcome.verdict == Verdict::Failed)
+        .copied()
+        .collect()
 }
 
 /// Converts a task's definition. Options that format 1 lacks get the values that keep the task's behaviour.
@@ -137,41 +151,69 @@ fn live_runs(state: &old::State) -> Vec<LiveFire> {
     live
 }
 
-/// Converts a task's outcomes, and infers the revision to which each belongs, which format 1 does not record.
+/// Converts a task's outcomes, oldest first, and infers the task's revision for each, which format 1 does not record.
 ///
-/// This starts with the current revision at the newest outcome, and walks backwards. Runs that an update has cancelled
-/// show where the revision changed. An update of a finished task cancels nothing, and so goes unnoticed.
+/// This walks back in time from the current revision. For example, if the task is at revision 3, the outcomes after its
+/// last update get revision 3. The runs that this update has cancelled get revision 2, and so do the ones before them.
 fn outcomes(state: &old::State) -> Vec<Outcome> {
     let mut revision = state.revision;
     let mut outcomes = Vec::new();
 
-    // Outcomes with the same timestamp come from one operation.
-    for simultaneous in state.outcomes.chunk_by(|one, next| one.at_ms == next.at_ms).rev() {
-        let is_newest = outcomes.is_empty();
-        let cancelled_by = cancellation_reason(state, simultaneous, is_newest);
-
-        // An update has raised the revision, so these outcomes and all older ones belong to the revision before.
-        let has_cancelled_runs = simultaneous.iter().any(|old| old.verdict == old::Verdict::Cancelled);
-        if has_cancelled_runs && cancelled_by == Reason::Updated {
+    for operation in operations_newest_first(state) {
+        if operation.is_update() {
             revision = revision.saturating_sub(1).max(1);
         }
 
-        outcomes.extend(simultaneous.iter().rev().map(|old| Outcome {
-            fire: FireKey::scheduled(old.due_ms),
-            revision,
-            count: old.count,
-            attempts: old.attempts,
-            verdict: old.verdict.to_current_format(),
-            reason: reason_of(old, cancelled_by),
-            is_sent: old.attempts > 0,
-            at_ms: old.at_ms,
-            edits: 0,
-            has_reported_doubt: false,
-        }));
+        let converted = operation
+            .outcomes
+            .iter()
+            .map(|old| outcome(old, revision, operation.cancelled_by));
+        // Insert at the front, because these are older than all outcomes so far.
+        outcomes.splice(0..0, converted);
     }
-
-    outcomes.reverse();
     outcomes
+}
+
+/// A past operation on a task, as far as it can be inferred from the outcomes that it has recorded.
+struct PastOperation<'a> {
+    outcomes: &'a [old::Outcome],
+    /// Why the operation has cancelled runs, if it has.
+    cancelled_by: Reason,
+}
+
+impl PastOperation<'_> {
+    /// Whether the operation has updated the task, which shows in the runs that it has cancelled. An update of a
+    /// finished task cancels nothing, and so goes unnoticed.
+    fn is_update(&self) -> bool {
+        let has_cancelled_runs = self.outcomes.iter().any(|old| old.verdict == old::Verdict::Cancelled);
+        has_cancelled_runs && self.cancelled_by == Reason::Updated
+    }
+}
+
+/// Groups a task's outcomes by the operation that has recorded them. Outcomes of one operation share a timestamp.
+fn operations_newest_first(state: &old::State) -> impl Iterator<Item = PastOperation<'_>> {
+    let newest_first = state.outcomes.chunk_by(|one, next| one.at_ms == next.at_ms).rev();
+    newest_first.enumerate().map(move |(index, outcomes)| {
+        let is_newest = index == 0;
+        let cancelled_by = cancellation_reason(state, outcomes, is_newest);
+        PastOperation { outcomes, cancelled_by }
+    })
+}
+
+/// Converts one outcome. `cancelled_by` is used as its reason if the run was cancelled.
+fn outcome(old: &old::Outcome, revision: u32, cancelled_by: Reason) -> Outcome {
+    Outcome {
+        fire: FireKey::scheduled(old.due_ms),
+        revision,
+        count: old.count,
+        attempts: old.attempts,
+        verdict: old.verdict.to_current_format(),
+        reason: reason_of(old, cancelled_by),
+        is_sent: old.attempts > 0,
+        at_ms: old.at_ms,
+        edits: 0,
+        has_reported_doubt: false,
+    }
 }
 
 /// Infers why an operation has cancelled runs, if it has. `outcomes` are those that the operation has recorded, and

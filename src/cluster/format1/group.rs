@@ -14,13 +14,16 @@ use bytes::Bytes;
 
 use crate::format1::convert::{self, NewRows};
 use crate::format1::error::MigrationError;
-use crate::format1::machine;
+use crate::format1::machine::{self, NewDefinition};
+use crate::format1::old_replica::{
+    LogSpan, OldReplica, ReplicaCondition, Tombstone, saved_commit, saved_vote, to_new_index, to_old_index,
+};
 use crate::format1::records as old;
-use crate::format1::records::{Meta, Payload, Removal, Rows, Tombstone};
+use crate::format1::records::{Meta, Payload, Removal, Rows};
+use crate::format1::row_writer::{BATCH_BYTES_MAX, RowWriter};
 use crate::format1::state::OldState;
-use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId, Vote};
+use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId};
 use xcron_core::apply::digest_of_row;
-use xcron_core::backup::BackupRow;
 use xcron_core::op::{self, EncodedOps, Op};
 use xcron_storage::identity::Identity;
 use xcron_storage::store::departure::{self, Departure};
@@ -30,8 +33,6 @@ use xcron_storage::wal::{Done, GroupLog, Wal, Writer};
 use xcron_types::id::{GroupId, TaskKey};
 use xcron_types::limits::SHARDS;
 
-/// Maximum size of one batch of rows or log entries.
-const BATCH_BYTES_MAX: usize = 1 << 20;
 const SCAN_ROWS: usize = 256;
 /// What a row with a malformed key adds to a [`Fingerprint`]. It is not 0, so that such a row changes the sum.
 const MALFORMED_ROW_HASH: u64 = 1;
@@ -62,6 +63,11 @@ impl Fingerprint {
         Ok(Self(sum))
     }
 
+    fn add(&mut self, key: TaskKey, rows: &NewRows) {
+        self.replace(key, None, Some(rows));
+    }
+
+    /// Subtracts a task's rows `before` a change, and adds those `after` it. `None` means that the task does not exist.
     fn replace(&mut self, key: TaskKey, before: Option<&NewRows>, after: Option<&NewRows>) {
         let hash = |rows: &NewRows| {
             let task = rows.task.as_ref().map_or(0, |task| digest_of_row(key, task));
@@ -97,89 +103,90 @@ struct ReplayState<'a> {
     tasks: BTreeMap<TaskKey, Option<Rows>>,
     fingerprint: &'a mut Fingerprint,
     /// The new index of the entry that has begun a change of voters, until a later entry completes that change.
-    voter_change_index: Option<u64>,
+    voter_change_new_index: Option<u64>,
+    /// The entry that the old log has saved as its last committed one.
+    saved_commit: Option<old::LogId>,
+    /// The new index of the last entry so far that is known to be committed.
+    committed_new_index: u64,
 }
 
-/// The entries that a format 1 log covers, as ids in the current format.
-#[derive(Clone, Copy)]
-struct LogSpan {
-    /// The last entry that was deleted from the front of the log. The log starts after it.
-    purged: LogId,
-    /// The log's last entry. Equals `purged` if the log is empty.
-    last: LogId,
+impl ReplayState<'_> {
+    /// Whether the log ends in the middle of a change of voters that is not known to be committed.
+    fn has_uncommitted_voter_change(&self) -> bool {
+        self.voter_change_new_index
+            .is_some_and(|index| index > self.committed_new_index)
+    }
 }
 
-/// The condition in which the old release has left a replica.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ReplicaCondition {
-    Complete,
-    PartlyRemoved,
-    InstallingSnapshot,
-}
-
-/// Converts a log index of format 1, which counts from 0, to the current format, which counts from 1.
-fn to_new_index(old_index: u64) -> u64 {
-    old_index + 1
-}
-
-fn to_old_index(new_index: u64) -> u64 {
-    new_index - 1
-}
-
-/// Returns the vote that is saved in a format 1 log, converted to the current format.
-fn saved_vote(log: &GroupLog) -> Result<Option<Vote>, MigrationError> {
-    let Some(bytes) = log.vote.as_deref() else {
-        return Ok(None);
+/// Builds the operation that stores a task's `rows`, or that removes the task if there are none.
+fn store_rows_op(key: TaskKey, rows: Option<NewRows>, new_definition: NewDefinition) -> EncodedOps {
+    let (task, state) = match rows {
+        Some(rows) if new_definition == NewDefinition::Stored => (rows.task, Some(rows.state)),
+        // An unchanged definition is not logged again.
+        Some(rows) => (None, Some(rows.state)),
+        None => (None, None),
     };
-    let vote: old::Vote = old::read("vote", bytes)?;
-    Ok(Some(convert::vote(vote)))
-}
-
-/// Returns the id of the last entry that a format 1 log has saved as committed, if any.
-fn saved_commit(log: &GroupLog) -> Result<Option<old::LogId>, MigrationError> {
-    let Some(bytes) = log.committed.as_deref() else {
-        return Ok(None);
-    };
-    let committed: Option<old::LogId> = old::read("commit index", bytes)?;
-    Ok(committed)
+    EncodedOps::one(&Op::Migrated { key, task, state })
 }
 
 impl GroupMigration<'_> {
-    /// Migrates the replica, and adds its tasks to `fingerprint`.
-    ///
-    /// The Raft votes come first, then the rows of the store, and last the log entries that are not applied yet.
+    /// Migrates this node's replica of the group, and adds its tasks to the checksum `fingerprint`.
     pub async fn run(&self, writer: &mut Writer, fingerprint: &mut Fingerprint) -> Result<(), MigrationError> {
-        let stored_log = self.old_log.group(self.old_group.0);
-        let vote = saved_vote(&stored_log)?;
-        let span = self.log_span(&stored_log)?;
+        let replica = self.read_old_replica()?;
+        self.migrate_votes(writer, &replica).await?;
 
-        let removal = self.old_state.last_removal(self.old_group)?;
-        let condition = self.condition(removal.as_ref())?;
-        let earlier_tombstone = removal.map(|removal| removal.tombstone);
-        self.migrate_votes(writer, condition, earlier_tombstone, vote, span.last)
-            .await?;
-        if condition != ReplicaCondition::Complete {
-            // Do not migrate incomplete rows. The leader sends them again if this node is still a member.
-            return Ok(());
-        }
-
-        let (meta, position) = self.read_meta_and_position()?;
-        self.require_log_to_reach_state(span, &position)?;
-        self.write_rows(&meta, &position, fingerprint)?;
-        self.start_new_log_after(writer, position.applied)?;
-
-        if self.log_continues_after(span, position.applied)? {
-            let unapplied = to_old_index(position.applied.index + 1)..to_old_index(span.last.index + 1);
-            let committed = saved_commit(&stored_log)?;
-            let replay = ReplayState {
-                leader_generation: meta.generation,
-                tasks: BTreeMap::new(),
-                fingerprint,
-                voter_change_index: None,
-            };
-            self.write_entries(writer, unapplied, committed, replay)?;
+        // The data of an incomplete replica is dropped. The leader sends it again if this node is still a member.
+        if replica.condition == ReplicaCondition::Complete {
+            self.migrate_rows_and_log(writer, &replica, fingerprint)?;
         }
         Ok(())
+    }
+
+    /// Reads what format 1 has stored about the group's replica, apart from its rows and log entries.
+    fn read_old_replica(&self) -> Result<OldReplica, MigrationError> {
+        let log = self.old_log.group(self.old_group.0);
+        let vote = saved_vote(&log)?;
+        let log_span = self.log_span(&log)?;
+
+        let last_removal = self.old_state.last_removal(self.old_group)?;
+        let condition = self.condition(last_removal.as_ref())?;
+        let earlier_tombstone = last_removal.map(|removal| Tombstone::from_old_format(&removal.tombstone));
+        Ok(OldReplica {
+            condition,
+            log,
+            log_span,
+            vote,
+            earlier_tombstone,
+        })
+    }
+
+    /// Migrates the replica's rows, and then the log entries that are not applied to those rows yet. Adds the resulting
+    /// tasks to the checksum `fingerprint`.
+    fn migrate_rows_and_log(
+        &self,
+        writer: &mut Writer,
+        replica: &OldReplica,
+        fingerprint: &mut Fingerprint,
+    ) -> Result<(), MigrationError> {
+        let (old_meta, applied_position) = self.read_meta_and_position()?;
+        let last_applied = applied_position.applied;
+        self.require_log_to_reach_state(replica.log_span, &applied_position)?;
+        self.write_rows(&old_meta, &applied_position, fingerprint)?;
+        self.start_new_log_after(writer, last_applied)?;
+
+        if !self.log_continues_after(replica.log_span, last_applied)? {
+            return Ok(());
+        }
+        let replay = ReplayState {
+            leader_generation: old_meta.generation,
+            tasks: BTreeMap::new(),
+            fingerprint,
+            voter_change_new_index: None,
+            saved_commit: saved_commit(&replica.log)?,
+            // An applied entry is always committed.
+            committed_new_index: last_applied.index,
+        };
+        self.write_entries(writer, replica.log_span.old_indexes_after(last_applied), replay)
     }
 
     /// Returns where the group's format 1 log starts and ends.
@@ -253,8 +260,9 @@ impl GroupMigration<'_> {
         Ok(logged == applied)
     }
 
-    /// Whether the new group is the directory, which copies the Raft history of another group, but none of its tasks.
-    fn is_directory_group(&self) -> bool {
+    /// Whether the new group is the one for the cluster's settings. Format 1 has no such group, so it copies the Raft
+    /// history of another group, but none of that group's tasks.
+    fn is_settings_group(&self) -> bool {
         self.old_group != self.new_group
     }
 
@@ -270,36 +278,32 @@ impl GroupMigration<'_> {
 
     /// Carries over this node's Raft votes in the group, so that it can never vote twice in a term.
     ///
-    /// A replica keeps its `vote` in its log. A deleted replica leaves a tombstone with its vote and the id of its
-    /// `last_entry`. `earlier_tombstone` comes from the last deletion of this group's replica on this node, if any.
-    async fn migrate_votes(
-        &self,
-        writer: &mut Writer,
-        condition: ReplicaCondition,
-        earlier_tombstone: Option<Tombstone>,
-        vote: Option<Vote>,
-        last_entry: LogId,
-    ) -> Result<(), MigrationError> {
-        if condition != ReplicaCondition::Complete {
-            // An incomplete replica is not migrated. That amounts to deleting it, so it needs a tombstone.
-            self.store_tombstone(&earlier_tombstone.unwrap_or_default(), vote, last_entry)
-                .await?;
-        } else if let Some(earlier_tombstone) = earlier_tombstone {
-            // The current replica is kept, so copy the tombstone without adding its vote or last entry.
-            self.store_tombstone(&earlier_tombstone, None, LogId::default()).await?;
+    /// Votes are stored in two places. A member of the group has its vote in its log. A replica whose data is deleted
+    /// leaves its vote in a tombstone.
+    async fn migrate_votes(&self, writer: &mut Writer, replica: &OldReplica) -> Result<(), MigrationError> {
+        match replica.condition {
+            ReplicaCondition::Complete => {
+                if let Some(earlier_tombstone) = replica.earlier_tombstone {
+                    self.store_tombstone(earlier_tombstone).await?;
+                }
+                self.save_vote_in_log(writer, replica)
+            }
+            // The node has left the group, and the migration drops the rest of its data.
+            ReplicaCondition::PartlyRemoved => self.store_tombstone(replica.tombstone()).await,
+            // The migration drops the half-installed data, but the node remains a member. So both cases apply.
+            ReplicaCondition::InstallingSnapshot => {
+                self.store_tombstone(replica.tombstone()).await?;
+                self.save_vote_in_log(writer, replica)
+            }
         }
+    }
 
-        // A replica that was installing a snapshot has lost its rows, but restarts as a member, and so needs its vote.
-        let is_still_member = matches!(
-            condition,
-            ReplicaCondition::Complete | ReplicaCondition::InstallingSnapshot
-        );
-        if is_still_member && let Some(vote) = vote {
-            self.write_to_log(writer, |done| {
-                self.log.save_vote(self.new_group.0, records::encode(&vote), done);
-            })?;
-        }
-        Ok(())
+    /// Saves the replica's Raft vote in the new log, if it has voted.
+    fn save_vote_in_log(&self, writer: &mut Writer, replica: &OldReplica) -> Result<(), MigrationError> {
+        let Some(vote) = replica.vote else { return Ok(()) };
+        self.write_to_log(writer, |done| {
+            self.log.save_vote(self.new_group.0, records::encode(&vote), done);
+        })
     }
 
     /// Reads the log entry at a format 1 index, and returns its id in the current format.
@@ -314,19 +318,11 @@ impl GroupMigration<'_> {
         MigrationError::Damaged(format!("group {}: log entry {index} is missing", self.old_group))
     }
 
-    /// Stores the last vote and last log id of a removed replica, in the format of `cluster/raft/tombstone.rs`, so that
-    /// a later replica on this node cannot cast a conflicting vote.
-    async fn store_tombstone(
-        &self,
-        earlier: &Tombstone,
-        vote: Option<Vote>,
-        last: LogId,
-    ) -> Result<(), MigrationError> {
-        let vote = vote.or(earlier.vote.map(convert::vote)).unwrap_or_default();
-        let last = last.max(earlier.last.map(convert::log_id).unwrap_or_default());
+    /// Stores the tombstone of a deleted replica in the new store, in the format of `cluster/raft/tombstone.rs`.
+    async fn store_tombstone(&self, tombstone: Tombstone) -> Result<(), MigrationError> {
         let departure = Departure {
             is_done: true,
-            promised: records::encode(&(vote, last)).into(),
+            promised: records::encode(&(tombstone.vote, tombstone.last_entry)).into(),
         };
         Ok(departure::keep(self.kv.as_ref(), self.new_group, &departure).await?)
     }
@@ -343,104 +339,117 @@ impl GroupMigration<'_> {
         }
     }
 
-    /// Converts the group's tasks, and writes them to the new store in batches, with the code that restores backups.
-    ///
-    /// Verifies the old rows against the checksum `old_meta.digest`. Adds the new rows to the checksum `fingerprint`,
-    /// against which the finished store is verified later.
+    /// Writes the group's tasks and metadata to the new store, and adds the tasks to the checksum `fingerprint`.
+    /// `position` says how far the Raft log has been applied to these tasks.
     fn write_rows(
         &self,
         old_meta: &Meta,
         position: &AppliedPosition,
         fingerprint: &mut Fingerprint,
     ) -> Result<(), MigrationError> {
-        let (store, mut meta) = GroupStore::open(self.kv.clone(), self.identity.groups, self.new_group)?;
-        meta.applied = records::encode(position).into();
-        meta.state.generation = old_meta.generation;
-        meta.state.leader = old_meta.leader;
+        let mut row_writer = self.open_row_writer(old_meta, position)?;
 
-        let mut batch = Vec::new();
-        let mut batch_bytes = 0;
-        // The directory group is built from another group's Raft state, and takes none of that group's tasks.
-        if !self.is_directory_group() {
-            let groups = self.identity.groups;
-            self.old_state
-                .visit_and_verify_tasks(groups, self.new_group, old_meta.digest, |key, rows| {
-                    let rows = convert::rows(rows);
-                    // The task is new to the fingerprint, so there are no earlier rows to subtract.
-                    fingerprint.replace(key, None, Some(&rows));
-
-                    batch_bytes += rows.state.len() + rows.task.as_ref().map_or(0, Bytes::len);
-                    batch.extend(rows.task.map(|task| BackupRow::Task(key, task)));
-                    batch.push(BackupRow::State(key, rows.state));
-                    if batch_bytes >= BATCH_BYTES_MAX {
-                        batch_bytes = 0;
-                        store.restore(&mut meta, std::mem::take(&mut batch))?;
-                    }
-                    Ok(())
-                })?;
+        // The group for the cluster's settings holds no tasks.
+        if !self.is_settings_group() {
+            self.copy_tasks(old_meta, &mut row_writer, fingerprint)?;
         }
 
-        // Write the last batch even if it is empty, because `restore` also stores `meta` with the log position. A
-        // replica that has never applied an entry has nothing to store.
+        // A replica that has never applied a log entry has nothing to store, not even metadata.
         let has_applied_entries = position.applied.index > 0;
         if has_applied_entries {
-            store.restore(&mut meta, batch)?;
+            row_writer.flush_rows_and_metadata()?;
         }
         Ok(())
     }
 
-    /// Translates the unapplied log entries, and appends them to the new log in batches. Then saves the commit index.
-    ///
-    /// `old_indexes` are the entries' indexes in format 1. `committed` is the last entry that is known to be committed.
+    /// Opens the group in the new store for writing. Its leader comes from `old_meta`, and its log is applied up to
+    /// `position`.
+    fn open_row_writer(&self, old_meta: &Meta, position: &AppliedPosition) -> Result<RowWriter, MigrationError> {
+        let (store, mut new_meta) = GroupStore::open(self.kv.clone(), self.identity.groups, self.new_group)?;
+        new_meta.applied = records::encode(position).into();
+        new_meta.state.generation = old_meta.generation;
+        new_meta.state.leader = old_meta.leader;
+        Ok(RowWriter::new(store, new_meta))
+    }
+
+    /// Converts each task of the group, and adds it to `row_writer` and to the new store's checksum, `fingerprint`.
+    /// Fails if the old tasks are damaged, which the old store's own checksum reveals.
+    fn copy_tasks(
+        &self,
+        old_meta: &Meta,
+        row_writer: &mut RowWriter,
+        fingerprint: &mut Fingerprint,
+    ) -> Result<(), MigrationError> {
+        let old_checksum = old_meta.digest;
+        self.old_state
+            .visit_and_verify_tasks(self.identity.groups, self.new_group, old_checksum, |key, old_rows| {
+                let new_rows = convert::rows(old_rows);
+                fingerprint.add(key, &new_rows);
+                row_writer.add_task(key, new_rows)?;
+                Ok(())
+            })
+    }
+
+    /// Translates the format 1 log entries at `old_indexes`, and appends them to the new log in batches. Then saves how
+    /// far the new log is committed.
     fn write_entries(
         &self,
         writer: &mut Writer,
         old_indexes: Range<u64>,
-        committed: Option<old::LogId>,
         mut replay: ReplayState<'_>,
     ) -> Result<(), MigrationError> {
-        let Range {
-            start: mut next_old_index,
-            end,
-        } = old_indexes;
-        // The entries before the range are applied, and so committed.
-        let mut commit_index = to_new_index(next_old_index) - 1;
+        let mut remaining = old_indexes;
+        while !remaining.is_empty() {
+            let entries = self.translate_first_batch(&remaining, &mut replay)?;
+            let first_new_index = to_new_index(remaining.start);
+            remaining.start += entries.len() as u64;
 
-        while next_old_index < end {
-            let first_new_index = to_new_index(next_old_index);
-            let old_entries = self
-                .old_log
-                .read(self.old_group.0, next_old_index, end, BATCH_BYTES_MAX)?;
-            let mut entries = Vec::new();
-            for bytes in old_entries {
-                let (id, payload): (old::LogId, Payload<'_>) = old::read("log entry", &bytes)?;
-                if id.index != next_old_index {
-                    return Err(self.missing(next_old_index));
-                }
-                next_old_index += 1;
-
-                entries.push(self.translate_entry(id, &payload, &mut replay)?);
-                if Some(id) == committed {
-                    commit_index = to_new_index(id.index);
-                }
-            }
-
-            if entries.is_empty() {
-                return Err(self.missing(next_old_index));
-            }
             self.write_to_log(writer, |done| {
                 self.log.append(self.new_group.0, first_new_index, entries, done);
             })?;
         }
+        self.save_commit_index(&replay)
+    }
 
-        // Refuse to migrate a log with an uncommitted membership change. In format 1 such a change takes effect once it
-        // is in the log, but in the current format only once it is committed. After a migration, this replica could
-        // therefore elect a leader among the old voters, while the new voters may have continued without them.
-        if replay.voter_change_index.is_some_and(|index| index > commit_index) {
+    /// Reads one batch of format 1 log entries from the start of `old_indexes`, and translates them. Updates `replay`
+    /// with their effects. Returns at least one entry, or fails if the log has a gap.
+    fn translate_first_batch(
+        &self,
+        old_indexes: &Range<u64>,
+        replay: &mut ReplayState<'_>,
+    ) -> Result<Vec<Bytes>, MigrationError> {
+        let old_entries = self
+            .old_log
+            .read(self.old_group.0, old_indexes.start, old_indexes.end, BATCH_BYTES_MAX)?;
+        if old_entries.is_empty() {
+            return Err(self.missing(old_indexes.start));
+        }
+
+        let mut new_entries = Vec::new();
+        for (bytes, expected_index) in old_entries.into_iter().zip(old_indexes.start..) {
+            let (id, payload): (old::LogId, Payload<'_>) = old::read("log entry", &bytes)?;
+            if id.index != expected_index {
+                return Err(self.missing(expected_index));
+            }
+
+            new_entries.push(self.translate_entry(id, &payload, replay)?);
+            if Some(id) == replay.saved_commit {
+                replay.committed_new_index = to_new_index(id.index);
+            }
+        }
+        Ok(new_entries)
+    }
+
+    /// Saves how far the new log is committed. Fails if the log has an uncommitted change of voters.
+    ///
+    /// In format 1, such a change takes effect once it is in the log. In the current format, it must be committed
+    /// first. So the migrated replica could elect a leader among the old voters, while the new voters have another.
+    fn save_commit_index(&self, replay: &ReplayState<'_>) -> Result<(), MigrationError> {
+        if replay.has_uncommitted_voter_change() {
             return Err(MigrationError::ChangingVoters(self.old_group));
         }
         self.log
-            .save_committed(self.new_group.0, records::encode(&commit_index));
+            .save_committed(self.new_group.0, records::encode(&replay.committed_new_index));
         Ok(())
     }
 
@@ -461,7 +470,7 @@ impl GroupMigration<'_> {
             Payload::Members(members) => {
                 // While the voters change, the membership lists both the old set and the new set.
                 let is_changing_voters = members.voters.len() > 1;
-                replay.voter_change_index = is_changing_voters.then_some(to_new_index(id.index));
+                replay.voter_change_new_index = is_changing_voters.then_some(to_new_index(id.index));
                 Content::Members(convert::members(members))
             }
         };
@@ -471,53 +480,64 @@ impl GroupMigration<'_> {
     }
 
     /// Converts the encoded format 1 operations of one log entry to the current format. Updates `replay` with their
-    /// effects.
+    /// effects. Operations that concern neither the leader nor a task of the new group are dropped.
     fn translate_operations(&self, bytes: &[u8], replay: &mut ReplayState<'_>) -> Result<Vec<u8>, MigrationError> {
-        let mut ops = Vec::new();
-        for op in old::read::<Vec<old::Op<'_>>>("operations", bytes)? {
-            if let old::Op::Lead(node) = op {
-                replay.leader_generation += 1;
-                ops.push(EncodedOps::one(&Op::Lead { node }));
-            }
+        let old_ops: Vec<old::Op<'_>> = old::read("operations", bytes)?;
 
-            // The directory group copies only the changes of leader, and none of the tasks.
-            if self.is_directory_group() {
-                continue;
-            }
-            // Skip an operation that concerns no task, or that is outdated because the leader has changed.
-            if let Some(key) = machine::task_of(&op, replay.leader_generation) {
-                let migrated = self.replay_on_task(key, &op, replay)?;
-                ops.push(migrated);
+        let mut new_ops = Vec::new();
+        for op in old_ops {
+            if let old::Op::Lead(new_leader) = op {
+                replay.leader_generation += 1;
+                new_ops.push(EncodedOps::one(&Op::Lead { node: new_leader }));
+            } else if let Some(key) = self.task_affected_by(&op, replay.leader_generation) {
+                new_ops.push(self.replay_on_task(key, &op, replay)?);
             }
         }
-        Ok(op::join(ops.iter()))
+        Ok(op::join(new_ops.iter()))
     }
 
-    /// Applies a format 1 operation to the task `key` in `replay`. Returns an operation in the current format that
-    /// stores the task's resulting rows.
+    /// Returns the task of the new group that `op` may change. Returns `None` if there is none, or if `op` reports on a
+    /// run of another leader than the one with `leader_generation`.
+    fn task_affected_by(&self, op: &old::Op<'_>, leader_generation: u64) -> Option<TaskKey> {
+        // The group for the cluster's settings holds no tasks.
+        if self.is_settings_group() {
+            return None;
+        }
+        machine::task_of(op, leader_generation)
+    }
+
+    /// Applies a format 1 operation to the in-memory copy of the task `key` in `replay`. Returns an operation in the
+    /// current format that stores the result.
     fn replay_on_task(
         &self,
         key: TaskKey,
         op: &old::Op<'_>,
         replay: &mut ReplayState<'_>,
     ) -> Result<EncodedOps, MigrationError> {
-        // Load the task from the old store on first use. `None` means that the task does not exist.
-        let old_rows = match replay.tasks.entry(key) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => unknown.insert(self.old_state.task(key)?),
-        };
+        let task: &mut Option<Rows> = self.load_task_once(key, &mut replay.tasks)?;
 
-        let before = old_rows.as_ref().map(convert::rows);
-        let has_new_definition = machine::apply(op, old_rows)?;
-        let after = old_rows.as_ref().map(convert::rows);
-        replay.fingerprint.replace(key, before.as_ref(), after.as_ref());
+        let rows_before = task.as_ref().map(convert::rows);
+        // This changes `task` in place.
+        let new_definition = machine::apply(op, task)?;
+        let rows_after = task.as_ref().map(convert::rows);
 
-        // The definition is logged only if it has changed. An operation without a state removes the task.
-        let (task, state) = match after {
-            Some(rows) if has_new_definition => (rows.task, Some(rows.state)),
-            Some(rows) => (None, Some(rows.state)),
-            None => (None, None),
-        };
-        Ok(EncodedOps::one(&Op::Migrated { key, task, state }))
+        // The fingerprint is the checksum that the new store must have after its whole log, so it follows each change.
+        replay
+            .fingerprint
+            .replace(key, rows_before.as_ref(), rows_after.as_ref());
+        Ok(store_rows_op(key, rows_after, new_definition))
+    }
+
+    /// Returns a task's entry in `cache`, which is loaded from the old store on first use. The entry is `None` while
+    /// the task does not exist.
+    fn load_task_once<'c>(
+        &self,
+        key: TaskKey,
+        cache: &'c mut BTreeMap<TaskKey, Option<Rows>>,
+    ) -> Result<&'c mut Option<Rows>, MigrationError> {
+        Ok(match cache.entry(key) {
+            Entry::Occupied(cached) => cached.into_mut(),
+            Entry::Vacant(vacant) => vacant.insert(self.old_state.task(key)?),
+        })
     }
 }

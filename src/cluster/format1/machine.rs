@@ -21,60 +21,101 @@ pub(super) fn task_of(op: &Op<'_>, generation: u64) -> Option<TaskKey> {
     }
 }
 
-/// Applies an operation to its task. Returns whether it has stored a new task definition (`Spec`).
-///
-/// `task` is `None` while the task does not exist, and only `Create` has an effect then.
-pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, RecordError> {
-    let Some(Rows {
-        spec: stored_spec,
-        state,
-    }) = task
-    else {
-        if let Op::Create { spec, due_ms, .. } = *op {
-            *task = Some(Rows {
-                spec: Some(Spec::decode(spec)?),
-                state: State::new(due_ms),
-            });
-            return Ok(true);
-        }
-        return Ok(false);
+/// Whether an operation has stored a new definition for its task.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NewDefinition {
+    Stored,
+    NotStored,
+}
+
+/// Applies an operation to its task, which is `None` while the task does not exist. Does nothing if the task has
+/// changed so that the operation no longer applies.
+pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<NewDefinition, RecordError> {
+    if !is_applicable(op, task.as_ref()) {
+        return Ok(NewDefinition::NotStored);
+    }
+
+    match (op, task.as_mut()) {
+        (Op::Create { spec, due_ms, .. }, _) => *task = Some(new_task(spec, *due_ms)?),
+        (Op::Expire { .. }, _) => *task = None,
+        (_, Some(existing_task)) => modify(op, existing_task)?,
+        // `is_applicable` has ruled out any other operation on a missing task.
+        (_, None) => {}
+    }
+
+    Ok(match op {
+        Op::Create { .. } | Op::Update { .. } => NewDefinition::Stored,
+        _ => NewDefinition::NotStored,
+    })
+}
+
+/// Whether an operation applies to its task as it is now. The task may have changed since the operation was proposed.
+fn is_applicable(op: &Op<'_>, task: Option<&Rows>) -> bool {
+    let Some(Rows { state, .. }) = task else {
+        return matches!(op, Op::Create { .. });
     };
 
+    let is_deleted = state.life == Life::Deleted;
     let is_current = |run: &RunRef| state.life == Life::Pending && state.revision == run.revision;
-    match *op {
+    match op {
+        Op::Update { revision, .. } => !is_deleted && state.revision.checked_add(1) == Some(*revision),
+        Op::Delete { .. } => !is_deleted,
+        Op::Expire { at_ms, .. } => state.expire_ms.is_some_and(|expire_ms| expire_ms <= *at_ms),
+        Op::Settle(run, _) => is_current(run),
+        // A task can have only one claimed run at a time.
+        Op::Claim { of: run, .. } => is_current(run) && state.claim.is_none(),
+        // The task already exists, and a change of leader concerns no task.
+        Op::Create { .. } | Op::Lead(_) => false,
+    }
+}
+
+fn new_task(encoded_definition: &[u8], due_ms: u64) -> Result<Rows, RecordError> {
+    Ok(Rows {
+        spec: Some(Spec::decode(encoded_definition)?),
+        state: State::new(due_ms),
+    })
+}
+
+/// Applies an operation that changes an existing task in place. `task.spec` is the task's definition.
+fn modify(op: &Op<'_>, task: &mut Rows) -> Result<(), RecordError> {
+    let state = &mut task.state;
+    match op {
         Op::Update {
             spec,
             due_ms,
             revision,
             at_ms,
             ..
-        } if state.life != Life::Deleted && state.revision.checked_add(1) == Some(revision) => {
-            cancel_all(state, at_ms);
-            state.revision = revision;
-            state.life = Life::Pending;
-            state.next_due_ms = Some(due_ms);
-            state.expire_ms = None;
-            *stored_spec = Some(Spec::decode(spec)?);
-            return Ok(true);
+        } => {
+            cancel_all(state, *at_ms);
+            start_revision(state, *revision, *due_ms);
+            task.spec = Some(Spec::decode(spec)?);
         }
-        Op::Delete { at_ms, expire_ms, .. } if state.life != Life::Deleted => {
-            cancel_all(state, at_ms);
+        Op::Delete { at_ms, expire_ms, .. } => {
+            cancel_all(state, *at_ms);
             state.life = Life::Deleted;
-            state.expire_ms = Some(expire_ms);
-            *stored_spec = None;
+            state.expire_ms = Some(*expire_ms);
+            task.spec = None;
         }
-        Op::Expire { at_ms, .. } if state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms) => *task = None,
         // `Settle` reports the result of one attempt to deliver a run.
-        Op::Settle(ref run, ref report) if is_current(run) => record_attempt(state, run, report),
+        Op::Settle(run, report) => record_attempt(state, run, report),
         Op::Claim {
-            of: ref run,
+            of: run,
             at_ms,
             next_due_ms,
-        } if is_current(run) && state.claim.is_none() => record_claim(state, run, at_ms, next_due_ms),
-        // The task already exists, or has changed since the operation was proposed.
-        _ => {}
+        } => record_claim(state, run, *at_ms, *next_due_ms),
+        // These operations do not change a task in place.
+        Op::Create { .. } | Op::Expire { .. } | Op::Lead(_) => {}
     }
-    Ok(false)
+    Ok(())
+}
+
+/// Makes the task pending under a new `revision` of its definition, with its next run at `due_ms`.
+fn start_revision(state: &mut State, revision: u32, due_ms: u64) {
+    state.revision = revision;
+    state.life = Life::Pending;
+    state.next_due_ms = Some(due_ms);
+    state.expire_ms = None;
 }
 
 /// Records that the leader is about to make the only attempt of an at-most-once run. Records no claim if the run is no

@@ -68,6 +68,8 @@ impl Outgoing {
             .collect()
     }
 
+    /// Queues a large message to be sent in parts. Fails if the peer's release cannot receive parts, or if the queue
+    /// would exceed its size limit.
     pub(super) fn push(&mut self, frame: PeerFrame) -> Result<(), MultipartError> {
         let bytes = frame.body.len();
         if self.is_older_peer {
@@ -78,6 +80,7 @@ impl Outgoing {
             return Err(MultipartError::Full(bytes));
         }
 
+        // The message may have to wait behind others. An empty part with its id announces it to the peer right away.
         self.empty_part_ids.push(frame.id);
         self.messages.push_back(QueuedMessage {
             unsent: frame,

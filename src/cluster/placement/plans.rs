@@ -24,7 +24,7 @@ pub(super) struct Plans {
 struct Planned {
     candidates: Vec<Candidate>,
     replicas: u8,
-    zones_come_first: bool,
+    all_nodes_spread_by_zone: bool,
     plan: Arc<Plan>,
 }
 
@@ -42,19 +42,25 @@ impl Plans {
         let mut known = known(view, groups, now_ms);
         known.retain(|known| !directory.removed_nodes.contains(&known.node));
         let candidates = candidates(&known, replicas, replace_after_ms);
-        let zones_come_first = zones_come_first(view, directory);
+        let all_nodes_spread_by_zone = all_nodes_spread_by_zone(view, directory);
         let is_same = |last: &&Planned| {
-            last.zones_come_first == zones_come_first && last.replicas == replicas && last.candidates == candidates
+            last.all_nodes_spread_by_zone == all_nodes_spread_by_zone
+                && last.replicas == replicas
+                && last.candidates == candidates
         };
         if let Some(last) = self.last.as_ref().filter(is_same) {
             return last.plan.clone();
         }
-        let planner = if zones_come_first { plan_across_zones } else { plan };
+        let planner = if all_nodes_spread_by_zone {
+            plan_across_zones
+        } else {
+            plan
+        };
         let plan = Arc::new(planner(&candidates, groups.count(), replicas));
         self.last = Some(Planned {
             candidates,
             replicas,
-            zones_come_first,
+            all_nodes_spread_by_zone,
             plan: plan.clone(),
         });
         plan
@@ -63,7 +69,7 @@ impl Plans {
 
 /// Whether every node computes the plan in which zones outrank balance. Leaders with different plans would pull a group back and
 /// forth. A stopped node counts too, because it may return with its old release.
-pub(crate) fn zones_come_first(view: &ClusterView, directory: &Directory) -> bool {
+pub(crate) fn all_nodes_spread_by_zone(view: &ClusterView, directory: &Directory) -> bool {
     view.members.values().all(|Member { facts, is_alive, .. }| {
         let is_gone = !is_alive && (facts.draining || directory.removed_nodes.contains(&facts.node));
         is_gone || Feature::Zones.is_read_by(facts.commands)

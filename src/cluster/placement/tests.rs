@@ -280,10 +280,10 @@ fn zones_come_first_only_when_no_older_node_can_return() {
     for member in view.members.values_mut() {
         member.facts.commands = xcron_core::release::FOURTH;
     }
-    assert!(zones_come_first(&view, &directory));
+    assert!(all_nodes_spread_by_zone(&view, &directory));
     let old = view.members.get_mut(&4).expect("shown");
     (old.facts.commands, old.is_alive) = (xcron_core::release::THIRD, false);
-    assert!(!zones_come_first(&view, &directory));
+    assert!(!all_nodes_spread_by_zone(&view, &directory));
     directory.removed_nodes.push(4);
-    assert!(zones_come_first(&view, &directory));
+    assert!(all_nodes_spread_by_zone(&view, &directory));
 }

@@ -43,20 +43,22 @@ impl Group {
         result.map(drop)
     }
 
-    /// Chooses the time `at_ms` at which `update` takes effect, and adds it to the pending changes that runs check
-    /// before they start. `generation` identifies this node's current leadership.
+    /// Chooses the time at which a calendar `update` takes effect, and lists the change as pending. From that time on,
+    /// runs that use the calendar wait until the change is committed.
+    ///
+    /// `generation` identifies this node's current leadership.
     fn register_calendar_change(&self, update: &CalendarUpdate, generation: u64, clock: &dyn Clock) -> ProposedChange {
-        // Lock before reading the clock, so that every run that checks the list after `at_ms` sees this change.
+        // Choose the time under the lock. Otherwise this thread could be paused past that time before it lists the
+        // change, and a run could start with the old calendar meanwhile.
         let mut pending_changes = self.0.calendar_changes.lock();
         let change = ProposedChange {
             id: CalendarId::of_key(&update.key),
             generation,
             version: update.version,
-            // The delay exceeds the clock skew between leaders.
             at_ms: clock.wall_ms() + CALENDAR_DELAY_MS,
         };
 
-        // The changes from earlier leaderships have been applied or lost by now.
+        // Drop the changes from earlier leaderships, which have been applied or lost by now.
         pending_changes.retain(|other| other.generation == generation);
 
         // Deleting a calendar reschedules no run, so runs need not wait for it.

@@ -11,13 +11,14 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::raft::checks::{Check, Progress};
-use crate::raft::group::Group;
+use crate::raft::group::{Group, Shared};
 use crate::raft::groups::Groups;
 use crate::raft::records::LogId;
 use crate::raft::replica::Replica;
 use crate::raft::wire::{CheckPace, RaftAnswer};
 use xcron_core::release::RELEASE;
 use xcron_core::verify::{Checked, Integrity};
+use xcron_storage::store::snapshot::Chunks;
 use xcron_storage::store::{Snapshot, StoreError};
 use xcron_types::id::GroupId;
 
@@ -60,29 +61,36 @@ impl Groups {
     ///
     /// `started_after` identifies the check. It is the leader's last log entry at the time when it requested the check.
     pub(super) async fn check_result(&self, group: GroupId, started_after: LogId) -> Result<RaftAnswer, String> {
-        let mut progress = match self.0.checks.lock().get(&group) {
+        let mut receiver = match self.0.checks.lock().get(&group) {
             Some(check) if check.after == started_after => check.progress.clone(),
             _ => return Err("unknown check on this replica".into()),
         };
+        wait_briefly_for_result(&mut receiver).await?;
 
-        let done = progress.wait_for(|progress| matches!(progress, Progress::Done(_)));
-        // A timeout is no error. The inner error means that the task that runs the check has dropped its sender.
-        let is_sender_dropped = matches!(timeout(RESULT_WAIT, done).await, Ok(Err(_)));
-        if is_sender_dropped {
-            return Err("the check ended without a result".into());
-        }
-
-        Ok(match &*progress.borrow() {
+        let latest_progress = receiver.borrow();
+        Ok(match &*latest_progress {
             Progress::Steps(steps) => RaftAnswer::Checking(*steps),
-            Progress::Done(checked) => RaftAnswer::Checked(checked.clone()),
+            Progress::Done(result) => RaftAnswer::Checked(result.clone()),
         })
     }
 }
 
-/// Checks the rows of a replica's snapshot, pausing after each chunk to keep to `pace`. Publishes its progress, and at
-/// the end the digest of the rows, which the leader compares with those of the other replicas.
-///
-/// Gives up if the snapshot does not arrive in time.
+/// Waits until a check is done, or for at most `RESULT_WAIT`. Fails if the check has ended without a result.
+async fn wait_briefly_for_result(receiver: &mut watch::Receiver<Progress>) -> Result<(), String> {
+    let until_done = receiver.wait_for(|progress| matches!(progress, Progress::Done(_)));
+    let Ok(wait_result) = timeout(RESULT_WAIT, until_done).await else {
+        // The check is still running, which is no error.
+        return Ok(());
+    };
+
+    // Waiting fails only if the task that runs the check has dropped its sender.
+    wait_result
+        .map(drop)
+        .map_err(|_| "the check ended without a result".to_owned())
+}
+
+/// Checks the rows of a replica's snapshot at a limited `pace`. Publishes its progress, and at the end the digest of
+/// the rows, which the leader compares with those of the other replicas.
 async fn check_snapshot(
     group: Group,
     pending_snapshot: oneshot::Receiver<(Snapshot, LogId)>,
@@ -90,48 +98,80 @@ async fn check_snapshot(
     publish: watch::Sender<Progress>,
 ) {
     let Ok(Ok((snapshot, position))) = timeout(POSITION_TIMEOUT, pending_snapshot).await else {
+        // The snapshot has not arrived in time, or never will.
         return;
     };
     let shared = &group.0.shared;
-    let mut chunks = snapshot.chunks();
-
-    for chunks_done in 1.. {
-        // Only one check per pace works at a time. It holds the lock while it sleeps too, so that concurrent checks
-        // together stay within the pace's CPU and I/O budget.
-        let _guard = shared.check_turns[pace as usize].lock().await;
-
-        // Read on a blocking thread. The closure takes ownership of `chunks`, so it must hand it back.
-        let clock = shared.parts.clock.clone();
-        let check_chunk = move || {
-            let began = clock.monotonic();
-            // `skip_chunk` checks the rows and adds them to the digest, but returns only their size.
-            let bytes_read = chunks.skip_chunk();
-            let work_time = clock.monotonic().saturating_sub(began);
-            (bytes_read, work_time, chunks)
-        };
-        let (bytes_read, work_time, remaining_chunks) = shared.parts.blocking.run(check_chunk).await;
-        chunks = remaining_chunks;
-        shared.parts.metrics.check_step.observe(work_time);
-
-        match bytes_read {
-            Ok(Some(bytes)) => sleep(pace.pause(work_time, bytes)).await,
-            // No chunk is left.
-            Ok(None) => break,
-            Err(error) => {
-                shared.parts.failure.report(error.to_string());
-                return;
-            }
-        }
-        publish.send_replace(Progress::Steps(chunks_done));
-    }
+    let Some(checked_chunks) = check_all_chunks(shared, snapshot.chunks(), pace, &publish).await else {
+        return;
+    };
 
     shared.parts.metrics.replica_checks.inc();
     publish.send_replace(Progress::Done(Checked {
         index: position.index,
         release: RELEASE,
-        digest: chunks.digest(),
-        fault: chunks.fault(),
+        digest: checked_chunks.digest(),
+        fault: checked_chunks.fault(),
     }));
+}
+
+/// Checks a snapshot chunk by chunk, pausing after each to keep to `pace`, and publishes the progress. Returns the
+/// `reader`, which then has the digest of all rows. Returns `None` after a read error, which stops the node.
+async fn check_all_chunks(
+    shared: &Shared,
+    mut reader: Chunks,
+    pace: CheckPace,
+    publish: &watch::Sender<Progress>,
+) -> Option<Chunks> {
+    // All checks at the same pace share one CPU and I/O budget. So they take turns, and a turn includes its pause.
+    let turns = &shared.check_turns[pace as usize];
+
+    for chunks_done in 1.. {
+        let _turn = turns.lock().await;
+        let step = check_next_chunk(shared, reader).await;
+        reader = step.reader;
+
+        match step.bytes_read {
+            Ok(Some(bytes)) => sleep(pace.pause(step.work_time, bytes)).await,
+            // No chunk is left.
+            Ok(None) => break,
+            Err(error) => {
+                shared.parts.failure.report(error.to_string());
+                return None;
+            }
+        }
+        publish.send_replace(Progress::Steps(chunks_done));
+    }
+    Some(reader)
+}
+
+/// The result of checking one chunk of a snapshot.
+struct CheckStep {
+    /// The snapshot's reader, which the blocking thread has owned during the step.
+    reader: Chunks,
+    /// The size of the chunk, or `None` if no chunk was left.
+    bytes_read: Result<Option<u64>, StoreError>,
+    work_time: Duration,
+}
+
+/// Checks the next chunk of a snapshot on a blocking thread, and measures how long that takes.
+async fn check_next_chunk(shared: &Shared, mut reader: Chunks) -> CheckStep {
+    let clock = shared.parts.clock.clone();
+    let check_chunk = move || {
+        let began = clock.monotonic();
+        // The reader checks and hashes every row that it passes, even one that it skips.
+        let bytes_read = reader.skip_chunk();
+        let work_time = clock.monotonic().saturating_sub(began);
+        CheckStep {
+            reader,
+            bytes_read,
+            work_time,
+        }
+    };
+
+    let step = shared.parts.blocking.run(check_chunk).await;
+    shared.parts.metrics.check_step.observe(step.work_time);
+    step
 }
 
 impl Group {

@@ -27,38 +27,28 @@ const LAG_MAX: u64 = 4_096;
 const STALLED_POLLS_MAX: u32 = 120;
 
 impl Groups {
-    /// Checks that the replicas of a Raft group are intact and equal. Returns `None` if this node does not lead the
-    /// group.
-    ///
-    /// A replica that lags or does not respond gets no verdict.
+    /// Checks that the replicas of a Raft group are intact and equal. A replica that lags or does not respond gets no
+    /// verdict. Returns `None` if this node does not lead the group.
     pub(super) async fn verify(&self, group: &Group, pace: CheckPace) -> Option<Verified> {
-        let (last_entry, members) =
-            group.with(|replica| Some((replica.last_entry_if_leading()?, replica.members())))?;
+        let (last_entry, members) = last_entry_and_members_if_leading(group)?;
 
-        // All replicas must check the same state. So each waits for the next blank log entry, which the leader appends
-        // once it has asked them all. Appending fails if this node has lost the leadership.
-        let first_answers = self.request_checks(group, &members, last_entry, pace).await;
-        group.with(Replica::append_blank)?;
-        let results_by_node = self.await_checks(group, &first_answers, last_entry).await;
+        // All replicas must check their data at the same log position. So first ask them to watch the log for a marker,
+        // and then append that marker.
+        let acknowledgements = self.request_checks(group, &members, last_entry, pace).await;
+        append_marker_if_leading(group)?;
+        let check_results = self.await_checks(group, &acknowledgements, last_entry).await;
 
-        let mut verdicts = judge(&results_by_node, &members.voters());
+        let mut verdicts = judge(&check_results, &members.voters());
         self.send_verdicts(group, &verdicts).await;
 
-        // A replica that already knew of its damage has run no check, but belongs in the result.
-        for (node, answer) in first_answers {
-            if let Some(RaftAnswer::Damaged(cause)) = answer {
-                verdicts.insert(node, Integrity::Damaged(cause));
-            }
-        }
-        let nodes = members.members.keys().copied();
-        Some(Verified {
-            group: group.id(),
-            replicas: nodes.map(|node| (node, verdicts.remove(&node))).collect(),
-        })
+        add_known_damage(&mut verdicts, acknowledgements);
+        Some(verification_result(group, &members, verdicts))
     }
 
-    /// Asks each replica that is caught up to check its rows at the first blank log entry after `last_entry`. Returns
-    /// each node's immediate answer, which is `None` if it did not respond.
+    /// Asks each replica that is caught up to check its stored data for damage. Returns each node's immediate answer,
+    /// which is `None` if it did not respond.
+    ///
+    /// The check does not start yet. It starts when a marker entry follows `last_entry` in the log.
     async fn request_checks(
         &self,
         group: &Group,
@@ -66,7 +56,6 @@ impl Groups {
         last_entry: LogId,
         pace: CheckPace,
     ) -> Vec<(NodeId, Option<RaftAnswer>)> {
-        let is_caught_up = |node: &NodeId| members.members[node].lag.is_some_and(|lag| lag <= LAG_MAX);
         let request_check = async |node| {
             let request = RaftRequest::Check {
                 after: last_entry,
@@ -74,18 +63,18 @@ impl Groups {
             };
             (node, self.ask(group, node, request).await)
         };
-        join_all(members.members.keys().copied().filter(is_caught_up).map(request_check)).await
+        join_all(caught_up_nodes(members).map(request_check)).await
     }
 
-    /// Waits for the replicas whose first answer says that they have begun a check, and returns their results. Omits
+    /// Waits for the replicas whose acknowledgement says that they run a check, and returns their results. Omits
     /// those that do not finish.
     async fn await_checks(
         &self,
         group: &Group,
-        first_answers: &[(NodeId, Option<RaftAnswer>)],
+        acknowledgements: &[(NodeId, Option<RaftAnswer>)],
         started_after: LogId,
     ) -> BTreeMap<NodeId, Checked> {
-        let checking = first_answers
+        let checking = acknowledgements
             .iter()
             .filter(|(_, answer)| matches!(answer, Some(RaftAnswer::Checking(_))));
         let await_result = async |node| Some((node, self.await_check(group, node, started_after).await?));
@@ -143,6 +132,48 @@ impl Groups {
             call.call(node, Service::Raft, request, CALL_DEADLINE).await.ok()?
         };
         wire::decode_answer(&answer).ok()
+    }
+}
+
+/// Returns the group's last log entry and its members, both as of the same moment. Returns `None` if this node does not
+/// lead the group.
+fn last_entry_and_members_if_leading(group: &Group) -> Option<(LogId, Members)> {
+    group.with(|replica| Some((replica.last_entry_if_leading()?, replica.members())))
+}
+
+/// Appends a blank log entry, which marks the position at which the replicas check their data. Returns `None` if this
+/// node does not lead the group.
+fn append_marker_if_leading(group: &Group) -> Option<()> {
+    group.with(Replica::append_blank)
+}
+
+/// Returns the members whose replicas are known to lag by at most `LAG_MAX` log entries.
+fn caught_up_nodes(Members { members, .. }: &Members) -> impl Iterator<Item = NodeId> {
+    members
+        .iter()
+        .filter(|(_, member)| member.lag.is_some_and(|lag| lag <= LAG_MAX))
+        .map(|(node, _)| *node)
+}
+
+/// Adds a verdict for each replica that already knew of its damage. Such a replica says so when it acknowledges the
+/// request for a check, and runs no check.
+fn add_known_damage(verdicts: &mut BTreeMap<NodeId, Integrity>, acknowledgements: Vec<(NodeId, Option<RaftAnswer>)>) {
+    for (node, answer) in acknowledgements {
+        if let Some(RaftAnswer::Damaged(cause)) = answer {
+            verdicts.insert(node, Integrity::Damaged(cause));
+        }
+    }
+}
+
+/// Lists each member of the group with its verdict, which is `None` if its replica could not be checked.
+fn verification_result(
+    group: &Group,
+    Members { members, .. }: &Members,
+    mut verdicts: BTreeMap<NodeId, Integrity>,
+) -> Verified {
+    Verified {
+        group: group.id(),
+        replicas: members.keys().map(|node| (*node, verdicts.remove(node))).collect(),
     }
 }
 

@@ -94,6 +94,26 @@ fn supports_rule_diffs(store: &GroupStore) -> bool {
     store.has_started_tracking()
 }
 
+/// Returns the rule set that `op` stores, if a diff can do the same.
+///
+/// A diff can only move the rules to a higher version. So it cannot stand in for a rollback, which is a `SetRules` that
+/// names the version that it `replaces`.
+fn rules_suitable_for_diff(op: &AlertOp) -> Option<&RuleSet> {
+    match op {
+        AlertOp::SetRules { rules, replaces: None } => Some(rules),
+        _ => None,
+    }
+}
+
+/// The result of proposing a rule set as a diff.
+enum DiffOutcome {
+    Applied,
+    /// The group's rules are at least as new.
+    AlreadyUpToDate,
+    /// The group's rules changed during every attempt.
+    TooManyConflicts,
+}
+
 requests! { |replicas, group|
     /// Proposes an alert operation to a group. The reply says whether the operation took effect.
     ProposeAlert(id: GroupId, op: AlertOp) -> bool {
@@ -214,28 +234,37 @@ impl Replicas {
     /// A new rule set is proposed as a diff against the group's stored rules if possible. That keeps the log entry
     /// small, because the set has the rules of all namespaces.
     async fn propose_alert(&self, group: &Group, op: &AlertOp) -> Result<bool, Refusal> {
-        let store = group.store();
-        // An operation with `replaces` forces the rules back to a lower version, which a diff cannot do.
-        if let AlertOp::SetRules { rules, replaces: None } = op
-            && supports_rule_diffs(store)
+        if let Some(rules) = rules_suitable_for_diff(op)
+            && supports_rule_diffs(group.store())
         {
-            // A diff is rejected if the stored rules have changed since they were read. That is common, because a
-            // background task proposes the same rules.
-            for _ in 0..DIFF_ATTEMPTS_MAX {
-                let stored = stored_rules(store)?;
-                if stored.version >= rules.version {
-                    return Ok(false);
-                }
-
-                let diff = Op::Alert(Box::new(AlertOp::edit(&stored, rules)));
-                if self.propose(group, &diff).await? == Reply::Done {
-                    return Ok(true);
-                }
+            match self.propose_rules_as_diff(group, rules).await? {
+                DiffOutcome::Applied => return Ok(true),
+                DiffOutcome::AlreadyUpToDate => return Ok(false),
+                // Fall back to proposing the whole rule set.
+                DiffOutcome::TooManyConflicts => {}
             }
         }
 
-        // No diff was possible, or all were rejected, so propose the whole operation.
         let reply = self.propose(group, &Op::Alert(Box::new(op.clone()))).await?;
         Ok(reply == Reply::Done)
+    }
+
+    /// Proposes the difference between the group's stored alert rules and `rules`.
+    ///
+    /// A diff is rejected if the stored rules have changed since they were read. That is common, because a background
+    /// task proposes the same rules. So this tries several times.
+    async fn propose_rules_as_diff(&self, group: &Group, rules: &RuleSet) -> Result<DiffOutcome, Refusal> {
+        for _ in 0..DIFF_ATTEMPTS_MAX {
+            let stored = stored_rules(group.store())?;
+            if stored.version >= rules.version {
+                return Ok(DiffOutcome::AlreadyUpToDate);
+            }
+
+            let diff = Op::Alert(Box::new(AlertOp::edit(&stored, rules)));
+            if self.propose(group, &diff).await? == Reply::Done {
+                return Ok(DiffOutcome::Applied);
+            }
+        }
+        Ok(DiffOutcome::TooManyConflicts)
     }
 }

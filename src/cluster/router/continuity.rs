@@ -163,14 +163,37 @@ fn old_cluster_may_have_sent(restored: &Restored, task_created_ms: u64, due_ms: 
     restored.marks(task_created_ms, is_once, due_ms).is_some()
 }
 
-/// Builds a request for each group's log entries after its index in `positions`, and an empty slice as a placeholder
-/// for each reply. The groups share `READ_BYTES_MAX` equally. The last group is the directory, with the settings.
-fn prepare_log_reads(group_count: GroupCount, positions: &[u64]) -> (Vec<ReadLog>, Vec<LogSlice>) {
-    let bytes_per_group = READ_BYTES_MAX / group_count.with_directory().count();
+/// Collects the groups' replies to one read of their logs.
+struct LogReplies {
+    all_groups: GroupCount,
+    /// One slice per group, in order. It stays empty unless the group's reply is stored.
+    slices: Vec<LogSlice>,
+    total_bytes: usize,
+}
+
+impl LogReplies {
+    /// Stores a group's reply, unless the replies so far have reached `READ_BYTES_MAX`. That can happen because a
+    /// single large log entry may exceed its group's share of the limit.
+    fn store(&mut self, group: GroupId, slice: LogSlice) {
+        if self.total_bytes < READ_BYTES_MAX
+            && let Some(index) = self.all_groups.position(group)
+        {
+            self.total_bytes += slice.entries.iter().map(bytes::Bytes::len).sum::<usize>();
+            self.slices[index] = slice;
+        }
+    }
+}
+
+/// Builds a request for each group's log entries after its index in `positions`, and a collector for the replies. The
+/// groups share `READ_BYTES_MAX` equally.
+fn prepare_log_reads(all_groups: GroupCount, positions: &[u64]) -> (Vec<ReadLog>, LogReplies) {
+    // This includes the directory group, which holds the cluster's settings and comes last.
+    let group_ids = || all_groups.with_directory();
+    let bytes_per_group = READ_BYTES_MAX / group_ids().count();
 
     let mut requests = Vec::new();
     let mut empty_slices = Vec::new();
-    for (index, group) in group_count.with_directory().enumerate() {
+    for (index, group) in group_ids().enumerate() {
         // A group without a position returns no entries, because none follows `u64::MAX`.
         let after = positions.get(index).copied().unwrap_or(u64::MAX);
         requests.push(ReadLog(group, after, bytes_per_group));
@@ -179,7 +202,20 @@ fn prepare_log_reads(group_count: GroupCount, positions: &[u64]) -> (Vec<ReadLog
             ..LogSlice::default()
         });
     }
-    (requests, empty_slices)
+
+    let replies = LogReplies {
+        all_groups,
+        slices: empty_slices,
+        total_bytes: 0,
+    };
+    (requests, replies)
+}
+
+impl Router {
+    fn oldest_release_in_cluster(&self) -> u16 {
+        let gossip = &self.0.hints;
+        gossip.release()
+    }
 }
 
 impl ContinuityCalls for Router {
@@ -188,27 +224,14 @@ impl ContinuityCalls for Router {
     fn read_logs<'r>(&'r self, positions: &'r [u64]) -> BoxFuture<'r, CallResult<LogRead>> {
         Box::pin(async move {
             self.require(Feature::Continuity)?;
-            let group_count = self.groups().count();
-            // `slices` has an empty slice for each group, which stays empty if the group does not respond.
-            let (requests, mut slices) = prepare_log_reads(group_count, positions);
+            let (requests, mut replies) = prepare_log_reads(self.groups().count(), positions);
 
-            // A single large entry can exceed its group's share of the byte limit, so drop the replies that arrive
-            // once the limit is reached.
-            let mut total_bytes = 0;
-            let store_reply = |group, slice: LogSlice| {
-                if total_bytes < READ_BYTES_MAX
-                    && let Some(index) = group_count.position(group)
-                {
-                    total_bytes += slice.entries.iter().map(bytes::Bytes::len).sum::<usize>();
-                    slices[index] = slice;
-                }
-            };
+            let store_reply = |group, slice: LogSlice| replies.store(group, slice);
             self.scatter(requests.into_iter(), GROUPS_AT_ONCE, store_reply).await;
 
-            let oldest_release_in_cluster = self.0.hints.release();
             Ok(LogRead {
-                slices,
-                release: oldest_release_in_cluster,
+                slices: replies.slices,
+                release: self.oldest_release_in_cluster(),
                 ..LogRead::default()
             })
         })

@@ -76,32 +76,26 @@ impl History {
         history
     }
 
-    /// Builds a page of a task's history from `ended`, the finished runs before the cursor `before`.
+    /// Builds a page of a task's history from `ended`, the finished runs before the cursor `before`. The first page
+    /// also lists the runs in progress.
     ///
     /// `details` are the stored HTTP responses and job reports, which are attached to their attempts. The page is cut
-    /// short if they reach their size limit. The first page also lists the runs in progress.
+    /// short if they reach their size limit.
     pub(super) fn new(
         mut ended: Fires,
         state: &TaskState,
         before: u64,
         details: Vec<(AttemptKey, AttemptDetail)>,
     ) -> Self {
-        let mut matcher = DetailMatcher {
-            state,
-            pending_details: details,
-            attached_details: Vec::new(),
-        };
-        matcher.add_heartbeats();
+        let mut matcher = DetailMatcher::new(state, details);
 
-        // Match the runs in progress even if this page does not show them. Otherwise a finished run with the same due
-        // time could get their details.
-        let mut in_progress = runs_in_progress(state);
-        matcher.match_runs_in_progress(&mut in_progress);
         let is_first_page = before == NEWEST;
-        if !is_first_page {
-            in_progress.clear();
-            matcher.attached_details.clear();
-        }
+        let in_progress = if is_first_page {
+            matcher.match_runs_in_progress()
+        } else {
+            matcher.discard_details_of_runs_in_progress();
+            Vec::new()
+        };
 
         let finished_runs = &mut ended.fires;
         let runs_that_fit = matcher.match_finished_runs(finished_runs);
@@ -142,19 +136,30 @@ fn key_of(attempt: &AttemptRecord) -> AttemptKey {
 
 /// Returns the task's runs that have started and have no outcome yet, newest first.
 fn runs_in_progress(state: &TaskState) -> Vec<OpenFire> {
-    let mut runs = Vec::new();
-    for live in state.live.iter().rev() {
-        let has_started = live.attempts > 0 || live.is_running();
-        if has_started {
-            runs.push(OpenFire {
-                live: *live,
-                // A run keeps its id when the task is edited, so the revision in the id may be older than the task's.
-                revision: state.id_revision(live.fire),
-                attempts: attempts_of_run_in_progress(state, live.fire),
-            });
-        }
+    let runs_without_outcome = &state.live;
+    runs_without_outcome
+        .iter()
+        .rev()
+        .filter(|run| has_started(run))
+        .map(|run| history_entry_of(state, run))
+        .collect()
+}
+
+/// Whether a run has made an attempt, or is running as a job.
+fn has_started(run: &LiveFire) -> bool {
+    run.attempts > 0 || run.is_running()
+}
+
+/// Describes a run in progress for the task's history. The run itself only counts its attempts, so their records are
+/// looked up in the task's `state`.
+fn history_entry_of(state: &TaskState, run: &LiveFire) -> OpenFire {
+    let run_key = run.fire;
+    OpenFire {
+        live: *run,
+        // A run keeps its id when the task is edited, so the revision in the id may be older than the task's.
+        revision: state.id_revision(run_key),
+        attempts: attempts_of_run_in_progress(state, run_key),
     }
-    runs
 }
 
 /// Returns the recorded attempts of the run in progress that has the key `run`.
@@ -188,7 +193,17 @@ struct DetailMatcher<'a> {
     attached_details: Vec<(AttemptKey, u64, AttemptDetail)>,
 }
 
-impl DetailMatcher<'_> {
+impl<'a> DetailMatcher<'a> {
+    fn new(state: &'a TaskState, stored_details: Vec<(AttemptKey, AttemptDetail)>) -> Self {
+        let mut matcher = Self {
+            state,
+            pending_details: stored_details,
+            attached_details: Vec::new(),
+        };
+        matcher.add_heartbeats();
+        matcher
+    }
+
     /// Sets each running job's latest heartbeat as the report in the detail of its current attempt. The stored details
     /// lack heartbeats, because those are kept in the task's state.
     fn add_heartbeats(&mut self) {
@@ -209,9 +224,21 @@ impl DetailMatcher<'_> {
         Some(detail)
     }
 
-    fn match_runs_in_progress(&mut self, runs: &mut [OpenFire]) {
-        for run in runs {
+    /// Attaches the details of the task's runs in progress, and returns those runs.
+    fn match_runs_in_progress(&mut self) -> Vec<OpenFire> {
+        let mut runs = runs_in_progress(self.state);
+        for run in &mut runs {
             self.attach_details_of(run.live.fire, &mut run.attempts);
+        }
+        runs
+    }
+
+    /// Discards the details of the task's runs in progress, for a page that does not show those runs. Otherwise a
+    /// finished run with the same due time could get their details.
+    fn discard_details_of_runs_in_progress(&mut self) {
+        for run in runs_in_progress(self.state) {
+            let run_key = run.live.fire;
+            self.pending_details.retain(|(attempt, _)| attempt.fire != run_key);
         }
     }
 
@@ -230,22 +257,23 @@ impl DetailMatcher<'_> {
     }
 
     /// Moves one run's details, the stored HTTP responses and job reports, from `pending_details` to
-    /// `attached_details`. Adds a placeholder to `run_attempts` for an attempt that has a report but no record.
-    fn attach_details_of(&mut self, run: FireKey, run_attempts: &mut Vec<AttemptRecord>) {
-        for (key, detail) in self.pending_details.extract_if(.., |(key, _)| key.fire == run) {
+    /// `attached_details`, and discards those that fit none of its attempts. Adds a placeholder to `run_attempts` for
+    /// an attempt that has a report but no record.
+    fn attach_details_of(&mut self, run_key: FireKey, run_attempts: &mut Vec<AttemptRecord>) {
+        for (key, detail) in self.pending_details.extract_if(.., |(key, _)| key.fire == run_key) {
             let attempt = run_attempts.iter().rfind(|attempt| attempt.number == key.number);
             let ended_ms = attempt.map(|attempt| attempt.at_ms);
+
+            // A run's key is its due time. So after an edit of the task, two runs can have the same key.
             if is_detail_of_other_run(self.state, key, ended_ms) {
                 continue;
             }
 
             if let Some(at_ms) = ended_ms {
                 self.attached_details.push((key, at_ms, detail));
-            } else if let Some(report) = detail.report.as_ref().or(detail.late_report.as_ref()) {
-                // The leader died before it could record the attempt, but the job's report shows that it was made.
-                let at_ms = report.at_ms;
-                let index = run_attempts.partition_point(|attempt| attempt.number < key.number);
-                run_attempts.insert(index, placeholder_attempt(key, at_ms));
+            } else if let Some(at_ms) = time_of_job_report(&detail) {
+                // The leader died before it could record the attempt, but the job's report proves that it was made.
+                insert_placeholder_attempt(run_attempts, key, at_ms);
                 self.attached_details.push((key, at_ms, detail));
             }
         }
@@ -264,6 +292,18 @@ fn heartbeat(job: &LongJob) -> Option<StoredReport> {
         message: job.message.clone(),
         output: String::new(),
     })
+}
+
+/// Returns when the job reported on this attempt, whether in time or late. Returns `None` if it has not reported.
+fn time_of_job_report(detail: &AttemptDetail) -> Option<u64> {
+    let report = detail.report.as_ref().or(detail.late_report.as_ref())?;
+    Some(report.at_ms)
+}
+
+/// Inserts a stand-in for the missing record of attempt `key` into `attempts`, which stay sorted by number.
+fn insert_placeholder_attempt(attempts: &mut Vec<AttemptRecord>, key: AttemptKey, at_ms: u64) {
+    let index = attempts.partition_point(|attempt| attempt.number < key.number);
+    attempts.insert(index, placeholder_attempt(key, at_ms));
 }
 
 fn placeholder_attempt(key: AttemptKey, at_ms: u64) -> AttemptRecord {

@@ -45,12 +45,12 @@ pub struct Fires {
 /// Reads up to `limit` fires with numbers below `before`. `None` if the task does not exist.
 pub(super) fn read_fires(group: &Group, id: &TaskId, before: u64, limit: usize) -> Result<Option<Fires>, Refusal> {
     let view = look_up(group, id)?;
-    view.map(|view| fires_of(group, id, view.state, before, limit))
+    view.map(|view| read_finished_runs(group, id, view.state, before, limit))
         .transpose()
 }
 
-/// The same for a task with this state.
-pub(super) fn fires_of(
+/// Like [`read_fires`], for a task whose `state` has already been read.
+pub(super) fn read_finished_runs(
     group: &Group,
     id: &TaskId,
     state: TaskState,

@@ -32,19 +32,19 @@ pub struct Outlook {
 
 /// Counts the fires of a group in the day that begins at `from_ms`.
 pub(super) async fn count(store: &GroupStore, from_ms: u64) -> Result<Forecast, Refusal> {
-    count_dues(store, from_ms, true, |from, end_ms| {
+    forecast_from_pages(store, from_ms, true, |from, end_ms| {
         store.dues_bounded(from, end_ms, SCAN_ROWS)
     })
     .await
 }
 
-/// The same for entries in memory.
-async fn count_listed(
+/// Forecasts the runs in the day that begins at `from_ms` from timers that are already in memory.
+async fn forecast_from_timers(
     store: &GroupStore,
     from_ms: u64,
     dues: &BTreeMap<(u64, TaskKey), DueEntry>,
 ) -> Result<Forecast, Refusal> {
-    count_dues(store, from_ms, true, |from, end_ms| {
+    forecast_from_pages(store, from_ms, true, |from, end_ms| {
         let found = dues
             .range(from..)
             .take(SCAN_ROWS)
@@ -57,8 +57,10 @@ async fn count_listed(
     .await
 }
 
-/// The same for the entries that `dues` reads, in order: some from a position on, and before an instant.
-async fn count_dues(
+/// Forecasts the runs in the day that begins at `from_ms`. `dues(from, end_ms)` reads a page of timers, in order.
+///
+/// A timer gives only a task's next run. With `may_recur`, the task's later runs are computed from its schedule.
+async fn forecast_from_pages(
     store: &GroupStore,
     from_ms: u64,
     may_recur: bool,

@@ -91,6 +91,10 @@ impl Replicas {
         &self.0.quotas
     }
 
+    pub(super) fn editing(&self) -> &Editing {
+        &self.1
+    }
+
     /// How many groups the cluster has, besides the directory.
     pub fn count(&self) -> usize {
         usize::from(self.groups().count().get())

@@ -166,7 +166,7 @@ fn work_goes_only_to_a_peer_that_is_known_to_lack_the_fault() {
         (Health::LosingLeases, lossy),
         (Health::EgressBlocked, disk(1)),
     ] {
-        let symptoms = Symptoms {
+        let symptoms = Diagnosis {
             health,
             vitals,
             has_slow_disk: health == Health::StoreBehind,

@@ -104,25 +104,44 @@ pub(super) fn of_unfit_nodes(status: &ClusterStatus, bottlenecks: &Bottlenecks) 
     problems
 }
 
-/// Returns the problem that explains why a node with this `health` gives up its leaderships. Returns `None` if it keeps
-/// them, or if the reason is a nearly full disk.
+/// Returns the problem that explains why a node with this `health` gives up its leaderships, if it does.
 ///
 /// A lack of CPU time can look like a slow store or a faulty network, so `bottleneck` decides which cause is named.
 fn health_problem(node: &str, health: Health, bottleneck: Option<Bottleneck>) -> Option<ClusterProblem> {
     let node = node.to_owned();
-    let starved = bottleneck == Some(Bottleneck::Cpu);
+    let is_short_of_cpu = bottleneck == Some(Bottleneck::Cpu);
 
-    let cause = match health {
-        Health::Stalled => return Some(ClusterProblem::StoreStalled { node, starved }),
-        // No slow disk or lack of CPU time is known, so report only the backlog.
-        Health::StoreBehind if bottleneck.is_none() => return Some(ClusterProblem::StoreBehind { node }),
-        Health::StoreBehind | Health::LosingLeases if starved => StandDownCause::Cpu,
-        Health::StoreBehind => StandDownCause::Disk,
-        Health::LosingLeases => StandDownCause::Network,
-        Health::EgressBlocked => StandDownCause::Egress,
-        _ => return None,
-    };
-    Some(ClusterProblem::StandingDown { node, cause })
+    match health {
+        Health::Stalled => Some(ClusterProblem::StoreStalled {
+            node,
+            starved: is_short_of_cpu,
+        }),
+        Health::StoreBehind => Some(store_behind_problem(node, bottleneck)),
+        Health::LosingLeases => {
+            let cause = if is_short_of_cpu {
+                StandDownCause::Cpu
+            } else {
+                StandDownCause::Network
+            };
+            Some(standing_down(node, cause))
+        }
+        Health::EgressBlocked => Some(standing_down(node, StandDownCause::Egress)),
+        // A nearly full disk is reported separately. In the other states, the node has no current fault.
+        Health::DiskReserve | Health::Healthy | Health::Busy | Health::Returning | Health::Recovering => None,
+    }
+}
+
+/// Returns the problem of a node whose store cannot keep up. Names the `bottleneck` as the cause, if it is known.
+fn store_behind_problem(node: String, bottleneck: Option<Bottleneck>) -> ClusterProblem {
+    match bottleneck {
+        Some(Bottleneck::Cpu) => standing_down(node, StandDownCause::Cpu),
+        Some(Bottleneck::Disk) => standing_down(node, StandDownCause::Disk),
+        None => ClusterProblem::StoreBehind { node },
+    }
+}
+
+fn standing_down(node: String, cause: StandDownCause) -> ClusterProblem {
+    ClusterProblem::StandingDown { node, cause }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use crate::router::call::Router;
 use crate::router::rpc::{Route, requests};
 use crate::router::{BackupCursor, BackupPage, CallResult, wire};
 use xcron_core::release::Feature;
-use xcron_types::id::GroupId;
+use xcron_types::id::{GroupCount, GroupId};
 
 /// Timeout for fetching each part of a group's backup after the first. If a part does not arrive, the whole group is
 /// read again.
@@ -38,11 +38,17 @@ impl Router {
             return Ok(response.ok().and_then(|page| wire::BACKUP_PAGE.decode(&page)));
         }
 
-        let group_exists = self.groups().count().position(group).is_some();
-        if !group_exists {
+        if !self.group_exists(group) {
             return Ok(None);
         }
         let first_page = self.call(StartBackup(group)).await?;
         Ok(Some(first_page))
+    }
+
+    /// Whether the cluster has a Raft group with this id.
+    fn group_exists(&self, group: GroupId) -> bool {
+        // Groups are numbered consecutively, so their count determines which ids exist.
+        let existing_groups: GroupCount = self.groups().count();
+        existing_groups.position(group).is_some()
     }
 }

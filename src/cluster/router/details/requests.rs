@@ -3,7 +3,7 @@
 use crate::raft::Group;
 use crate::router::call::{NOT_FOUND, Router};
 use crate::router::details::{DeletedAt, History};
-use crate::router::fires::fires_of;
+use crate::router::fires::{Fires, read_finished_runs};
 use crate::router::read::look_up;
 use crate::router::refusal::Refusal;
 use crate::router::rpc::{Route, requests};
@@ -12,7 +12,7 @@ use xcron_core::apply::View;
 use xcron_core::reason::Reason;
 use xcron_core::release::Feature;
 use xcron_core::target::Target;
-use xcron_core::task::{Life, TaskState, TaskView};
+use xcron_core::task::{AttemptDetail, AttemptKey, Life, TaskState, TaskView};
 use xcron_types::id::{FireId, TaskId};
 
 requests! { |replicas, group|
@@ -81,24 +81,49 @@ fn deletion(state: &TaskState, retention_ms: u64) -> Option<DeletedAt> {
     (state.life == Life::Deleted).then(|| (at_ms, state.lifecycle.fired(state.revision)))
 }
 
-/// Reads up to `limit` finished runs before the cursor `before`, with the responses and job reports of their attempts.
-/// The first page also has the runs in progress. Returns `None` if the task does not exist.
+/// Reads a page of a task's history, with up to `limit` finished runs before the cursor `before`. Returns `None` if the
+/// task does not exist.
 fn read_history_page(group: &Group, id: &TaskId, before: u64, limit: usize) -> Result<Option<History>, Refusal> {
     let Some(TaskView { state, .. }) = look_up(group, id)? else {
         return Ok(None);
     };
 
+    let attempt_details = read_attempt_details(group, id, &state)?;
+    let finished_runs = read_finished_runs(group, id, state.clone(), before, limit)?;
+    Ok(Some(History::new(finished_runs, &state, before, attempt_details)))
+}
+
+/// Reads the stored HTTP responses and job reports of a task's attempts. Each attempt's details are in a separate row,
+/// and the task's `state` lists the attempts that have one.
+fn read_attempt_details(
+    group: &Group,
+    id: &TaskId,
+    state: &TaskState,
+) -> Result<Vec<(AttemptKey, AttemptDetail)>, Refusal> {
     let mut details = Vec::new();
-    let attempts_with_details = &state.details;
-    for attempt in attempts_with_details {
-        // The detail row may have been removed since the state was read.
-        if let Some(detail) = group.store().row(&attempt.row(id.key()))? {
+    for attempt in &state.details {
+        let row_key = attempt.row(id.key());
+        // The row may have been removed since the state was read.
+        if let Some(detail) = group.store().row(&row_key)? {
             details.push((*attempt, detail));
         }
     }
+    Ok(details)
+}
 
-    let finished_runs = fires_of(group, id, state.clone(), before, limit)?;
-    Ok(Some(History::new(finished_runs, &state, before, details)))
+/// Removes the runs that have finished since `state` was read from its runs in progress, so that they are not listed
+/// twice. `read_later` are the task's finished runs, from a later read than `state`.
+fn remove_newly_finished_runs(state: &mut TaskState, read_later: &Fires) {
+    let runs_in_progress = &mut state.live;
+    let outcomes_read_earlier = &state.outcomes;
+
+    for run in &read_later.fires {
+        let is_newly_finished = !outcomes_read_earlier.contains(&run.outcome);
+        if is_newly_finished {
+            let run_key = run.outcome.fire;
+            runs_in_progress.retain(|in_progress| in_progress.fire != run_key);
+        }
+    }
 }
 
 impl Router {
@@ -113,13 +138,9 @@ impl Router {
         let mut state = self.read(id.clone(), Consistency::Linearizable).await?.state;
         let finished_runs = self.fires(id, before, limit).await?;
 
-        // A run that ended between the two reads is still in progress in `state`. Remove it, or it is listed twice.
-        for run in &finished_runs.fires {
-            let state_has_outcome = state.outcomes.contains(&run.outcome);
-            if !state_has_outcome {
-                state.live.retain(|in_progress| in_progress.fire != run.outcome.fire);
-            }
-        }
+        // A run that has finished between the two reads would otherwise be listed as in progress too.
+        remove_newly_finished_runs(&mut state, &finished_runs);
+
         let no_details = Vec::new();
         Ok(History::new(finished_runs, &state, before, no_details))
     }

@@ -1,6 +1,8 @@
 //! The requests that read and edit the directory: the replicated cluster settings, such as tokens, quotas and alert
 //! rules.
 
+use tokio::sync::{MutexGuard, OwnedMutexGuard};
+
 use crate::raft::Group;
 use crate::router::call::Router;
 use crate::router::refusal::Refusal;
@@ -8,7 +10,7 @@ use crate::router::replica::Replicas;
 use crate::router::rpc::{Route, requests};
 use crate::router::wire::DirectoryOr;
 use xcron_core::apply::View;
-use xcron_core::directory::{Directory, Edit};
+use xcron_core::directory::{Directory, Edit, EditLog};
 use xcron_core::intent::Rejection;
 use xcron_core::op::{Op, Reply};
 use xcron_core::release::Feature;
@@ -36,14 +38,14 @@ requests! { |replicas, group|
     EditDirectory(edit: Edit) -> Option<Directory> {
         wire: ([6], DirectoryOr(6), edit.feature()),
         to: (Route::Write, GroupId::DIRECTORY),
-        serve: replicas.edit_unless_outdated(edit, None).await?,
+        serve: replicas.edit_unless_outdated(edit, None).await?.directory_if_outdated,
     }
     /// Edits the directory, and replies with `None`. If the same entry was edited after revision `seen`, changes
     /// nothing and replies with the current directory.
     EditDirectoryAt(edit: Edit, seen: u64) -> Option<Directory> {
         wire: ([20], DirectoryOr(6), edit.feature().max(Feature::DirectoryRevisions)),
         to: (Route::Write, GroupId::DIRECTORY),
-        serve: replicas.edit_unless_outdated(edit, Some(*seen)).await?,
+        serve: replicas.edit_unless_outdated(edit, Some(*seen)).await?.directory_if_outdated,
     }
 }
 
@@ -60,62 +62,108 @@ fn generation_as_leader(group: &Group) -> Result<u64, Refusal> {
     Ok(leadership.generation)
 }
 
+/// The reply to an edit of the directory.
+struct EditReply {
+    directory_if_outdated: Option<Directory>,
+}
+
+impl EditReply {
+    fn committed() -> Self {
+        Self {
+            directory_if_outdated: None,
+        }
+    }
+
+    /// The edit was not committed. The sender gets the `current` directory, so that it can decide again.
+    fn outdated(current: Directory) -> Self {
+        Self {
+            directory_if_outdated: Some(current),
+        }
+    }
+}
+
+/// The directory's revision, and the leadership under which this node has read it.
+#[derive(Clone, Copy)]
+struct DirectoryVersion {
+    revision: u64,
+    leader_generation: u64,
+}
+
+/// The exclusive right to edit the directory.
+struct EditLock<'a> {
+    recent_edits: MutexGuard<'a, EditLog>,
+    _namespace_queue: OwnedMutexGuard<()>,
+}
+
+impl EditLock<'_> {
+    /// Adds `edit` to the recent edits, and returns `true`. Returns `false` instead if the edit is outdated, because
+    /// its entry may have changed since the sender read the directory at `seen_revision`.
+    fn record_unless_outdated(&mut self, edit: &Edit, seen_revision: Option<u64>, current: DirectoryVersion) -> bool {
+        // A sender that names no revision counts as up to date.
+        let seen_revision = seen_revision.unwrap_or(current.revision);
+        self.recent_edits
+            .admit(edit, seen_revision, current.leader_generation, current.revision)
+    }
+}
+
 impl Replicas {
-    /// Commits an edit of the directory, which holds the cluster's settings. `seen_revision` is the revision on which
-    /// the sender based the edit; without one, the edit is never outdated.
-    ///
-    /// Returns `None` if the edit was committed. If the edited entry may have changed since `seen_revision`, commits
-    /// nothing and returns the current directory, so that the sender can decide again.
-    async fn edit_unless_outdated(
-        &self,
-        edit: &Edit,
-        seen_revision: Option<u64>,
-    ) -> Result<Option<Directory>, Refusal> {
-        let Self(parts, editing, _) = self;
+    /// Commits an edit of the directory, which holds the cluster's settings, unless the edit is outdated. It is
+    /// outdated if its entry may have changed since `seen_revision`, the revision on which the sender has based it.
+    async fn edit_unless_outdated(&self, edit: &Edit, seen_revision: Option<u64>) -> Result<EditReply, Refusal> {
+        let mut lock = self.lock_directory_for(edit).await?;
 
-        // The lock on `recent_edits` lets one edit run at a time. Queue by namespace first, so that one namespace with
-        // many edits cannot starve the others.
-        let acquire_locks = async {
-            let queue_guard = editing.queues.take(edit.namespace(), edit).await;
-            let recent_edits = editing.recent_edits.lock().await;
-            (queue_guard, recent_edits)
-        };
-        let Ok((_queue_guard, mut recent_edits)) = tokio::time::timeout(parts.deadline, acquire_locks).await else {
-            return Err(Refusal::Failed("too many pending changes".to_owned()));
-        };
-
-        // Fail unless this node leads the directory's group.
+        // Fail unless this node leads the directory's Raft group.
         let group = self.led(GroupId::DIRECTORY)?;
-        let leader_generation = generation_as_leader(&group)?;
-        let current_revision = self.read_current_revision(&group, leader_generation).await?;
+        let current_version = self.read_current_version(&group).await?;
 
-        if !edit.passes_freeze() && group.store().directory()?.is_frozen() {
+        let is_allowed_while_frozen = edit.passes_freeze();
+        if !is_allowed_while_frozen && group.store().directory()?.is_frozen() {
             return Err(Refusal::Frozen);
         }
 
-        // `admit` refuses an outdated edit, and records any other in `recent_edits`.
-        let seen_revision = seen_revision.unwrap_or(current_revision);
-        let is_admitted = recent_edits.admit(edit, seen_revision, leader_generation, current_revision);
-        if !is_admitted {
-            return Ok(Some(group.store().directory()?));
+        let is_up_to_date = lock.record_unless_outdated(edit, seen_revision, current_version);
+        if !is_up_to_date {
+            return Ok(EditReply::outdated(group.store().directory()?));
         }
 
         match self.propose(&group, &Op::Edit(edit.clone())).await? {
-            Reply::Done => Ok(None),
+            Reply::Done => Ok(EditReply::committed()),
             // The edit conflicts with the directory's content, for example because its name is taken.
             _ => Err(Refusal::Rejected(Rejection::Taken)),
         }
     }
 
-    /// Waits until all committed edits are applied, and returns the directory's revision. Fails if the leadership
-    /// `leader_generation` has ended meanwhile, because another leader may then have made further edits.
-    async fn read_current_revision(&self, group: &Group, leader_generation: u64) -> Result<u64, Refusal> {
+    /// Waits until no other edit of the directory is running. Fails if that takes longer than a call may.
+    async fn lock_directory_for(&self, edit: &Edit) -> Result<EditLock<'_>, Refusal> {
+        let editing = self.editing();
+        let acquire_locks = async move {
+            // Queue by namespace first, so that one namespace with many edits cannot starve the others.
+            let namespace_queue = editing.queues.take(edit.namespace(), edit).await;
+            let recent_edits = editing.recent_edits.lock().await;
+            EditLock {
+                recent_edits,
+                _namespace_queue: namespace_queue,
+            }
+        };
+
+        tokio::time::timeout(self.0.deadline, acquire_locks)
+            .await
+            .map_err(|_| Refusal::Failed("too many pending changes".to_owned()))
+    }
+
+    /// Waits until all committed edits are applied, and returns the directory's version. Fails if this node's
+    /// leadership has ended meanwhile, because another leader may then have made further edits.
+    async fn read_current_version(&self, group: &Group) -> Result<DirectoryVersion, Refusal> {
+        let leader_generation = generation_as_leader(group)?;
         self.barrier(group).await?;
         let revision = group.store().directory_revision()?;
 
         if generation_as_leader(group)? != leader_generation {
             return Err(Refusal::NotLeader(None));
         }
-        Ok(revision)
+        Ok(DirectoryVersion {
+            revision,
+            leader_generation,
+        })
     }
 }

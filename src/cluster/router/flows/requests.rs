@@ -12,18 +12,24 @@ use xcron_core::flow::{FlowLedger, Grant, Pace, RateLimitSlot, RateLimitSlots};
 use xcron_core::op::Op;
 use xcron_core::release::Feature;
 use xcron_core::target::Target;
-use xcron_types::id::TaskKey;
+use xcron_types::id::{GroupId, TaskKey};
+
+/// Identifies a flow. The type is that of a callback target, because by default each target is one flow.
+type FlowId = Target;
 
 requests! { |replicas, group|
     AskFlow(flow: Target, asked: Asked) -> Grant {
         wire: ([16], [11], Feature::Base),
         to: (Route::Leader, TaskKey(flow.0)),
-        serve: replicas.grant(group, *flow, *asked, None).await?,
+        serve: replicas.grant_slots(group, *flow, SlotRequest { asked: *asked, oldest_due_ms: None }).await?,
     }
     AskFlowByAge(flow: Target, asked: Asked, oldest_due_ms: u64) -> Grant {
         wire: ([32, 0], [11], Feature::HandlerFlows),
         to: (Route::Leader, TaskKey(flow.0)),
-        serve: replicas.grant(group, *flow, *asked, Some(*oldest_due_ms)).await?,
+        serve: {
+            let request = SlotRequest { asked: *asked, oldest_due_ms: Some(*oldest_due_ms) };
+            replicas.grant_slots(group, *flow, request).await?
+        },
     }
 }
 
@@ -44,44 +50,46 @@ impl Router {
 }
 
 impl Replicas {
-    /// Grants rate-limit slots to a node that asks for them. Each slot lets the node start one callback of `flow`, a
+    /// Grants rate-limit slots to a node that requests them. Each slot lets the node start one callback of `flow`, a
     /// set of tasks that share rate limits.
-    ///
-    /// A slow flow, such as one call per hour, gets one slot at a time. That slot is first committed to the Raft log,
-    /// so that a new leader does not grant the next one too early.
-    async fn grant(
-        &self,
-        group: &Group,
-        flow: Target,
-        demand: Asked,
-        oldest_due_ms: Option<u64>,
-    ) -> Result<Grant, Refusal> {
-        let request = SlotRequest {
-            asked: demand,
-            oldest_due_ms,
-        };
+    async fn grant_slots(&self, group: &Group, flow: FlowId, request: SlotRequest) -> Result<Grant, Refusal> {
         let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
         let leadership_id = (group.id(), lead.generation);
-        let clock = self.0.clock.as_ref();
-        let must_log_slot = self.must_log_slots(demand.pace);
 
-        let since_logged_slot_ms = if must_log_slot {
-            self.ms_since_logged_slot(group, flow)?
-        } else {
-            None
-        };
-        let grant = self
-            .0
-            .flows
-            .grant(leadership_id, flow, request, since_logged_slot_ms, clock);
-        if !must_log_slot || grant.count == 0 {
+        // For a slow flow, such as one call per hour, a new leader must know when the last slot was granted.
+        let flow_limits = request.asked.pace;
+        if self.must_log_slots(flow_limits) {
+            return self.grant_and_log_slot(group, leadership_id, flow, request).await;
+        }
+
+        let rate_limiter = &self.0.flows;
+        let no_logged_slot = None;
+        Ok(rate_limiter.grant(leadership_id, flow, request, no_logged_slot, self.0.clock.as_ref()))
+    }
+
+    /// Grants at most one rate-limit slot of a slow flow. The slot is first committed to the Raft log, so that a new
+    /// leader does not grant the next one too early.
+    async fn grant_and_log_slot(
+        &self,
+        group: &Group,
+        leadership_id: (GroupId, u64),
+        flow: FlowId,
+        request: SlotRequest,
+    ) -> Result<Grant, Refusal> {
+        let rate_limiter = &self.0.flows;
+        let clock = self.0.clock.as_ref();
+
+        // The rate limiter is only in memory. Tell it about the last slot, which an earlier leader may have granted.
+        let last_slot_age_ms = self.ms_since_logged_slot(group, flow)?;
+        let grant = rate_limiter.grant(leadership_id, flow, request, last_slot_age_ms, clock);
+        if grant.count == 0 {
             return Ok(grant);
         }
 
-        let log_slot = Op::Turn(granted_slot(flow, &grant, clock.wall_ms()));
-        if let Err(refusal) = self.propose(group, &log_slot).await {
+        let record_slot_op = Op::Turn(granted_slot(flow, &grant, clock.wall_ms()));
+        if let Err(refusal) = self.propose(group, &record_slot_op).await {
             // Reset the flow's state in memory, so that it does not wait a whole interval because of an unused slot.
-            self.0.flows.forget(flow);
+            rate_limiter.forget(flow);
             return Err(refusal);
         }
         Ok(grant)
@@ -89,7 +97,7 @@ impl Replicas {
 
     /// Returns the time since the flow's last rate-limit slot that was committed to the log, or `None` if none is
     /// stored.
-    fn ms_since_logged_slot(&self, group: &Group, flow: Target) -> Result<Option<u64>, Refusal> {
+    fn ms_since_logged_slot(&self, group: &Group, flow: FlowId) -> Result<Option<u64>, Refusal> {
         let store = group.store();
         // One row of the group has the last slot of each of its slow flows.
         let row_key = RateLimitSlots::row(store.home());
@@ -107,7 +115,7 @@ impl Replicas {
 }
 
 /// Converts the relative times of a grant of one slot to wall-clock times: when the slot begins, and when the next may.
-fn granted_slot(flow: Target, grant: &Grant, now_ms: u64) -> RateLimitSlot {
+fn granted_slot(flow: FlowId, grant: &Grant, now_ms: u64) -> RateLimitSlot {
     let at_ms = now_ms + grant.after_us.div_ceil(1_000);
     let until_ms = at_ms + grant.interval_us / 1_000;
     RateLimitSlot { flow, at_ms, until_ms }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::router::forecast::sample::recurring_keys_if_few;
-use crate::router::forecast::{SCAN_ROWS, count_listed};
+use crate::router::forecast::{SCAN_ROWS, forecast_from_timers};
 use crate::router::refusal::Refusal;
 use xcron_core::apply::{DueEntry, View, timers_of};
 use xcron_core::forecast::{DayCount, Forecast};
@@ -22,29 +22,38 @@ const ONE_SHOT_SAMPLE_SIZE: u64 = 250;
 /// Maximum number of task states that are scanned in search of a sample, before falling back on the namespace's index.
 const STATE_ROWS_MAX: usize = 2_048;
 
-/// The number of sampled pending tasks, and their entries in the due index.
+/// The timers of a set of pending tasks.
 #[derive(Default)]
-struct Sample {
-    tasks: u64,
-    dues: BTreeMap<(u64, TaskKey), DueEntry>,
+struct TaskTimers {
+    task_count: u64,
+    timers: BTreeMap<(u64, TaskKey), DueEntry>,
 }
 
-impl Sample {
-    /// Adds a task and its timers to the sample, if it is pending and in `namespace`.
+impl TaskTimers {
+    /// Adds a task and its timers, if it is pending and in `namespace`.
     fn add_if_pending(&mut self, namespace: &str, key: TaskKey, state: &TaskState) {
         if state.life == Life::Pending && state.extract.id.as_ref().is_none_or(|id| id.namespace() == namespace) {
-            self.tasks += 1;
-            self.dues
+            self.task_count += 1;
+            self.timers
                 .extend(timers_of(state).into_iter().map(|(at_ms, entry)| ((at_ms, key), entry)));
         }
     }
 
-    /// Reads the tasks with the given `keys` in order, and samples those that are pending and in `namespace`. Stops
-    /// once the sample has `tasks_max` tasks.
-    async fn read(store: &GroupStore, namespace: &str, keys: Vec<TaskKey>, tasks_max: u64) -> Result<Self, Refusal> {
-        let mut sample = Self::default();
+    /// Reads the timers of those of `keys` that are pending tasks of `namespace`.
+    async fn read_all(store: &GroupStore, namespace: &str, keys: &BTreeSet<TaskKey>) -> Result<Self, Refusal> {
+        Self::read_up_to(store, namespace, keys.iter().copied().collect(), u64::MAX).await
+    }
+
+    /// Reads the timers of the first `tasks_max` of `keys` that are pending tasks of `namespace`.
+    async fn read_up_to(
+        store: &GroupStore,
+        namespace: &str,
+        keys: Vec<TaskKey>,
+        tasks_max: u64,
+    ) -> Result<Self, Refusal> {
+        let mut found = Self::default();
         for (keys_read, key) in keys.into_iter().enumerate() {
-            if sample.tasks == tasks_max {
+            if found.task_count == tasks_max {
                 break;
             }
             if keys_read % SCAN_ROWS == 0 {
@@ -52,10 +61,10 @@ impl Sample {
             }
 
             if let Some(state) = store.state(key)? {
-                sample.add_if_pending(namespace, key, &state);
+                found.add_if_pending(namespace, key, &state);
             }
         }
-        Ok(sample)
+        Ok(found)
     }
 }
 
@@ -89,43 +98,62 @@ async fn count_recurring_and_sample_rest(
     recurring_keys: &BTreeSet<TaskKey>,
     pending_tasks: u64,
 ) -> Result<Forecast, Refusal> {
-    let no_limit = u64::MAX;
-    let recurring = Sample::read(store, namespace, recurring_keys.iter().copied().collect(), no_limit).await?;
+    let recurring = TaskTimers::read_all(store, namespace, recurring_keys).await?;
+    let total_one_shots = pending_tasks.saturating_sub(recurring.task_count);
 
-    let sample = sample_one_shots(store, namespace, recurring_keys).await?;
-    let total_one_shots = pending_tasks.saturating_sub(recurring.tasks);
-    let mut forecast = count_one_shots(&sample, from_ms)?;
-    forecast.scale(sample.tasks, total_one_shots);
+    let one_shot_sample = sample_one_shots(store, namespace, recurring_keys).await?;
+    let mut forecast = count_one_shots(&one_shot_sample, from_ms)?;
+    // Scale the sample's runs up to all one-shot tasks.
+    forecast.scale(one_shot_sample.task_count, total_one_shots);
 
-    forecast.add(count_listed(store, from_ms, &recurring.dues).await?);
+    let recurring_runs = forecast_from_timers(store, from_ms, &recurring.timers).await?;
+    forecast.add(recurring_runs);
     Ok(forecast)
 }
 
-/// Forecasts a namespace's day from up to `FORECAST_TASKS_MAX` of its tasks. If it has more, scales the count up to
-/// all its `pending_tasks`.
+/// Forecasts a namespace's day from a sample of its tasks. If the sample does not cover all its `pending_tasks`, scales
+/// the forecast up.
 async fn count_from_one_sample(
     store: &GroupStore,
     namespace: &str,
     from_ms: u64,
     pending_tasks: u64,
 ) -> Result<Forecast, Refusal> {
-    let (mut keys, has_all_keys) = task_keys(store, namespace).await?;
-    shuffle(&mut keys);
-    let sample = Sample::read(store, namespace, keys, FORECAST_TASKS_MAX).await?;
+    let Sample { tasks, is_cut_short } = sample_pending_tasks(store, namespace).await?;
+    let mut forecast = forecast_from_timers(store, from_ms, &tasks.timers).await?;
 
-    let mut forecast = count_listed(store, from_ms, &sample.dues).await?;
-    let has_reached_limit = !has_all_keys || sample.tasks == FORECAST_TASKS_MAX;
-    if has_reached_limit && sample.tasks < pending_tasks {
-        forecast.scale(sample.tasks, pending_tasks);
+    if is_cut_short && tasks.task_count < pending_tasks {
+        forecast.scale(tasks.task_count, pending_tasks);
     }
     Ok(forecast)
 }
 
+/// Some or all of a namespace's pending tasks.
+struct Sample {
+    tasks: TaskTimers,
+    /// Whether sampling has stopped at a limit, and so may have left out some tasks.
+    is_cut_short: bool,
+}
+
+/// Samples a namespace's pending tasks, in two steps that each have a limit. First lists up to `FORECAST_KEYS_MAX` task
+/// keys, which include those of finished tasks. Then reads tasks until `FORECAST_TASKS_MAX` pending ones are found.
+async fn sample_pending_tasks(store: &GroupStore, namespace: &str) -> Result<Sample, Refusal> {
+    let (mut keys, has_listed_all_keys) = task_keys(store, namespace).await?;
+    shuffle(&mut keys);
+
+    let tasks = TaskTimers::read_up_to(store, namespace, keys, FORECAST_TASKS_MAX).await?;
+    let has_reached_task_limit = tasks.task_count == FORECAST_TASKS_MAX;
+    Ok(Sample {
+        tasks,
+        is_cut_short: !has_listed_all_keys || has_reached_task_limit,
+    })
+}
+
 /// Counts the sampled one-shot tasks that are due in the day that begins at `from_ms`.
-fn count_one_shots(sample: &Sample, from_ms: u64) -> Result<Forecast, Refusal> {
+fn count_one_shots(sample: &TaskTimers, from_ms: u64) -> Result<Forecast, Refusal> {
     let mut day = DayCount::new(from_ms);
     let dues: Vec<_> = sample
-        .dues
+        .timers
         .range(day.next()..)
         .take_while(|((at_ms, _), _)| *at_ms < day.end_ms())
         .map(|((at_ms, key), entry)| (*at_ms, *key, *entry))
@@ -145,14 +173,14 @@ async fn sample_one_shots(
     store: &GroupStore,
     namespace: &str,
     recurring: &BTreeSet<TaskKey>,
-) -> Result<Sample, Refusal> {
-    let mut sample = Sample::default();
+) -> Result<TaskTimers, Refusal> {
+    let mut sample = TaskTimers::default();
     let mut from = Vec::new();
     for _ in 0..STATE_ROWS_MAX / ROWS_PER_PAGE {
         let (rows, next) = store.states_bounded(&from, ROWS_PER_PAGE)?;
         for (_, key, state) in rows.iter().filter(|(_, key, _)| !recurring.contains(key)) {
             sample.add_if_pending(namespace, *key, state);
-            if sample.tasks == ONE_SHOT_SAMPLE_SIZE {
+            if sample.task_count == ONE_SHOT_SAMPLE_SIZE {
                 return Ok(sample);
             }
         }
@@ -167,7 +195,7 @@ async fn sample_one_shots(
     let (mut keys, _) = task_keys(store, namespace).await?;
     shuffle(&mut keys);
     keys.retain(|key| !recurring.contains(key));
-    Sample::read(store, namespace, keys, ONE_SHOT_SAMPLE_SIZE).await
+    TaskTimers::read_up_to(store, namespace, keys, ONE_SHOT_SAMPLE_SIZE).await
 }
 
 /// Sorts task keys by their last bytes. Keys are hashes, so any prefix of the result is an unbiased sample whose first
