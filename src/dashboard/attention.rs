@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::fields::encoded;
-use crate::findings::{Finding, Remedy, Severity, Subject};
+use crate::findings::{ProblemRow, Remedy, Severity, Subject};
 use crate::format::{excerpt, grouped};
 use crate::language::Locale;
 use crate::visit::Visit;
@@ -35,11 +35,30 @@ impl<'r> RootCause<'r> {
     }
 }
 
+/// What the overview suggests doing about a finding.
+struct Suggestion {
+    label: Phrase<'static>,
+    remedy: Remedy,
+}
+
+/// A link to a page of the dashboard. The path does not select a namespace yet.
+struct PageLink {
+    label: Phrase<'static>,
+    path: String,
+}
+
+impl PageLink {
+    fn new(label: Phrase<'static>, path: impl Into<String>) -> Self {
+        let path = path.into();
+        Self { label, path }
+    }
+}
+
 /// Turns the findings of a health report into the overview's rows. Rows quote receivers' responses from `recent_runs`.
 ///
 /// Each group of similar findings gets a limited number of rows. The group's last row stands in for the findings that
 /// did not fit, as in "(and 12 more of other tasks)".
-pub(crate) fn overview_rows(visit: &Visit, report: &HealthReport, recent_runs: &[Run]) -> Vec<Finding> {
+pub(crate) fn overview_rows(visit: &Visit, report: &HealthReport, recent_runs: &[Run]) -> Vec<ProblemRow> {
     let mut rows = Vec::new();
     for group in group_similar_findings(report) {
         let row_count = group.len().min(rows_max(group[0]));
@@ -48,8 +67,8 @@ pub(crate) fn overview_rows(visit: &Visit, report: &HealthReport, recent_runs: &
 
         for (index, finding) in shown.iter().enumerate() {
             let is_last = index + 1 == row_count;
-            let hidden_runs = if is_last { hidden_run_count } else { 0 };
-            rows.push(build_row(visit, finding, hidden_runs, recent_runs));
+            let omitted_runs = if is_last { hidden_run_count } else { 0 };
+            rows.push(build_row(visit, finding, omitted_runs, recent_runs));
         }
     }
     rows
@@ -120,36 +139,60 @@ fn root_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Optio
     Some(most_common)
 }
 
-/// Builds the overview's row for one finding of the health report. `hidden_runs` counts the runs of further tasks that
-/// have no row of their own, and that this row stands in for.
-fn build_row(visit: &Visit, finding: &HealthFinding, hidden_runs: u64, recent_runs: &[Run]) -> Finding {
-    let other_namespace = finding.namespace.as_deref().filter(|name| *name != visit.namespace());
-
-    let mut text = description(visit, finding, hidden_runs);
-    if let Some(namespace) = other_namespace {
+/// Builds the overview's row for one finding of the health report.
+///
+/// The overview has no room for every finding. If similar ones are omitted after this row, `omitted_runs` counts their
+/// runs, and the row's text ends like "(and 12 more of other tasks)".
+fn build_row(visit: &Visit, finding: &HealthFinding, omitted_runs: u64, recent_runs: &[Run]) -> ProblemRow {
+    let mut text = description(visit, finding, omitted_runs);
+    if let Some(namespace) = other_namespace(visit, finding) {
         text = visit.t("Namespace {}: {}").with(namespace).with(&text).into();
     }
-    let (action_label, action) = suggested_action(visit, finding, hidden_runs, other_namespace);
-    let mut row = Finding::new(severity(finding), text, action_label, action);
 
-    // Task links and `recent_runs` cover only the namespace that the visitor is viewing.
-    let task_in_view = match other_namespace {
+    let covers_several_tasks = omitted_runs > 0;
+    let suggestion = suggest_remedy(visit, finding, covers_several_tasks);
+
+    let mut row = ProblemRow::new(severity(finding), text, suggestion.label, suggestion.remedy);
+    row.task = task_to_link_to(visit, finding, &row.remedy).map(str::to_owned);
+    row.quote = quote_error(visit, finding, recent_runs);
+    row
+}
+
+/// Returns the finding's namespace, unless it is the one that the visitor is viewing.
+fn other_namespace<'f>(visit: &Visit, finding: &'f HealthFinding) -> Option<&'f str> {
+    finding.namespace.as_deref().filter(|name| *name != visit.namespace())
+}
+
+/// Returns the id of the finding's task, if the task is in the namespace that the visitor is viewing.
+fn task_in_viewed_namespace<'f>(visit: &Visit, finding: &'f HealthFinding) -> Option<&'f str> {
+    match other_namespace(visit, finding) {
         Some(_) => None,
         None => finding.task.as_deref(),
-    };
-
-    // Link the row to the task's page, unless the row suggests a command: then the task may have been deleted.
-    if matches!(row.remedy, Remedy::Page(_)) {
-        row.task = task_in_view.map(str::to_owned);
     }
+}
 
+/// Returns the id of the task whose page opens when the visitor clicks the text of a finding's row.
+fn task_to_link_to<'f>(visit: &Visit, finding: &'f HealthFinding, remedy: &Remedy) -> Option<&'f str> {
+    match remedy {
+        Remedy::Page(_) => task_in_viewed_namespace(visit, finding),
+        // The overview suggests a CLI command only for tasks that may have been deleted, and so may have no page.
+        Remedy::Command(_) | Remedy::Pattern(_) => None,
+    }
+}
+
+/// Returns an excerpt of the error behind a finding: an alert channel's latest error, or a receiver's response in
+/// `recent_runs`. Returns an empty string if none is known.
+fn quote_error(visit: &Visit, finding: &HealthFinding, recent_runs: &[Run]) -> String {
+    let last_error = finding.reason.as_deref();
     if finding.kind == FindingKind::Channel {
-        let channel_error = finding.reason.as_ref();
-        row.quote = channel_error.map(excerpt).unwrap_or_default();
-    } else if let Some(task) = task_in_view {
-        row.quote = quote_response(recent_runs, task, finding.reason.as_deref());
+        return last_error.map(excerpt).unwrap_or_default();
     }
-    row
+
+    // `recent_runs` covers only the namespace that the visitor is viewing.
+    match task_in_viewed_namespace(visit, finding) {
+        Some(task) => quote_response(recent_runs, task, last_error),
+        None => String::new(),
+    }
 }
 
 /// Returns an excerpt of the receiver's response to the first of `runs` that belongs to `task` and ended with `reason`.
@@ -171,24 +214,26 @@ fn severity(finding: &HealthFinding) -> Severity {
         return Severity::Critical;
     }
 
-    match (finding.severity, finding.kind) {
-        (FindingSeverity::Critical, _) => Severity::Critical,
-        // A broken alert channel counts as an error, because it hides other problems.
-        (FindingSeverity::Unfinished, _) | (_, FindingKind::Channel) => Severity::Error,
-        (FindingSeverity::Note, _) => Severity::Notice,
+    match finding.severity {
+        FindingSeverity::Critical => Severity::Critical,
+        // The server rates a finding as `Unfinished` if runs are overdue, have failed or are at risk.
+        FindingSeverity::Unfinished => Severity::Error,
+        // A broken alert channel is at least an error, because it hides other problems.
+        _ if finding.kind == FindingKind::Channel => Severity::Error,
+        FindingSeverity::Note => Severity::Notice,
         _ => Severity::Warning,
     }
 }
 
-/// Describes a finding in the visitor's language and time zone. `hidden_runs` counts the runs of further tasks that
+/// Describes a finding in the visitor's language and time zone. `omitted_runs` counts the runs of further tasks that
 /// have no row of their own in the overview, so that the text can mention them.
-fn description(visit: &Visit, finding: &HealthFinding, hidden_runs: u64) -> String {
+fn description(visit: &Visit, finding: &HealthFinding, omitted_runs: u64) -> String {
     // The name of the affected channel, calendar or flow.
     let name = finding.name.as_deref().unwrap_or_default();
 
     match finding.kind {
         FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
-            describe_unfinished_runs(visit, finding, hidden_runs)
+            describe_unfinished_runs(visit, finding, omitted_runs)
         }
         FindingKind::ExpiredFailures => {
             let text = visit.t("Failed runs whose tasks have expired unresolved: {}");
@@ -208,75 +253,108 @@ fn description(visit: &Visit, finding: &HealthFinding, hidden_runs: u64) -> Stri
     }
 }
 
-/// Suggests what to do about a finding. Returns a label, and a page to open or a command to run.
+/// Suggests what to do about a finding: run a CLI command, open a page, or else just refresh the overview.
 ///
-/// `hidden_runs` counts the runs of further tasks that the finding's row stands in for. `other_namespace` is the
-/// finding's namespace, if the visitor is viewing a different one.
-fn suggested_action(
-    visit: &Visit,
-    finding: &HealthFinding,
-    hidden_runs: u64,
-    other_namespace: Option<&str>,
-) -> (Phrase<'static>, Remedy) {
-    let name = finding.name.as_deref().unwrap_or_default();
-    let task = finding.task.as_deref().unwrap_or_default();
-    let cause = finding.cause.as_deref();
-    let command_to_fill_in = || Remedy::Pattern(finding.command.clone().unwrap_or_default());
+/// `covers_several_tasks` is true if the finding's row also summarises similar findings about other tasks.
+fn suggest_remedy(visit: &Visit, finding: &HealthFinding, covers_several_tasks: bool) -> Suggestion {
+    if let Some(suggestion) = suggest_command(visit, finding) {
+        return suggestion;
+    }
 
-    let (label, path) = match finding.kind {
-        FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
-            // If the task was deleted or no longer has a `period`, only the CLI can show its old periods.
-            let no_longer_has_periods = cause == Some("retired");
-            if no_longer_has_periods {
-                return (visit.t("To list its periods:"), command_to_fill_in());
-            }
-            link_to_unfinished_runs(visit, finding, hidden_runs)
+    match link_to_helpful_page(visit, finding, covers_several_tasks) {
+        Some(link) => Suggestion {
+            label: link.label,
+            remedy: Remedy::Page(url_in_namespace_of(visit, finding, link.path)),
+        },
+        None => Suggestion {
+            label: visit.t("Refresh"),
+            remedy: Remedy::Page(visit.link_to("/")),
+        },
+    }
+}
+
+/// Suggests the finding's CLI command if the dashboard has no page for the affected runs. Otherwise returns `None`.
+fn suggest_command(visit: &Visit, finding: &HealthFinding) -> Option<Suggestion> {
+    // The server calls a task's periods "retired" once the task is deleted, or no longer has a `period` setting.
+    let has_retired_periods = finding.cause.as_deref() == Some("retired");
+
+    let label = match finding.kind {
+        FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying if has_retired_periods => {
+            visit.t("To list its periods:")
         }
-        FindingKind::ExpiredFailures => return (visit.t("Once the work is done, run:"), command_to_fill_in()),
-        FindingKind::Channel if !name.is_empty() => (visit.t("Check the channel"), "/alerts".to_owned()),
-        FindingKind::Calendar => (visit.t("Add holidays"), format!("/calendars/{}", encoded(name))),
-        FindingKind::Flow if cause == Some("paused") => {
-            (visit.t("Resume it"), format!("/flows?search={}", encoded(name)))
-        }
-        FindingKind::Flow => (visit.t("View the target"), format!("/flows?search={}", encoded(name))),
-        FindingKind::Task | FindingKind::FinishedLate if !task.is_empty() => {
-            (visit.t("See why"), format!("/tasks/{}", encoded(task)))
-        }
-        FindingKind::NoAlertRule => (visit.t("Set one up"), "/alerts".to_owned()),
-        _ => return (visit.t("Refresh"), Remedy::Page(visit.link_to("/"))),
+        FindingKind::ExpiredFailures => visit.t("Once the work is done, run:"),
+        _ => return None,
     };
 
-    let link = match other_namespace {
+    let command_with_placeholders = finding.command.clone().unwrap_or_default();
+    let remedy = Remedy::Pattern(command_with_placeholders);
+    Some(Suggestion { label, remedy })
+}
+
+/// Chooses the page on which the visitor can investigate or fix a finding. Returns `None` if there is no such page.
+fn link_to_helpful_page(visit: &Visit, finding: &HealthFinding, covers_several_tasks: bool) -> Option<PageLink> {
+    // The name of the affected channel, calendar or flow.
+    let name = finding.name.as_deref().unwrap_or_default();
+    let task = finding.task.as_deref().unwrap_or_default();
+
+    let link = match finding.kind {
+        FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying => {
+            link_to_unfinished_runs(visit, finding, covers_several_tasks)
+        }
+        FindingKind::Channel if !name.is_empty() => PageLink::new(visit.t("Check the channel"), "/alerts"),
+        FindingKind::Calendar => PageLink::new(visit.t("Add holidays"), format!("/calendars/{}", encoded(name))),
+        FindingKind::Flow if finding.cause.as_deref() == Some("paused") => {
+            PageLink::new(visit.t("Resume it"), format!("/flows?search={}", encoded(name)))
+        }
+        FindingKind::Flow => PageLink::new(visit.t("View the target"), format!("/flows?search={}", encoded(name))),
+        FindingKind::Task | FindingKind::FinishedLate if !task.is_empty() => {
+            PageLink::new(visit.t("See why"), format!("/tasks/{}", encoded(task)))
+        }
+        FindingKind::NoAlertRule => PageLink::new(visit.t("Set one up"), "/alerts"),
+        _ => return None,
+    };
+    Some(link)
+}
+
+/// Turns `path` into a URL that opens the page in the finding's namespace, even if the visitor is viewing another one.
+fn url_in_namespace_of(visit: &Visit, finding: &HealthFinding, path: String) -> String {
+    match other_namespace(visit, finding) {
         Some(namespace) if path.contains('?') => format!("{path}&namespace={namespace}"),
         Some(namespace) => format!("{path}?namespace={namespace}"),
         None => visit.link_to(path),
-    };
-    (label, Remedy::Page(link))
+    }
 }
 
-/// Chooses the page that best helps with a finding's unfinished runs, and returns a label and the page's path.
-/// `hidden_runs` counts the runs of further tasks that the finding's row stands in for.
-fn link_to_unfinished_runs(visit: &Visit, finding: &HealthFinding, hidden_runs: u64) -> (Phrase<'static>, String) {
-    // If the row covers several tasks, prefer a page that can retry all their runs at once.
-    if hidden_runs > 0 {
+/// Chooses the page that best helps with a finding's overdue, failed or retrying runs.
+fn link_to_unfinished_runs(visit: &Visit, finding: &HealthFinding, covers_several_tasks: bool) -> PageLink {
+    // If the overview's row covers several tasks, prefer a page that can retry all their runs at once.
+    if covers_several_tasks {
         if finding.kind == FindingKind::OpenFailures {
-            return (visit.t("Review and retry"), "/failed".to_owned());
+            return PageLink::new(visit.t("Review and retry"), "/failed");
         }
-        if finding.cause.as_deref() == Some("retrying") && visit.may(Scope::Write) {
-            return (visit.t("Retry all…"), "/retry".to_owned());
+        let is_waiting_for_retry = finding.cause.as_deref() == Some("retrying");
+        if is_waiting_for_retry && visit.may(Scope::Write) {
+            return PageLink::new(visit.t("Retry all…"), "/retry");
         }
     }
 
     let task_page = format!("/tasks/{}", encoded(finding.task.as_deref().unwrap_or_default()));
-
-    // A run's page shows its attempts, so link to it if the finding is about one run with a failed attempt.
-    let has_failed_attempt = finding.reason.is_some();
-    let is_single_run = finding.periods.is_empty() && finding.count == 1;
     match &finding.fire_id {
-        Some(run) if has_failed_attempt && is_single_run => (visit.t("See why"), format!("{task_page}/runs/{run}")),
-        Some(_) => (visit.t("See why"), task_page),
-        None => (visit.t("View all"), "/runs".to_owned()),
+        Some(run_id) if is_single_run_with_error(finding) => {
+            PageLink::new(visit.t("See why"), format!("{task_page}/runs/{run_id}"))
+        }
+        Some(_) => PageLink::new(visit.t("See why"), task_page),
+        None => PageLink::new(visit.t("View all"), "/runs"),
     }
+}
+
+/// Whether a finding is about exactly one run, and that run has a failed attempt to show.
+fn is_single_run_with_error(finding: &HealthFinding) -> bool {
+    // `count` is a number of periods if the finding lists any, and otherwise a number of runs.
+    let is_single_run = finding.periods.is_empty() && finding.count == 1;
+    // `reason` says how the last attempt ended, such as `http_503`.
+    let has_failed_attempt = finding.reason.is_some();
+    is_single_run && has_failed_attempt
 }
 
 fn describe_missing_alert_rule(visit: &Visit, finding: &HealthFinding) -> String {
@@ -306,9 +384,9 @@ fn cause_text(visit: &Visit, finding: &HealthFinding) -> String {
     }
 }
 
-/// Describes a task's overdue, failed or retrying runs in the visitor's language. `hidden_runs` counts the runs of
+/// Describes a task's overdue, failed or retrying runs in the visitor's language. `omitted_runs` counts the runs of
 /// further tasks that have no row of their own, so that the text can mention them.
-fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, hidden_runs: u64) -> String {
+fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, omitted_runs: u64) -> String {
     // For a transactional timer, `name` is the key that its application gave it.
     let task = finding.name.as_ref().or(finding.task.as_ref());
     let (Some(task), Some(oldest_due_at)) = (task, finding.since) else {
@@ -338,12 +416,12 @@ fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, hidden_runs:
             .with(task),
     };
     let sentence = sentence.with(cause_text(visit, finding));
-    if hidden_runs == 0 {
+    if omitted_runs == 0 {
         return sentence.into();
     }
 
     let summary = visit.t("{} (and {} more of other tasks)");
-    summary.with(sentence).with(grouped(hidden_runs)).into()
+    summary.with(sentence).with(grouped(omitted_runs)).into()
 }
 
 /// Joins the labels of a finding's periods with commas. Adds an ellipsis if the finding counts more than it lists.

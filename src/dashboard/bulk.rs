@@ -12,7 +12,7 @@ use crate::tasks::{self, FILTERS};
 use crate::visit::{PageResult, Visit};
 use xcron_types::json::Timestamp;
 use xcron_types::operations::{BulkAction, BulkPreview, BulkRequest, Operation, OperationStatus};
-use xcron_types::tasks::ListOrder;
+use xcron_types::tasks::{Filter, ListOrder};
 use xcron_types::tokens::Scope;
 
 #[derive(Template)]
@@ -60,19 +60,24 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
 /// Builds the request that applies `action` to the same tasks as the visitor's filtered list shows.
 fn request_from_form(visit: &Visit, action: BulkAction) -> Result<BulkRequest, PageError> {
     let filter_fields = visit.fields.among(FILTERS);
-    let mut bulk = BulkRequest::new(tasks::filter(&filter_fields)?, action);
+    let list_filter = tasks::filter(&filter_fields)?;
 
-    // The request does not keep the list's order. However, a list ordered by due time omits tasks without a next run.
-    // Any lower bound on the due time omits the same tasks.
-    let list_order = bulk.filter.order.take();
-    if list_order == Some(ListOrder::Due) && bulk.filter.due_after.is_none() {
-        bulk.filter.due_after = Some(Timestamp::from_millis(0));
-    }
-
+    let mut bulk = BulkRequest::new(without_sort_order(list_filter), action);
     if action == BulkAction::Pause {
         bulk.note = visit.fields.given("note").map(str::to_owned);
     }
     Ok(bulk)
+}
+
+/// Returns a filter that matches the same tasks as `filter`, but has no sort order.
+fn without_sort_order(mut filter: Filter) -> Filter {
+    // Sorting by due time also hides the tasks that have no next run. Requiring "due after 1970" keeps them hidden.
+    if filter.order == Some(ListOrder::Due) && filter.due_after.is_none() {
+        filter.due_after = Some(Timestamp::from_millis(0));
+    }
+
+    filter.order = None;
+    filter
 }
 
 pub(crate) async fn progress(visit: Arc<Visit>) -> PageResult {

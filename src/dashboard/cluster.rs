@@ -7,7 +7,7 @@ use std::sync::Arc;
 use askama::Template;
 
 use crate::error::PageError;
-use crate::findings::{self, Finding, Remedy};
+use crate::findings::{self, ProblemRow, Remedy};
 use crate::format::{grouped, short, tenths};
 use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
@@ -26,7 +26,7 @@ struct ClusterPage<'a> {
     v: &'a Visit,
     cluster: ClusterStatus,
     names: BTreeMap<String, String>,
-    findings: Vec<Finding>,
+    findings: Vec<ProblemRow>,
     /// All problems of the cluster, in the visitor's language.
     problems: Vec<String>,
 }

@@ -59,9 +59,9 @@ impl ManualRun {
     /// Collects what the visitor should know before running a task by hand: the request that would be sent, and whether
     /// an earlier run is still running, is waiting for a retry or has failed.
     async fn of(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
-        let mut failures_oldest_first = failed::of_task(visit, &task.id).await?;
+        let mut failures_oldest_first = failed::open_failures_of(visit, &task.id).await?;
         let latest_failure = failures_oldest_first.pop();
-        let mut waiting_newest_first = failed::waiting_runs(visit, &task.id).await?;
+        let mut waiting_newest_first = failed::runs_awaiting_retry(visit, &task.id).await?;
         let oldest_waiting = waiting_newest_first.pop();
 
         // Without a run id, the API renders the request that a manual run would send now.
@@ -73,12 +73,16 @@ impl ManualRun {
             (times.absolute(due_at), link)
         };
 
+        let has_running_job = !task.running.is_empty();
+        let link_to_waiting_run = oldest_waiting.map(|run| due_time_and_link(Some(&run.fire_id), run.due_at));
+        let link_to_failed_run = latest_failure.map(|run| due_time_and_link(run.fire_id.as_deref(), run.due_at));
+
         Ok(Self {
-            is_beside_job: !task.running.is_empty(),
+            is_beside_job: has_running_job,
             method: task.definition.callback.method.unwrap_or_default(),
             request,
-            waiting: oldest_waiting.map(|run| due_time_and_link(Some(&run.fire_id), run.due_at)),
-            open: latest_failure.map(|run| due_time_and_link(run.fire_id.as_deref(), run.due_at)),
+            waiting: link_to_waiting_run,
+            open: link_to_failed_run,
         })
     }
 }
@@ -105,23 +109,14 @@ async fn about_task<'a>(visit: &'a Visit, action: &'a str, subject: &'a str) -> 
     let task = visit.in_namespace(task_request).await?;
     let wording = task_wording(visit, action, &task)?;
 
-    // For a task with periods, "run" takes up an unfinished period, so the warnings about an extra run do not apply.
-    let manual_run = if action == "run" && task.definition.period.is_none() {
+    let manual_run = if starts_extra_run(action, &task) {
         Some(ManualRun::of(visit, &task).await?)
     } else {
         None
     };
 
-    // The visitor normally returns to the page that they came from. A deleted task has no page, so show a list instead.
-    let would_return_to_task = visit.back().is_none_or(|back| back.starts_with("/tasks/"));
-    let next_page = if action == "delete" && would_return_to_task {
-        let task_list_path = section_of(&task);
-        Some(visit.link_to(task_list_path))
-    } else {
-        visit.back().map(str::to_owned)
-    };
-
     Ok(Question {
+        // Every template calls the visit `v`.
         v: visit,
         title: wording.title.with(title_of(&task)),
         effect: wording.effect,
@@ -129,10 +124,32 @@ async fn about_task<'a>(visit: &'a Visit, action: &'a str, subject: &'a str) -> 
         is_destructive: matches!(action, "delete" | "cancel-run"),
         submit_url: visit.task_url(id),
         run: manual_run,
-        // The field `fire_id` also carries a period.
+        // The hidden input `fire_id` carries either a run id or a period.
         fields: vec![("do", action), ("fire_id", run_or_period)],
-        next_page,
+        next_page: page_after_action(visit, action, &task),
     })
+}
+
+/// Whether `action` adds a run to those that the task's schedule calls for.
+///
+/// A task with a `period` setting processes one day, week or month per run. For such a task, the action "run" adds
+/// nothing: it catches up on the oldest of them that has failed or was missed.
+fn starts_extra_run(action: &str, task: &TaskInfo) -> bool {
+    action == "run" && task.definition.period.is_none()
+}
+
+/// Returns the page to show after `action`, which is normally the one that the visitor came from. `None` leaves the
+/// choice to the action's handler.
+fn page_after_action(visit: &Visit, action: &str, task: &TaskInfo) -> Option<String> {
+    let previous_page = visit.back();
+
+    // A deleted task has no page to return to, so show the list that it was in: `/schedules` or `/timers`.
+    let would_return_to_task = previous_page.is_none_or(|path| path.starts_with("/tasks/"));
+    if action == "delete" && would_return_to_task {
+        let list_path = section_of(task);
+        return Some(visit.link_to(list_path));
+    }
+    previous_page.map(str::to_owned)
 }
 
 /// Returns the texts for confirming an action on a task. The caller fills the title's last `{}` with the task's name.

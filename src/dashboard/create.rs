@@ -59,25 +59,33 @@ pub(crate) async fn empty_form(visit: &Visit, edited: Option<&TaskInfo>) -> Form
 }
 
 /// Builds the form for a new task, filled from the submitted fields or from the query string of a link.
-///
-/// The field `kind` names the type of schedule, such as `cron` or `after`. The field with that name holds the schedule.
-/// A link may pass the schedule as `value` instead: `kind=cron&value=X` sets the field `cron` to X.
 async fn submitted_form(visit: &Visit) -> Form {
     let mut form = empty_form(visit, None).await;
     form.read_input(visit);
 
-    // A blank form starts as a cron schedule. A `value` without a `kind` is a delay, such as `30m`.
-    let linked_schedule = visit.fields.get("value");
-    let default_kind = if linked_schedule.is_empty() { "cron" } else { "after" };
-    form.set_if_empty("kind", default_kind);
-    let kind = form.get("kind").to_owned();
-    form.set_if_empty(&kind, linked_schedule);
+    form.set_if_empty("kind", default_schedule_kind(visit));
+    let schedule_kind = form.get("kind").to_owned();
+    prefill_schedule_from_link(visit, &mut form, &schedule_kind);
 
     // A submitted form gets no further defaults, so that the visitor can clear them.
     if !visit.is_post {
-        prefill_defaults(visit, &mut form, &kind);
+        prefill_defaults(visit, &mut form, &schedule_kind);
     }
     form
+}
+
+/// Returns the kind of schedule to select if the visitor has not chosen one. A link such as `/new?value=30m` means
+/// "run once after 30 minutes". A blank form starts as a cron schedule.
+fn default_schedule_kind(visit: &Visit) -> &'static str {
+    let linked_schedule = visit.fields.get("value");
+    if linked_schedule.is_empty() { "cron" } else { "after" }
+}
+
+/// Copies a link's query parameter `value` into the form's schedule. Each kind of schedule has its own form field with
+/// the same name, so `/new?kind=every&value=5m` sets the field `every` to `5m`.
+fn prefill_schedule_from_link(visit: &Visit, form: &mut Form, schedule_kind: &str) {
+    let linked_schedule = visit.fields.get("value");
+    form.set_if_empty(schedule_kind, linked_schedule);
 }
 
 /// Fills in the default time zone and retry policy of a new task. `schedule_kind` is the type of its schedule, and also

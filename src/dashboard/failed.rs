@@ -234,7 +234,7 @@ fn add_runs_of_selected_groups<'f>(
 }
 
 /// The open failures of one task, oldest first.
-pub(crate) async fn of_task(visit: &Visit, id: &str) -> Result<Vec<TrackedOutcome>, PageError> {
+pub(crate) async fn open_failures_of(visit: &Visit, id: &str) -> Result<Vec<TrackedOutcome>, PageError> {
     let page = visit
         .in_namespace(visit.api.list_open_failures(&FailedFilter::default()))
         .param("task", id)
@@ -253,7 +253,7 @@ pub(crate) fn has_scheduled_run(retrying: &[RetryingRun]) -> bool {
 }
 
 /// The runs of one task that are waiting for their next attempt, newest first.
-pub(crate) async fn waiting_runs(visit: &Visit, id: &str) -> Result<Vec<FireInProgress>, PageError> {
+pub(crate) async fn runs_awaiting_retry(visit: &Visit, id: &str) -> Result<Vec<FireInProgress>, PageError> {
     let mut runs = visit
         .in_namespace(visit.api.list_fires(id))
         .page_size(1)
@@ -265,7 +265,7 @@ pub(crate) async fn waiting_runs(visit: &Visit, id: &str) -> Result<Vec<FireInPr
 
 /// Whether `run` is waiting for a rerun because its job went silent, so that its work may be done. `retrying` is the
 /// task's field of that name, which has the reasons.
-pub(crate) fn waits_in_doubt(run: &FireInProgress, retrying: &[RetryingRun]) -> bool {
+pub(crate) fn may_have_done_its_work(run: &FireInProgress, retrying: &[RetryingRun]) -> bool {
     retrying
         .iter()
         .any(|retry| retry.due_at == run.due_at && retry.reason == "heartbeat_lost")

@@ -19,7 +19,8 @@ pub(crate) enum Severity {
     Notice,
 }
 
-pub(crate) struct Finding {
+/// One row in the table of problems on the overview or the cluster page.
+pub(crate) struct ProblemRow {
     pub(crate) severity: Severity,
     pub(crate) what: String,
     /// What a receiver has said, or an empty string.
@@ -70,7 +71,7 @@ pub(crate) enum Remedy {
     Page(String),
 }
 
-impl Finding {
+impl ProblemRow {
     pub(crate) fn new(severity: Severity, what: impl Into<String>, advice: Phrase<'static>, remedy: Remedy) -> Self {
         Self {
             severity,
@@ -99,9 +100,9 @@ impl Finding {
 }
 
 /// Empty exactly if the status has no problem.
-pub(crate) fn of_cluster(v: &Visit, cluster: &NamedStatus) -> Vec<Finding> {
+pub(crate) fn of_cluster(v: &Visit, cluster: &NamedStatus) -> Vec<ProblemRow> {
     let status = &cluster.status;
-    let mut found: Vec<Finding> = status.nodes.iter().filter_map(|node| of_node(v, node)).collect();
+    let mut found: Vec<ProblemRow> = status.nodes.iter().filter_map(|node| of_node(v, node)).collect();
     if !found.is_empty() || status.problems.is_empty() {
         return found;
     }
@@ -115,7 +116,7 @@ pub(crate) fn of_cluster(v: &Visit, cluster: &NamedStatus) -> Vec<Finding> {
             peers.join(",")
         );
         let what = what.with(peers.len()).with(status.copies_wanted);
-        Finding::new(
+        ProblemRow::new(
             Severity::Critical,
             what,
             v.t("Restart the stopped nodes, or add a node:"),
@@ -125,10 +126,10 @@ pub(crate) fn of_cluster(v: &Visit, cluster: &NamedStatus) -> Vec<Finding> {
     } else if status.unsettled() == 0 || status.has_impaired_node() {
         let problem = &cluster.problems()[0];
         let what = problem_text(v, problem);
-        Finding::new(Severity::Critical, what, v.t("To list all problems:"), show_status).about(Subject::of(problem))
+        ProblemRow::new(Severity::Critical, what, v.t("To list all problems:"), show_status).about(Subject::of(problem))
     } else {
         let advice = v.t("This usually resolves itself. Do not stop any node until this command reports no problems:");
-        Finding::new(
+        ProblemRow::new(
             Severity::Warning,
             v.t("Some groups are missing a leader or a replica."),
             advice,
@@ -143,7 +144,7 @@ pub(crate) fn problem_text(v: &Visit, problem: &ClusterProblem) -> String {
     v.times.localize_timestamps(&problem.text(v.locale.0))
 }
 
-fn of_node(v: &Visit, node: &NodeStatus) -> Option<Finding> {
+fn of_node(v: &Visit, node: &NodeStatus) -> Option<ProblemRow> {
     let (what, advice, remedy) = if node.is_missing() && v.is_behind_dev_proxy {
         (
             v.t("Node {} ({}) is down."),
@@ -183,5 +184,5 @@ fn of_node(v: &Visit, node: &NodeStatus) -> Option<Finding> {
     } else {
         Subject::WrongClock(node.id.clone())
     };
-    Some(Finding::new(Severity::Critical, what, advice, remedy).about(subject))
+    Some(ProblemRow::new(Severity::Critical, what, advice, remedy).about(subject))
 }

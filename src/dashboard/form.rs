@@ -185,22 +185,29 @@ impl Field {
 
     /// Converts a stored JSON value to the text that represents it in this kind of field.
     fn json_to_input_text(&self, json: &str, times: &Times) -> String {
+        if self.kind == Kind::Json {
+            return json.to_owned();
+        }
+
         let value: Value = serde_json::from_str(json).unwrap_or_default();
-        match (self.kind, &value) {
-            (Kind::Json, _) => json.to_owned(),
-            // A drop-down list can have an option for `false`. Other fields, such as a checkbox, are empty for `false`.
-            (Kind::Choice, Value::Bool(_)) => unquoted(&value),
-            (_, Value::Null | Value::Bool(false)) => String::new(),
-            (Kind::Pairs(separator), Value::Object(pairs)) => pairs_to_text(pairs, separator),
-            // A setting such as the retry policy is either a preset's name or an object. An object selects the option
-            // "Custom", and other fields show its members.
-            (_, Value::Object(_)) => CUSTOM_OPTION.to_owned(),
-            (_, Value::Array(items)) => items.iter().map(unquoted).collect::<Vec<_>>().join(", "),
-            (Kind::Time, _) => match unquoted(&value).parse::<Timestamp>() {
-                Ok(at) => times.format_for_input(at),
-                Err(_) => unquoted(&value),
-            },
-            _ => unquoted(&value),
+        match &value {
+            Value::Null => String::new(),
+            // Only a drop-down list has an option for `false`. An unticked checkbox, for example, is empty.
+            Value::Bool(false) if self.kind != Kind::Choice => String::new(),
+            Value::Object(members) => self.object_to_input_text(members),
+            Value::Array(items) => items.iter().map(unquoted).collect::<Vec<_>>().join(", "),
+            scalar if self.kind == Kind::Time => time_to_input_text(scalar, times),
+            scalar => unquoted(scalar),
+        }
+    }
+
+    /// Converts a stored JSON object to the text that represents it in this kind of field.
+    fn object_to_input_text(&self, members: &serde_json::Map<String, Value>) -> String {
+        match self.kind {
+            Kind::Pairs(separator) => pairs_to_text(members, separator),
+            // Other fields list presets, such as retry policies. A preset is stored as a string, so an object
+            // selects the option "Custom".
+            _ => CUSTOM_OPTION.to_owned(),
         }
     }
 
@@ -263,6 +270,15 @@ fn pairs_to_text(pairs: &serde_json::Map<String, Value>, separator: char) -> Str
         .iter()
         .map(|(name, value)| format!("{name}{separator}{space}{}", unquoted(value)));
     lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Formats a stored timestamp for an input field, in the time zone of `times`. Any other value is shown as it is.
+fn time_to_input_text(value: &Value, times: &Times) -> String {
+    let text = unquoted(value);
+    match text.parse::<Timestamp>() {
+        Ok(at) => times.format_for_input(at),
+        Err(_) => text,
+    }
 }
 
 /// Returns the content of a string, or the JSON text of any other value.

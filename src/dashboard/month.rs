@@ -202,60 +202,100 @@ impl Month {
     async fn add_upcoming_runs(&mut self, visit: &Visit, task: &TaskInfo) -> Result<(), PageError> {
         // Take the next run from the task and not from its schedule, because a user may have moved that run.
         let Some(next) = task.next_due_at else { return Ok(()) };
-        let month_end = self.times.start_of(self.first_day_after_months(1));
-        self.record_upcoming_run(next, month_end);
+        self.record_upcoming_runs(&[next]);
 
-        // If the task has a limit on its runs, every run must be fetched, to find out where the limit is reached.
-        // Otherwise, runs that the page does not show can be skipped.
-        let mut runs_left = runs_allowed_after_next(task);
-        let may_skip_runs = runs_left.is_none();
-        let mut from = just_after(next);
-        if may_skip_runs {
-            let month_start = self.times.start_of(self.first_day);
-            from = from.max(month_start);
+        let from = just_after(next);
+        match runs_allowed_after_next(task) {
+            Some(runs_left) => self.add_limited_runs(visit, task, from, runs_left).await,
+            None => self.add_unlimited_runs(visit, task, from).await,
         }
+    }
 
+    /// Adds the runs from `from` to the month's end, for a task that may run only `runs_left` more times. Runs before
+    /// the displayed month are fetched too, because they count towards that limit.
+    async fn add_limited_runs(
+        &mut self,
+        visit: &Visit,
+        task: &TaskInfo,
+        mut from: Timestamp,
+        mut runs_left: u64,
+    ) -> Result<(), PageError> {
         for _ in 0..BATCHES_MAX {
-            // `record_upcoming_run` sets this field once it is given a run after the month's end.
-            let has_passed_month_end = self.first_run_after_last_day.is_some();
-            if has_passed_month_end || runs_left == Some(0) {
+            if runs_left == 0 || self.has_recorded_run_after_month() {
                 return Ok(());
             }
 
-            let batch_size = runs_left.map_or(DUE_TIMES_PER_BATCH, |runs_left| runs_left.min(DUE_TIMES_PER_BATCH));
+            let batch_size = runs_left.min(DUE_TIMES_PER_BATCH);
             let due_times = fetch_due_times(visit, task, from, batch_size).await?;
-            for at in &due_times {
-                self.record_upcoming_run(*at, month_end);
-            }
+            self.record_upcoming_runs(&due_times);
 
             let has_schedule_ended = due_times.len() as u64 != batch_size;
             if has_schedule_ended {
                 return Ok(());
             }
-            let last = due_times[due_times.len() - 1];
-            from = just_after(last);
-            runs_left = runs_left.map(|runs_left| runs_left - batch_size);
-
-            // If one day fills a whole batch, show its count as a lower bound, and continue with the next day.
-            let date = self.times.zoned(last).date();
-            if may_skip_runs && self.times.zoned(due_times[0]).date() == date {
-                self.days.entry(date).or_default().may_have_more_upcoming = true;
-                from = self.times.start_of(date.saturating_add(1.day()));
-            }
+            from = just_after(due_times[due_times.len() - 1]);
+            runs_left -= batch_size;
         }
-
-        Err(PageError::bad_request(
-            visit.t("The task has too many runs to show them all."),
-        ))
+        Err(too_many_runs(visit))
     }
 
-    /// Adds a run to its day. Of the runs from the month's `end` on, only the first is remembered.
-    fn record_upcoming_run(&mut self, at: Timestamp, end: Timestamp) {
-        if at >= end {
-            self.first_run_after_last_day.get_or_insert(at);
-        } else {
-            let date = self.times.zoned(at).date();
-            self.days.entry(date).or_default().coming.push(at);
+    /// Adds the displayed month's runs that are not before `earliest`, for a task without a limit on its runs.
+    async fn add_unlimited_runs(
+        &mut self,
+        visit: &Visit,
+        task: &TaskInfo,
+        earliest: Timestamp,
+    ) -> Result<(), PageError> {
+        let month_start = self.times.start_of(self.first_day);
+        let mut from = earliest.max(month_start);
+
+        for _ in 0..BATCHES_MAX {
+            if self.has_recorded_run_after_month() {
+                return Ok(());
+            }
+
+            let due_times = fetch_due_times(visit, task, from, DUE_TIMES_PER_BATCH).await?;
+            self.record_upcoming_runs(&due_times);
+
+            let has_schedule_ended = due_times.len() as u64 != DUE_TIMES_PER_BATCH;
+            if has_schedule_ended {
+                return Ok(());
+            }
+            from = self.advance_past_batch(&due_times);
+        }
+        Err(too_many_runs(visit))
+    }
+
+    /// Returns the time from which to fetch runs after a full `batch` of due times.
+    ///
+    /// If one day fills the whole batch, as for a task that runs every minute, the rest of that day is skipped. The day
+    /// is then marked as having more runs than it shows.
+    fn advance_past_batch(&mut self, batch: &[Timestamp]) -> Timestamp {
+        let last_run = batch[batch.len() - 1];
+        let first_date = self.times.zoned(batch[0]).date();
+        let last_date = self.times.zoned(last_run).date();
+        if first_date != last_date {
+            return just_after(last_run);
+        }
+
+        self.days.entry(last_date).or_default().may_have_more_upcoming = true;
+        self.times.start_of(last_date.saturating_add(1.day()))
+    }
+
+    fn has_recorded_run_after_month(&self) -> bool {
+        self.first_run_after_last_day.is_some()
+    }
+
+    /// Adds each run to the day on which it is due. Of the runs after the displayed month, only the first is kept.
+    fn record_upcoming_runs(&mut self, due_times: &[Timestamp]) {
+        let month_end = self.times.start_of(self.first_day_after_months(1));
+        for &at in due_times {
+            if at >= month_end {
+                self.first_run_after_last_day.get_or_insert(at);
+            } else {
+                let date = self.times.zoned(at).date();
+                self.days.entry(date).or_default().coming.push(at);
+            }
         }
     }
 
@@ -343,6 +383,10 @@ impl Month {
     }
 }
 
+fn too_many_runs(visit: &Visit) -> PageError {
+    PageError::bad_request(visit.t("The task has too many runs to show them all."))
+}
+
 /// Returns how many more runs the schedule's `max_runs` allows after the task's next run. `None` if there is no limit.
 fn runs_allowed_after_next(task: &TaskInfo) -> Option<u64> {
     let max_runs = task.definition.schedule.max_runs?;
@@ -388,38 +432,48 @@ fn is_end_of_schedule(visit: &Visit, error: &xcron_client::Error) -> bool {
         .is_some_and(|problem| visit.server.is_end_of_schedule(problem))
 }
 
-/// Returns a schedule whose preview lists the due times of `task` from `from` on.
+/// Returns a schedule whose preview lists the due times of `task`, beginning at `from`.
 ///
 /// The API previews a schedule as if its task were created now, so an existing task's schedule needs adjusting.
 fn remaining_schedule(task: &TaskInfo, from: Timestamp) -> Schedule {
     let mut schedule = task.definition.schedule.clone();
+    replace_fixed_delay_with_interval(&mut schedule, task);
+    set_missing_interval_anchors(&mut schedule, task);
 
-    // A fixed delay counts from the end of the previous run, which cannot be predicted. Approximate it by a plain
-    // interval that counts from the next run.
-    let has_fixed_delay = schedule.fixed_delay == Some(true);
-    schedule.fixed_delay = None;
-    if has_fixed_delay {
-        schedule.anchor = task.next_due_at.map(Into::into);
-    }
-
-    // An interval without an `anchor` counts from the task's creation, but a preview would count it from now.
-    // `any` holds the parts of a combined schedule, which can be intervals too.
-    let created = task.created_at.into();
-    if schedule.every.is_some() {
-        schedule.anchor.get_or_insert(created);
-    }
-    for part in schedule.any.iter_mut().flatten().filter(|part| part.every.is_some()) {
-        part.anchor.get_or_insert(created);
-    }
-
-    let start = schedule.start_at.and_then(ScheduleTime::timestamp).unwrap_or(from);
-    schedule.start_at = Some(start.max(from).into());
+    let start = match schedule.start_at.and_then(ScheduleTime::timestamp) {
+        Some(configured_start) => configured_start.max(from),
+        None => from,
+    };
+    schedule.start_at = Some(start.into());
 
     // A preview would not count past runs towards `max_runs`, so the caller enforces that limit instead.
     schedule.max_runs = None;
     // Jitter does not change due times, and a preview would reject a jitter that is longer than the gap between runs.
     schedule.jitter = None;
     schedule
+}
+
+/// Approximates a fixed delay by a plain interval that counts from the task's next run. A fixed delay counts from the
+/// end of each run, which cannot be predicted.
+fn replace_fixed_delay_with_interval(schedule: &mut Schedule, task: &TaskInfo) {
+    if schedule.fixed_delay == Some(true) {
+        schedule.anchor = task.next_due_at.map(Into::into);
+    }
+    schedule.fixed_delay = None;
+}
+
+/// Gives each interval an `anchor`, the time from which it counts, unless it has one. The default is the task's
+/// creation time, but a preview would use the current time instead.
+fn set_missing_interval_anchors(schedule: &mut Schedule, task: &TaskInfo) {
+    let created = task.created_at.into();
+    if schedule.every.is_some() {
+        schedule.anchor.get_or_insert(created);
+    }
+
+    // `any` holds the parts of a combined schedule, which can be intervals too.
+    for part in schedule.any.iter_mut().flatten().filter(|part| part.every.is_some()) {
+        part.anchor.get_or_insert(created);
+    }
 }
 
 #[cfg(test)]

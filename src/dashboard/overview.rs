@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::attention;
 use crate::charts::Chart;
 use crate::error::PageError;
-use crate::findings::{self, Finding, Remedy, Severity, Subject};
+use crate::findings::{self, ProblemRow, Remedy, Severity, Subject};
 use crate::format::{grouped, percent, tenths, title_of};
 use crate::host::ACCEPTS_RECENT;
 use crate::list::{self, List};
@@ -35,7 +35,7 @@ const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(1);
 struct Overview<'a> {
     v: &'a Visit,
     cluster: Option<ClusterStatus>,
-    findings: Vec<Finding>,
+    findings: Vec<ProblemRow>,
     /// `None`: it could not be read, as for the next two.
     stats: Option<Stats>,
     running: Option<List<TaskInfo>>,
@@ -183,7 +183,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         reader.health(),
     ))
     .await;
-    let mut findings: Vec<Finding> = cluster
+    let mut findings: Vec<ProblemRow> = cluster
         .iter()
         .flat_map(|status| findings::of_cluster(&v, status))
         .collect();
@@ -195,7 +195,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     }
     if lacks_report || reader.has_gaps.into_inner() || stats.iter().any(|stats| !stats.incomplete.is_empty()) {
         let what = v.t("Some data could not be loaded, so this page may be missing problems.");
-        findings.push(Finding::new(
+        findings.push(ProblemRow::new(
             Severity::Warning,
             what,
             v.t("Refresh"),
@@ -216,7 +216,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     ))
 }
 
-fn has_row(rows: &[Finding], finding: &HealthFinding) -> bool {
+fn has_row(rows: &[ProblemRow], finding: &HealthFinding) -> bool {
     let subject = finding.problem.as_deref().map(Subject::of);
     subject.is_some() && rows.iter().any(|row| row.subject == subject)
 }

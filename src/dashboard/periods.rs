@@ -1,8 +1,6 @@
 //! The periods section of a task's page: the unfinished periods, and a month's grid for the task and for the tasks
 //! connected to it through `needs` (its pipeline).
 
-use std::cmp::Reverse;
-
 use futures_util::future::try_join_all;
 use jiff::civil::Date;
 use jiff::{Span, ToSpan};
@@ -37,34 +35,14 @@ pub(crate) struct PeriodRow {
 }
 
 impl Periods {
-    /// Loads the task's unfinished periods, and a grid of one month's periods.
-    ///
-    /// The parameter `month` selects the month. Without it, the grid shows the month of the most urgent unfinished
-    /// period, or else that of yesterday.
+    /// Loads the periods section of a task's page: the periods that are not closed yet, and a grid of one month.
     pub(crate) async fn read(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
-        let unfinished = read_unfinished_by_urgency(visit, &task.id).await?;
+        let unclosed = read_unclosed_by_urgency(visit, &task.id).await?;
+        let most_urgent = unclosed.first();
 
-        // A period is identified by a label such as `2027-03-02` or `2027-03`.
-        let most_urgent_label = unfinished.first().map(|status| status.period.as_str());
-        let selected_label = visit.fields.given("month").or(most_urgent_label);
-        let selected = selected_label.and_then(date_of_label);
-        let yesterday = visit.times.today().saturating_sub(1.day());
-        let month = selected.unwrap_or(yesterday).first_of_month();
-
-        // Show one row for this task, and one for each task that is connected to it by dependencies.
-        let mut reads = Vec::new();
-        for row_task in connected_tasks(visit, task).await? {
-            if let Some(period_settings) = row_task.definition.period {
-                reads.push(PeriodRow::read(visit, row_task.id, period_settings.unit.into(), month));
-            }
-        }
-        let rows = try_join_all(reads).await?;
-
-        Ok(Self {
-            unclosed: unfinished,
-            month,
-            rows,
-        })
+        let month = month_to_show(visit, most_urgent);
+        let rows = read_grid_rows(visit, task, month).await?;
+        Ok(Self { unclosed, month, rows })
     }
 
     pub(crate) fn first_day_after_months(&self, months: i8) -> Date {
@@ -116,6 +94,28 @@ impl PeriodRow {
     }
 }
 
+/// Returns the first day of the month that the grid shows. That is the month in the URL, as in `?month=2027-03`, or
+/// else the month of the `most_urgent` period, or else yesterday's month.
+fn month_to_show(visit: &Visit, most_urgent: Option<&PeriodStatus>) -> Date {
+    let label_in_url = visit.fields.given("month");
+    let most_urgent_label = most_urgent.map(|status| status.period.as_str());
+    let selected_date = label_in_url.or(most_urgent_label).and_then(date_of_label);
+
+    let yesterday = visit.times.today().saturating_sub(1.day());
+    selected_date.unwrap_or(yesterday).first_of_month()
+}
+
+/// Loads the grid's rows for `month`: one for `task`, and one for each task that is connected to it by dependencies.
+async fn read_grid_rows(visit: &Visit, task: &TaskInfo, month: Date) -> Result<Vec<PeriodRow>, PageError> {
+    let mut reads = Vec::new();
+    for row_task in connected_tasks(visit, task).await? {
+        if let Some(period_settings) = row_task.definition.period {
+            reads.push(PeriodRow::read(visit, row_task.id, period_settings.unit.into(), month));
+        }
+    }
+    try_join_all(reads).await
+}
+
 /// Fetches the tasks that are connected to `task` by dependencies, directly or indirectly and in either direction. The
 /// result includes `task`, and lists each task after those that it depends on.
 async fn connected_tasks(visit: &Visit, task: &TaskInfo) -> Result<Vec<TaskInfo>, PageError> {
@@ -161,8 +161,9 @@ fn parents_first(mut remaining: Vec<TaskInfo>) -> Vec<TaskInfo> {
     sorted
 }
 
-/// Fetches a task's unfinished periods: failed and missed ones before the others, and oldest first within each.
-async fn read_unfinished_by_urgency(visit: &Visit, task: &str) -> Result<Vec<PeriodStatus>, PageError> {
+/// Fetches a task's periods that are not closed yet. Failed and missed ones come first, then waiting and running ones.
+/// Each of these two groups is sorted oldest first.
+async fn read_unclosed_by_urgency(visit: &Visit, task: &str) -> Result<Vec<PeriodStatus>, PageError> {
     let mut query = PeriodQuery::default();
     query.state = vec![
         PeriodState::Waiting,
@@ -178,10 +179,10 @@ async fn read_unfinished_by_urgency(visit: &Visit, task: &str) -> Result<Vec<Per
     let mut periods = request.await?.periods;
     periods.reverse();
 
-    // The sort is stable, so both parts stay oldest first.
-    periods.sort_by_key(|period| {
-        let is_failed_or_missed = period.is_open();
-        Reverse(is_failed_or_missed)
+    // The sort is stable, so both groups stay oldest first.
+    periods.sort_by_key(|period| match period.state {
+        PeriodState::Failed | PeriodState::Missed => 0,
+        _ => 1,
     });
     Ok(periods)
 }

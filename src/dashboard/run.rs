@@ -1,6 +1,5 @@
 //! `/tasks/{id}/runs/{run}`: one run, with its attempts on a time axis. `{run}` is its `webhook-id`, or else its due time.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use askama::Template;
@@ -84,7 +83,7 @@ async fn load_run_history(visit: &Visit) -> Result<RunHistory, PageError> {
     let mut history = search_task_history(visit).await?;
 
     // An unresolved failure is also stored separately, so it is found even after the task's history has dropped it.
-    let mut open_failures = failed::of_task(visit, &visit.id).await?.into_iter();
+    let mut open_failures = failed::open_failures_of(visit, &visit.id).await?.into_iter();
     if let Some(failure) = open_failures.find(|failure| failure.fire_id.as_ref() == Some(&visit.run)) {
         history.add_open_failure(visit, failure).await;
     }
@@ -108,7 +107,8 @@ async fn search_task_history(visit: &Visit) -> Result<RunHistory, PageError> {
 
     for _ in 0..PAGES_MAX {
         let response = request.send().await?;
-        if search.scan_page(response.value).is_break() {
+        let state = search.scan_page(response.value);
+        if state == SearchState::FoundOriginal {
             break;
         }
 
@@ -129,48 +129,69 @@ struct HistorySearch<'a> {
     unsent_retries: Vec<TrackedOutcome>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SearchState {
+    /// Older entries may still belong to the run.
+    KeepSearching,
+    /// The run's original entry is its oldest, so the search is complete.
+    FoundOriginal,
+}
+
 impl HistorySearch<'_> {
-    /// Collects the requested run's entries from one page of history. Breaks at the run's original entry, because only
-    /// its manual retries have further entries, and those are newer.
-    fn scan_page(&mut self, page: FirePage<TrackedOutcome>) -> ControlFlow<()> {
+    /// Adds the requested run's entries from one page of the task's history to `self.found`.
+    ///
+    /// The history lists the newest entry first. So the search meets the run's manual retries first, and is complete
+    /// when it reaches the original run.
+    fn scan_page(&mut self, page: FirePage<TrackedOutcome>) -> SearchState {
         let mut runs_in_progress = page.in_progress.into_iter();
         if let Some(run) = runs_in_progress.find(|run| run.fire_id == self.visit.run) {
             let is_original = !is_manual_retry(run.trigger);
             self.found.set_in_progress(run);
             if is_original {
-                return ControlFlow::Break(());
+                return SearchState::FoundOriginal;
             }
         }
 
         for entry in page.fires {
-            self.scan_finished_entry(entry)?;
+            let state = self.scan_finished_entry(entry);
+            if state == SearchState::FoundOriginal {
+                return state;
+            }
         }
-        ControlFlow::Continue(())
+        SearchState::KeepSearching
     }
 
-    /// Collects a finished entry if it belongs to the requested run. Breaks if it is that run's original entry.
-    fn scan_finished_entry(&mut self, entry: Fire<TrackedOutcome>) -> ControlFlow<()> {
-        let is_retry = is_manual_retry(entry.outcome.trigger);
-
-        // A retry that ended before its first attempt has no run id. Keep it until an older entry has its due time.
-        if is_retry && entry.outcome.fire_id.is_none() {
-            self.unsent_retries.push(entry.outcome.clone());
-        }
+    /// Adds a history entry to `self.found` if it belongs to the requested run. Entries must be passed newest first.
+    fn scan_finished_entry(&mut self, entry: Fire<TrackedOutcome>) -> SearchState {
+        self.remember_if_unsent_retry(&entry.outcome);
         if !is_requested_run(self.visit, entry.outcome.fire_id.as_deref(), entry.outcome.due_at) {
-            return ControlFlow::Continue(());
+            return SearchState::KeepSearching;
         }
 
-        // Such a retry is newer than this entry, so prefer its outcome.
-        let due_at = entry.outcome.due_at;
-        let unsent_retry = self.unsent_retries.iter().find(|retry| retry.due_at == due_at);
-        let outcome = unsent_retry.cloned().unwrap_or(entry.outcome);
+        let was_manual_retry = is_manual_retry(entry.outcome.trigger);
+        let outcome = self.latest_outcome(entry.outcome);
         self.found.add_older_entry(outcome, entry.log);
 
-        if is_retry {
-            ControlFlow::Continue(())
+        if was_manual_retry {
+            SearchState::KeepSearching
         } else {
-            ControlFlow::Break(())
+            SearchState::FoundOriginal
         }
+    }
+
+    /// Remembers a manual retry that ended before it sent a request. Such a retry has no run id, so
+    /// [`Self::latest_outcome`] later matches it to its run by due time.
+    fn remember_if_unsent_retry(&mut self, outcome: &TrackedOutcome) {
+        if is_manual_retry(outcome.trigger) && outcome.fire_id.is_none() {
+            self.unsent_retries.push(outcome.clone());
+        }
+    }
+
+    /// Returns the outcome of a newer retry of the same run that ended before it sent a request, or else `outcome`.
+    fn latest_outcome(&self, outcome: TrackedOutcome) -> TrackedOutcome {
+        // A retry that sent nothing has no run id, so compare due times.
+        let newer_retry = self.unsent_retries.iter().find(|retry| retry.due_at == outcome.due_at);
+        newer_retry.cloned().unwrap_or(outcome)
     }
 }
 
@@ -186,16 +207,16 @@ impl RunHistory {
         self.open = Some(run);
     }
 
-    /// Fills in what the task's history lacks from the stored record of the run's unresolved `failure`.
+    /// Completes the run's history from `failure`, the separate record that the server keeps of an unresolved failure.
+    /// If the history has dropped the run, its attempts are fetched through the API client in `visit`.
     async fn add_open_failure(&mut self, visit: &Visit, failure: TrackedOutcome) {
-        // A task with too many failures merges the oldest into one summary. The summary replaces the history's outcome,
-        // because only the summary shows that the run can no longer be retried.
-        if failed::is_summary_of_old_failures(&failure) {
-            self.outcome = Some(failure);
-            return;
-        }
+        let is_too_old_to_retry = failed::is_summary_of_old_failures(&failure);
+        let history_lacks_outcome = self.outcome.is_none();
 
-        if self.outcome.is_none() {
+        if is_too_old_to_retry {
+            // Replace the history's outcome, because the page would otherwise offer a retry.
+            self.outcome = Some(failure);
+        } else if history_lacks_outcome {
             if self.attempts.is_empty() {
                 self.attempts = attempts_of_open_failure(visit).await;
             }
@@ -366,7 +387,7 @@ impl RunPage<'_> {
         self.history
             .open
             .as_ref()
-            .is_some_and(|run| failed::waits_in_doubt(run, &self.task.retrying))
+            .is_some_and(|run| failed::may_have_done_its_work(run, &self.task.retrying))
     }
 
     fn can_retry(&self) -> bool {

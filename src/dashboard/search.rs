@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
-use futures_util::future::{join_all, join4};
+use futures_util::future::{join, join_all, join3};
 
 use crate::error::PageError;
 use crate::fields::encoded;
@@ -42,6 +42,14 @@ struct Search<'a> {
     all_timers: String,
 }
 
+/// The results of searching the tasks for a text in several ways. A timer may be found in more than one way.
+struct Matches {
+    schedules: List<TaskInfo>,
+    timers_by_id_prefix: List<TaskInfo>,
+    /// One result for each of the `TIMER_SUBSETS`.
+    timers_by_name: Vec<Result<List<TaskInfo>, PageError>>,
+}
+
 /// Handles the search box. A label (`name=value`) redirects to the tasks with that label, and a task's exact id to that
 /// task. Any other text lists the tasks that match it.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
@@ -50,41 +58,61 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         return Ok(visit.redirect_to("/tasks"));
     };
 
-    // Applications name their timers by keys of any text. A matching key prevents both redirects, even if it looks like
-    // a label or is another task's id.
-    let mut timers = timers_by_key(&visit, text).await?;
-    let is_timer_key = !timers.entries.is_empty();
-    if !is_timer_key && let Some((name, value)) = text.split_once('=') {
-        let label = format!("{}={}", name.trim(), value.trim());
+    // An application can give its timer any key, even one that looks like a label or a task id, such as `order=42`.
+    // If the text is such a key, list that timer instead of redirecting.
+    let timers_with_key = timers_by_key(&visit, text).await?;
+    let may_redirect = timers_with_key.entries.is_empty();
+
+    if may_redirect && let Some(label) = parse_label(text) {
         return Ok(redirect(&visit.task_list_url("label", label)));
     }
 
-    let (is_exact_id, schedules, by_prefix, by_name) = join4(
-        is_task_id(&visit, text),
-        schedules_matching(&visit, text),
-        timers_by_id_prefix(&visit, text),
-        timers_by_name(&visit, text),
-    )
-    .await;
-    if is_exact_id && !is_timer_key {
+    let (is_exact_id, matches) = join(is_task_id(&visit, text), find_matches(&visit, text)).await;
+    if may_redirect && is_exact_id {
         return Ok(redirect(&visit.task_url(text)));
     }
+    show_matches(&visit, text, timers_with_key, matches?)
+}
 
-    let schedules = schedules?;
-    let by_prefix = by_prefix?;
-    let all_timers = link_to_all_matching_timers(&visit, text, &by_prefix);
+/// Reads a text such as `team = billing` as the label `team=billing`. Returns `None` if it has no `=`.
+fn parse_label(text: &str) -> Option<String> {
+    let (name, value) = text.split_once('=')?;
+    Some(format!("{}={}", name.trim(), value.trim()))
+}
 
-    add_distinct(&mut timers.entries, by_prefix.entries);
-    for matches in by_name {
-        add_distinct(&mut timers.entries, matches?.entries);
+/// Searches the schedules, the timers' ids and the timers' names for `text`, all concurrently.
+async fn find_matches(visit: &Visit, text: &str) -> Result<Matches, PageError> {
+    let (schedules, by_id_prefix, by_name) = join3(
+        schedules_matching(visit, text),
+        timers_by_id_prefix(visit, text),
+        timers_by_name(visit, text),
+    )
+    .await;
+
+    Ok(Matches {
+        schedules: schedules?,
+        timers_by_id_prefix: by_id_prefix?,
+        timers_by_name: by_name,
+    })
+}
+
+/// Shows the results of a search for `text`. The list of timers begins with those that have `text` as their key, and
+/// shows each timer only once.
+fn show_matches(visit: &Visit, text: &str, timers_with_key: List<TaskInfo>, matches: Matches) -> PageResult {
+    let view_all_link = link_to_all_matching_timers(visit, text, &matches.timers_by_id_prefix);
+
+    let mut timers = timers_with_key;
+    add_distinct(&mut timers.entries, matches.timers_by_id_prefix.entries);
+    for found in matches.timers_by_name {
+        add_distinct(&mut timers.entries, found?.entries);
     }
 
     let page = Search {
-        v: &visit,
+        v: visit,
         text,
-        schedules,
+        schedules: matches.schedules,
         timers,
-        all_timers,
+        all_timers: view_all_link,
     };
     Ok(visit.show(visit.t("Search"), &page))
 }

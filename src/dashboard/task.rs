@@ -92,7 +92,7 @@ impl<'a> TaskDetails<'a> {
             }
         }
 
-        self.open = failed::of_task(visit, &visit.id).await?;
+        self.open = failed::open_failures_of(visit, &visit.id).await?;
         Ok(())
     }
 
@@ -299,32 +299,46 @@ async fn delete_task(visit: &Visit) -> PageResult {
 
 /// Retries at once all of the task's runs that are waiting for their next attempt.
 async fn retry_waiting(visit: &Visit) -> PageResult {
-    let waiting_runs = failed::waiting_runs(visit, &visit.id).await?;
-    if waiting_runs.is_empty() {
-        return Err(PageError::new(
-            StatusCode::CONFLICT,
-            visit.t("Nothing is waiting for a retry."),
-        ));
+    let task_id = &visit.id;
+    let runs = failed::runs_awaiting_retry(visit, task_id).await?;
+    if runs.is_empty() {
+        let message = visit.t("Nothing is waiting for a retry.");
+        return Err(PageError::new(StatusCode::CONFLICT, message));
     }
 
-    // A run that is in doubt may already have done its work. Retry nothing then, and show that run's page, which warns
-    // of the risk.
+    // If a retry could repeat work that is already done, retry nothing. Show that run's page, which warns of the risk.
+    if let Some(run) = find_run_that_may_be_done(visit, &runs).await? {
+        let run_page = visit.run_page(task_id, Some(&run.fire_id), run.due_at);
+        return Ok(redirect(&run_page));
+    }
+
+    retry_oldest_first(visit, &runs).await?;
+    Ok(visit.redirect_with_success("retry", &visit.task_url(task_id)))
+}
+
+/// Finds one of the task's waiting `runs` whose job went silent, and so may already have done its work.
+async fn find_run_that_may_be_done<'r>(
+    visit: &Visit,
+    runs: &'r [FireInProgress],
+) -> Result<Option<&'r FireInProgress>, PageError> {
+    // Only the task records why each run is being retried.
     let task = visit.in_namespace(visit.api.tasks().get(&visit.id)).await?;
-    if let Some(run) = waiting_runs
+    let retry_reasons = &task.retrying;
+    Ok(runs
         .iter()
-        .find(|run| failed::waits_in_doubt(run, &task.retrying))
-    {
-        return Ok(redirect(&visit.run_page(&visit.id, Some(&run.fire_id), run.due_at)));
-    }
+        .find(|run| failed::may_have_done_its_work(run, retry_reasons)))
+}
 
-    // The API has listed the runs newest first.
-    let oldest_first: Vec<_> = waiting_runs
+/// Asks the API to retry these runs of the task now, oldest first. Fails if it refuses any of them.
+async fn retry_oldest_first(visit: &Visit, runs_newest_first: &[FireInProgress]) -> Result<(), PageError> {
+    let task_and_run_ids: Vec<_> = runs_newest_first
         .iter()
         .rev()
         .map(|run| (visit.id.as_str(), run.fire_id.as_str()))
         .collect();
-    let retry_request = failed::request_for_runs(&oldest_first);
-    let response = visit.with_idempotency_key(visit.api.redrive(&retry_request)).await?;
-    failed::fail_if_refused(&response.refused)?;
-    Ok(visit.redirect_with_success("retry", &visit.task_url(&visit.id)))
+    let request = failed::request_for_runs(&task_and_run_ids);
+
+    // "Redrive" is the API's word for a manual retry.
+    let response = visit.with_idempotency_key(visit.api.redrive(&request)).await?;
+    failed::fail_if_refused(&response.refused)
 }

@@ -117,7 +117,9 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 pub(crate) async fn schedules(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
 
-    let filters = visitor_filters_with_kind(&visit, "periodic");
+    let mut filters = visitor_filters(&visit);
+    filters.push(("kind", "periodic"));
+
     let token = visit.fields.given("page_token");
     let filters_sorted_by_name = [&filters[..], &[("order", "name")]].concat();
     let listing = rows(&visit, &filters_sorted_by_name, token, ROWS);
@@ -161,13 +163,7 @@ fn health_tab(text: Phrase<'static>, health: &'static str, counts: Option<&TaskC
 /// Lists the one-shot tasks, with tabs for their states.
 pub(crate) async fn timers(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
-
-    let mut filters = visitor_filters_with_kind(&visit, "one_shot");
-    // Ordering by due time scans all timers. So leave it out if the visitor has set a filter, which can use an index.
-    let has_only_kind_filter = filters.len() == 1;
-    if has_only_kind_filter {
-        filters.push(("order", "due"));
-    }
+    let filters = timer_list_filters(&visit);
 
     // Each tab has a label, and the name and value of the filter that it sets. An empty value means no filter.
     let tabs = [
@@ -181,7 +177,7 @@ pub(crate) async fn timers(visit: Arc<Visit>) -> PageResult {
     let counting = join_all(tabs.map(|tab| with_timer_count(&visit, &filters, tab)));
     let (mut page, tabs) = join(listing, counting).await;
 
-    // With a filter, the API has not ordered the timers, so sort at least this page.
+    // Always sort the page here, because the API does not sort every list of timers.
     if let Ok(page) = &mut page {
         sort_by_next_start(&mut page.entries);
     }
@@ -203,10 +199,23 @@ async fn with_timer_count(visit: &Visit, filters: &[(&str, &str)], mut tab: Tab)
     tab
 }
 
-fn visitor_filters_with_kind<'v>(visit: &'v Visit, kind: &'static str) -> Vec<(&'v str, &'v str)> {
+/// Returns the API filters for the list of timers: the visitor's own filters, restricted to one-shot tasks.
+fn timer_list_filters(visit: &Visit) -> Vec<(&str, &str)> {
+    let mut filters = visitor_filters(visit);
+    let wants_all_timers = filters.is_empty();
+    filters.push(("kind", "one_shot"));
+
+    // Ordering by due time scans all timers. A filtered list stays unordered, so that the API can use an index.
+    if wants_all_timers {
+        filters.push(("order", "due"));
+    }
+    filters
+}
+
+/// Returns the filters that the visitor has set, except for `kind` and `order`, which each list sets by itself.
+fn visitor_filters(visit: &Visit) -> Vec<(&str, &str)> {
     let mut filters = visit.fields.among(FILTERS);
     filters.retain(|(name, _)| !["kind", "order"].contains(name));
-    filters.push(("kind", kind));
     filters
 }
 

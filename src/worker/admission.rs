@@ -31,8 +31,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CLAIM_UNDECIDED_TEXT: &str = "no node has confirmed the claim yet; check the worker's `origins`";
 
 enum Admission {
+    /// The worker already knows the run, and responds with this status and text.
     Repeat(StatusCode, &'static str),
-    New(oneshot::Receiver<ClaimResult>),
+    /// The run is new. The channel gets xcron's decision on whether this worker may execute it.
+    AwaitingClaim(oneshot::Receiver<ClaimResult>),
 }
 
 impl Worker {
@@ -83,47 +85,56 @@ impl Worker {
         let admission = self.with_run_store(|run_store| self.admit(run_store, &config, request))?;
         match admission {
             Admission::Repeat(status, text) => Ok((status, text.to_owned())),
-            Admission::New(pending_claim) => respond_when_claim_is_decided(pending_claim).await,
+            Admission::AwaitingClaim(pending_claim) => respond_when_claim_is_decided(pending_claim).await,
         }
     }
 
-    /// Starts the requested run in the background, if there is capacity for it. `Admission::New` holds the channel
-    /// that tells whether xcron lets this worker execute the run.
+    /// Decides what to do with a request for a run, and starts the run in the background if it is new.
     ///
     /// xcron may send a run more than once, so a run that is in progress or has succeeded is not started again.
     fn admit(
         self: &Arc<Self>,
         run_store: &mut RunStore,
         config: &WorkerConfig,
-        mut request: RunRequest,
+        request: RunRequest,
     ) -> Result<Admission, Refusal> {
-        let run_state = run_store.run_state(&request.id, request.sent_secs);
-        if run_state != RunState::Startable {
-            info!(job = request.job, id = request.id, "request repeated");
-        }
-        if matches!(run_state, RunState::Claiming | RunState::Running) {
-            // A repeated request can bring a new URL at which xcron expects the result.
-            run_store.record_repeated_request(&request.id, request.sent_secs, &request.headers.report_path);
-        }
-
-        match run_state {
-            RunState::Startable => {}
-            // xcron has not yet decided whether this worker may execute the run.
-            RunState::Claiming => return Err(unavailable(CLAIM_UNDECIDED_TEXT)),
-            RunState::Running => return Ok(Admission::Repeat(StatusCode::ACCEPTED, "already started")),
-            RunState::Succeeded => return Ok(Admission::Repeat(StatusCode::OK, "already succeeded")),
+        match run_store.run_state(&request.id, request.sent_secs) {
+            RunState::Startable => self.admit_new_run(run_store, config, request),
+            // The worker has asked xcron whether it may execute the run, and has no response yet.
+            RunState::Claiming => {
+                record_repeat_of_unfinished_run(run_store, &request);
+                Err(unavailable(CLAIM_UNDECIDED_TEXT))
+            }
+            RunState::Running => {
+                record_repeat_of_unfinished_run(run_store, &request);
+                Ok(Admission::Repeat(StatusCode::ACCEPTED, "already started"))
+            }
+            RunState::Succeeded => {
+                log_repeat(&request);
+                Ok(Admission::Repeat(StatusCode::OK, "already succeeded"))
+            }
             RunState::FailedAndRequestIsStale => {
+                log_repeat(&request);
                 let text = "this run has failed, and only a request with a later webhook-timestamp starts it again";
-                return Err(refusal(StatusCode::CONFLICT, text));
+                Err(refusal(StatusCode::CONFLICT, text))
             }
         }
+    }
 
+    /// Starts a run in the background, if the request is valid for its job and the worker has capacity. The run first
+    /// asks xcron for the sole right to execute it, which is called a claim.
+    fn admit_new_run(
+        self: &Arc<Self>,
+        run_store: &mut RunStore,
+        config: &WorkerConfig,
+        mut request: RunRequest,
+    ) -> Result<Admission, Refusal> {
         let job = find_job_and_add_parameters(config, &mut request)?;
         self.check_capacity(run_store, config, &request.job)?;
         run_store.make_room_for_record(self.clock.wall_ms()).map_err(busy)?;
 
         match self.start_run(run_store, job, request) {
-            Ok(pending_claim) => Ok(Admission::New(pending_claim)),
+            Ok(pending_claim) => Ok(Admission::AwaitingClaim(pending_claim)),
             Err(cause) => Err(unavailable(&format!("the worker cannot save its state: {cause}"))),
         }
     }
@@ -190,8 +201,19 @@ impl Worker {
     }
 }
 
-/// Waits for xcron to decide this worker's claim, its request to be the only one that executes a run. Returns the
-/// status and text of the response to the request that started the run.
+fn log_repeat(request: &RunRequest) {
+    info!(job = request.job, id = request.id, "request repeated");
+}
+
+/// Logs and stores a repeated request for an unfinished run. It can bring a new URL at which xcron expects the result.
+fn record_repeat_of_unfinished_run(run_store: &mut RunStore, request: &RunRequest) {
+    log_repeat(request);
+    run_store.record_repeated_request(&request.id, request.sent_secs, &request.headers.report_path);
+}
+
+/// Returns the HTTP status and text with which the worker responds to a new run.
+///
+/// Several workers may get the same run, so each must claim it from xcron first. This waits for xcron's decision.
 async fn respond_when_claim_is_decided(
     pending_claim: oneshot::Receiver<ClaimResult>,
 ) -> Result<(StatusCode, String), Refusal> {
@@ -202,9 +224,9 @@ async fn respond_when_claim_is_decided(
 
     let text = match claim {
         ClaimResult::Won { .. } => "started",
-        // Respond with 202 although the command has not started. xcron has already assigned the run to this worker,
-        // and learns of the failure from the final report.
-        ClaimResult::WonButNotSaved(reason) => &format!("not started: {reason}"),
+        // The worker could not save the claim to disk, so it will not start the command. Still respond with 202: xcron
+        // has assigned the run to this worker, and learns of the failure from the final report.
+        ClaimResult::WonButDiskWriteFailed(reason) => &format!("not started: {reason}"),
         ClaimResult::Lost => "not started: another worker has the run, or it has ended",
         // The setting `origins` lists the xcron nodes to which the worker sends its claims and reports.
         ClaimResult::Refused(cause) => {

@@ -100,7 +100,7 @@ impl Tail {
             return None;
         }
 
-        let mut update = OutputUpdate::new(self.unfinished_text());
+        let mut update = OutputUpdate::new(self.text_hiding_partial_secret());
         update.lines = Some(self.lines);
         Some(update)
     }
@@ -111,7 +111,7 @@ impl Tail {
     }
 
     /// The output of a command that is running or was killed, and so may have written half a secret.
-    pub(crate) fn unfinished_text(&mut self) -> String {
+    pub(crate) fn text_hiding_partial_secret(&mut self) -> String {
         self.render(Secrets::redact_unfinished)
     }
 

@@ -213,25 +213,32 @@ fn in_doubt(mut report: ClaimedReport) -> ClaimedReport {
 /// Turns a command's exit into the final report: a success, a failure, or a failure that is marked as in doubt because
 /// the work may have been done. `stop_reason` is reported if the worker terminated the command.
 fn final_report(exit: Exit, stop_reason: &str) -> ClaimedReport {
-    let mut report = failure(describe_exit(&exit, stop_reason));
+    let is_in_doubt = is_outcome_uncertain(&exit);
+    let status = if has_success_code(&exit) && !is_in_doubt {
+        ReportStatus::Succeeded
+    } else {
+        ReportStatus::Failed
+    };
+
+    let mut report = ClaimedReport::from(ReportRequest::new(status));
+    report.message = Some(describe_exit(&exit, stop_reason));
     report.output = non_empty(exit.output);
+    if is_in_doubt { in_doubt(report) } else { report }
+}
 
+/// Whether the command exited with code 0, or with a code that its job lists in `harmless_exit_codes`.
+fn has_success_code(exit: &Exit) -> bool {
     let status = exit.status.map(ExitStatus::from_raw);
-    // A job can list nonzero codes that count as success in its `harmless_exit_codes`.
-    let is_success = exit.is_harmless || status.is_some_and(|status| status.success());
+    exit.is_harmless || status.is_some_and(|status| status.success())
+}
 
-    // After our SIGTERM, exit code 0 can mean either "finished the work" or "stopped cleanly".
-    let is_ambiguous_success = is_success && exit.was_terminated;
+/// Whether the command's exit does not tell if its work was done.
+fn is_outcome_uncertain(exit: &Exit) -> bool {
     // Processes that could not be killed may still be doing the work.
     let may_still_be_working = exit.has_survivors;
-    if may_still_be_working || is_ambiguous_success {
-        return in_doubt(report);
-    }
-
-    if is_success {
-        report.status = ReportStatus::Succeeded;
-    }
-    report
+    // After our SIGTERM, exit code 0 can mean either "finished the work" or "stopped cleanly".
+    let is_ambiguous_success = exit.was_terminated && has_success_code(exit);
+    may_still_be_working || is_ambiguous_success
 }
 
 /// Builds the message of a final report, such as "timed out after 5s; killed by signal 15".

@@ -72,28 +72,63 @@ impl Decoder {
     }
 }
 
-/// Guesses whether a line is UTF-8, possibly damaged, rather than the Chinese encoding GBK. Validation alone cannot
-/// tell, because GBK bytes often form valid UTF-8 characters by accident.
+/// Guesses whether a line is UTF-8, possibly damaged, rather than the Chinese encoding GBK.
+///
+/// Validation alone cannot tell, because GBK is often valid UTF-8 by accident. For example, the GBK bytes of "一" are
+/// also the UTF-8 bytes of the Cyrillic letter "һ".
 fn looks_like_utf8(line: &[u8]) -> bool {
-    let invalid_sequences = line.utf8_chunks().filter(|chunk| !chunk.invalid().is_empty()).count();
-    let characters = line.utf8_chunks().flat_map(|chunk| chunk.valid().chars());
-    let non_ascii: Vec<_> = characters.filter(|c| !c.is_ascii()).collect();
+    let as_utf8 = Utf8Reading::of(line);
 
-    // GBK rarely forms UTF-8 characters of three or four bytes by accident.
-    let long_characters = non_ascii.iter().filter(|c| c.len_utf8() > 2).count();
-    if long_characters > invalid_sequences {
+    // GBK forms two-byte UTF-8 characters by accident, but rarely longer ones.
+    if as_utf8.has_more_long_characters_than_errors() {
         return true;
     }
 
-    // These bytes are frequent in Cyrillic or Greek UTF-8, but common Chinese characters in GBK do not use them.
-    let has_byte_unusual_in_gbk = line.iter().any(|byte| (0x80..=0xa0).contains(byte));
-    if has_byte_unusual_in_gbk {
-        // Tolerate some damage, as long as valid characters outnumber it by more than two to one.
-        return non_ascii.len() > 2 * invalid_sequences;
+    // A line that is unlikely to be GBK may have some UTF-8 errors. Any other line needs stronger evidence.
+    if has_byte_rare_in_gbk(line) {
+        as_utf8.is_mostly_valid()
+    } else {
+        as_utf8.is_flawless_western_text()
+    }
+}
+
+/// Whether the line has a byte from 0x80 to 0xa0. Such bytes are frequent in Cyrillic or Greek UTF-8, whereas common
+/// Chinese characters in GBK consist of higher bytes only.
+fn has_byte_rare_in_gbk(line: &[u8]) -> bool {
+    line.iter().any(|byte| (0x80..=0xa0).contains(byte))
+}
+
+/// What a line contains besides ASCII, if it is read as UTF-8.
+struct Utf8Reading {
+    non_ascii: Vec<char>,
+    /// The number of byte sequences that are not valid UTF-8.
+    errors: usize,
+}
+
+impl Utf8Reading {
+    fn of(line: &[u8]) -> Self {
+        let errors = line.utf8_chunks().filter(|chunk| !chunk.invalid().is_empty()).count();
+        let characters = line.utf8_chunks().flat_map(|chunk| chunk.valid().chars());
+        let non_ascii = characters.filter(|c| !c.is_ascii()).collect();
+        Self { non_ascii, errors }
     }
 
-    // The line is still ambiguous, so accept only flawless text in the Latin-1 range, such as "café".
-    invalid_sequences == 0 && non_ascii.iter().all(|c| *c <= 'ÿ')
+    /// Whether characters of three or four bytes, such as "中" or an emoji, outnumber the errors.
+    fn has_more_long_characters_than_errors(&self) -> bool {
+        let long_characters = self.non_ascii.iter().filter(|c| c.len_utf8() > 2).count();
+        long_characters > self.errors
+    }
+
+    /// Whether valid non-ASCII characters outnumber the errors by more than two to one.
+    fn is_mostly_valid(&self) -> bool {
+        self.non_ascii.len() > 2 * self.errors
+    }
+
+    /// Whether the line has no errors, and only characters from the Latin-1 range, as in "café".
+    fn is_flawless_western_text(&self) -> bool {
+        const LAST_LATIN_1_CHARACTER: char = 'ÿ';
+        self.errors == 0 && self.non_ascii.iter().all(|c| *c <= LAST_LATIN_1_CHARACTER)
+    }
 }
 
 /// Removes an incomplete UTF-8 character from the end.

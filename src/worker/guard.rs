@@ -88,40 +88,60 @@ async fn guard() -> io::Result<()> {
     let launch = read_launch()?;
     let stop = notify_when_stdin_closes()?;
 
-    // The command's output goes both to the worker, through the relay, and to a log file.
-    let relay = Relay::start(io::stdout(), &launch.environment, launch.copies_output)?;
-    let mut log = LogFile::create(launch.log.as_ref());
+    // Everything that the command prints is sent to the worker, and saved in the log of this run.
+    let to_worker = Relay::start(io::stdout(), &launch.environment, launch.copies_output)?;
+    let mut run_log = LogFile::create(launch.log.as_ref());
     let capture = |bytes: &[u8]| {
-        relay.push(bytes);
-        log.push(bytes);
+        to_worker.push(bytes);
+        run_log.push(bytes);
     };
 
-    // One pipe collects the command's standard output, its standard error and the log file that it may write.
-    let (output, output_writer) = io::pipe()?;
-    let mut output = pipe::Receiver::from_owned_fd(output.into())?;
-    let follower = match &launch.followed_log {
-        Some(path) => Some(LogFollower::start(path.into(), output_writer.try_clone()?).await?),
-        None => None,
-    };
+    let (mut output, output_writer) = open_output_pipe()?;
+    let redirection_follower = follow_redirected_output(&launch, &output_writer).await?;
     let mut tree = ProcessTree::spawn(launch, output_writer)?;
 
-    let wait_for_exit = async {
-        let exit = tree.wait_or_terminate(stop).await;
-        if let Some(follower) = follower {
-            follower.finish().await;
-        }
-        exit
-    };
-    let exit = capture_output_until(wait_for_exit, &mut output, capture).await;
-    report_exit(exit, relay, log);
+    let exited = wait_for_exit(&mut tree, stop, redirection_follower);
+    let exit = capture_output_until(exited, &mut output, capture).await;
+    report_exit(exit, to_worker, run_log);
 
-    // Keep draining the pipe. Closing it would kill a background process that still writes to it.
+    outlive_background_processes(&mut tree, &mut output).await;
+    Ok(())
+}
+
+/// Creates the pipe that collects all of a command's output. Returns its reading end and its writing end.
+fn open_output_pipe() -> io::Result<(pipe::Receiver, io::PipeWriter)> {
+    let (reader, writer) = io::pipe()?;
+    Ok((pipe::Receiver::from_owned_fd(reader.into())?, writer))
+}
+
+/// Starts copying the file that the command itself writes, as in `backup >> backup.log`, to `output`. The job's setting
+/// `log_file` names that file. Returns `None` if the job has no such setting.
+async fn follow_redirected_output(launch: &Launch, output: &io::PipeWriter) -> io::Result<Option<LogFollower>> {
+    let Some(path) = &launch.followed_log else {
+        return Ok(None);
+    };
+    let follower = LogFollower::start(path.into(), output.try_clone()?).await?;
+    Ok(Some(follower))
+}
+
+/// Waits for the command to exit, or terminates it when `stop` completes. Then lets `follower` copy the last lines that
+/// the command wrote to its own log file.
+async fn wait_for_exit(tree: &mut ProcessTree, stop: impl Future, follower: Option<LogFollower>) -> Exit {
+    let exit = tree.wait_or_terminate(stop).await;
+    if let Some(follower) = follower {
+        follower.finish().await;
+    }
+    exit
+}
+
+/// Discards the `output` of the command's background processes until they have all closed the pipe. If the guard exited
+/// earlier, their next write would kill them.
+async fn outlive_background_processes(tree: &mut ProcessTree, output: &mut pipe::Receiver) {
     tokio::select! {
-        () = read_all(&mut output, |_| {}) => {}
+        () = read_all(output, |_| {}) => {}
         // This branch never completes. It only reaps the background processes that exit.
         () = tree.reap_until(|_| false) => {}
     }
-    Ok(())
 }
 
 /// Prepares this process to supervise a command. It leads a new session and adopts orphaned descendants, so that all
@@ -155,10 +175,10 @@ fn notify_when_stdin_closes() -> io::Result<oneshot::Receiver<io::Result<usize>>
     Ok(receiver)
 }
 
-/// Passes a command's `output` to `capture` until `wait_for_exit` completes, and returns the exit. Also captures the
+/// Passes a command's `output` to `capture` until `exited` completes, and returns the exit. Also captures the
 /// output that arrives shortly after the exit.
 async fn capture_output_until(
-    wait_for_exit: impl Future<Output = Exit>,
+    exited: impl Future<Output = Exit>,
     output: &mut pipe::Receiver,
     mut capture: impl FnMut(&[u8]),
 ) -> Exit {
@@ -168,7 +188,7 @@ async fn capture_output_until(
         std::future::pending().await
     };
     let exit = tokio::select! {
-        exit = wait_for_exit => exit,
+        exit = exited => exit,
         never = capture_forever => never,
     };
 
@@ -183,21 +203,30 @@ async fn capture_output_until(
 
 /// Adds the tail of the command's output and any logging error to `exit`, and sends it to the worker. First saves it in
 /// the lock file, from which a restarted worker reads it.
-fn report_exit(mut exit: Exit, relay: Relay, log: LogFile) {
-    // An interrupted command may have written only half of a secret, which must be hidden too.
-    let lacks_exit_code = exit.status.and_then(exit_code).is_none();
-    let was_interrupted = lacks_exit_code || exit.was_terminated;
-    exit.output = if was_interrupted {
-        relay.tail.lock().unfinished_text()
-    } else {
-        relay.tail.lock().text()
-    };
-    exit.log_error = log.close().err().map(|cause| cause.to_string());
+///
+/// `to_worker` has been streaming the command's output to the worker, and holds the tail.
+fn report_exit(mut exit: Exit, to_worker: Relay, run_log: LogFile) {
+    exit.output = redacted_output_tail(&to_worker, &exit);
+    exit.log_error = run_log.close().err().map(|cause| cause.to_string());
     save_exit_and_release_lock(&exit);
 
     // The exit must be the last message to the worker, so send the remaining output first.
-    relay.finish();
+    to_worker.finish();
     write_line(io::stdout(), &exit);
+}
+
+/// Returns the end of the command's output, with its secrets redacted.
+fn redacted_output_tail(relay: &Relay, exit: &Exit) -> String {
+    let lacks_exit_code = exit.status.and_then(exit_code).is_none();
+    let was_interrupted = lacks_exit_code || exit.was_terminated;
+
+    let mut tail = relay.tail.lock();
+    if was_interrupted {
+        // The command may have printed only the first half of a secret.
+        tail.text_hiding_partial_secret()
+    } else {
+        tail.text()
+    }
 }
 
 /// Writes the exit to the lock file, and unlocks it. The guard inherits that file, already locked, as standard error.

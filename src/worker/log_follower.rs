@@ -77,8 +77,10 @@ struct Cursor {
     offset: u64,
     /// The bytes just before `offset`.
     preceding: Vec<u8>,
-    /// When the file was last written before the command started. `None` once anything new has been read.
+    /// When the file was last written before the command started. `None` if it could not be opened then.
     mtime_before_command: Option<(i64, i64)>,
+    /// Whether any read has returned new bytes.
+    has_found_output: bool,
 }
 
 impl Cursor {
@@ -89,6 +91,7 @@ impl Cursor {
             offset: 0,
             preceding: Vec::new(),
             mtime_before_command: None,
+            has_found_output: false,
         };
 
         if let Ok(file) = cursor.open()
@@ -119,8 +122,8 @@ impl Cursor {
         !preceding.is_ok_and(|bytes| bytes == self.preceding)
     }
 
-    /// Returns the bytes that were added to the file since the last read, and moves the cursor past them. If there are
-    /// more than `READ_BYTES_MAX`, the older ones are replaced by a note.
+    /// Returns the bytes that were added to the file since the last read, and moves the cursor past them. A file that
+    /// was rewritten or rotated is read from its start.
     fn read_new(&mut self) -> io::Result<Vec<u8>> {
         let file = self.open()?;
         if self.was_rewritten(&file) {
@@ -128,18 +131,12 @@ impl Cursor {
         }
 
         let end = file.metadata()?.len();
-        let added_bytes = end.saturating_sub(self.offset);
-        let mut bytes = bytes_before(&file, end, added_bytes.min(READ_BYTES_MAX))?;
-        if added_bytes > READ_BYTES_MAX {
-            // Drop the partial first line. It may start inside a secret, which redaction would then miss.
-            let line_start = bytes.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            bytes = [OMISSION_NOTE, &bytes[line_start..]].concat();
-        }
+        let added_count = end.saturating_sub(self.offset);
+        let bytes = read_with_size_limit(&file, end, added_count)?;
 
-        if added_bytes > 0 {
+        if added_count > 0 {
             self.move_to(&file, end);
-            // The old modification time only serves to detect a rewrite with identical content, which this is not.
-            self.mtime_before_command = None;
+            self.has_found_output = true;
         }
         Ok(bytes)
     }
@@ -150,7 +147,8 @@ impl Cursor {
         let bytes = self.read_new()?;
         let file = self.open()?;
         let modified = modification_time(&file.metadata()?);
-        if self.mtime_before_command.is_none_or(|initially| initially == modified) {
+        let was_modified = self.mtime_before_command.is_some_and(|initially| initially != modified);
+        if self.has_found_output || !was_modified {
             return Ok(bytes);
         }
 
@@ -162,6 +160,19 @@ impl Cursor {
 /// When a file was last written, in seconds and nanoseconds.
 fn modification_time(metadata: &fs::Metadata) -> (i64, i64) {
     (metadata.mtime(), metadata.mtime_nsec())
+}
+
+/// Reads the `count` bytes that end at the offset `end`. If that is more than `READ_BYTES_MAX`, the older bytes are
+/// replaced by a note.
+fn read_with_size_limit(file: &File, end: u64, count: u64) -> io::Result<Vec<u8>> {
+    if count <= READ_BYTES_MAX {
+        return bytes_before(file, end, count);
+    }
+    let newest = bytes_before(file, end, READ_BYTES_MAX)?;
+
+    // Drop the partial first line. It may start inside a secret, which redaction would then miss.
+    let line_start = newest.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+    Ok([OMISSION_NOTE, &newest[line_start..]].concat())
 }
 
 /// Up to `count` bytes that end at the offset `end`.

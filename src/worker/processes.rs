@@ -82,7 +82,7 @@ impl Process {
 
 /// Moves the processes for which `is_root` holds out of `others`, with their descendants. Parents come first, so that a
 /// script is signalled before it can continue with its next line.
-fn remove_with_descendants(others: &mut Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
+fn take_with_descendants(others: &mut Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
     let mut taken: Vec<_> = others.extract_if(.., |process| is_root(process)).collect();
     let mut next = 0;
     while let Some(parent) = taken.get(next).copied() {
@@ -94,13 +94,18 @@ fn remove_with_descendants(others: &mut Vec<Process>, is_root: impl Fn(&Process)
     taken
 }
 
+/// Finds the processes in the session that `leader` has started, and all their descendants.
+fn find_session_and_descendants(leader: Pid) -> Vec<Process> {
+    let is_in_session = |process: &Process| process.session == leader.as_raw_pid();
+    take_with_descendants(&mut Process::all(), is_in_session)
+}
+
 /// Sends `signals` to every process that descends from `guard`, a command's supervising process, or is in its session.
 /// Whole process groups are signalled, to also reach processes that are being forked.
 ///
 /// The guard's own group is spared, because a living guard still has to report the result.
 pub(crate) fn signal_descendants(guard: Pid, command_group: Option<Pid>, signals: &[Signal]) {
-    let is_in_guard_session = |process: &Process| process.session == guard.as_raw_pid();
-    let descendants = remove_with_descendants(&mut Process::all(), is_in_guard_session);
+    let descendants = find_session_and_descendants(guard);
 
     // Signal the command's own group first, so that a script cannot go on to its next line when its child dies.
     let mut groups = Vec::from_iter(command_group);
@@ -182,16 +187,16 @@ pub(crate) async fn kill_orphans(pid_file: &Path, marker_variable: &str) -> bool
 fn find_orphans(known: &[Process], session: Option<i32>, marker_variable: &str) -> Vec<Process> {
     // Exclude this worker and its descendants. If the command has restarted the worker, they have the marker too.
     let mut candidates = Process::all();
-    remove_with_descendants(&mut candidates, |process| process.id == getpid().as_raw_pid());
+    take_with_descendants(&mut candidates, |process| process.id == getpid().as_raw_pid());
 
-    let mut orphans = remove_with_descendants(&mut candidates, |process| {
+    let mut orphans = take_with_descendants(&mut candidates, |process| {
         known.iter().any(|known| process.is(known)) || process.has_environment_variable(marker_variable)
     });
 
     // Session ids are reused, so trust the id only if one of the command's processes is still in that session.
     let is_in_session = |process: &Process| Some(process.session) == session;
     if orphans.iter().any(is_in_session) {
-        orphans.extend(remove_with_descendants(&mut candidates, is_in_session));
+        orphans.extend(take_with_descendants(&mut candidates, is_in_session));
     }
     orphans
 }

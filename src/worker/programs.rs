@@ -73,53 +73,68 @@ impl ProgramChecker<'_> {
         }
     }
 
-    /// Checks one command, and returns whether the commands after it can be checked too.
+    /// Records a problem if a shell command's program cannot be started. Returns whether the commands after it can be
+    /// checked too.
     fn check_command(&mut self, words: &[&str]) -> NextStep {
         match words {
             [] => NextStep::Continue,
-            ["cd", directory] => {
-                self.directory = self.resolve_path(directory);
-                if self.directory.is_dir() {
-                    NextStep::Continue
-                } else {
-                    NextStep::StopChecking
-                }
-            }
-            [first, ..] if first.starts_with("PATH=") => NextStep::StopChecking,
-            [first, rest @ ..] if first.contains('=') => self.check_command(rest),
+            ["cd", directory] => self.change_directory(directory),
+            // Lookups use the job's own `PATH`, so they could now report a program as missing although it is there.
+            [assignment, ..] if assignment.starts_with("PATH=") => NextStep::StopChecking,
+            // Skip any other variable, as in `LANG=C sort`.
+            [assignment, command @ ..] if assignment.contains('=') => self.check_command(command),
             [program, arguments @ ..] => self.check_program(program, arguments),
         }
     }
 
-    /// Records a problem if `program` cannot be started, and also checks the command inside a wrapper such as `nice` or
-    /// `sh -c`. Returns whether the script's later commands can be checked too.
+    /// Follows a script's `cd`, so that later relative paths are resolved as the shell would.
+    fn change_directory(&mut self, directory: &str) -> NextStep {
+        self.directory = self.resolve_path(directory);
+        if self.directory.is_dir() {
+            NextStep::Continue
+        } else {
+            // The script may create the directory when it runs, so it is unknown which programs will be in it.
+            NextStep::StopChecking
+        }
+    }
+
+    /// Records a problem if `program` cannot be started, and also checks any command in its `arguments`. Returns
+    /// whether the script's later commands can be checked too.
     fn check_program(&mut self, program: &str, arguments: &[&str]) -> NextStep {
-        let Some(location) = self.look_up(program) else {
+        let Some(path_or_builtin) = self.look_up(program) else {
             self.problems.push(format!("{program} is not in the job's PATH"));
             return NextStep::Continue;
         };
 
-        let path = self.resolve_path(&location);
-        // For a shell builtin, the lookup returns a bare name instead of a path.
-        let is_builtin = !location.contains('/');
-        // A builtin such as `export` or `exit` may change how later commands are found, or whether they run.
+        let is_builtin = !path_or_builtin.contains('/');
+        // A shell builtin such as `export` or `exit` may change how later commands are found, or whether they run.
         if is_builtin && !HARMLESS_BUILTINS.contains(&program) {
             return NextStep::StopChecking;
         }
-        if !is_builtin && let Some(problem) = why_not_executable(&path) {
+
+        let file = self.resolve_path(&path_or_builtin);
+        if !is_builtin && let Some(problem) = why_not_executable(&file) {
             self.problems.push(format!("{program} {problem}"));
             return NextStep::Continue;
         }
 
+        self.check_nested_command(program, file, arguments)
+    }
+
+    /// Checks the command that a wrapper or a shell runs, such as `backup` in `nice backup` or `sh -c backup`. `file`
+    /// is where `program` was found. Returns whether the script's later commands can be checked too.
+    fn check_nested_command(&mut self, program: &str, file: PathBuf, arguments: &[&str]) -> NextStep {
         let name = program.rsplit('/').next().unwrap_or(program);
         if WRAPPERS.contains(&name) {
             return self.check_command(wrapped_command(name, arguments));
         }
+
         if SHELLS.contains(&name)
             && let ["-c", script, ..] = arguments
         {
-            // Each shell has its own builtins, so ask this one in all further lookups.
-            self.shell = path;
+            // Each shell has its own builtins, so look programs up with this one. It stays selected after `script`,
+            // which matters only if a script of one shell starts a different shell.
+            self.shell = file;
             self.check_script(script);
         }
         NextStep::Continue
@@ -179,30 +194,41 @@ fn normalise_redirections(script: &str) -> String {
         .replace('>', " >")
 }
 
-/// Returns the command that a wrapper program runs, such as `backup --all` for `nice -n 10 backup --all`. Skips the
-/// wrapper's options, numbers, and the lock file of `flock`. The result is empty if the command cannot be identified.
-fn wrapped_command<'a>(wrapper: &str, mut arguments: &'a [&'a str]) -> &'a [&'a str] {
-    let mut expects_lock_file = wrapper == "flock";
-
-    while let [word, rest @ ..] = arguments {
-        let is_option = word.starts_with('-');
-
-        // An option may take the next word as its value, which could be mistaken for the command. That cannot happen
-        // with a numeric value, or before the lock file, because the options of `flock` take only numbers.
-        if is_option && !expects_lock_file && !has_numeric_value(word, rest) {
-            return &[];
-        }
-
-        // The first word that is neither an option nor a number starts the command, unless it is the lock file.
-        if !is_option && !starts_with_digit(word) {
-            if !expects_lock_file {
-                break;
-            }
-            expects_lock_file = false;
-        }
-        arguments = rest;
+/// Returns the command that a wrapper program runs, such as `backup --all` for `nice -n 10 backup --all`. The result is
+/// empty if the command cannot be identified.
+fn wrapped_command<'a>(wrapper: &str, arguments: &'a [&'a str]) -> &'a [&'a str] {
+    if wrapper == "flock" {
+        skip_wrapper_options(skip_past_lock_file(arguments))
+    } else {
+        skip_wrapper_options(arguments)
     }
-    arguments
+}
+
+/// Returns the arguments of `flock` that follow its lock file, such as `backup` for `-w 5 /run/lock backup`.
+fn skip_past_lock_file<'a>(arguments: &'a [&'a str]) -> &'a [&'a str] {
+    // The options of `flock` take only numbers, so the lock file is the first word that is neither.
+    let is_option_or_number = |word: &str| word.starts_with('-') || starts_with_digit(word);
+    match arguments.iter().position(|word| !is_option_or_number(word)) {
+        Some(lock_file_index) => &arguments[lock_file_index + 1..],
+        None => &[],
+    }
+}
+
+/// Skips a wrapper's leading options and numbers, such as `-n 10` or `30s`, and returns the command after them. The
+/// result is empty if it is unclear where the command starts.
+fn skip_wrapper_options<'a>(arguments: &'a [&'a str]) -> &'a [&'a str] {
+    match arguments {
+        [number, rest @ ..] if starts_with_digit(number) => skip_wrapper_options(rest),
+        [option, rest @ ..] if option.starts_with('-') => {
+            if has_numeric_value(option, rest) {
+                skip_wrapper_options(rest)
+            } else {
+                // The next word could be the option's value, as in `-s KILL`, or the command, as in `-v backup`.
+                &[]
+            }
+        }
+        command => command,
+    }
 }
 
 /// Whether a command-line option has a number as its value, as in `-n 10` or `-n10`.

@@ -89,6 +89,15 @@ pub(crate) struct RunStore {
 }
 
 impl Record {
+    /// The URLs to which the run's heartbeats and result are sent, oldest first. Each is stored as its path.
+    pub(crate) fn report_urls(&self) -> &[String] {
+        &self.reports
+    }
+
+    pub(crate) fn into_report_urls(self) -> Vec<String> {
+        self.reports
+    }
+
     /// Whether the run has ended, and its result has been reported or the worker has given up on that.
     fn is_reported(&self) -> bool {
         self.ended.is_some() && self.unreported.is_none()

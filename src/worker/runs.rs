@@ -44,6 +44,9 @@ const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
 /// The resolution of `webhook-timestamp`.
 const TIMESTAMP_STEP: Duration = Duration::from_secs(1);
 
+/// The result of sending a report to one of a run's report URLs.
+type ReportResult = Result<ClaimResponse, Error>;
+
 /// The result of asking xcron for the sole right to execute a run. `Won` is saved to disk first, so that a repeated
 /// request or a restart cannot contradict the response "started".
 #[derive(Clone)]
@@ -52,7 +55,7 @@ pub(crate) enum ClaimResult {
         fence: Option<u64>,
     },
     /// xcron granted the claim, but the worker could not save that, so the run fails without starting. Holds the error.
-    WonButNotSaved(String),
+    WonButDiskWriteFailed(String),
     Lost,
     /// Every node rejected the claim with a permanent error. Holds the error messages.
     Refused(String),
@@ -178,7 +181,8 @@ struct Run {
 }
 
 impl Run {
-    fn record(&self) -> Record {
+    /// Returns a copy of the run's stored state. A repeated request can change that state at any time.
+    fn load_record(&self) -> Record {
         let record = self.worker.with_run_store(|run_store| run_store.get(&self.id).cloned());
         record.expect("an unsettled run is never forgotten")
     }
@@ -193,41 +197,48 @@ impl Run {
         self.path("guard")
     }
 
-    /// Asks xcron for the sole right to execute the run, runs its command and reports the result. `claim_sender` gets
-    /// xcron's decision on that claim.
+    /// Claims the run, executes its command and reports the result. A claim asks xcron for the sole right to execute
+    /// the run, and `claim_sender` gets xcron's decision.
     async fn execute(&self, job: &Job, request: RunRequest, claim_sender: oneshot::Sender<ClaimResult>) {
-        // The timer starts now, but is awaited only after a failure.
-        let one_second_after_request = sleep(TIMESTAMP_STEP);
+        // xcron may retry as soon as it learns of a failure. A retry within the same second would have this request's
+        // `webhook-timestamp`, and be refused as a replay. So no failure is reported during the first second.
+        let first_second = sleep(TIMESTAMP_STEP);
 
-        let claim_timeout = request.headers.timeout.unwrap_or_default().max(CLAIM_TIMEOUT_MIN);
-        let never_cancelled = Notify::new();
-        let report = tokio::select! {
-            claim_result = self.claim() => {
+        let report = match self.claim_unless_stopped(request.headers.timeout).await {
+            Ok(claim_result) => {
                 // Ignore errors: the request handler may have stopped waiting for the claim.
                 drop(claim_sender.send(claim_result.clone()));
                 match claim_result {
                     ClaimResult::Won { fence } => self.run_with_heartbeats(job, request, fence).await,
-                    ClaimResult::WonButNotSaved(reason) => {
+                    ClaimResult::WonButDiskWriteFailed(reason) => {
                         failure(format!("the command has not started, because {reason}"))
                     }
                     ClaimResult::Lost | ClaimResult::Refused(_) => return,
                 }
             }
-            // The claim timed out or the worker is stopping. Report a failure, because xcron may have granted the claim
-            // and would then wait for a result.
-            reason = self.wait_for_stop_reason(TimeLimit::new(claim_timeout), &never_cancelled) => {
-                failure(format!("{reason}; the command has not started, because no node confirmed its claim"))
-            }
+            // xcron may have granted the claim although no response arrived. It would then wait for a result.
+            Err(reason) => failure(format!(
+                "{reason}; the command has not started, because no node confirmed its claim"
+            )),
         };
 
         let has_failed = report.status == ReportStatus::Failed;
         self.save_result(report);
         if has_failed {
-            // xcron may retry as soon as it learns of the failure. The worker tells a retry from a replayed request by
-            // its later `webhook-timestamp`, which counts whole seconds.
-            one_second_after_request.await;
+            first_second.await;
         }
         self.send_saved_result().await;
+    }
+
+    /// Claims the run from xcron. If the time runs out or the worker stops first, returns that reason as the error.
+    async fn claim_unless_stopped(&self, task_timeout: Option<Duration>) -> Result<ClaimResult, String> {
+        let time_limit = TimeLimit::new(task_timeout.unwrap_or_default().max(CLAIM_TIMEOUT_MIN));
+        // Cancellations arrive in responses to heartbeats, which have not begun yet. So nothing signals this.
+        let never_cancelled = Notify::new();
+        tokio::select! {
+            claim_result = self.claim() => Ok(claim_result),
+            reason = self.wait_for_stop_reason(time_limit, &never_cancelled) => Err(reason),
+        }
     }
 
     /// Asks xcron for the sole right to execute this run, retrying until xcron decides. Saves a granted claim, and
@@ -240,7 +251,7 @@ impl Run {
         let mut backoff = Backoff::new();
         loop {
             let next_try = backoff.start_timer();
-            let results = self.send_to_all_urls(&self.record(), claim.clone()).await;
+            let results = self.send_to_all_urls(&self.load_record(), claim.clone()).await;
 
             match overall_result(&results) {
                 // xcron responds with `cancel` if another worker has the run, or if the run has ended.
@@ -277,7 +288,7 @@ impl Run {
     fn save_won_claim(&self, fence: Option<u64>) -> ClaimResult {
         match self.worker.with_run_store(|run_store| run_store.confirm(&self.id)) {
             Ok(()) => ClaimResult::Won { fence },
-            Err(cause) => ClaimResult::WonButNotSaved(format!("the worker cannot save its state: {cause}")),
+            Err(cause) => ClaimResult::WonButDiskWriteFailed(format!("the worker cannot save its state: {cause}")),
         }
     }
 
@@ -291,9 +302,12 @@ impl Run {
             request.set_variable("XCRON_FENCE", fence);
         }
 
+        // xcron cancels a run in its response to a heartbeat. The heartbeat loop then signals `cancelled`, which
+        // completes `stop`, which terminates the command.
         let cancelled = Notify::new();
         let stop = self.wait_for_stop_reason(time_limit, &cancelled);
         let command = Box::pin(self.run_command(job, request, stop));
+
         // The cleaner redacts the job's secrets from the progress messages in heartbeats.
         let cleaner = Cleaner::new(&job.environment);
         self.with_heartbeats(command, &cancelled, Some(cleaner)).await
@@ -337,7 +351,7 @@ impl Run {
 
         let mut sender = OutputSender::default();
         loop {
-            let record = self.record();
+            let record = self.load_record();
             let path = record.reports.last().expect("an unsettled run has a report URL");
             let mut update = live.borrow().clone();
             update.claimant = record.claimant;
@@ -347,7 +361,7 @@ impl Run {
 
     /// Finishes and reports a run that the previous worker process has left behind.
     async fn resume(&self) {
-        let record = self.record();
+        let record = self.load_record();
         if record.ended.is_none() {
             // A command starts only after xcron has confirmed this worker's sole right to execute the run.
             let report = if record.is_unconfirmed {
@@ -410,13 +424,13 @@ impl Run {
         mut cleaner: Option<Cleaner>,
     ) -> std::convert::Infallible {
         let clock = &self.worker.clock;
-        let mut schedule = HeartbeatSchedule::new(Duration::from_millis(self.record().heartbeat_ms));
+        let mut schedule = HeartbeatSchedule::new(Duration::from_millis(self.load_record().heartbeat_ms));
         let mut heartbeat = ReportRequest::new(ReportStatus::Running);
-        let mut previous_urls = Vec::new();
+        let mut previous_urls: Vec<String> = Vec::new();
 
         sleep(schedule.initial_delay()).await;
         loop {
-            let record = self.record();
+            let record = self.load_record();
 
             if let Some(cleaner) = &mut cleaner
                 && let Some(latest) = read_progress(progress_file, cleaner)
@@ -427,49 +441,45 @@ impl Run {
             }
 
             // When xcron sends this run again, it adds a report URL, and expects a heartbeat there at once.
-            if schedule.is_due(clock.monotonic()) || record.reports != previous_urls {
+            if schedule.is_due(clock.monotonic()) || record.report_urls() != previous_urls {
                 let sent_at = clock.monotonic();
-                let results = self.send_heartbeat(&record, heartbeat.clone(), cancelled).await;
-                previous_urls = record.reports;
-
-                if is_accepted(&results) {
-                    schedule.record_success(sent_at);
-                } else {
-                    if !schedule.is_failing() {
-                        let cause = describe_errors(&results);
-                        warn!(
-                            id = self.id,
-                            "heartbeats fail, and the job goes on; check `origins`: {cause}"
-                        );
-                    }
-                    schedule.record_failure(sent_at);
+                let results = self.send_to_all_urls(&record, heartbeat.clone().into()).await;
+                if is_cancelled(&results) && !self.was_sent_again_since(&record) {
+                    cancelled.notify_one();
                 }
+                self.schedule_next_heartbeat(&mut schedule, sent_at, &results);
+                previous_urls = record.into_report_urls();
             }
 
             sleep(schedule.time_to_next_check(clock.monotonic())).await;
         }
     }
 
-    /// Sends one heartbeat to each of the run's report URLs, and returns the results. Notifies `cancelled` if xcron
-    /// responds that the run is cancelled.
-    async fn send_heartbeat(
-        &self,
-        record: &Record,
-        heartbeat: ReportRequest,
-        cancelled: &Notify,
-    ) -> Vec<Result<ClaimResponse, Error>> {
-        let results = self.send_to_all_urls(record, heartbeat.into()).await;
+    /// Whether xcron has sent the run again since `record` was loaded. That overrides an earlier cancellation.
+    fn was_sent_again_since(&self, record: &Record) -> bool {
+        record.report_urls() != self.load_record().report_urls()
+    }
 
-        // A cancellation is out of date if xcron has meanwhile sent the run again, with a new report URL.
-        if is_cancelled(&results) && record.reports == self.record().reports {
-            cancelled.notify_one();
+    /// Schedules the next heartbeat from the last one's `results`. Logs a warning when heartbeats begin to fail.
+    fn schedule_next_heartbeat(&self, schedule: &mut HeartbeatSchedule, sent_at: Duration, results: &[ReportResult]) {
+        if is_accepted(results) {
+            schedule.record_success(sent_at);
+            return;
         }
-        results
+
+        if !schedule.is_failing() {
+            let cause = describe_errors(results);
+            warn!(
+                id = self.id,
+                "heartbeats fail, and the job goes on; check `origins`: {cause}"
+            );
+        }
+        schedule.record_failure(sent_at);
     }
 
     /// Adds the claimant id (which identifies this execution to xcron) and the log's location to a report, and sends it
     /// to each of the run's report URLs. Returns one result per URL, oldest URL first.
-    async fn send_to_all_urls(&self, record: &Record, mut report: ClaimedReport) -> Vec<Result<ClaimResponse, Error>> {
+    async fn send_to_all_urls(&self, record: &Record, mut report: ClaimedReport) -> Vec<ReportResult> {
         let never_started = record.is_unconfirmed && record.ended.is_some();
         let log = if never_started { None } else { record.log.as_deref() };
         report.message = report.message.map(|text| message_with_log(&text, log));
@@ -485,7 +495,7 @@ impl Run {
 
     /// Logs the run's result, and stores it until it has been reported.
     fn save_result(&self, report: ClaimedReport) {
-        let job = self.record().job;
+        let job = self.load_record().job;
         let has_succeeded = report.status == ReportStatus::Succeeded;
         if has_succeeded {
             info!(job, id = self.id, "job succeeded");
@@ -506,26 +516,21 @@ impl Run {
     async fn send_saved_result(&self) {
         let mut backoff = Backoff::new();
         loop {
-            let record = self.record();
-            let (Some(ended), Some(report)) = (record.ended, &record.unreported) else {
+            let record = self.load_record();
+            let (Some(ending), Some(report)) = (record.ended, &record.unreported) else {
+                // The run has no result left to report.
                 return;
             };
 
             let next_try = backoff.start_timer();
             let results = self.send_to_all_urls(&record, report.clone()).await;
 
-            let is_expired = self.worker.clock.wall_ms() > ended.at_ms.saturating_add(WORKER_REMEMBERED_MS);
-            let has_failed_temporarily = matches!(overall_result(&results), OverallResult::FailedTemporarily);
-            if has_failed_temporarily && !is_expired {
-                let cause = describe_errors(&results);
-                if backoff.is_first_try() {
-                    warn!(id = self.id, "the result is not reported yet; retrying: {cause}");
-                } else {
-                    debug!(id = self.id, "the result is not reported yet: {cause}");
-                }
+            if self.is_worth_retrying(&results, ending) {
+                self.log_retry_of_result(&results, &backoff);
             } else {
-                // Reporting is not finished if xcron has added another report URL during the request.
-                let is_finished = self.try_finish_reporting(&record.reports, &results);
+                // Whether the report was accepted or is given up, these URLs are done. Loop again only if xcron has
+                // added another URL during the request.
+                let is_finished = self.try_finish_reporting(record.report_urls(), &results);
                 if is_finished {
                     return;
                 }
@@ -536,9 +541,26 @@ impl Run {
         }
     }
 
+    /// Whether the final report has failed only temporarily, and the run ended recently enough to keep trying.
+    fn is_worth_retrying(&self, results: &[ReportResult], ending: Ending) -> bool {
+        let is_expired = self.worker.clock.wall_ms() > ending.at_ms.saturating_add(WORKER_REMEMBERED_MS);
+        let has_failed_temporarily = matches!(overall_result(results), OverallResult::FailedTemporarily);
+        has_failed_temporarily && !is_expired
+    }
+
+    /// Logs why the final report must be sent again. Only the first failure is a warning.
+    fn log_retry_of_result(&self, results: &[ReportResult], backoff: &Backoff) {
+        let cause = describe_errors(results);
+        if backoff.is_first_try() {
+            warn!(id = self.id, "the result is not reported yet; retrying: {cause}");
+        } else {
+            debug!(id = self.id, "the result is not reported yet: {cause}");
+        }
+    }
+
     /// Marks the run as reported after the last try to send its result to `urls`, and logs an error if all of them
     /// failed. Returns `false` and leaves the run unreported if it has gained another report URL meanwhile.
-    fn try_finish_reporting(&self, urls: &[String], results: &[Result<ClaimResponse, Error>]) -> bool {
+    fn try_finish_reporting(&self, urls: &[String], results: &[ReportResult]) -> bool {
         if results.iter().all(Result::is_err) {
             let cause = describe_errors(results);
             error!(id = self.id, "the result cannot be reported: {cause}");

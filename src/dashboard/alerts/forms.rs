@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use crate::error::PageError;
 use crate::form::{Field, Form, Kind, Section};
 use crate::visit::{PageResult, Visit};
-use xcron_types::alerts::{AlertDefinition, ChannelDefinition, ChannelKind};
+use xcron_types::alerts::{Alert, AlertDefinition, ChannelDefinition, ChannelKind};
 use xcron_types::language::Phrase;
 
 #[derive(Template)]
@@ -104,7 +104,7 @@ fn rule_sections(visit: &Visit, channels: &[&str]) -> Vec<Section> {
     ]
 }
 
-/// The fields for the conditions under which a rule alerts.
+/// Builds the form fields for the conditions under which a rule alerts.
 fn condition_fields(visit: &Visit) -> Vec<Field> {
     vec![
         Field::new("failed", Kind::Number, visit.t("This many runs fail in a row"))
@@ -119,22 +119,41 @@ fn condition_fields(visit: &Visit) -> Vec<Field> {
         Field::new("no_success", Kind::Text, visit.t("There is no success for"))
             .json_path("when.no_success_for")
             .example("26h"),
-        Field::new("overdue", Kind::Choice, visit.t("Work is overdue"))
-            .json_path("when.overdue")
-            .unset_option(visit.t("If failures are reported"))
-            .always_and_never_options(visit),
+        overdue_field(visit),
         Field::new("lost", Kind::Flag, visit.t("A run is lost")).json_path("when.lost"),
         Field::new("skipped", Kind::Flag, visit.t("A run is skipped")).json_path("when.skipped"),
-        // "Tasks of default" means the tasks in the namespace called `default`.
-        Field::new("cluster", Kind::Choice, visit.t("The cluster has a problem"))
-            .json_path("when.cluster")
-            .unset_option(visit.t("If this is an operator's rule for all tasks of default"))
-            .always_and_never_options(visit),
-        Field::new("incidents", Kind::Choice, visit.t("Combine events into incidents"))
-            .json_path("when.incidents")
-            .unset_option(visit.t("For chats and mail"))
-            .always_and_never_options(visit),
+        cluster_problem_field(visit),
+        incidents_field(visit),
     ]
+}
+
+/// Builds the drop-down list for whether a rule alerts on overdue work. By default it does if it alerts on failures.
+fn overdue_field(visit: &Visit) -> Field {
+    let default_behaviour = visit.t("If failures are reported");
+    Field::new("overdue", Kind::Choice, visit.t("Work is overdue"))
+        .json_path("when.overdue")
+        .unset_option(default_behaviour)
+        .always_and_never_options(visit)
+}
+
+/// Builds the drop-down list for whether a rule alerts on problems of the cluster. By default, only an operator's rule
+/// for all tasks in the namespace `default` does.
+fn cluster_problem_field(visit: &Visit) -> Field {
+    let default_behaviour = visit.t("If this is an operator's rule for all tasks of default");
+    Field::new("cluster", Kind::Choice, visit.t("The cluster has a problem"))
+        .json_path("when.cluster")
+        .unset_option(default_behaviour)
+        .always_and_never_options(visit)
+}
+
+/// Builds the drop-down list for whether a rule combines related events into incidents. By default it does for chats
+/// and mail, but not for webhooks.
+fn incidents_field(visit: &Visit) -> Field {
+    let default_behaviour = visit.t("For chats and mail");
+    Field::new("incidents", Kind::Choice, visit.t("Combine events into incidents"))
+        .json_path("when.incidents")
+        .unset_option(default_behaviour)
+        .always_and_never_options(visit)
 }
 
 fn show(visit: &Visit, new: Phrase<'_>, form: Form) -> axum::response::Response {
@@ -263,7 +282,7 @@ async fn prefill_rule(visit: &Visit, form: &mut Form) -> Result<(), PageError> {
     Ok(())
 }
 
-/// Stores the submitted rule. If the form also describes a new channel, creates that first.
+/// Stores the submitted alert rule. If the form also describes a new channel, creates that first.
 pub(crate) async fn save_rule(visit: Arc<Visit>) -> PageResult {
     let name = submitted_rule_name(&visit).await?;
     let mut form = submitted_rule_form(&visit);
@@ -271,31 +290,53 @@ pub(crate) async fn save_rule(visit: Arc<Visit>) -> PageResult {
         return Err(PageError::bad_request(visit.t("Choose at least one condition.")));
     }
 
-    // The field `kind` holds a channel's service, so it is present only if the form describes a new channel.
-    if visit.fields.given("kind").is_some() {
-        let channel = require_unused_name(&visit, "channel", channel_names(&visit).await?.into_iter())?;
-        put_channel(&visit, channel).await?;
-        form.set_if_empty("channels", channel);
+    if describes_new_channel(&visit) {
+        let channel_name = create_submitted_channel(&visit).await?;
+        form.set_if_empty("channels", channel_name);
     }
     if form.get("channels").is_empty() {
         return Err(PageError::bad_request(visit.t("Choose at least one channel.")));
     }
 
-    // The form's JSON replaces the empty `AlertDefinition` as the request's body.
-    let json = form.to_json(&visit)?;
-    let request = visit.api.put_alert(name, &AlertDefinition::default()).json(json);
-    let saved = visit.in_namespace(request).await?;
+    let saved_rule = put_rule(&visit, name, &form).await?;
+    let next_page = page_after_saving(&visit, &saved_rule).await;
+    Ok(visit.redirect_to(next_page))
+}
 
-    // The parameter `done` selects the message that the next page shows.
-    let watched_tasks = saved.definition.matches.tasks.as_deref().unwrap_or_default();
-    if is_any_task_missing(&visit, watched_tasks).await {
+/// Whether the submitted rule form includes the fields for a new channel. One of them is `kind`, the channel's service.
+fn describes_new_channel(visit: &Visit) -> bool {
+    visit.fields.given("kind").is_some()
+}
+
+/// Creates the channel that the submitted rule form describes, and returns its name. Fails if the name is taken.
+async fn create_submitted_channel(visit: &Visit) -> Result<&str, PageError> {
+    let taken_names = channel_names(visit).await?;
+    let name = require_unused_name(visit, "channel", taken_names.into_iter())?;
+    put_channel(visit, name).await?;
+    Ok(name)
+}
+
+/// Stores the rule in `form` under `name`, and returns it as the API has saved it.
+async fn put_rule(visit: &Visit, name: &str, form: &Form) -> Result<Alert, PageError> {
+    let json = form.to_json(visit)?;
+
+    // The client requires a typed body. Replace it with the form's raw JSON, so that the API validates the input.
+    let placeholder = AlertDefinition::default();
+    let request = visit.api.put_alert(name, &placeholder).json(json);
+    Ok(visit.in_namespace(request).await?)
+}
+
+/// Returns the path of the page to show after saving `rule`. Its query parameter `done` selects the page's message.
+async fn page_after_saving(visit: &Visit, rule: &Alert) -> &'static str {
+    let watched_tasks = rule.definition.matches.tasks.as_deref().unwrap_or_default();
+    if is_any_task_missing(visit, watched_tasks).await {
         // This is only a warning, because a rule may be created before its task.
-        Ok(visit.redirect_to("/alerts?done=unmatched"))
-    } else if saved.unconfirmed_groups.is_empty() {
-        Ok(visit.redirect_to("/alerts?done=edit"))
+        "/alerts?done=unmatched"
+    } else if rule.unconfirmed_groups.is_empty() {
+        "/alerts?done=edit"
     } else {
         // Some Raft groups have not confirmed the change yet.
-        Ok(visit.redirect_to("/alerts?done=partly"))
+        "/alerts?done=partly"
     }
 }
 

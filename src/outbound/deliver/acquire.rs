@@ -47,48 +47,63 @@ enum Handshake {
     Stalled,
 }
 
+/// What came of one turn in the target's queue. Without a connection, the attempt queues again.
+enum TurnResult {
+    Connected(Link, Permit),
+    HandshakeStalled,
+    /// The pooled connection was broken, or the turn only allowed a test of the target.
+    NoConnection,
+}
+
 impl Acquiring<'_> {
     /// Obtains an open connection, and a permit under the target's concurrency limit. Returns `None` if the wait times
     /// out because the target is still busy with this node's other requests.
     ///
-    /// Each pass of the loop takes a slot from the target's queue, and does what the slot allows. If that yields no
-    /// connection, the attempt queues again. The first pass uses `initial_slot`, if the caller already has one.
+    /// The attempt waits in the target's queue for a slot, which is its turn to get a connection. If that does not
+    /// work out, it queues again. `initial_slot` is a slot that the caller already holds.
     pub(super) async fn run(self, mut initial_slot: Option<RequestSlot>) -> Result<Option<(Link, Permit)>, Failure> {
-        let mut stall_count = 0;
+        let mut stalled_handshakes = 0;
         let mut deadline_extended_at = self.clients.now();
         let mut queue_timeout = pin!(sleep(Duration::from_millis(TARGET_QUEUE_MS_MAX)));
 
-        loop {
-            let Some(slot) = self.next_slot(initial_slot.take(), queue_timeout.as_mut()).await else {
-                return Ok(None);
-            };
-
-            // Waiting for a slot does not count against the receiver, so extend the attempt's deadline by that time.
+        while let Some(slot) = self.next_slot(initial_slot.take(), queue_timeout.as_mut()).await {
+            // Neither queueing nor an unsuccessful earlier turn uses up the attempt's timeout, so give that time back.
             let now = self.clients.now();
             *self.deadline += now.saturating_sub(deadline_extended_at);
             deadline_extended_at = now;
 
-            match slot {
-                RequestSlot::Send(mut link, permit) => {
-                    if link.connection.is_usable() {
-                        return Ok(Some((link, permit)));
-                    }
-                    self.endpoint.note_broken(&link);
+            match self.use_slot(slot, stalled_handshakes).await? {
+                TurnResult::Connected(link, permit) => return Ok(Some((link, permit))),
+                TurnResult::HandshakeStalled => stalled_handshakes += 1,
+                TurnResult::NoConnection => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Does what a slot from the target's queue allows: take a pooled connection, open a new one, or test whether the
+    /// target could handle more requests at once. `stall_count` is how many of this attempt's handshakes have stalled.
+    async fn use_slot(&self, slot: RequestSlot, stall_count: u32) -> Result<TurnResult, Failure> {
+        match slot {
+            RequestSlot::Send(mut link, permit) => {
+                if link.connection.is_usable() {
+                    return Ok(TurnResult::Connected(link, permit));
                 }
-                RequestSlot::Connect(mut permit) => {
-                    let handshake = self.connect_before_deadline(&permit, stall_count).await?;
-                    match handshake {
-                        Handshake::Completed(link) => {
-                            permit.connected();
-                            return Ok(Some((link, permit)));
-                        }
-                        Handshake::Stalled => {
-                            permit.finish(Outcome::Dropped);
-                            stall_count += 1;
-                        }
-                    }
-                }
-                RequestSlot::ProbeForFreeWorker(probe) => self.probe_for_free_worker(probe).await,
+                self.endpoint.note_broken(&link);
+                Ok(TurnResult::NoConnection)
+            }
+            RequestSlot::Connect(mut permit) => {
+                let handshake = self.connect_before_deadline(&permit, stall_count).await?;
+                let Handshake::Completed(link) = handshake else {
+                    permit.finish(Outcome::Dropped);
+                    return Ok(TurnResult::HandshakeStalled);
+                };
+                permit.connected();
+                Ok(TurnResult::Connected(link, permit))
+            }
+            RequestSlot::ProbeForFreeWorker(probe) => {
+                self.probe_for_free_worker(probe).await;
+                Ok(TurnResult::NoConnection)
             }
         }
     }
@@ -108,7 +123,7 @@ impl Acquiring<'_> {
 
         // Some servers close the connection after each response without saying so. Until this target has proven
         // otherwise, wait briefly before reusing a connection, so that such a close arrives before the request is sent.
-        if matches!(&slot, RequestSlot::Send(link, _) if link.is_reuse_unproven) {
+        if matches!(&slot, RequestSlot::Send(link, _) if link.is_first_reuse) {
             sleep(FIRST_REUSE_DELAY).await;
         }
         Some(slot)
@@ -145,11 +160,16 @@ impl Acquiring<'_> {
         result
     }
 
-    /// Opens a new connection, but gives up early if the TCP handshake stalls. `stall_count` is how often that has
-    /// already happened to this attempt.
+    /// Opens a new connection. Returns `Stalled` if the target seems too busy to accept it, so that the caller can try
+    /// again. `stall_count` is how often that has already happened to this attempt.
+    ///
+    /// `permit` is only consulted for the target's usual handshake time and its current load.
     async fn connect(&self, permit: &Permit, stall_count: u32) -> Result<Handshake, Failure> {
         let (tcp_done_sender, tcp_done) = oneshot::channel();
-        let on_tcp_connected = || _ = tcp_done_sender.send(());
+        let on_tcp_connected = || {
+            // Ignore errors: the stall detector may not be listening.
+            let _ = tcp_done_sender.send(());
+        };
 
         let opened = tokio::select! {
             biased;
@@ -159,10 +179,7 @@ impl Acquiring<'_> {
 
         match opened {
             Ok(connection) => Ok(Handshake::Completed(self.link_for(connection))),
-            // A timeout is not the target's fault if this node's other requests were keeping it busy.
-            Err(failure) if failure.fault == Fault::Failed(NoAnswer::ConnectTimeout) && permit.was_crowded_out() => {
-                Ok(Handshake::Stalled)
-            }
+            Err(failure) if is_timeout_from_our_own_load(&failure, permit) => Ok(Handshake::Stalled),
             Err(failure) => Err(failure),
         }
     }
@@ -191,21 +208,38 @@ async fn target_accepts_connection(connector: Connector, uri: Uri) -> bool {
     connection.half_close_and_wait().await.is_ok()
 }
 
-/// Completes if `tcp_done` takes far longer than a TCP handshake with this target usually does. Otherwise it never
-/// completes. Each earlier stall doubles the time allowed, and after `STALLS_MAX` stalls there is no limit.
-async fn detect_tcp_stall(permit: &Permit, stall_count: u32, tcp_done: oneshot::Receiver<()>) {
-    // Sleep before reading the usual time, because a concurrent first connection may be about to measure it.
-    sleep(STALL_MARGIN).await;
+/// Whether connecting timed out while this node's other requests were keeping the target busy. That is not the target's
+/// fault, so it should not fail the attempt.
+fn is_timeout_from_our_own_load(failure: &Failure, permit: &Permit) -> bool {
+    failure.fault == Fault::Failed(NoAnswer::ConnectTimeout) && permit.was_target_busy_with_our_requests()
+}
 
-    if stall_count < STALLS_MAX
-        && let Some(usual) = permit.usual_tcp_time()
-    {
-        let allowed: Duration = (2 * usual + STALL_MARGIN) * (1 << stall_count);
-        let remaining = allowed.saturating_sub(STALL_MARGIN);
-        let has_stalled = timeout(remaining, tcp_done).await.is_err();
+/// Completes if a TCP handshake exceeds its time limit, and otherwise never completes. `tcp_done` signals the end of
+/// the handshake.
+async fn detect_tcp_stall(permit: &Permit, stall_count: u32, tcp_done: oneshot::Receiver<()>) {
+    // The limit depends on the usual handshake time, which a concurrent connection may be about to measure. So wait
+    // for the shortest possible limit before computing the real one.
+    let initial_wait = STALL_MARGIN;
+    sleep(initial_wait).await;
+
+    if let Some(time_limit) = tcp_handshake_time_limit(permit, stall_count) {
+        let time_left = time_limit.saturating_sub(initial_wait);
+        let has_stalled = timeout(time_left, tcp_done).await.is_err();
         if has_stalled {
             return;
         }
     }
     std::future::pending::<()>().await;
+}
+
+/// Returns how long a TCP handshake may take before it is restarted, or `None` for no limit. Each earlier stall doubles
+/// the limit: if handshakes usually take 10 ms, it is 70 ms at first, then 140 ms, and so on.
+fn tcp_handshake_time_limit(permit: &Permit, stall_count: u32) -> Option<Duration> {
+    if stall_count >= STALLS_MAX {
+        return None;
+    }
+
+    let usual_time = permit.usual_tcp_time()?;
+    let first_limit: Duration = 2 * usual_time + STALL_MARGIN;
+    Some(first_limit * 2_u32.pow(stall_count))
 }

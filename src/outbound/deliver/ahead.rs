@@ -54,12 +54,8 @@ pub struct Expected {
 
 /// Opens connections in time for the `expected` attempts. Returns once they are open, or with the failure if the target
 /// is unreachable.
-///
-/// An idle connection blocks a server that has only one worker. So only as many are opened early as the target is known
-/// to tolerate, and the others just before the due time.
 pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected) -> Result<(), Failure> {
-    let namespace = expected.task_id.namespace();
-    let endpoint = clients.endpoint(namespace, site);
+    let endpoint = clients.endpoint(expected.task_id.namespace(), site);
     let mut preconnector = Preconnector {
         clients,
         site,
@@ -69,37 +65,18 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
         close_unused_after: SAFETY_MARGIN,
     };
 
-    preconnector.sleep_until_due_in(expected.ahead_max).await;
-
-    // This call fills the DNS cache, so that the lookup does not inflate the measured connect time.
-    clients.is_host_resolved(&expected.url, namespace).await;
-    let TargetCheck {
-        connect_time,
-        is_untested,
-    } = preconnector.check_target().await?;
+    let longest_allowed_lead_time = expected.ahead_max;
+    preconnector.sleep_until_due_in(longest_allowed_lead_time).await;
+    preconnector.fill_dns_cache().await;
+    let target = preconnector.check_target().await?;
 
     // An untested receiver may accept only one connection in its life, as `nc -l` does. Keep that one open for longer,
     // because closing it before a slightly late attempt would fail the run.
-    if is_untested && expected.connections == 1 {
+    if target.is_untested && expected.connections == 1 {
         preconnector.close_unused_after = UNUSED_TIMEOUT;
     }
 
-    // Open the connections that may safely sit idle.
-    let request_limits = endpoint.limits(RequestClass::ORDINARY);
-    let early_count = endpoint.tolerated_idle_connections().min(expected.connections);
-    if early_count > 0 {
-        preconnector
-            .open_early(early_count, request_limits.current, connect_time)
-            .await?;
-    }
-
-    // Open the rest at the last moment, unless connecting is known to take hardly any time.
-    let total_count = preconnector.connections_max(request_limits).min(expected.connections);
-    let may_save_time = is_untested || connect_time > DISPATCH_DELAY_MAX;
-    if may_save_time && preconnector.should_open_more(early_count, total_count) {
-        preconnector.open_just_in_time(total_count, connect_time).await?;
-    }
-    Ok(())
+    preconnector.open_connections(&target).await
 }
 
 /// What is known about a target before connections are opened for its attempts.
@@ -108,6 +85,14 @@ struct TargetCheck {
     connect_time: Duration,
     /// Whether the target's reachability is unknown, because a test could have used up its only connection.
     is_untested: bool,
+}
+
+impl TargetCheck {
+    /// Whether connecting may take so long that it is worth starting before the due time. It is not if a connection
+    /// opens faster than this node starts a due attempt.
+    fn may_connect_slowly(&self) -> bool {
+        self.is_untested || self.connect_time > DISPATCH_DELAY_MAX
+    }
 }
 
 /// How a target is tested before connections are opened for its attempts.
@@ -137,9 +122,9 @@ fn early_lead_time(count: usize, at_once: usize, connect_time: Duration) -> Dura
 /// A connection that is about to be opened in advance.
 struct PlannedConnection {
     /// Makes an attempt wait for this connection instead of opening its own.
-    placeholder: PendingConnection,
+    pending_connection: PendingConnection,
     /// Counts the socket against the pool's limit while it connects.
-    handshake_reservation: Reservation,
+    place_in_pool: Reservation,
 }
 
 struct Preconnector<'a> {
@@ -171,6 +156,39 @@ impl Preconnector<'_> {
         sleep(self.attempts_due_at.saturating_sub(self.clients.now() + lead))
     }
 
+    /// Looks up the target's host name now, so that the lookup does not inflate the measured connect time.
+    async fn fill_dns_cache(&self) {
+        let namespace = self.expected.task_id.namespace();
+        // Ignore the result: if the lookup is still running, connecting waits for it.
+        self.clients.is_host_resolved(&self.expected.url, namespace).await;
+    }
+
+    /// Opens the connections for the expected attempts in two stages.
+    ///
+    /// An idle connection blocks a server that has only one worker. So only as many are opened early as the target is
+    /// known to tolerate, and the others just before the due time.
+    async fn open_connections(&self, target: &TargetCheck) -> Result<(), Failure> {
+        let wanted_count = self.expected.connections;
+        let concurrency_limits = self.endpoint.limits(RequestClass::ORDINARY);
+
+        let early_count = wanted_count.min(self.endpoint.tolerated_idle_connections());
+        if early_count > 0 {
+            let at_once = concurrency_limits.current;
+            self.open_early(early_count, at_once, target.connect_time).await?;
+        }
+
+        let total_count = wanted_count.min(self.connections_max(concurrency_limits));
+        if target.may_connect_slowly() && self.should_open_more(early_count, total_count) {
+            self.open_just_in_time(total_count, target.connect_time).await?;
+        }
+        Ok(())
+    }
+
+    /// The time by which the attempts will have started: their due time, plus this node's delay in starting them.
+    fn attempts_started_by(&self) -> Duration {
+        self.attempts_due_at + DISPATCH_DELAY_MAX
+    }
+
     /// Opens a test connection if that is useful and safe, and returns what is then known about the target. Fails if
     /// the test connection does.
     async fn check_target(&self) -> Result<TargetCheck, Failure> {
@@ -190,19 +208,19 @@ impl Preconnector<'_> {
     /// Chooses how to test the target. If the target is due for a test of whether it accepts two connections at once,
     /// claims that test, so that no concurrent caller repeats it.
     fn claim_test(&self, is_known_reachable: bool) -> TargetTest {
-        let may_test = self.may_open_test_connection();
-
         // That test needs TLS. The kernel completes a TCP handshake by itself, so only a TLS handshake proves that the
         // server has accepted the second connection.
         let has_claimed_parallelism_test = self.site.has_tls() && self.endpoint.claim_parallelism_test();
-
         if has_claimed_parallelism_test {
-            TargetTest::Parallelism
-        } else if is_known_reachable {
+            return TargetTest::Parallelism;
+        }
+
+        if is_known_reachable {
             TargetTest::NotNeeded
-        } else if may_test {
+        } else if self.may_open_test_connection() {
             TargetTest::Reachability
         } else {
+            // The receiver may accept only one connection in its life, as `nc -l` does, and a test would use it up.
             TargetTest::TooRisky
         }
     }
@@ -277,20 +295,25 @@ impl Preconnector<'_> {
     /// much too early, it may be closed instead, because an idle connection can block a small server.
     async fn open_planned(&self, planned: PlannedConnection, count: usize) -> Result<(), Failure> {
         let PlannedConnection {
-            placeholder,
-            handshake_reservation,
+            pending_connection,
+            place_in_pool,
         } = planned;
 
         let began = self.clients.now();
         let connection = self.open_one().await?;
-        drop(handshake_reservation);
+        // This place only counted the socket while it was connecting. `pool_or_close` reserves a new one.
+        drop(place_in_pool);
 
-        // Connect times vary, and simultaneous handshakes finish one after another. So a well-timed connection can
-        // still be early by one connect time, plus the delay between the first handshake and the last.
-        let took = self.clients.now().saturating_sub(began);
-        let allowed_earliness = took + self.tls_contention_delay(count);
-        self.pool_or_close(Some(placeholder), connection, allowed_earliness);
+        let connect_time = self.clients.now().saturating_sub(began);
+        let allowed_earliness = self.timing_tolerance(connect_time, count);
+        self.pool_or_close(Some(pending_connection), connection, allowed_earliness);
         Ok(())
+    }
+
+    /// How early one of `count` connections may be ready, although all were timed to finish at the due time. Connect
+    /// times vary, so this allows one whole `connect_time`, plus the spread between the first and last handshake.
+    fn timing_tolerance(&self, connect_time: Duration, count: usize) -> Duration {
+        connect_time + self.tls_contention_delay(count)
     }
 
     fn open_one(&self) -> impl Future<Output = Result<Connection, Failure>> {
@@ -298,21 +321,22 @@ impl Preconnector<'_> {
         self.clients.open(self.site, self.endpoint, on_tcp_connected)
     }
 
-    /// Plans the further connections that the target needs to have `count` when the attempts start. Plans fewer if the
-    /// pool has no room for them.
+    /// Plans the further connections that the target needs to have `count` when the attempts start. Plans fewer if this
+    /// node's connection pool has no room for them.
     fn plan_missing_connections(&self, count: usize) -> Vec<PlannedConnection> {
-        let needed_at = self.attempts_due_at + DISPATCH_DELAY_MAX;
-        let mut planned = Vec::new();
+        // Each pending connection makes one attempt wait for it, instead of opening its own. Dropping it ends the wait.
+        let pending_connections = self
+            .endpoint
+            .announce_missing_connections(count, self.attempts_started_by());
 
-        // A placeholder makes one attempt wait for the planned connection, instead of opening its own. Dropping the
-        // placeholder releases that attempt.
-        for placeholder in self.endpoint.reserve_missing_connections(count, needed_at) {
-            let Some(reservation) = self.clients.pool().reserve_connection() else {
+        let mut planned = Vec::new();
+        for pending_connection in pending_connections {
+            let Some(place_in_pool) = self.clients.pool().reserve_connection() else {
                 break;
             };
             planned.push(PlannedConnection {
-                placeholder,
-                handshake_reservation: reservation,
+                pending_connection,
+                place_in_pool,
             });
         }
         planned
@@ -351,8 +375,8 @@ impl Preconnector<'_> {
 
     /// Pools a test connection if the target has no other and tolerates an idle one. Otherwise closes it.
     fn pool_or_close_test_connection(&self, connection: Connection) {
-        let needed_at = self.attempts_due_at + DISPATCH_DELAY_MAX;
-        let mut pending = self.endpoint.reserve_missing_connections(1, needed_at).pop();
+        let needed_at = self.attempts_started_by();
+        let mut pending = self.endpoint.announce_missing_connections(1, needed_at).pop();
         if self.endpoint.tolerated_idle_connections() == 0 {
             pending = None;
         }

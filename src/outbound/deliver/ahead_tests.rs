@@ -131,7 +131,7 @@ async fn no_connection_is_opened_to_a_blocked_address() {
 #[tokio::test]
 async fn later_attempts_leave_room_for_those_whose_connections_are_coming() {
     let endpoint = Arc::new(Endpoint::new(true, 64, Arc::new(MovedClock::default())));
-    let coming = endpoint.reserve_missing_connections(32, Duration::ZERO);
+    let coming = endpoint.announce_missing_connections(32, Duration::ZERO);
     let flow = xcron_core::target::Target::default();
     let mut first = select_all((0..40).map(|_| Box::pin(endpoint.wait_for_slot(flow, RequestClass::ORDINARY, false))));
     assert!((&mut first).now_or_never().is_none());

@@ -52,6 +52,11 @@ impl ReadBody {
             claims_json: is_json_type(&content_type),
         }
     }
+
+    /// Whether reading stopped at the size limit, before the end of the body.
+    pub(super) fn has_unread_rest(&self) -> bool {
+        self.read_result == Err(BodyFault::TooLarge)
+    }
 }
 
 /// Whether a `Content-Encoding` header names a known compression.

@@ -146,41 +146,39 @@ impl Reading {
     ) -> (TargetAnswer, Option<Box<Captured>>) {
         let condition = self.condition(response.status().as_u16());
         let needs_whole_body = condition.is_some() || self.batch.is_some();
-
-        let bytes_max = if needs_whole_body {
-            ANSWER_BYTES_MAX
-        } else {
-            bytes_needed_for_capture(secrets)
-        };
+        let bytes_max = bytes_to_read(needs_whole_body, secrets);
         let body = ReadBody::of(&mut response, bytes_max, deadline.as_mut()).await;
 
         if let Some(batch) = &self.batch {
             batch.record_failed_runs(&body);
         }
+
         let rejection = condition.and_then(|condition| reason_to_reject(condition, &body));
+        let captured = self.copy_if_kept(&response, &body, rejection, secrets);
 
-        let captured = if self.keeps_response(&response, rejection.is_some()) {
-            Some(Box::new(self.redacted_copy(&response, &body, rejection, secrets)))
-        } else {
-            None
-        };
-
-        // If we chose to read only the body's start, drain the rest, so that the connection can be reused.
-        let has_stopped_early = !needs_whole_body && body.read_result == Err(BodyFault::TooLarge);
-        if has_stopped_early {
-            tokio::select! {
-                biased;
-                () = read_and_drop(response.into_body()) => {}
-                () = deadline => {}
-            }
+        if !needs_whole_body && body.has_unread_rest() {
+            drain_to_reuse_connection(response.into_body(), deadline).await;
         }
 
-        let result = if rejection.is_some() {
-            result_by_status.rejected()
-        } else {
-            result_by_status
-        };
-        (result, captured)
+        match rejection {
+            Some(_) => (result_by_status.rejected(), captured),
+            None => (result_by_status, captured),
+        }
+    }
+
+    /// Returns a redacted copy of the response if the task's history keeps one. `rejection` is the reason why the body
+    /// failed the task's `success_if` condition, if it did.
+    fn copy_if_kept<B>(
+        &self,
+        response: &Response<B>,
+        body: &ReadBody,
+        rejection: Option<BodyFault>,
+        secrets: &Secrets,
+    ) -> Option<Box<Captured>> {
+        if !self.keeps_response(response, rejection.is_some()) {
+            return None;
+        }
+        Some(Box::new(self.redacted_copy(response, body, rejection, secrets)))
     }
 
     /// Builds the copy of a response for the task's history, shortened and without secrets. If a redirect has failed
@@ -213,10 +211,23 @@ impl Reading {
     }
 }
 
-/// How much of a body to read for the task's history. This is more than is kept, so that a secret that crosses the end
-/// of the kept part is still recognised and redacted.
-fn bytes_needed_for_capture(secrets: &Secrets) -> usize {
+/// How much of a body to read: all of it within the size limit, or else only the start for the task's history.
+fn bytes_to_read(needs_whole_body: bool, secrets: &Secrets) -> usize {
+    if needs_whole_body {
+        return ANSWER_BYTES_MAX;
+    }
+
+    // Read more than the history keeps, so that a secret that crosses the cut is still recognised and redacted.
     ANSWER_BYTES_MAX.min(CAPTURED_BYTES_MAX + secrets.lookahead_bytes())
+}
+
+/// Discards the rest of a body, so that its connection can serve another request. Gives up at `deadline`.
+async fn drain_to_reuse_connection(body: impl ResponseBody, deadline: Pin<&mut Sleep>) {
+    tokio::select! {
+        biased;
+        () = read_and_drop(body) => {}
+        () = deadline => {}
+    }
 }
 
 /// Returns why `body` fails the task's `success_if` condition, or `None` if it passes. An incomplete body always fails.

@@ -38,7 +38,7 @@ pub(super) struct Connection {
     read_bytes: usize,
     decoder: Decoder,
     /// Whether the last request was written completely.
-    is_written: bool,
+    has_sent_whole_request: bool,
     /// Deadline timer, reused across requests because postponing a timer takes no lock, whereas creating one does.
     timer: Pin<Box<Sleep>>,
 }
@@ -52,6 +52,16 @@ struct Exchange<'a> {
     response_head: Option<Response<()>>,
 }
 
+impl<'a> Exchange<'a> {
+    fn new(request: [&'a [u8]; 2]) -> Self {
+        Self {
+            unsent: request,
+            is_writing: true,
+            response_head: None,
+        }
+    }
+}
+
 impl Connection {
     /// Connects to `uri`, including name lookup, proxy tunnel and TLS. Calls `on_tcp_connected` before the TLS
     /// handshake.
@@ -61,7 +71,7 @@ impl Connection {
             input: BytesMut::new(),
             read_bytes: 0,
             decoder: Decoder::default(),
-            is_written: true,
+            has_sent_whole_request: true,
             timer: Box::pin(sleep(Duration::ZERO)),
         })
     }
@@ -69,7 +79,7 @@ impl Connection {
     /// Returns whether another request can be sent: the last response is complete, and the target has neither closed
     /// the connection nor sent extra bytes.
     pub(super) fn is_usable(&mut self) -> bool {
-        if !self.is_written || !self.decoder.allows_request() || !self.input.is_empty() {
+        if !self.has_sent_whole_request || !self.decoder.allows_request() || !self.input.is_empty() {
             return false;
         }
         if self.read_bytes > READ_BYTES {
@@ -94,25 +104,28 @@ impl Connection {
         is_head_request: bool,
         deadline: Instant,
     ) -> Result<Option<Response<&mut Self>>, Failure> {
-        self.decoder.begin(is_head_request);
-        self.timer.as_mut().reset(deadline);
-        self.is_written = false;
-        self.read_bytes = 0;
+        self.reset_for_new_request(is_head_request, deadline);
 
-        let mut exchange = Exchange {
-            unsent: request,
-            is_writing: true,
-            response_head: None,
-        };
-
+        let mut exchange = Exchange::new(request);
+        let until_head_or_deadline = poll_fn(|context| self.poll_exchange(context, &mut exchange));
         // The caller has just checked that this node may still send, so writing must begin in this very poll. Without
         // `unconstrained`, Tokio's cooperative scheduling could postpone it.
-        unconstrained(poll_fn(|context| self.poll_exchange(context, &mut exchange))).await?;
+        unconstrained(until_head_or_deadline).await?;
 
         let Some(head) = exchange.response_head else {
+            // The deadline came first.
             return Ok(None);
         };
-        Ok(Some(head.map(|()| self)))
+        let response_with_body = head.map(|()| self);
+        Ok(Some(response_with_body))
+    }
+
+    /// Forgets the previous request and its response, and sets the timer to the new request's `deadline`.
+    fn reset_for_new_request(&mut self, is_head_request: bool, deadline: Instant) {
+        self.decoder.begin(is_head_request);
+        self.timer.as_mut().reset(deadline);
+        self.has_sent_whole_request = false;
+        self.read_bytes = 0;
     }
 
     /// Writes the request and reads the response's head at the same time, because a target may respond before it has
@@ -123,7 +136,7 @@ impl Connection {
         {
             // Keep reading after a write error, because the socket may still have a response or a more informative
             // error.
-            self.is_written = result.is_ok();
+            self.has_sent_whole_request = result.is_ok();
             exchange.is_writing = false;
         }
 

@@ -34,7 +34,7 @@ pub(super) struct Endpoint {
 enum QueueDecision {
     Grant(RequestSlot),
     /// The attempt stays queued, and will get a connection that is being opened in advance.
-    AwaitPendingConnection,
+    WaitForPromisedConnection,
     /// The attempt stays queued, but a later one may still proceed.
     Skip,
     /// The concurrency limit is reached, so this attempt and all later ones stay queued.
@@ -76,7 +76,7 @@ impl Permit {
     }
 
     /// Whether the target was busy with this node's other requests while this one tried to connect.
-    pub(super) fn was_crowded_out(&self) -> bool {
+    pub(super) fn was_target_busy_with_our_requests(&self) -> bool {
         let state = self.endpoint.state.lock();
         state.reached_at > Some(self.ticket.admitted_at)
             || self.endpoint.has_tls && state.limiter.awaiting_response() > 0
@@ -216,9 +216,9 @@ impl Endpoint {
         (setup_time, is_reachable)
     }
 
-    /// Takes an open connection without queueing. Returns `None` if there is none, the target's concurrency limit is
-    /// reached, or other attempts are waiting.
-    pub(super) fn try_take_slot(self: &Arc<Self>, request_class: RequestClass) -> Option<RequestSlot> {
+    /// Takes a pooled connection and a permit to send on it, without queueing. Returns `None` if there is no such
+    /// connection, the target's concurrency limit is reached, or other attempts are waiting.
+    pub(super) fn try_take_connection(self: &Arc<Self>, request_class: RequestClass) -> Option<(Link, Permit)> {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
         if !state.waiting.is_empty() || !state.limiter.has_room(request_class) {
@@ -226,29 +226,24 @@ impl Endpoint {
         }
 
         let link = state.take_open_connection(now)?;
-        Some(self.admit(&mut state, request_class, Some(link), now))
+        let permit = self.admit_connected(&mut state, request_class, now);
+        Some((link, permit))
     }
 
-    /// Counts a request against the target's concurrency limit. Returns permission to send on the open connection
-    /// `link`, or to open a new connection if `link` is `None`.
-    fn admit(
-        self: &Arc<Self>,
-        state: &mut State,
-        request_class: RequestClass,
-        link: Option<Link>,
-        now: Duration,
-    ) -> RequestSlot {
-        let mut permit = Permit {
+    /// Counts a request against the target's concurrency limit, and returns its permit.
+    fn admit(self: &Arc<Self>, state: &mut State, request_class: RequestClass, now: Duration) -> Permit {
+        Permit {
             endpoint: self.clone(),
             ticket: state.limiter.admit(request_class, now),
             outcome: Outcome::Unknown,
-        };
-        let Some(link) = link else {
-            return RequestSlot::Connect(permit);
-        };
+        }
+    }
 
+    /// Like [`Self::admit`], for a request that already has an open connection.
+    fn admit_connected(self: &Arc<Self>, state: &mut State, request_class: RequestClass, now: Duration) -> Permit {
+        let mut permit = self.admit(state, request_class, now);
         state.limiter.mark_connected(&mut permit.ticket, self.has_tls);
-        RequestSlot::Send(link, permit)
+        permit
     }
 
     /// Queues an attempt until the target's concurrency limit lets it proceed. Attempts are served by the priority of
@@ -268,27 +263,40 @@ impl Endpoint {
         });
 
         loop {
-            // The queue is served whenever a request ends. Serve it periodically too, because a slot may also be a
-            // probe (a test connection that looks for spare capacity), and probes become due by time alone.
+            // The queue advances whenever a request ends. Poll it as well, because it regularly asks a waiting attempt
+            // to test whether the target could handle more requests, and no event announces that.
             self.serve_waiters(self.state.lock());
             if let Ok(slot) = timeout(PROBE_INTERVAL, &mut slot_receiver).await {
-                // The queue drops a sender unused only after its receiver is gone.
+                // The channel cannot be closed: the queue keeps our sender for as long as we are waiting.
                 return slot.expect("only a waiter that has left is dropped");
             }
         }
     }
 
-    /// Walks the queue in order, and wakes each waiting attempt that can proceed now. Releases the lock on `state`.
+    /// Wakes each queued attempt that can proceed now, and gives it its slot. Releases the lock on `state`.
     fn serve_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         if state.waiting.is_empty() {
             return;
         }
+        let ready_waiters = self.dequeue_ready_waiters(&mut state);
 
+        // Unlock first. If an attempt has just been cancelled, its slot is dropped here, which takes the same lock.
+        drop(state);
+        for (waiter, slot) in ready_waiters {
+            drop(waiter.slot_sender.send(slot));
+        }
+    }
+
+    /// Walks the queue in order, removes the attempts that can proceed now, and returns them with their slots. Also
+    /// removes the cancelled attempts that it meets.
+    fn dequeue_ready_waiters(self: &Arc<Self>, state: &mut State) -> Vec<(Waiter, RequestSlot)> {
         let now = self.clock.monotonic();
-        let mut grants = Vec::new();
-        let mut claimed_pending_connections = 0;
-        let mut index = 0;
+        let mut ready_waiters = Vec::new();
+        // Connections that are still being opened in advance are promised to the queued attempts, one each.
+        let mut promised_connections = 0;
 
+        // `index` advances only past attempts that stay queued, because a removal moves the next attempt to `index`.
+        let mut index = 0;
         while let Some(waiter) = state.waiting.get(index) {
             let was_cancelled = waiter.slot_sender.is_closed();
             if was_cancelled {
@@ -296,62 +304,70 @@ impl Endpoint {
                 continue;
             }
 
-            match self.try_admit_waiter(&mut state, index, claimed_pending_connections, now) {
+            match self.try_admit_waiter(state, index, promised_connections, now) {
                 QueueDecision::Grant(slot) => {
                     let waiter = state.waiting.remove(index).expect("the loop has just read this waiter");
-                    grants.push((waiter, slot));
+                    ready_waiters.push((waiter, slot));
                 }
-                QueueDecision::AwaitPendingConnection => {
-                    claimed_pending_connections += 1;
+                QueueDecision::WaitForPromisedConnection => {
+                    promised_connections += 1;
                     index += 1;
                 }
                 QueueDecision::Skip => index += 1,
                 QueueDecision::LimitReached => break,
             }
         }
-
-        // Unlock first: dropping a slot whose waiter has gone takes the same lock.
-        drop(state);
-        for (waiter, slot) in grants {
-            drop(waiter.slot_sender.send(slot));
-        }
+        ready_waiters
     }
 
-    /// Tries to get a slot for the attempt at `index` in the queue.
+    /// Tries to get a connection for the attempt at `index` in the queue. In order of preference, that is a pooled
+    /// connection, one that is still being opened in advance, or a new one.
     ///
-    /// `claimed` is the number of earlier attempts that are waiting for a connection that is being opened in advance.
+    /// Of the connections that are still being opened, `promised_connections` will go to attempts ahead of this one.
     fn try_admit_waiter(
         self: &Arc<Self>,
         state: &mut State,
         index: usize,
-        claimed: usize,
+        promised_connections: usize,
         now: Duration,
     ) -> QueueDecision {
         let request_class = state.waiting[index].request_class;
-        let may_use_pool = !state.waiting[index].needs_new_connection;
-
         if !state.limiter.has_room(request_class) {
-            // The limit can rise if a test connection finds a free worker at the target.
-            return match self.begin_probe(state, request_class, now) {
-                Some(probe) => QueueDecision::Grant(RequestSlot::ProbeForFreeWorker(probe)),
-                None => QueueDecision::LimitReached,
-            };
+            return self.decide_at_concurrency_limit(state, request_class, now);
         }
 
+        let may_use_pool = !state.waiting[index].needs_new_connection;
         if may_use_pool {
             if let Some(link) = state.take_open_connection(now) {
-                return QueueDecision::Grant(self.admit(state, request_class, Some(link), now));
+                let permit = self.admit_connected(state, request_class, now);
+                return QueueDecision::Grant(RequestSlot::Send(link, permit));
             }
-            if claimed < state.preconnecting {
-                return QueueDecision::AwaitPendingConnection;
+            let connections_being_opened = state.preconnecting;
+            if connections_being_opened > promised_connections {
+                return QueueDecision::WaitForPromisedConnection;
             }
         }
 
-        // Open a new connection only if that leaves capacity for the earlier attempts that are still waiting.
-        if state.limiter.has_room_beside(request_class, claimed as u64) {
-            QueueDecision::Grant(self.admit(state, request_class, None, now))
-        } else {
-            QueueDecision::Skip
+        // Each attempt with a promised connection will soon need room under the concurrency limit, so leave it free.
+        let reserved_requests = promised_connections as u64;
+        if !state.limiter.has_room_after_reserving(request_class, reserved_requests) {
+            return QueueDecision::Skip;
+        }
+        let permit = self.admit(state, request_class, now);
+        QueueDecision::Grant(RequestSlot::Connect(permit))
+    }
+
+    /// Decides what a queued attempt does while the target's concurrency limit is reached. Usually it keeps waiting.
+    /// Now and then it is asked to open a test connection, which raises the limit if the target accepts it.
+    fn decide_at_concurrency_limit(
+        self: &Arc<Self>,
+        state: &mut State,
+        request_class: RequestClass,
+        now: Duration,
+    ) -> QueueDecision {
+        match self.begin_probe(state, request_class, now) {
+            Some(probe) => QueueDecision::Grant(RequestSlot::ProbeForFreeWorker(probe)),
+            None => QueueDecision::LimitReached,
         }
     }
 
@@ -434,7 +450,11 @@ impl Endpoint {
     /// Returns a placeholder for each further connection that is needed to have `count` open at the time `due`.
     ///
     /// The caller opens the connections. Until then, attempts wait for them instead of opening their own.
-    pub(super) fn reserve_missing_connections(self: &Arc<Self>, count: usize, due: Duration) -> Vec<PendingConnection> {
+    pub(super) fn announce_missing_connections(
+        self: &Arc<Self>,
+        count: usize,
+        due: Duration,
+    ) -> Vec<PendingConnection> {
         let mut state = self.state.lock();
         state.preconnected.retain_mut(|link| link.connection.is_usable());
 

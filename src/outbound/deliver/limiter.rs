@@ -12,6 +12,10 @@
 
 use std::time::Duration;
 
+use crate::deliver::limiter::round::{Round, RoundSummary};
+
+mod round;
+
 /// The initial and lowest slow-start limit on requests in flight. Fits the shortest listen queue in common
 /// use, which holds five connections.
 const SLOW_START_MIN: u64 = 4;
@@ -25,6 +29,10 @@ const RESERVE: u64 = 2;
 /// A request's whole timeout, in the unit that the limiter uses for response times. They are counted in thousandths of
 /// the timeout, so that tasks with different timeouts can be compared.
 const WHOLE_TIMEOUT: u64 = 1_000;
+const FOUR_FIFTHS_OF_TIMEOUT: u64 = WHOLE_TIMEOUT * 4 / 5;
+const HALF_OF_TIMEOUT: u64 = WHOLE_TIMEOUT / 2;
+const THIRD_OF_TIMEOUT: u64 = WHOLE_TIMEOUT / 3;
+const QUARTER_OF_TIMEOUT: u64 = WHOLE_TIMEOUT / 4;
 /// Longest exchange that can count as served without queueing. A slower one probably waited behind other senders, even
 /// if it is the fastest that this node has seen.
 const PROMPT_MAX: Duration = Duration::from_secs(1);
@@ -32,10 +40,6 @@ const PROMPT_MAX: Duration = Duration::from_secs(1);
 const QUEUE_SAMPLES_MIN: u64 = 3;
 /// How many requests at the start of a burst are assumed to meet no queue at the target.
 const BURST_START_REQUESTS: u64 = 2;
-/// The largest factor by which the load limit may grow beyond a round's peak load.
-const GROWTH_FACTOR_MAX: u64 = 8;
-/// How many requests must be in flight at once for a round to show that the target works in parallel.
-const PARALLEL_REQUESTS_MIN: u64 = 8;
 /// After this long without a request, a load limit that was cut returns to its initial value.
 const LOAD_LIMIT_RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// The pause before each probe, an empty connection that tests whether the target has a free worker.
@@ -119,104 +123,6 @@ pub(super) enum Outcome {
     Unknown,
 }
 
-/// Measurements for one adjustment of the load limit. A round ends when as much load has finished as was in flight at
-/// its peak.
-#[derive(Debug, Default)]
-struct Round {
-    began: Duration,
-    peak_load: u64,
-    answered_load: u64,
-    timed_out_load: u64,
-    /// The shortest response time among requests sent near the round's peak load. The minimum reveals queueing: a queue
-    /// delays every request, whereas an uneven handler delays only some.
-    quickest: Option<u64>,
-    /// The number of response times from which `quickest` was taken.
-    samples: u64,
-}
-
-impl Round {
-    fn is_over(&self) -> bool {
-        self.answered_load + self.timed_out_load >= self.peak_load
-    }
-
-    /// Records a response time, if the request was sent at more than three quarters of the peak load.
-    fn sample_if_near_peak(&mut self, load_at_admission: u64, response_permille: u64) {
-        if 4 * load_at_admission > 3 * self.peak_load {
-            let quickest = self.quickest.unwrap_or(response_permille);
-            self.quickest = Some(quickest.min(response_permille));
-            self.samples += 1;
-        }
-    }
-
-    /// Summarises a round that ends `now`. Its duration is expressed relative to the timeout of `request_class`.
-    /// Returns `None` if no response time was sampled.
-    fn summarise(&self, request_class: RequestClass, now: Duration) -> Option<RoundSummary> {
-        let quickest_response = self.quickest?;
-        let elapsed = now.saturating_sub(self.began);
-        Some(RoundSummary {
-            peak_load: self.peak_load,
-            answered_load: self.answered_load,
-            timed_out_load: self.timed_out_load,
-            quickest_response,
-            samples: self.samples,
-            // At least 1, because throughput is computed by dividing by it.
-            duration: request_class.permille_of_timeout(elapsed).max(1),
-        })
-    }
-}
-
-/// The measurements of a round that has ended. Times are in thousandths of the timeout.
-#[derive(Clone, Copy, Debug, Default)]
-struct RoundSummary {
-    peak_load: u64,
-    answered_load: u64,
-    timed_out_load: u64,
-    quickest_response: u64,
-    samples: u64,
-    duration: u64,
-}
-
-impl RoundSummary {
-    /// A round lasts until as much load has finished as was in flight at once, which takes about one response time.
-    fn typical_response_time(&self) -> u64 {
-        self.duration
-    }
-
-    /// Whether the round was slow in a way that a queue cannot explain: less load than in the `previous` round did not
-    /// speed up the responses, or one was fast at full load.
-    fn shows_slow_handler(&self, previous: &Self) -> bool {
-        let is_slow = self.timed_out_load == 0 && self.duration > WHOLE_TIMEOUT / 3;
-        let load_fell_by_a_third = 3 * self.peak_load <= 2 * previous.peak_load;
-        let is_equally_slow =
-            self.quickest_response.abs_diff(previous.quickest_response) <= self.quickest_response / 16;
-        let had_fast_response = self.quickest_response <= self.duration / 8;
-
-        is_slow && ((load_fell_by_a_third && is_equally_slow) || had_fast_response)
-    }
-
-    /// Whether even the quickest response took noticeably longer than `unqueued_permille`, as happens in a queue.
-    fn delayed_every_request(&self, unqueued_permille: u64) -> bool {
-        let noticeably_slower = unqueued_permille * 9 / 8;
-        let negligible_time = (self.duration / 8).max(WHOLE_TIMEOUT / 16);
-        self.answered_load > 0 && self.quickest_response > noticeably_slower.max(negligible_time)
-    }
-
-    fn had_many_timeouts(&self) -> bool {
-        8 * self.timed_out_load > self.peak_load
-    }
-
-    /// Whether the round was short, and many requests together took hardly longer than the quickest alone.
-    fn was_fast_and_parallel(&self, request_weight: u64) -> bool {
-        let had_many_requests = self.peak_load >= PARALLEL_REQUESTS_MIN * request_weight;
-        had_many_requests && self.duration <= (self.quickest_response * 5 / 4).min(WHOLE_TIMEOUT / 8)
-    }
-
-    /// Estimates the load that the target would finish in `time` at this round's throughput.
-    fn projected_load_within(&self, time: u64) -> u64 {
-        (self.answered_load * time / self.duration).min(GROWTH_FACTOR_MAX * self.peak_load)
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Limiter {
     slow_start_limit: u64,
@@ -226,7 +132,7 @@ pub(super) struct Limiter {
     load: u64,
     round: Round,
     /// The target's response time when requests do not queue there, in thousandths of the timeout.
-    unqueued_permille: u64,
+    baseline_time: u64,
     /// Whether requests have queued at the target since this limiter was last idle. If so, `load_limit` follows the
     /// target's throughput.
     is_target_queueing: bool,
@@ -263,11 +169,11 @@ impl Limiter {
 
     /// Returns whether the limits let a request of this class start now.
     pub(super) fn has_room(&self, request_class: RequestClass) -> bool {
-        self.has_room_beside(request_class, 0)
+        self.has_room_after_reserving(request_class, 0)
     }
 
     /// Returns whether the request may start while leaving capacity for `others` similar requests.
-    pub(super) fn has_room_beside(&self, request_class: RequestClass, others: u64) -> bool {
+    pub(super) fn has_room_after_reserving(&self, request_class: RequestClass, others: u64) -> bool {
         request_class.precedence == Precedence::Exempt
             || self.in_flight + others < self.slow_start_limit && self.fits_load_limit(request_class, others)
     }
@@ -377,41 +283,51 @@ impl Limiter {
 
     /// Stops counting a request as in flight, and adjusts the concurrency limits according to its outcome.
     pub(super) fn finish(&mut self, ticket: Ticket, outcome: Outcome, now: Duration) {
-        let request_class = ticket.request_class;
+        // `mark_connected` counts every request that gets a connection, even an exempt one. Balance that count first.
         let was_connected = ticket.connection_order.is_some();
         if was_connected {
             self.finished_count += 1;
         }
-        if request_class.precedence == Precedence::Exempt {
+
+        // A request that is exempt from the limits was never counted as in flight.
+        if ticket.request_class.precedence == Precedence::Exempt {
             return;
         }
-
         self.last_finished_at = now;
         self.in_flight -= 1;
-        self.load -= request_class.weight;
+        self.load -= ticket.request_class.weight;
 
-        let took = now.saturating_sub(ticket.admitted_at);
-        let permille_of_timeout = request_class.permille_of_timeout(took);
         match outcome {
-            Outcome::Response { is_new_connection } => {
-                self.round.answered_load += request_class.weight;
-                // The first requests of a burst show how fast the target responds without a queue.
-                if ticket.is_at_burst_start {
-                    self.unqueued_permille = permille_of_timeout;
-                }
-                if is_new_connection {
-                    self.adjust_slow_start_limit(ticket, took);
-                }
-                self.record_response_time(ticket, permille_of_timeout, now);
-            }
-            Outcome::Timeout => {
-                self.round.timed_out_load += request_class.weight;
-                self.record_response_time(ticket, permille_of_timeout, now);
-            }
+            Outcome::Response { is_new_connection } => self.record_response(ticket, is_new_connection, now),
+            Outcome::Timeout => self.record_timeout(ticket, now),
             // The TCP handshake got no reply, so the target's listen queue may be full.
             Outcome::Dropped => self.lower_slow_start_limit(),
             Outcome::Unknown => {}
         }
+    }
+
+    /// Counts a response in the current round of measurements, and adjusts the limits to how long it took.
+    fn record_response(&mut self, ticket: Ticket, is_new_connection: bool, now: Duration) {
+        let took = now.saturating_sub(ticket.admitted_at);
+        let relative_time = ticket.request_class.permille_of_timeout(took);
+        self.round.answered_load += ticket.request_class.weight;
+
+        // The first requests of a burst meet no queue, so later response times are compared with theirs.
+        if ticket.is_at_burst_start {
+            self.baseline_time = relative_time;
+        }
+        if is_new_connection {
+            self.adjust_slow_start_limit(ticket, took);
+        }
+        self.record_response_time(ticket, relative_time, now);
+    }
+
+    /// Counts a timeout in the current round of measurements. The time waited serves as the request's response time.
+    fn record_timeout(&mut self, ticket: Ticket, now: Duration) {
+        let waited = now.saturating_sub(ticket.admitted_at);
+        let relative_time = ticket.request_class.permille_of_timeout(waited);
+        self.round.timed_out_load += ticket.request_class.weight;
+        self.record_response_time(ticket, relative_time, now);
     }
 
     /// Adds a request's response time, in thousandths of its timeout, to the current round of measurements. If that
@@ -435,7 +351,7 @@ impl Limiter {
             .connection_order
             .is_some_and(|order| self.finished_count <= order);
 
-        if self.is_target_queueing && response_permille > WHOLE_TIMEOUT / 2 && has_finished_in_order {
+        if self.is_target_queueing && response_permille > HALF_OF_TIMEOUT && has_finished_in_order {
             let one_request = ticket.request_class.weight;
             self.load_limit = self.load_limit.min(ticket.load_at_admission / 2).max(one_request);
         }
@@ -486,6 +402,7 @@ impl Limiter {
         };
 
         self.detect_queue_at_target(&round);
+        self.lower_baseline_if_faster(&round);
         self.previous_round = round;
 
         // Always leave room for one request.
@@ -494,46 +411,45 @@ impl Limiter {
             .max(request_class.weight);
     }
 
-    /// Updates `is_target_queueing` from the latest `round` of measurements.
-    ///
-    /// A queue shows as responses that are slower than the baseline, `unqueued_permille`. The baseline is the estimated
-    /// response time without a queue, in thousandths of the timeout. It is updated here too.
+    /// Updates `is_target_queueing` from the latest `round` of measurements. A queue shows as responses that take
+    /// longer than `baseline_time`, the target's estimated response time without a queue.
     fn detect_queue_at_target(&mut self, round: &RoundSummary) {
         // If the target's handler is slow by itself, sending less would not help. Its time becomes the new baseline.
         if round.shows_slow_handler(&self.previous_round) {
-            self.unqueued_permille = round.typical_response_time();
+            self.baseline_time = round.typical_response_time();
             self.is_target_queueing = false;
         }
 
         // Only several delayed responses in a row are evidence of a queue.
-        if round.delayed_every_request(self.unqueued_permille) {
+        if round.delayed_every_request(self.baseline_time) {
             self.consecutive_delayed_responses += round.samples;
         } else {
             self.consecutive_delayed_responses = 0;
         }
-        self.is_target_queueing |= self.consecutive_delayed_responses >= QUEUE_SAMPLES_MIN;
-
-        // Lower the baseline if the target has become faster. One quick response is not enough: the typical one must
-        // have been quick too.
-        let observed_time = round.quickest_response.max(round.typical_response_time());
-        self.unqueued_permille = self.unqueued_permille.min(observed_time);
+        if self.consecutive_delayed_responses >= QUEUE_SAMPLES_MIN {
+            self.is_target_queueing = true;
+        }
     }
 
-    /// Chooses the next limit on load (the summed weight of the requests in flight) from the latest `round` of
-    /// measurements, so that requests finish well within their timeout.
+    /// Lowers the estimate of the target's response time without a queue, if `round` was faster than that.
+    fn lower_baseline_if_faster(&mut self, round: &RoundSummary) {
+        // The typical time is only inferred from the round's length. It cannot really be below the quickest response.
+        let typical_time = round.typical_response_time().max(round.quickest_response);
+        if typical_time < self.baseline_time {
+            self.baseline_time = typical_time;
+        }
+    }
+
+    /// Chooses the next load limit from the latest `round` of measurements, so that requests finish well within their
+    /// timeout. The load is the summed weight of the requests in flight, and `request_weight` is the weight of one.
     fn next_load_limit(&self, round: &RoundSummary, request_weight: u64) -> u64 {
-        // If even the quickest response used a third of its timeout, at least halve the load. Also allow no more than
-        // the target can finish in half a timeout.
-        let is_queue_too_long = self.is_target_queueing && round.quickest_response > WHOLE_TIMEOUT / 3;
+        let is_queue_too_long = self.is_target_queueing && round.quickest_response > THIRD_OF_TIMEOUT;
         if is_queue_too_long {
-            let halved = self.load_limit.min(round.peak_load / 2);
-            return halved.min(round.projected_load_within(WHOLE_TIMEOUT / 2));
+            return self.load_limit_to_shorten_queue(round);
         }
 
-        // Timeouts need not come from overload, so they do not cut the limit below its initial value. The flow's
-        // circuit breaker deals with a target that is down.
         if round.had_many_timeouts() {
-            return self.load_limit.min(INITIAL_LOAD_LIMIT.max(round.answered_load / 2));
+            return self.load_limit_after_timeouts(round);
         }
 
         // A round that used less than half of the limit has not tested it.
@@ -544,32 +460,47 @@ impl Limiter {
         self.load_limit_for_healthy_target(round, request_weight)
     }
 
-    /// Chooses the next load limit for a target that has kept up during `round`. The limit is the load that the target
-    /// would finish within a fraction of the timeout. The more spare capacity it has shown, the larger the fraction.
+    /// Chooses the next load limit for a target whose queue is too long. It is the lowest of the current limit, half
+    /// of the round's peak load, and the load that the target can finish in half a timeout.
+    fn load_limit_to_shorten_queue(&self, round: &RoundSummary) -> u64 {
+        let half_of_peak = round.peak_load / 2;
+        let finishable_load = round.load_finishable_within(HALF_OF_TIMEOUT);
+        self.load_limit.min(half_of_peak).min(finishable_load)
+    }
+
+    /// Chooses the next load limit after a round with many timeouts: at most half of the load that got a response.
+    fn load_limit_after_timeouts(&self, round: &RoundSummary) -> u64 {
+        // Timeouts need not come from overload, so they do not cut the limit below its initial value. The flow's
+        // circuit breaker deals with a target that is down.
+        let reduced_limit = (round.answered_load / 2).max(INITIAL_LOAD_LIMIT);
+        self.load_limit.min(reduced_limit)
+    }
+
+    /// Chooses the next load limit for a target that has kept up during `round`. The load is the summed weight of the
+    /// requests in flight, and `request_weight` is the weight of one.
+    ///
+    /// For example, a target with a short queue finishes 16 requests a second, and the timeout is 10 s. It is allowed
+    /// the 40 requests that it finishes in a quarter of the timeout. A target without a queue gets a larger fraction.
     fn load_limit_for_healthy_target(&self, round: &RoundSummary, request_weight: u64) -> u64 {
-        // The target has a short queue. Allow a little more than it just had, to discover any spare capacity.
+        // The target has a short queue. Allow at least a little more than it just had, to discover any spare capacity.
         if self.is_target_queueing {
-            let slightly_more = self.load_limit.min(round.peak_load) * 17 / 16;
-            return round.projected_load_within(WHOLE_TIMEOUT / 4).max(slightly_more);
+            let recent_load = self.load_limit.min(round.peak_load);
+            let slightly_more = recent_load * 17 / 16;
+            return round.load_finishable_within(QUARTER_OF_TIMEOUT).max(slightly_more);
         }
 
         // The target is fast. Even if its throughput rises no further, requests will use only 80% of their timeout.
         if round.was_fast_and_parallel(request_weight) {
-            return round.projected_load_within(WHOLE_TIMEOUT * 4 / 5);
+            return round.load_finishable_within(FOUR_FIFTHS_OF_TIMEOUT);
         }
 
         // Otherwise aim for a third of the timeout, but allow at least 50% more than the round's peak.
-        round
-            .projected_load_within(WHOLE_TIMEOUT / 3)
-            .max(round.peak_load * 3 / 2)
+        let increased_peak = round.peak_load * 3 / 2;
+        round.load_finishable_within(THIRD_OF_TIMEOUT).max(increased_peak)
     }
 
     fn begin_round(&mut self, now: Duration) {
-        self.round = Round {
-            began: now,
-            peak_load: self.load,
-            ..Round::default()
-        };
+        self.round = Round::begin(now, self.load);
     }
 }
 

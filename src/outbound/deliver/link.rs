@@ -25,9 +25,9 @@ pub(super) struct Link {
     /// When the idle connection expires. `None` while the attempt that opened the connection still holds it.
     pub(super) usable_until: Option<Duration>,
     pub(super) keep_alive_token: Option<Arc<()>>,
-    /// Whether reuse is unproven: the target has never served two requests on one connection, and may be about to close
-    /// this one.
-    pub(super) is_reuse_unproven: bool,
+    /// Whether this connection is being reused although reuse has not yet worked with its target. Such a target may
+    /// be about to close it.
+    pub(super) is_first_reuse: bool,
 }
 
 impl Link {
@@ -37,7 +37,7 @@ impl Link {
             reservation,
             usable_until: None,
             keep_alive_token: None,
-            is_reuse_unproven: false,
+            is_first_reuse: false,
         }
     }
 

@@ -21,41 +21,73 @@ pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
     mut deadline: Pin<&mut Sleep>,
     mut connect: impl FnMut(SocketAddr) -> F,
 ) -> Result<(SocketAddr, T), Failure> {
-    let timed_out = |(address, _)| (address, Failure::new(NoAnswer::ConnectTimeout, "timed out"));
     let mut untried = interleaved(addresses).into_iter();
-    let mut running = Vec::new();
-    let mut failed = Vec::new();
+    let mut attempts = ConnectAttempts::<F>::new();
 
+    // Each pass starts one more address. The next pass begins when an attempt fails, or after `NEXT_ADDRESS_MS`.
     loop {
         if let Some(address) = untried.next() {
-            // To bound the number of sockets, give up on the oldest connection attempt.
-            if running.len() == ADDRESSES_AT_ONCE_MAX {
-                failed.push(timed_out(running.remove(0)));
-            }
-            running.push((address, Box::pin(connect(address))));
+            attempts.abandon_oldest_if_full();
+            attempts.running.push((address, Box::pin(connect(address))));
         }
-        if running.is_empty() {
-            return Err(combine_failures(&failed));
+        if attempts.running.is_empty() {
+            return Err(combine_failures(&attempts.failed));
         }
 
-        // Wait until a connection attempt ends, the deadline expires, or it is time to try the next address as well.
-        let first_result = poll_fn(|context| poll_first_finished(&mut running, context));
+        let has_untried_address = untried.len() > 0;
         tokio::select! {
             biased;
-            (index, result) = first_result => {
-                let (address, _) = running.remove(index);
-                match result {
-                    Ok(connection) => return Ok((address, connection)),
-                    Err(failure) => failed.push((address, failure)),
-                }
-            }
-            () = deadline.as_mut() => {
-                failed.extend(running.into_iter().map(timed_out));
-                return Err(combine_failures(&failed));
-            }
-            () = sleep(Duration::from_millis(NEXT_ADDRESS_MS)), if untried.len() > 0 => {}
+            (address, result) = attempts.next_finished() => match result {
+                Ok(connection) => return Ok((address, connection)),
+                Err(failure) => attempts.failed.push((address, failure)),
+            },
+            () = deadline.as_mut() => return Err(attempts.time_out_all()),
+            () = sleep(Duration::from_millis(NEXT_ADDRESS_MS)), if has_untried_address => {}
         }
     }
+}
+
+/// The connection attempts of one [`race`]. `F` is the future that connects to one address.
+struct ConnectAttempts<F> {
+    /// The attempts in progress, oldest first.
+    running: Vec<(SocketAddr, Pin<Box<F>>)>,
+    failed: Vec<(SocketAddr, Failure)>,
+}
+
+impl<F: Future> ConnectAttempts<F> {
+    fn new() -> Self {
+        Self {
+            running: Vec::new(),
+            failed: Vec::new(),
+        }
+    }
+
+    /// Makes room for another attempt, if the limit on open sockets is reached. The oldest counts as timed out.
+    fn abandon_oldest_if_full(&mut self) {
+        if self.running.len() == ADDRESSES_AT_ONCE_MAX {
+            let (address, _) = self.running.remove(0);
+            self.failed.push((address, timed_out()));
+        }
+    }
+
+    /// Waits until one of the running attempts ends, removes it, and returns its address and result.
+    async fn next_finished(&mut self) -> (SocketAddr, F::Output) {
+        let (index, result) = poll_fn(|context| poll_first_finished(&mut self.running, context)).await;
+        let (address, _) = self.running.remove(index);
+        (address, result)
+    }
+
+    /// Counts all running attempts as timed out, and returns the combined failure of every address that was tried.
+    fn time_out_all(mut self) -> Failure {
+        for (address, _) in self.running {
+            self.failed.push((address, timed_out()));
+        }
+        combine_failures(&self.failed)
+    }
+}
+
+fn timed_out() -> Failure {
+    Failure::new(NoAnswer::ConnectTimeout, "timed out")
 }
 
 /// Polls the `running` connection attempts in order. Returns the index and result of the first one that has finished.

@@ -211,19 +211,22 @@ impl Secrets {
     /// one placeholder. If `is_whole` is false, a partial secret at the end of `text` is replaced too.
     fn replace_secrets(&self, text: &[u8], limit: usize, is_whole: bool) -> Vec<u8> {
         let mut redacted = Vec::with_capacity(text.len().min(limit));
+        // For each byte of `text`, this holds the end offset of the secret that starts at that byte, or `NO_SECRET`.
         let secret_ends = self.secret_end_at_each_offset(text, is_whole);
 
         let mut hidden_until = 0;
         for (offset, secret_end) in secret_ends.into_iter().enumerate().take(limit) {
+            let starts_secret = secret_end != NO_SECRET;
             let is_inside_earlier_secret = offset < hidden_until;
-            if !is_inside_earlier_secret {
-                if secret_end == NO_SECRET {
-                    redacted.push(text[offset]);
-                } else {
+
+            if starts_secret {
+                if !is_inside_earlier_secret {
                     redacted.extend_from_slice(HIDDEN.as_bytes());
                 }
+                hidden_until = hidden_until.max(secret_end);
+            } else if !is_inside_earlier_secret {
+                redacted.push(text[offset]);
             }
-            hidden_until = hidden_until.max(secret_end);
         }
         redacted
     }

@@ -86,25 +86,33 @@ impl Decoder {
     /// Consumes the response's head (status line and headers) from `input`, keeping only the [`READ_HEADERS`]. Skips
     /// interim responses such as `100 Continue`. Returns `None` if more input is needed.
     pub(super) fn decode_head(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
-        while let Next::Head { searched } = self.next {
-            let leading_line_breaks = input.iter().take_while(|byte| b"\r\n".contains(byte)).count();
-            input.advance(leading_line_breaks);
-
-            let head = if may_contain_whole_head(input, searched) {
-                self.consume_head(input)?
-            } else {
-                None
-            };
-            let Some(head) = head else {
-                self.next = Next::Head { searched: input.len() };
-                break;
-            };
-
+        while let Some(head) = self.decode_next_head(input)? {
             if !is_interim(head.status()) {
                 return Ok(Some(head));
             }
         }
+        Ok(None)
+    }
 
+    /// Consumes one head from `input`, whether interim or final. Returns `None` if the head is incomplete, or the
+    /// decoder is not expecting one.
+    fn decode_next_head(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
+        // `searched` is how many bytes of this head earlier calls have seen without finding its end.
+        let Next::Head { searched } = self.next else {
+            return Ok(None);
+        };
+
+        // Skip empty lines before the head. There can be some only while `searched` is 0, so it stays correct.
+        let leading_line_breaks = input.iter().take_while(|byte| b"\r\n".contains(byte)).count();
+        input.advance(leading_line_breaks);
+
+        if may_contain_whole_head(input, searched)
+            && let Some(head) = self.consume_head(input)?
+        {
+            return Ok(Some(head));
+        }
+
+        self.next = Next::Head { searched: input.len() };
         Ok(None)
     }
 

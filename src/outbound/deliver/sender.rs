@@ -60,6 +60,8 @@ struct Sending<'a> {
     signing_secret: &'a ClusterSecret,
     pacing: Pacing,
     request_class: RequestClass,
+    /// The deadline before any time in the target's queue was added to it.
+    original_deadline: Instant,
     /// Deadline for the whole attempt, including reading the response.
     deadline: Instant,
 }
@@ -71,11 +73,24 @@ struct Progress {
     observations: Learned,
 }
 
+impl Progress {
+    /// Records that the attempt is withdrawn because it has waited too long for the target's concurrency limit.
+    fn record_queue_timeout(&mut self) {
+        self.observations.is_still_held = true;
+    }
+
+    /// Records that the target closed an idle connection just as the attempt used it.
+    fn record_stale_connection(&mut self) {
+        self.observations.was_stale = true;
+    }
+}
+
 impl Sender {
-    /// Makes one attempt of a callback. Returns its result with any response or error to keep in the task's history,
-    /// and what the attempt has shown about the target's load and connections.
+    /// Makes one attempt of a callback. `extras` says how to check and store the response, and `pacing` how the attempt
+    /// queues for its target. `may_send` is called just before the request is written, and can withdraw the attempt.
     ///
-    /// `may_send` is called just before the request is written, and withdraws the attempt by returning false.
+    /// Returns `((result, history_entry), observations)`. The history entry is the response or error to store, if any.
+    /// The observations are what the attempt has shown about the target's load and connections.
     pub(super) async fn attempt(
         self: Arc<Self>,
         attempt: Attempt,
@@ -84,18 +99,25 @@ impl Sender {
         pacing: Pacing,
     ) -> (Exchanged, Learned) {
         let mut progress = Progress::default();
-        let result_and_capture = match self.send(&attempt, &extras, &may_send, pacing, &mut progress).await {
-            Ok(Some((answer, captured))) => (Delivered::Ended { answer, is_sent: true }, captured),
+        let (result, history_entry) = match self.send(&attempt, &extras, &may_send, pacing, &mut progress).await {
+            Ok(Some((answer, response))) => (Delivered::Ended { answer, is_sent: true }, response),
+            // Nothing was sent.
             Ok(None) => (Delivered::Withdrawn, None),
             Err(failure) => self.handle_failure(&attempt, &extras, &failure, progress.is_sent),
         };
 
-        (result_and_capture, progress.observations)
+        ((result, history_entry), progress.observations)
     }
 
     /// Logs an attempt that got no response. Returns its result, and the error to keep in the task's history, if any.
     /// `is_sent` means that part of the request may have reached the target.
-    fn handle_failure(&self, attempt: &Attempt, extras: &Extras, failure: &Failure, is_sent: bool) -> Exchanged {
+    fn handle_failure(
+        &self,
+        attempt: &Attempt,
+        extras: &Extras,
+        failure: &Failure,
+        is_sent: bool,
+    ) -> (Delivered, Option<Box<Captured>>) {
         if !is_sent && failure.suggests_stale_dns() {
             self.clients.look_up_again_soon(&attempt.url);
         }
@@ -107,14 +129,19 @@ impl Sender {
             "callback attempt got no response"
         );
 
-        let keeps_errors_in_history = extras.reading.capture != Capture::Never;
-        let captured = keeps_errors_in_history.then(|| Box::new(self.captured_error(attempt, extras, failure)));
+        let history_entry = self.error_for_history(attempt, extras, failure);
+        // The debug line above covers every failure. The reporter adds a rate-limited warning if the cause is known.
         let result = self.failure_reporter.log_and_convert(&attempt.url, failure, is_sent);
-        (result, captured)
+        (result, history_entry)
     }
 
-    /// Builds the redacted error stored in the history for an attempt that got no response.
-    fn captured_error(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Captured {
+    /// Builds the redacted error to store in the task's history for an attempt that got no response. Returns `None` if
+    /// the task's `capture` setting says to store nothing.
+    fn error_for_history(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Option<Box<Captured>> {
+        if extras.reading.capture == Capture::Never {
+            return None;
+        }
+
         let secrets = request_secrets(attempt, extras, None, None);
         let message = secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX);
         let address = if failure.has_tried_target() {
@@ -123,7 +150,7 @@ impl Sender {
             None
         };
 
-        Captured::Error { message, address }
+        Some(Box::new(Captured::Error { message, address }))
     }
 
     /// Opens connections and fetches any OAuth token ahead of the due time. Returns `Some` with the reason if the
@@ -189,9 +216,18 @@ impl Sender {
         Ok(site)
     }
 
+    /// Returns how long the attempt may take. A timeout of 0 selects the node's default.
+    fn timeout_of(&self, attempt: &Attempt) -> Duration {
+        match attempt.timeout_ms {
+            0 => self.clients.attempt_time(),
+            timeout_ms => Duration::from_millis(timeout_ms),
+        }
+    }
+
     /// Adds the target's credentials to the attempt's request, and sends it. Returns `None` if nothing was sent,
     /// because `may_send` returned false or the attempt waited too long for the target's concurrency limit.
     ///
+    /// `extras` says how to check and store the response, and `pacing` how the attempt queues for its target.
     /// `progress` collects the facts that the caller needs even after a failure.
     async fn send(
         &self,
@@ -201,14 +237,11 @@ impl Sender {
         pacing: Pacing,
         progress: &mut Progress,
     ) -> Result<Option<ResponseResult>, Failure> {
-        // A timeout of 0 selects the node's default.
-        let attempt_timeout = match attempt.timeout_ms {
-            0 => self.clients.attempt_time(),
-            timeout_ms => Duration::from_millis(timeout_ms),
-        };
+        let attempt_timeout = self.timeout_of(attempt);
         #[expect(clippy::disallowed_methods, reason = "it only sets timers of the runtime")]
         let deadline = Instant::now() + attempt_timeout;
 
+        // The site is the URL's scheme, host and port.
         let site = self.permitted_site(&attempt.url)?;
         let mut headers = task_headers(&attempt.headers);
 
@@ -219,6 +252,8 @@ impl Sender {
             None => None,
         };
 
+        // The class is the request's weight and priority under the target's concurrency limit.
+        let request_class = RequestClass::new(attempt_timeout, pacing.nodes, pacing.precedence);
         let mut sending = Sending {
             attempt,
             extras,
@@ -228,16 +263,15 @@ impl Sender {
             token,
             signing_secret: &self.secret,
             pacing,
-            request_class: RequestClass::new(attempt_timeout, pacing.nodes, pacing.precedence),
+            request_class,
+            original_deadline: deadline,
             deadline,
         };
+
         // The endpoint holds the target's open connections and its queue of waiting attempts.
         let endpoint = clients.endpoint(attempt.task_id.namespace(), &site);
         let result = sending.exchange(&endpoint, &site, &headers, progress).await;
-
-        progress.observations.connect_limit = Some(endpoint.limits(sending.request_class).current);
-        // `exchange` has extended `sending.deadline` by the time that the attempt spent in the target's queue.
-        progress.observations.waited = sending.deadline - deadline;
+        sending.record_limit_and_queue_time(&endpoint, &mut progress.observations);
         result
     }
 }
@@ -282,6 +316,9 @@ impl Sending<'_> {
 
     /// Gets a connection, sends the request and reads the response. Returns `None` if nothing was sent, because the
     /// wait for the target's concurrency limit timed out or `may_send` returned false.
+    ///
+    /// Every path releases the request's permit under that limit by dropping it. A timeout, or a response other than
+    /// "busy", is first recorded in the permit, so that the limit can adapt to how long the target took.
     async fn exchange(
         &mut self,
         endpoint: &Arc<Endpoint>,
@@ -290,7 +327,7 @@ impl Sending<'_> {
         progress: &mut Progress,
     ) -> Result<Option<ResponseResult>, Failure> {
         let Some((mut link, permit)) = self.acquire_connection(endpoint, site).await? else {
-            progress.observations.is_still_held = true;
+            progress.record_queue_timeout();
             return Ok(None);
         };
         let keep_alive = link.may_be_pooled();
@@ -316,14 +353,15 @@ impl Sending<'_> {
             }
             Err(failure) => {
                 if was_closed_while_idle(&link, &failure) {
-                    progress.observations.was_stale = true;
+                    progress.record_stale_connection();
                     endpoint.note_broken(&link);
                 }
                 return Err(failure);
             }
         };
 
-        self.observe_target_load(&response, sent_at, &mut progress.observations);
+        progress.observations.is_busy = is_busy(&response, self.pacing.busy);
+        progress.observations.transit = self.time_outside_handler(&response, sent_at);
 
         let can_skip_body = response.body().is_end_stream() && !self.extras.reading.needs_body(&response);
         let result = if can_skip_body {
@@ -350,39 +388,46 @@ impl Sending<'_> {
         site: &Site,
     ) -> Result<Option<(Link, Permit)>, Failure> {
         let needs_new_connection = self.attempt.needs_own_connection;
-        let ready_slot = if needs_new_connection {
+        let pooled = if needs_new_connection {
             None
         } else {
-            endpoint.try_take_slot(self.request_class)
+            endpoint.try_take_connection(self.request_class)
         };
 
-        match ready_slot {
-            // Use a pooled connection at once, unless the target has yet to prove that it supports keep-alive.
-            Some(RequestSlot::Send(link, permit)) if !link.is_reuse_unproven => Ok(Some((link, permit))),
-            slot => {
-                let acquiring = Acquiring {
-                    clients: self.clients,
-                    endpoint,
-                    site,
-                    flow: self.pacing.flow,
-                    request_class: self.request_class,
-                    needs_new_connection,
-                    deadline: &mut self.deadline,
-                };
-                // Box this slow path, so that it does not enlarge the future of every attempt.
-                Box::pin(acquiring.run(slot)).await
-            }
-        }
+        let slot_for_slow_path = match pooled {
+            // This target may not support keep-alive. The slow path checks that the connection stays open.
+            Some((link, permit)) if link.is_first_reuse => Some(RequestSlot::Send(link, permit)),
+            Some((link, permit)) => return Ok(Some((link, permit))),
+            // The slow path queues for a connection.
+            None => None,
+        };
+
+        let slow_path = Acquiring {
+            clients: self.clients,
+            endpoint,
+            site,
+            flow: self.pacing.flow,
+            request_class: self.request_class,
+            needs_new_connection,
+            deadline: &mut self.deadline,
+        };
+        // Box the slow path, so that it does not enlarge the future of every attempt.
+        Box::pin(slow_path.run(slot_for_slow_path)).await
     }
 
-    /// Records whether the response says that the target is busy, and how long the request spent outside its handler.
-    fn observe_target_load<B>(&self, response: &Response<B>, sent_at: Duration, observations: &mut Learned) {
-        observations.is_busy = is_busy(response, self.pacing.busy);
+    /// Returns how long the request spent in the network and in queues. Returns `None` unless a response header says
+    /// how long the receiver's handler took.
+    fn time_outside_handler<B>(&self, response: &Response<B>, sent_at: Duration) -> Option<Duration> {
+        let time_in_handler = handler_time(response.headers())?;
+        let took = self.clients.now().saturating_sub(sent_at);
+        Some(took.saturating_sub(time_in_handler))
+    }
 
-        if let Some(time_in_handler) = handler_time(response.headers()) {
-            let took = self.clients.now().saturating_sub(sent_at);
-            observations.transit = Some(took.saturating_sub(time_in_handler));
-        }
+    /// Records the target's current concurrency limit, and how long the attempt has waited in the target's queue.
+    fn record_limit_and_queue_time(&self, endpoint: &Endpoint, observations: &mut Learned) {
+        observations.connect_limit = Some(endpoint.limits(self.request_class).current);
+        // Queueing extends the deadline by the time waited, and nothing else changes it.
+        observations.waited = self.deadline - self.original_deadline;
     }
 
     /// Derives the attempt's result from the response's status and headers. A 401 also discards the OAuth token.

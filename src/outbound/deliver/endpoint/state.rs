@@ -52,28 +52,36 @@ pub(super) struct Waiter {
 }
 
 impl State {
-    /// Takes a usable connection from the pool, preferring those opened in advance to those that have served a request.
-    /// Closes the expired and broken ones that it meets.
+    /// Takes a usable connection from the pool. Closes the expired and broken ones that it meets.
     pub(super) fn take_open_connection(&mut self, now: Duration) -> Option<Link> {
-        loop {
-            let mut link = match self.preconnected.pop_front() {
-                Some(link) => link,
-                None if self.is_reuse_disabled() => return None,
-                None => self.idle.pop()?,
-            };
-            // The target may not really support keep-alive, as long as no connection has served a second request.
-            link.is_reuse_unproven = link.was_kept_alive() && self.reuse == Reuse::Untried;
+        while let Some(mut link) = self.pop_pooled_connection() {
+            if link.is_expired_at(now) {
+                link.connection.close();
+                continue;
+            }
 
-            let is_fresh = !link.is_expired_at(now);
-            if is_fresh && link.connection.is_usable() {
+            // The first time that a connection is reused shows whether the target really supports keep-alive.
+            link.is_first_reuse = link.was_kept_alive() && self.reuse == Reuse::Untried;
+            if link.connection.is_usable() {
                 return Some(link);
             }
 
-            // The target closed this connection before it expired, and reuse has never worked, so stop relying on it.
-            if is_fresh && link.is_reuse_unproven {
+            // The target has closed the connection. If reuse has not worked yet, stop relying on it.
+            if link.is_first_reuse {
                 self.disable_reuse(now);
             }
             link.connection.close();
+        }
+        None
+    }
+
+    /// Removes the next connection from the pool. Those opened in advance come first. Those that have served a request
+    /// come next, unless reuse is disabled.
+    fn pop_pooled_connection(&mut self) -> Option<Link> {
+        match self.preconnected.pop_front() {
+            Some(link) => Some(link),
+            None if self.is_reuse_disabled() => None,
+            None => self.idle.pop(),
         }
     }
 

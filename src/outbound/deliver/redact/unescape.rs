@@ -118,16 +118,16 @@ fn normalise_backslashes_and_plus(text: MappedText) -> MappedText {
     normalised
 }
 
-/// Decodes the escape sequence at the end of `text`, if there is one.
+/// Decodes the escape sequence at the end of `text`. Returns `None` if there is none, or its digits are invalid.
+///
+/// The caller builds `text` byte by byte, and replaces each escape as soon as it is complete. So `text` has no earlier
+/// escape that can be decoded by itself.
 fn trailing_escape(text: &[u8]) -> Option<Escape> {
     match *text {
-        [.., b'%', d1, d2] if d1.is_ascii_hexdigit() && d2.is_ascii_hexdigit() => {
-            Escape::of_byte("%2F".len(), [d1, d2])
-        }
+        [.., b'%', d1, d2] => Escape::of_byte("%2F".len(), [d1, d2]),
         [.., b'\\', b'x', d1, d2] => Escape::of_byte(r"\x2F".len(), [d1, d2]),
         [.., b';'] => trailing_html_entity(text),
-        // Two adjacent `\u` escapes are taken as a UTF-16 surrogate pair. If the first were an ordinary character, it
-        // would already have been decoded.
+        // The first `\u` escape could not be decoded by itself, so it is the high half of a UTF-16 surrogate pair.
         [.., b'\\', b'u', h1, h2, h3, h4, b'\\', b'u', l1, l2, l3, l4] => {
             let high = parse_number(&[h1, h2, h3, h4], 16)?;
             let low = parse_number(&[l1, l2, l3, l4], 16)?;
