@@ -126,7 +126,7 @@ impl<V: View> Batch<'_, V> {
             Op::Pause(pause) => self.pause(pause),
             Op::Resume(resume) => self.resume_and_note_end(resume),
             Op::Run(run) => self.run(run),
-            Op::Touch(touch) => self.touch_due(touch),
+            Op::Touch(touch) => self.move_next_run(touch),
             Op::Backfill(backfill) => self.backfill(backfill),
             Op::Redrive(redrive) => self.redrive(redrive),
             Op::SkipNext(skip) => self.skip_next(skip),

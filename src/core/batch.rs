@@ -40,24 +40,18 @@ pub fn item_bytes(task: &TaskId, body: &[u8]) -> usize {
 /// An item looks like `{"id":"…","task":"…","due":"…","attempt":1,"generation":7,"body":…}`.
 pub fn body<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Vec<u8> {
     let mut json = Vec::with_capacity(items.clone().map(|item| item_bytes(item.task, item.body)).sum());
+    let mut due_formatter = DueTimeFormatter::default();
     // The text of the current item up to its body. The buffer is reused for all items.
     let mut head = String::new();
-    let mut due_formatter = DueTimeFormatter::default();
 
     json.push(b'[');
-    for item in items {
-        let due = due_formatter.format(item.due_ms);
-        let needs_comma = json.len() > "[".len();
+    for (index, item) in items.enumerate() {
+        if index > 0 {
+            json.push(b',');
+        }
 
         head.clear();
-        head.push_str(if needs_comma { r#",{"id":""# } else { r#"{"id":""# });
-        item.id.write_to(&mut head);
-        // Task ids contain no character that needs JSON escaping.
-        head.extend([r#"","task":""#, item.task.id(), r#"","due":""#, due]);
-        let Item {
-            attempt, generation, ..
-        } = item;
-        write!(head, r#"","attempt":{attempt},"generation":{generation},"body":"#).expect("a string takes it");
+        write_item_head(&mut head, &item, due_formatter.format(item.due_ms));
 
         json.extend_from_slice(head.as_bytes());
         json.extend_from_slice(item.body);
@@ -65,6 +59,35 @@ pub fn body<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Vec<u8> {
     }
     json.push(b']');
     json
+}
+
+/// Appends an item's JSON object to `head`, up to where the value of `body` begins. `due` is the formatted due time.
+///
+/// The result looks like `{"id":"…","task":"…","due":"…","attempt":1,"generation":7,"body":`.
+#[inline]
+fn write_item_head(head: &mut String, item: &Item<'_>, due: &str) {
+    // The strings are appended directly, which is faster than `write!`. None of them needs JSON escaping.
+    head.push_str(r#"{"id":"#);
+    write_quoted(head, |text| item.id.write_to(text));
+
+    head.push_str(r#","task":"#);
+    write_quoted(head, |text| text.push_str(item.task.id()));
+
+    head.push_str(r#","due":"#);
+    write_quoted(head, |text| text.push_str(due));
+
+    let Item {
+        attempt, generation, ..
+    } = *item;
+    write!(head, r#","attempt":{attempt},"generation":{generation},"body":"#).expect("a string takes it");
+}
+
+/// Appends whatever `write_content` writes to `text`, in double quotes.
+#[inline]
+fn write_quoted(text: &mut String, write_content: impl FnOnce(&mut String)) {
+    text.push('"');
+    write_content(text);
+    text.push('"');
 }
 
 /// Formats due times, and caches the latest result, because the runs of a batch mostly share their due time.

@@ -45,47 +45,53 @@ impl Capacity {
     ///
     /// `None` if the flow is paused, or has neither a rate limit nor a measured speed.
     pub fn run_ns(&self) -> Option<(u64, BurstLimit)> {
-        // `pace` holds the flow's own limits, and is `None` while the flow is paused.
+        // This is `None` while the flow is paused.
         let flow_limits = self.pace?;
-        let nodes = self.nodes.max(1);
+
+        // The runs in one batch share the time of their request.
         let runs_per_request = u64::from(self.batch_max.max(1));
+        let by_request_limits = self
+            .request_intervals_ns(flow_limits)
+            .map(|(request_ns, limit)| (request_ns / runs_per_request, limit));
 
-        // Each limit on requests sets a shortest time between two of them. For a concurrency limit, that time is
-        // unknown (`None`) until the target's response time has been measured.
-        let rate_ns = flow_limits.rate.map(|rate| rate.interval_us() * 1_000);
-        let concurrency_ns = flow_limits
-            .concurrency
-            .and_then(|limit| self.request_gap_ns(limit.into()));
-        let quota_rate_ns = self.quota.attempts_per_second.map(|rate| gap_ns(rate.into()));
-        let quota_concurrency_ns = self
-            .quota
-            .callbacks_in_flight
-            .and_then(|limit| self.request_gap_ns(limit.into()));
-        let target_ns = self.request_gap_ns(nodes * self.in_flight_per_node);
-        let per_request = [
-            (rate_ns, BurstLimit::Rate),
-            (concurrency_ns, BurstLimit::Concurrency),
-            (quota_rate_ns, BurstLimit::Quota),
-            (quota_concurrency_ns, BurstLimit::Quota),
-            (target_ns, BurstLimit::Target),
-        ];
-        let per_run = per_request
-            .into_iter()
-            .filter_map(|(ns, limit)| Some((ns? / runs_per_request, limit)));
-
-        // The measured throughput is in runs per second already, so the batch size does not apply to it. A default is
-        // used until a burst to this target has been measured.
-        let measured = self.speed.map(|speed| {
-            let runs_per_s = speed.runs_per_s.unwrap_or(UNMEASURED_RUNS_PER_S);
-            (gap_ns(runs_per_s * nodes), BurstLimit::Target)
-        });
+        let by_throughput = self.run_ns_at_full_throughput().map(|ns| (ns, BurstLimit::Target));
 
         // The slowest limit is the bottleneck.
-        per_run.chain(measured).max_by_key(|(ns, _)| *ns)
+        by_request_limits.chain(by_throughput).max_by_key(|(ns, _)| *ns)
+    }
+
+    /// Lists the limits on requests, each with the shortest time that it allows between two requests. Leaves out limits
+    /// that are not set, and concurrency limits until the target's response time has been measured.
+    fn request_intervals_ns(&self, flow_limits: Pace) -> impl Iterator<Item = (u64, BurstLimit)> {
+        let at_rate = |per_second: u32| interval_at_rate_ns(per_second.into());
+        let at_concurrency = |in_flight: u32| self.interval_at_concurrency_ns(in_flight.into());
+
+        let flow_rate_ns = flow_limits.rate.map(|rate| rate.interval_us() * 1_000);
+        let flow_concurrency_ns = flow_limits.concurrency.and_then(at_concurrency);
+        let quota_rate_ns = self.quota.attempts_per_second.map(at_rate);
+        let quota_concurrency_ns = self.quota.callbacks_in_flight.and_then(at_concurrency);
+        let cluster_concurrency_ns = self.interval_at_concurrency_ns(self.nodes.max(1) * self.in_flight_per_node);
+
+        let intervals = [
+            (flow_rate_ns, BurstLimit::Rate),
+            (flow_concurrency_ns, BurstLimit::Concurrency),
+            (quota_rate_ns, BurstLimit::Quota),
+            (quota_concurrency_ns, BurstLimit::Quota),
+            (cluster_concurrency_ns, BurstLimit::Target),
+        ];
+        intervals.into_iter().filter_map(|(ns, limit)| Some((ns?, limit)))
+    }
+
+    /// The time per run if all nodes send to the target as fast as they can. `None` if nothing is known about the
+    /// target's speed.
+    fn run_ns_at_full_throughput(&self) -> Option<u64> {
+        // The throughput is measured during a burst. Until there has been one, assume a high default.
+        let runs_per_s_per_node = self.speed?.runs_per_s.unwrap_or(UNMEASURED_RUNS_PER_S);
+        Some(interval_at_rate_ns(runs_per_s_per_node * self.nodes.max(1)))
     }
 
     /// The time between two requests if `in_flight` run at once. `None` until the response time is measured.
-    fn request_gap_ns(&self, in_flight: u64) -> Option<u64> {
+    fn interval_at_concurrency_ns(&self, in_flight: u64) -> Option<u64> {
         let response_ns = self.speed?.response_us.saturating_mul(1_000);
         Some(response_ns / in_flight.max(1))
     }
@@ -106,49 +112,60 @@ pub enum WhichBurst {
     Last,
 }
 
-/// Groups a flow's runs into bursts, and describes the one that `which` selects. `None` if there are no runs.
+/// Groups a flow's runs into bursts, and describes the one that `which` selects. `due_runs` has the number of runs that
+/// are due in each second. `None` if there are no runs.
 pub fn pick(
     which: WhichBurst,
     flow_key: &str,
-    counted: &Counted,
+    due_runs: &Counted,
     capacity: &Capacity,
     language: Language,
 ) -> Option<Burst> {
     // Both are `None` if the flow is paused, or its speed is unknown.
     let (ns_per_run, bottleneck) = capacity.run_ns().unzip();
-
-    let mut bursts = group_into_bursts(counted, ns_per_run);
-    let BurstSize { start_ms, runs } = match which {
-        // Reversed, so that the earliest burst wins a tie.
-        WhichBurst::Largest => bursts.into_iter().rev().max_by_key(|burst| burst.runs)?,
-        WhichBurst::Last => bursts.pop()?,
-    };
-
-    let are_due_in_same_second = counted.seconds[&start_ms] == runs;
-    let runs = if counted.is_estimate { rounded(runs) } else { runs };
     let is_paused = capacity.pace.is_none();
     let limited_by = if is_paused { Some(BurstLimit::Pause) } else { bottleneck };
+
+    let size = select_burst(which, group_into_bursts(due_runs, ns_per_run))?;
+    let runs = if due_runs.is_estimate {
+        rounded(size.runs)
+    } else {
+        size.runs
+    };
+    let end_ms = ns_per_run.map(|ns| sending_end_ms(size.start_ms, runs, ns));
 
     // The API calls the flow's name `target`, because by default each target has a flow that is named after it.
     let (namespace, flow_name) = parts_of(flow_key);
     let mut burst = Burst {
-        at: Timestamp::from_millis(start_ms),
+        at: Timestamp::from_millis(size.start_ms),
         namespace: namespace.to_owned(),
         target: flow_name.to_owned(),
         fires: runs,
-        estimated: counted.is_estimate,
-        ends_at: ns_per_run.map(|ns| Timestamp::from_millis(sending_end_ms(start_ms, runs, ns))),
+        estimated: due_runs.is_estimate,
+        ends_at: end_ms.map(Timestamp::from_millis),
         limited_by,
         text: String::new(),
     };
+
+    let are_due_in_same_second = size.runs_in_first_second == size.runs;
     burst.text = describe_burst(&burst, are_due_in_same_second, capacity, language);
     Some(burst)
+}
+
+/// Returns the largest or the last of `bursts`, which are in order of time. `None` if there are none.
+fn select_burst(which: WhichBurst, mut bursts: Vec<BurstSize>) -> Option<BurstSize> {
+    match which {
+        // Reversed, so that the earliest burst wins a tie.
+        WhichBurst::Largest => bursts.into_iter().rev().max_by_key(|burst| burst.runs),
+        WhichBurst::Last => bursts.pop(),
+    }
 }
 
 /// When a burst starts, and how many runs it has.
 struct BurstSize {
     start_ms: u64,
     runs: u64,
+    runs_in_first_second: u64,
 }
 
 /// Groups the counted runs into bursts, in order of time. Runs join the previous burst if it is still being sent when
@@ -160,7 +177,11 @@ fn group_into_bursts(counted: &Counted, ns_per_run: Option<u64>) -> Vec<BurstSiz
     for (&due_ms, &runs) in &counted.seconds {
         match bursts.last_mut() {
             Some(last) if sending_end_ms(last.start_ms, last.runs, ns_per_run) > due_ms => last.runs += runs,
-            _ => bursts.push(BurstSize { start_ms: due_ms, runs }),
+            _ => bursts.push(BurstSize {
+                start_ms: due_ms,
+                runs,
+                runs_in_first_second: runs,
+            }),
         }
     }
     bursts
@@ -179,52 +200,72 @@ fn rounded(number: u64) -> u64 {
 }
 
 /// Describes a burst in two sentences: how many runs are due, and when they will have been sent.
+///
+/// With the times shortened: "600 runs for mail are due at 08:00. At 10/s (the flow's rate), they end at 08:01."
 fn describe_burst(burst: &Burst, are_due_in_same_second: bool, capacity: &Capacity, language: Language) -> String {
-    let due_template = match (burst.estimated, are_due_in_same_second) {
+    let first_sentence = describe_due_runs(burst, are_due_in_same_second, language);
+
+    let Some(bottleneck) = describe_bottleneck(burst, capacity.batch_max, language) else {
+        return append_why_end_is_unknown(&first_sentence, burst, language);
+    };
+    let ns_per_run = capacity.run_ns().map_or(0, |(ns_per_run, _limit)| ns_per_run);
+    let rate = format_rate(ns_per_run);
+    let end_time = format_nearest_second(burst.ends_at.unwrap_or(burst.at).as_millis());
+
+    let template = language.t("{} At {} ({}), they end at {}.");
+    template
+        .with(first_sentence)
+        .with(rate)
+        .with(bottleneck)
+        .with(end_time)
+        .into()
+}
+
+/// Says in one sentence how many runs a burst has, and when they are due.
+fn describe_due_runs(burst: &Burst, are_due_in_same_second: bool, language: Language) -> String {
+    let template = match (burst.estimated, are_due_in_same_second) {
         (true, true) => language.t("About {} runs for {} are due at {}."),
         (false, true) => language.t("{} runs for {} are due at {}."),
         (true, false) => language.t("About {} runs for {} are due, the first at {}."),
         (false, false) => language.t("{} runs for {} are due, the first at {}."),
     };
-    let due_sentence = due_template
-        .with(thousands(burst.fires))
-        .with(&burst.target)
-        .with(format_second(burst.at.as_millis()));
 
-    let bottleneck = match burst.limited_by {
-        None => {
-            return language
-                .t("{} The target's speed has not been measured yet.")
-                .with(due_sentence)
-                .into();
-        }
-        Some(BurstLimit::Pause) => {
-            return language
-                .t("{} They wait until the flow is resumed.")
-                .with(due_sentence)
-                .into();
-        }
-        Some(BurstLimit::Rate) => language.t("the flow's rate"),
-        Some(BurstLimit::Concurrency) => language.t("the flow's concurrency"),
-        Some(BurstLimit::Quota) => language.t("the namespace's quota"),
-        Some(BurstLimit::Target) => language.t("the target's measured speed"),
-    };
-    let limit = match capacity.batch_max {
-        ..=1 => bottleneck.to_string(),
-        max => language.t("{}, in batches of {}").with(bottleneck).with(max).into(),
+    let run_count = thousands(burst.fires);
+    let start_time = format_second(burst.at.as_millis());
+    template.with(run_count).with(&burst.target).with(start_time).into()
+}
+
+/// Names the limit that determines how fast a burst is sent, such as "the flow's rate, in batches of 100". `None` if
+/// the flow is paused or its speed is unknown.
+fn describe_bottleneck(burst: &Burst, batch_max: u16, language: Language) -> Option<String> {
+    let limit = match burst.limited_by? {
+        BurstLimit::Pause => return None,
+        BurstLimit::Rate => language.t("the flow's rate"),
+        BurstLimit::Concurrency => language.t("the flow's concurrency"),
+        BurstLimit::Quota => language.t("the namespace's quota"),
+        BurstLimit::Target => language.t("the target's measured speed"),
     };
 
-    let ns_per_run = capacity.run_ns().map_or(0, |(ns_per_run, _bottleneck)| ns_per_run);
-    let end_ms = burst.ends_at.unwrap_or(burst.at).as_millis();
-    // Adding half a second rounds to the nearest second.
-    let rounded_end = format_second(end_ms.saturating_add(500));
-    language
-        .t("{} At {} ({}), they end at {}.")
-        .with(due_sentence)
-        .with(format_rate(ns_per_run))
-        .with(limit)
-        .with(rounded_end)
-        .into()
+    if batch_max > 1 {
+        Some(language.t("{}, in batches of {}").with(limit).with(batch_max).into())
+    } else {
+        Some(limit.into())
+    }
+}
+
+/// Returns `first_sentence`, followed by a sentence that says why the burst's end cannot be estimated.
+fn append_why_end_is_unknown(first_sentence: &str, burst: &Burst, language: Language) -> String {
+    let template = match burst.limited_by {
+        Some(BurstLimit::Pause) => language.t("{} They wait until the flow is resumed."),
+        _ => language.t("{} The target's speed has not been measured yet."),
+    };
+    template.with(first_sentence).into()
+}
+
+/// Like [`format_second`], but rounds to the nearest second instead of down.
+fn format_nearest_second(at_ms: u64) -> String {
+    const HALF_SECOND_MS: u64 = 500;
+    format_second(at_ms.saturating_add(HALF_SECOND_MS))
 }
 
 /// Formats a time without its milliseconds, such as `2030-01-31T08:00:00Z`.
@@ -250,7 +291,7 @@ fn format_rate(run_ns: u64) -> String {
     format!("{}/{unit}", thousands(rounded_runs))
 }
 
-fn gap_ns(per_second: u64) -> u64 {
+fn interval_at_rate_ns(per_second: u64) -> u64 {
     SECOND_NS / per_second.max(1)
 }
 

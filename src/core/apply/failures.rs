@@ -14,34 +14,41 @@ use xcron_types::limits::FAILED_MS_MAX;
 pub(crate) const NO_NOTE: &str = "";
 
 impl<V: View> Batch<'_, V> {
-    /// Updates the task's open failures (failed runs that still need attention) after an operation. Closes those whose
-    /// work is now done, and summarises those that no longer fit into the list.
+    /// Updates the task's open failures (failed runs that still need attention) after an operation.
     ///
-    /// `open_before` is the list before the operation. The operation's own outcomes are `state.outcomes[first_new..]`.
+    /// `failures_before` is the list of open failures before the operation. The operation has appended the outcomes of
+    /// the runs that it ended to the task's history, starting at the index `first_new_outcome`.
     pub(crate) fn track_failures(
         &mut self,
         key: TaskKey,
-        open_before: &[Outcome],
-        first_new: usize,
+        failures_before: &[Outcome],
+        first_new_outcome: usize,
     ) -> Result<(), V::Error> {
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
-        let Some(at_ms) = state.outcomes[first_new..].last().map(|outcome| outcome.at_ms) else {
+        let new_outcomes = &state.outcomes[first_new_outcome..];
+        let Some(operation_ms) = new_outcomes.last().map(|outcome| outcome.at_ms) else {
+            // No run has ended, so nothing has changed.
             return Ok(());
         };
 
-        record_manual_retry_results(state, first_new, at_ms);
+        // A manual retry that has ended either closes its failure or leaves it open.
+        record_manual_retry_results(state, first_new_outcome, operation_ms);
         if state.open_failures() == 0 {
             return Ok(());
         }
 
-        summarise_evicted_failures(state, open_before, first_new);
-        self.close_failures_done_by_other_runs(key, at_ms)
+        // The list has a size limit, so new failures may have evicted old ones. Keep a count of those.
+        if state.is_recurring() {
+            summarise_evicted_failures(state, failures_before, first_new_outcome);
+        }
+
+        self.close_failures_done_by_other_runs(key, operation_ms)
     }
 
     /// Records that a failed or cancelled run has succeeded after all: closes its open failure, drops a pending rerun,
-    /// and raises recovery alerts.
+    /// and raises recovery alerts. If the task then has no work left, it finishes and is kept until `expire_ms`.
     pub(crate) fn record_late_success(
         &mut self,
         key: TaskKey,
@@ -49,75 +56,72 @@ impl<V: View> Batch<'_, V> {
         (at_ms, reason): (u64, Reason),
         expire_ms: u64,
     ) -> Result<(), V::Error> {
-        let (loaded, tally) = self.load_task(key)?;
+        let (loaded, metrics) = self.load_task(key)?;
         let Some(state) = &mut loaded.state else { return Ok(()) };
 
-        let resolved_by = state.tracking.resolution(run).map(|resolution| resolution.by);
-        let recorded_outcome = latest_outcome_of(state, run);
-        let is_duplicate_report = resolved_by == Some(ResolvedBy::LateSuccess)
-            || recorded_outcome.is_some_and(|outcome| outcome.verdict == Verdict::Delivered);
-        if is_duplicate_report {
+        let earlier_outcome = latest_outcome_of(state, run);
+        let has_succeeded_before = earlier_outcome.is_some_and(|outcome| outcome.verdict == Verdict::Delivered);
+        if has_succeeded_before || is_resolved_as_late_success(state, run) {
             return Ok(());
         }
 
         resolve_as_late_success(state, run, at_ms);
+        update_last_success_placeholder(state, run);
 
-        // Later runs get this run's due time in their `{{last_success}}` placeholder.
-        let has_placeholders = state.extract.is_template;
-        if has_placeholders && !run.is_backfill() {
-            state.templated.note_success(Some(run.due_ms));
-        }
-
-        // A rerun that is still waiting would repeat the work.
+        // A waiting rerun would repeat the work. End it, and keep the dispatcher from sending it.
         if let Some(rerun) = waiting_rerun(state, run) {
             let outcome = successful_outcome(state, &rerun, at_ms, reason);
-            end_early(state, outcome, expire_ms, tally);
+            end_early(state, outcome, expire_ms, metrics);
         }
-
-        // The dispatcher may be about to send that rerun.
         loaded.refresh_dispatcher();
 
         self.close_failures_done_by_other_runs(key, at_ms)?;
 
-        // A run that was cancelled before it was due or attempted has not failed, so it needs no recovery alert.
-        let unsuccessful_outcome = recorded_outcome.filter(Outcome::is_undone);
-        if let Some(outcome) = unsuccessful_outcome {
-            self.raise_late_success(key, &outcome, at_ms, reason)?;
+        if let Some(failure) = earlier_outcome.filter(needs_recovery_alert) {
+            self.raise_late_success(key, &failure, at_ms, reason)?;
         }
         Ok(())
     }
 
-    /// Closes the open failures whose work other runs have done. Also cancels their manual retries, unless those have
-    /// started.
+    /// Closes the open failures whose work another run has done, such as a backfill of the same due time. A manual
+    /// retry of such a failure is cancelled, unless it has started.
     fn close_failures_done_by_other_runs(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
-        // A callback with the `{{last_success}}` placeholder processes everything since the previous success. Its
-        // success therefore also does the work of the failed runs before it.
-        let is_template = self.state_mut(key).is_some_and(|state| state.extract.is_template);
-        let success_covers_earlier = is_template
-            && self
-                .definition(key)?
-                .is_some_and(|task| uses_last_success(&task.definition.callback));
-
-        let (loaded, tally) = self.load_task(key)?;
+        let success_covers_earlier = self.success_covers_earlier_runs(key)?;
+        let (loaded, metrics) = self.load_task(key)?;
         let Some(state) = &mut loaded.state else { return Ok(()) };
-        let mut has_cancelled_retry = false;
 
-        for FailedRun { run, queued_retry } in closable_failures(state) {
+        let mut has_cancelled_retry = false;
+        for FailedRun { run, queued_retry } in failures_not_being_retried(state) {
             let Some(resolved_by) = find_resolution(state, run, success_covers_earlier, at_ms) else {
+                // Nothing has done this run's work yet.
                 continue;
             };
             state.resolve(run, resolved_by, at_ms, NO_NOTE);
 
             if let Some(retry) = queued_retry {
-                cancel_queued_retry(state, retry, at_ms, tally);
+                cancel_queued_retry(state, retry, at_ms, metrics);
                 has_cancelled_retry = true;
             }
         }
 
+        // The dispatcher may be about to send a retry that was just cancelled.
         if has_cancelled_retry {
             loaded.refresh_dispatcher();
         }
         Ok(())
+    }
+
+    /// Whether a successful run of the task also does the work of the failed runs before it. It does if the callback
+    /// has the `{{last_success}}` placeholder, because the receiver then processes everything since that time.
+    fn success_covers_earlier_runs(&mut self, key: TaskKey) -> Result<bool, V::Error> {
+        // Only templates have placeholders. The state has a copy of that flag, which saves reading the definition.
+        let is_template = self.state_mut(key).is_some_and(|state| state.extract.is_template);
+        if !is_template {
+            return Ok(false);
+        }
+
+        let task = self.definition(key)?;
+        Ok(task.is_some_and(|task| uses_last_success(&task.definition.callback)))
     }
 }
 
@@ -125,6 +129,28 @@ impl<V: View> Batch<'_, V> {
 fn latest_outcome_of(state: &TaskState, run: RunRef) -> Option<Outcome> {
     let mut outcomes = state.failed.iter().chain(&state.outcomes);
     outcomes.rfind(|outcome| outcome.run() == run).copied()
+}
+
+/// Whether a late success of `run` has been recorded already.
+fn is_resolved_as_late_success(state: &TaskState, run: RunRef) -> bool {
+    let resolution = state.tracking.resolution(run);
+    resolution.is_some_and(|resolution| resolution.by == ResolvedBy::LateSuccess)
+}
+
+/// Whether a late success after this `outcome` is a recovery from a failure. It is not if the run was cancelled before
+/// it was due or attempted, because nothing had gone wrong then.
+fn needs_recovery_alert(outcome: &Outcome) -> bool {
+    outcome.is_undone()
+}
+
+/// Gives later runs the due time of the successful `run` in their `{{last_success}}` placeholder, unless they have a
+/// later time already. Backfills do not count.
+fn update_last_success_placeholder(state: &mut TaskState, run: RunRef) {
+    let has_placeholders = state.extract.is_template;
+    if has_placeholders && !run.is_backfill() {
+        let placeholder_values = &mut state.templated;
+        placeholder_values.note_success(Some(run.due_ms));
+    }
 }
 
 /// Closes the failure of `run` with the reason `LateSuccess`. This replaces any earlier reason, so that a second report
@@ -136,12 +162,12 @@ fn resolve_as_late_success(state: &mut TaskState, run: RunRef, at_ms: u64) {
     state.resolve(run, ResolvedBy::LateSuccess, at_ms, NO_NOTE);
 }
 
-/// Handles the manual retries (redrives) that have just ended, whose outcomes are in `state.outcomes[first_new..]`.
+/// Handles the manual retries (redrives) that have just ended. Their outcomes start at the index `first_new_outcome`.
 ///
 /// Starting a retry takes the failure out of `state.failed`. If the retry has succeeded, the failure is now marked as
 /// resolved. Otherwise it goes back into that list.
-fn record_manual_retry_results(state: &mut TaskState, first_new: usize, at_ms: u64) {
-    for index in first_new..state.outcomes.len() {
+fn record_manual_retry_results(state: &mut TaskState, first_new_outcome: usize, at_ms: u64) {
+    for index in first_new_outcome..state.outcomes.len() {
         let outcome = state.outcomes[index];
         if !outcome.fire.trigger.is_redrive() {
             continue;
@@ -165,9 +191,9 @@ struct FailedRun {
     queued_retry: Option<FireKey>,
 }
 
-/// Lists the failed runs that another run's success could close: the open failures, and those whose manual retry
-/// (redrive) has not started yet.
-fn closable_failures(state: &TaskState) -> Vec<FailedRun> {
+/// Lists the failed runs that no receiver is working on: the open failures, and those whose manual retry (redrive) is
+/// still queued.
+fn failures_not_being_retried(state: &TaskState) -> Vec<FailedRun> {
     let mut failures = Vec::new();
     for failed in &state.failed {
         // A summary stands for many old failures, whose runs are no longer known.
@@ -194,8 +220,8 @@ fn closable_failures(state: &TaskState) -> Vec<FailedRun> {
 }
 
 /// Cancels a manual retry. If that was the task's last run, the task finishes, and is kept as long as a failed one.
-fn cancel_queued_retry(state: &mut TaskState, retry: FireKey, at_ms: u64, tally: &mut Tally) {
-    cancel_runs(state, |live| live.fire == retry, (at_ms, Reason::Cancelled), tally);
+fn cancel_queued_retry(state: &mut TaskState, retry: FireKey, at_ms: u64, metrics: &mut Tally) {
+    cancel_runs(state, |live| live.fire == retry, (at_ms, Reason::Cancelled), metrics);
     finish_if_done(state, at_ms.saturating_add(FAILED_MS_MAX));
 }
 
@@ -284,60 +310,72 @@ fn waiting_rerun(state: &TaskState, run: RunRef) -> Option<LiveFire> {
         .find(|live| state.run(live.fire) == run && is_waiting_rerun(live))
 }
 
-/// Adds one summary entry to a recurring task's `state.failed`, which counts the failures that the current operation
-/// has evicted from that size-limited list.
+/// Keeps a count of the failures that an operation has evicted from the size-limited list `state.failed`, by adding one
+/// summary entry for them.
 ///
-/// `open_before` is the list before the operation. The operation's own outcomes are `state.outcomes[first_new..]`.
-fn summarise_evicted_failures(state: &mut TaskState, open_before: &[Outcome], first_new: usize) {
-    if !state.is_recurring() {
+/// `failures_before` is the list before the operation. The operation's own outcomes start at `first_new_outcome`.
+fn summarise_evicted_failures(state: &mut TaskState, failures_before: &[Outcome], first_new_outcome: usize) {
+    let new_outcomes = &state.outcomes[first_new_outcome..];
+    let Some(mut summary) = merge_failures(evicted_failures(state, failures_before, new_outcomes)) else {
         return;
+    };
+
+    // A task with a fixed delay closes its failures at its next success, unless they are marked as in doubt.
+    if summary.includes_run_in_doubt && state.has_fixed_delay() {
+        summary.entry.has_reported_doubt = true;
     }
 
-    // Some cancelled runs count as failures. An operation that cancels many can evict some of those too.
-    let cancelled = state.outcomes[first_new..]
-        .iter()
-        .filter(|outcome| is_cancellation_kept_as_failure(outcome));
-    let mut evicted = open_before
-        .iter()
-        .chain(cancelled)
-        .filter(|failed| was_evicted(state, failed));
-    let Some(&oldest) = evicted.next() else { return };
-
-    // If the task has a fixed delay between its runs, its next success closes the summary.
-    let closes_on_later_success = state.has_fixed_delay();
-    let summary = merge_failures(oldest, evicted, closes_on_later_success);
-
-    // Insert directly, because the summary may exceed the list's size limit.
-    state.failed.insert(0, summary);
+    // Bypass the list's size limit, so that the summary evicts nothing in turn.
+    state.failed.insert(0, summary.entry);
 }
 
-/// Merges failed runs into one summary outcome, which has their total count and the time of the latest.
-///
-/// `closes_on_later_success` says whether the task's next success would close the summary automatically.
-fn merge_failures<'o>(
-    oldest: Outcome,
-    later: impl Iterator<Item = &'o Outcome>,
-    closes_on_later_success: bool,
-) -> Outcome {
-    // A failure with no attempts is how the list marks a summary (see `Outcome::is_count`).
-    let mut summary = Outcome {
+/// Lists the failures that an operation has evicted from the size-limited list `state.failed`, oldest first.
+fn evicted_failures<'a>(
+    state: &'a TaskState,
+    failures_before: &'a [Outcome],
+    new_outcomes: &'a [Outcome],
+) -> impl Iterator<Item = &'a Outcome> {
+    // One operation can cancel more runs than fit into the list, and so evict failures that it has just added.
+    let just_added = new_outcomes
+        .iter()
+        .filter(|outcome| is_cancellation_kept_as_failure(outcome));
+
+    let candidates = failures_before.iter().chain(just_added);
+    candidates.filter(move |failure| was_evicted(state, failure))
+}
+
+/// Several failed runs, merged into one entry for the list of open failures.
+struct FailureSummary {
+    entry: Outcome,
+    /// Whether any of the runs may have done its work after all, so that a person must check it.
+    includes_run_in_doubt: bool,
+}
+
+/// Merges `failures` into one summary, which has their total count and the time of the latest. `None` if there are no
+/// failures.
+fn merge_failures<'o>(mut failures: impl Iterator<Item = &'o Outcome>) -> Option<FailureSummary> {
+    let oldest = failures.next()?;
+    let mut summary = FailureSummary {
+        entry: to_summary_entry(oldest),
+        includes_run_in_doubt: oldest.is_in_doubt(),
+    };
+
+    for failure in failures {
+        summary.entry.count += failure.count;
+        summary.entry.at_ms = summary.entry.at_ms.max(failure.at_ms);
+        summary.includes_run_in_doubt |= failure.is_in_doubt();
+    }
+    Some(summary)
+}
+
+/// Returns a copy of `failure` that is marked as a summary entry. The stored format has no flag for that, so a summary
+/// is stored as a failure with no attempts. [`Outcome::is_count`] tests for this.
+fn to_summary_entry(failure: &Outcome) -> Outcome {
+    Outcome {
         attempts: 0,
         verdict: Verdict::Failed,
-        ..oldest
-    };
-    let mut is_any_in_doubt = oldest.is_in_doubt();
-    for failed in later {
-        summary.count += failed.count;
-        summary.at_ms = summary.at_ms.max(failed.at_ms);
-        is_any_in_doubt |= failed.is_in_doubt();
+        ..*failure
     }
-
-    // A run is in doubt if nobody knows whether it did its work, so a person must check it. Marking the summary as in
-    // doubt prevents it from being closed automatically.
-    if is_any_in_doubt && closes_on_later_success {
-        summary.has_reported_doubt = true;
-    }
-    summary
 }
 
 /// Whether `outcome` cancels a redrive, or a backfill because of an edit. Either leaves an open failure.
@@ -377,11 +415,11 @@ fn successful_outcome(state: &TaskState, run: &LiveFire, at_ms: u64, reason: Rea
 }
 
 /// Ends an unfinished run with `outcome` instead of attempting it again.
-pub(crate) fn end_early(state: &mut TaskState, outcome: Outcome, expire_ms: u64, tally: &mut Tally) {
+pub(crate) fn end_early(state: &mut TaskState, outcome: Outcome, expire_ms: u64, metrics: &mut Tally) {
     debug_assert_eq!(state.life, Life::Pending);
     state.live.retain(|live| live.fire != outcome.fire);
     state.end_job(outcome.fire, outcome.attempts, outcome.reason);
-    conclude(state, outcome, tally);
+    conclude(state, outcome, metrics);
     finish_if_done(state, expire_ms);
 }
 
@@ -390,7 +428,7 @@ pub(crate) fn cancel_runs(
     state: &mut TaskState,
     is_selected: impl Fn(&LiveFire) -> bool,
     (at_ms, reason): (u64, Reason),
-    tally: &mut Tally,
+    metrics: &mut Tally,
 ) {
-    cancel(state, |run| !is_selected(run), None, (at_ms, reason), tally);
+    cancel(state, |run| !is_selected(run), None, (at_ms, reason), metrics);
 }

@@ -8,7 +8,7 @@ use crate::apply::{Batch, TaskChange, View};
 use crate::op::ledger::{Action, LedgerOp};
 use crate::op::{Reply, Stamp};
 use crate::reason::Reason;
-use crate::task::{Life, LiveFire, Phase};
+use crate::task::{Life, LiveFire, Phase, TaskState};
 use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::LEDGER_KEPT_MS;
@@ -17,37 +17,47 @@ impl<V: View> Batch<'_, V> {
     /// Applies an operation on a task's ledger: its record of which periods (days, weeks or months) are done. Refuses
     /// with `Changed` if the request was applied already, or the task has changed since the leader read it.
     pub(super) fn apply_ledger_op(&mut self, op: &LedgerOp) -> Result<Reply, V::Error> {
-        // An operation without a task only marks the group as upgraded, which the caller has done.
+        // Before this call, `apply` has recorded that the Raft group supports ledger operations. An operation that
+        // names no task has no other purpose.
         let Some(key) = op.key else { return Ok(Reply::Done) };
+
         let state = self.load_state(key)?;
-        let is_duplicate = state.is_some_and(|state| is_duplicate_request(state, op.stamp));
-        if is_duplicate {
+        if state.is_some_and(|state| is_duplicate_request(state, op.stamp)) {
             return Ok(Reply::Changed);
         }
 
-        let at_ms = op.stamp.at_ms;
-        let has_applied = match &op.action {
-            // Nothing is left to do: a ledger is converted to the current format before the operation runs.
-            Action::Upgrade => true,
-            Action::RetryNow(run) => self.retry_now(key, run, op.stamp)?,
-            Action::ResolveWaiting { run, note, expire_ms } => {
-                self.resolve_waiting_run(key, run, note, at_ms, *expire_ms)?
-            }
-            // These two update a period in a retired ledger: one whose task was deleted or has lost its `period`.
-            Action::ResolveRetired(index, note) => self.close_retired(key, *index, Some(note), at_ms)?,
-            Action::Report { fire, has_succeeded } => self.record_retired(key, *fire, *has_succeeded, at_ms)?,
-            Action::Import(id, ledger) => self.import_ledger(id, ledger.unpack(), at_ms)?,
-            Action::Purge => self.purge_ledger(key, at_ms)?,
-        };
-        if !has_applied {
+        let was_performed = self.perform_ledger_action(key, &op.action, op.stamp)?;
+        if !was_performed {
             return Ok(Reply::Changed);
         }
 
-        // Remember the request, so that a duplicate of it is recognised.
         if let Some(state) = self.state_mut(key) {
             remember_request(state, op.stamp);
         }
         Ok(Reply::Done)
+    }
+
+    /// Passes `action` to its handler. Returns false if the task's current state does not allow the action.
+    fn perform_ledger_action(&mut self, key: TaskKey, action: &Action, request: Stamp) -> Result<bool, V::Error> {
+        let at_ms = request.at_ms;
+        match action {
+            // `apply` upgrades a ledger's storage format before it runs an operation, so this is done already.
+            Action::Upgrade => Ok(true),
+
+            // A run that is waiting for a retry.
+            Action::RetryNow(run) => self.retry_now(key, run, request),
+            Action::ResolveWaiting { run, note, expire_ms } => {
+                self.resolve_waiting_run(key, run, note, at_ms, *expire_ms)
+            }
+
+            // A period in a retired ledger, which is one whose task was deleted or has lost its `period`.
+            Action::ResolveRetired(period_index, note) => self.close_retired(key, *period_index, Some(note), at_ms),
+            Action::Report { fire, has_succeeded } => self.record_retired(key, *fire, *has_succeeded, at_ms),
+
+            // The whole ledger.
+            Action::Import(id, ledger) => self.import_ledger(id, ledger.unpack(), at_ms),
+            Action::Purge => self.purge_ledger(key, at_ms),
+        }
     }
 
     /// Cancels a run that is waiting for a retry, and records that a person has resolved it. If the task has no other
@@ -57,19 +67,22 @@ impl<V: View> Batch<'_, V> {
     fn resolve_waiting_run(
         &mut self,
         key: TaskKey,
-        run: &LiveFire,
+        waiting_run: &LiveFire,
         note: &str,
         at_ms: u64,
         expire_ms: u64,
     ) -> Result<bool, V::Error> {
-        let (loaded, tally) = self.load_task(key)?;
-        let Some(state) = loaded.state.as_mut().filter(|state| state.live.contains(run)) else {
+        let (loaded, metrics) = self.load_task(key)?;
+        let Some(state) = &mut loaded.state else {
             return Ok(false);
         };
+        let is_still_waiting = state.live.contains(waiting_run);
+        if !is_still_waiting {
+            return Ok(false);
+        }
 
-        let run_id = state.run(run.fire);
-        state.resolve(run_id, ResolvedBy::Person, at_ms, note);
-        cancel_runs(state, |other| other == run, (at_ms, Reason::Cancelled), tally);
+        mark_as_resolved_by_person(state, waiting_run, note, at_ms);
+        cancel_runs(state, |run| run == waiting_run, (at_ms, Reason::Cancelled), metrics);
         finish_if_done(state, expire_ms);
 
         // The dispatcher may be about to send the retry.
@@ -106,41 +119,61 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Stops a task from expiring at `at_ms` if it has a retired ledger: a record of finished periods that outlives the
-    /// task's `period` setting. Returns true if the caller must keep the task.
+    /// Postpones the removal of a task that has expired by `at_ms`, if its retired ledger is still needed. Returns true
+    /// if the caller must not remove the task's state.
     ///
-    /// - A finished task becomes a deleted one, and is kept for another `LEDGER_KEPT_MS`.
-    /// - A deleted task is kept for as long as one of its periods is unfinished.
+    /// A ledger records which periods are done. It is retired when its task is deleted or loses its `period`, and is
+    /// stored as part of the task's state.
     pub(super) fn keep_expiring_task_for_ledger(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
         // Release 0.3.0 did not store a deleted task's ledger in `retired_ledger`. The upgrade moves it there.
         self.upgrade_ledger_format(key)?;
-        let (loaded, _) = self.load_task(key)?;
+
+        let (loaded, _metrics) = self.load_task(key)?;
         let Some(state) = &mut loaded.state else {
             return Ok(false);
         };
-        let Some(ledger) = &mut state.retired_ledger else {
-            return Ok(false);
-        };
         let has_expired = state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
-        if !has_expired {
+        if !has_expired || state.retired_ledger.is_none() {
             return Ok(false);
         }
 
-        if state.life != Life::Deleted {
-            state.life = Life::Deleted;
-            state.failed = Vec::new();
-            state.expire_ms = Some(at_ms + LEDGER_KEPT_MS);
+        if state.life == Life::Deleted {
+            // Only the ledger is left. It stays for as long as one of its periods is unfinished.
+            let must_keep = has_unfinished_retired_period(state);
+            if must_keep {
+                state.expire_ms = None;
+            }
+            Ok(must_keep)
+        } else {
+            // The task itself expires now, and its ledger outlives it.
+            mark_as_deleted_keeping_ledger(state, at_ms);
             loaded.definition = TaskChange::Drop;
-
-            // A deleted task normally reserves its id for a while. This one has expired, so its id is free at once.
-            ledger.id_reserved_until_ms = at_ms;
-            return Ok(true);
+            Ok(true)
         }
+    }
+}
 
-        let has_unclosed_period = ledger.oldest_unclosed().is_some();
-        if has_unclosed_period {
-            state.expire_ms = None;
-        }
-        Ok(has_unclosed_period)
+/// Records that a person has resolved an unfinished run, and left this `note`.
+fn mark_as_resolved_by_person(state: &mut TaskState, unfinished_run: &LiveFire, note: &str, at_ms: u64) {
+    // `fire` identifies the run only within one revision of the task. Resolutions are stored under its permanent id.
+    let run_id = state.run(unfinished_run.fire);
+    state.resolve(run_id, ResolvedBy::Person, at_ms, note);
+}
+
+fn has_unfinished_retired_period(state: &TaskState) -> bool {
+    let ledger = state.retired_ledger.as_ref();
+    ledger.is_some_and(|ledger| ledger.oldest_unclosed().is_some())
+}
+
+/// Turns a task that has expired at `at_ms` into a deleted one, whose state keeps the retired ledger for another
+/// `LEDGER_KEPT_MS`. The task's open failures are dropped, as in any delete.
+fn mark_as_deleted_keeping_ledger(state: &mut TaskState, at_ms: u64) {
+    state.life = Life::Deleted;
+    state.failed = Vec::new();
+    state.expire_ms = Some(at_ms + LEDGER_KEPT_MS);
+
+    // A deleted task normally reserves its id for a while. This one has expired, so its id is free at once.
+    if let Some(ledger) = &mut state.retired_ledger {
+        ledger.id_reserved_until_ms = at_ms;
     }
 }

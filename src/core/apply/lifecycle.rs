@@ -1,50 +1,56 @@
 //! Applies deletes that record whether the callback was sent, re-creations of deleted tasks, and restarts of a task's
 //! `after` countdown. These wrap the basic operations in `write.rs`.
 
-use crate::apply::schedule::refresh_preconditions;
+use crate::apply::schedule::{has_expected_progress, rebase_edit, state_before_edit};
 use crate::apply::write::{is_duplicate_request, queue_scheduled_run, remember_request};
-use crate::apply::{Batch, Tally, View};
-use crate::op::{Delete, LifecycleOp, Rearm, Replace, Reply, Seen, Stamp, Start};
+use crate::apply::{Batch, LoadedTask, Tally, View};
+use crate::op::{Delete, LifecycleOp, Rearm, Replace, Reply, Stamp, Start};
 use crate::task::lifecycle::{Deletion, Restarts};
 use crate::task::{Life, TaskState};
 use xcron_types::id::TaskKey;
 use xcron_types::tasks::Fired;
 
 impl<V: View> Batch<'_, V> {
-    /// Applies an operation that deletes or re-creates a task, or restarts its countdown (the delay in
+    /// Applies an operation that creates, deletes or undeletes a task, or restarts its countdown (the delay in
     /// `schedule.after`).
     pub(crate) fn apply_lifecycle_op(&mut self, op: &LifecycleOp<'_>) -> Result<Reply, V::Error> {
         match *op {
+            // Creating and deleting a task.
+            LifecycleOp::Start(ref start) => self.start_task(start),
             LifecycleOp::Delete {
                 ref delete,
-                request,
-                fired,
-                generation,
-            } => self.delete_and_remember_response(delete, request, fired, generation),
-            LifecycleOp::DeleteAgain { key, deletion } => self.remember_further_delete(key, deletion),
-            LifecycleOp::Confirm { key, revision, stamp } => self.remember_unchanged_write(key, revision, stamp),
-            LifecycleOp::Start(ref start) => self.create_or_recreate(start),
+                request: idempotency_key,
+                fired: send_status,
+                generation: leader_generation,
+            } => self.delete_and_remember_response(delete, idempotency_key, send_status, leader_generation),
+            LifecycleOp::Undelete(ref undelete) => self.undelete(undelete),
+
+            // Requests that change nothing. They are recorded so that a late retry of them changes nothing either.
+            LifecycleOp::DeleteAgain { key, deletion } => self.record_repeated_delete(key, deletion),
+            LifecycleOp::Confirm { key, revision, stamp } => self.confirm_unchanged_write(key, revision, stamp),
+
+            // Restarting a countdown. `Postpone` only moves the due time, and `Rearm` also stores a new definition.
             LifecycleOp::Postpone {
                 key,
                 revision,
-                dues_past,
+                dues_past: expected_past_due_count,
                 series: restarts,
                 stamp,
-            } => self.restart_countdown(key, revision, dues_past, restarts, stamp),
-            LifecycleOp::Rearm(ref rearm) => self.restart_countdown_with_edit(rearm),
-            LifecycleOp::Undelete(ref undelete) => self.undelete(undelete),
+            } => self.postpone_countdown(key, revision, expected_past_due_count, restarts, stamp),
+            LifecycleOp::Rearm(ref rearm) => self.rearm_countdown(rearm),
         }
     }
 
-    /// Deletes a task, and stores whether its callback `was_sent`, so that a retry of the request gets the same answer.
+    /// Deletes a task, and stores the response, so that a retry of the request gets the same one.
     ///
-    /// The leader with `leader_generation` has determined `was_sent`. Refuses with `Stale` if another leader has taken
-    /// over since then, because that one may have sent the callback.
+    /// The response is `send_status`, which says whether the task's callback was sent: yes, no or maybe. The leader
+    /// with `leader_generation` has determined it. Refuses with `Stale` if another leader has taken over since then,
+    /// because that one may have sent the callback.
     fn delete_and_remember_response(
         &mut self,
         delete: &Delete,
         idempotency_key: u128,
-        was_sent: Fired,
+        send_status: Fired,
         leader_generation: u64,
     ) -> Result<Reply, V::Error> {
         if leader_generation != self.group.generation {
@@ -53,19 +59,18 @@ impl<V: View> Batch<'_, V> {
 
         let reply = self.delete(delete)?;
         if let Some(state) = self.state_if_applied(delete.key, reply) {
-            // Forget any series of restarts of the task's `after` countdown.
-            state.lifecycle.set_series(None);
-            state.lifecycle.add(Deletion {
+            let deletion = Deletion {
                 request: idempotency_key,
                 revision: delete.revision,
-                fired: Some(was_sent),
-            });
+                fired: Some(send_status),
+            };
+            record_deletion(state, deletion);
         }
         Ok(reply)
     }
 
     /// Records a delete of a task that is deleted already, so that its retry cannot delete a re-created task.
-    fn remember_further_delete(&mut self, key: TaskKey, deletion: Deletion) -> Result<Reply, V::Error> {
+    fn record_repeated_delete(&mut self, key: TaskKey, deletion: Deletion) -> Result<Reply, V::Error> {
         let Some(state) = self.tombstone(key, deletion.revision)? else {
             return Ok(Reply::Changed);
         };
@@ -77,7 +82,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Records a write that changes nothing, so that its retry cannot undo a later delete.
-    fn remember_unchanged_write(&mut self, key: TaskKey, revision: u32, request: Stamp) -> Result<Reply, V::Error> {
+    fn confirm_unchanged_write(&mut self, key: TaskKey, revision: u32, request: Stamp) -> Result<Reply, V::Error> {
         let (loaded, _) = self.load_task(key)?;
         let Some(state) = loaded.state_at_revision(revision) else {
             return Ok(Reply::Changed);
@@ -103,30 +108,33 @@ impl<V: View> Batch<'_, V> {
         Ok(state.filter(|state| state.life == Life::Deleted && state.revision == revision))
     }
 
-    /// Creates a task, possibly in place of a deleted task with the same id. Refuses with `Changed` if the record of
-    /// that deleted task (its tombstone) is no longer the one that the leader read.
-    fn create_or_recreate(&mut self, start: &Start<'_>) -> Result<Reply, V::Error> {
-        let key = start.create.key;
-        let mut deleted_task = None;
-        if let Some(deleted_revision) = start.revives {
-            deleted_task = self.take_tombstone(key, deleted_revision)?;
-            if deleted_task.is_none() {
+    /// Creates a task. If a deleted task had the same id, the new task replaces its tombstone (its remaining state).
+    /// Refuses with `Changed` if that tombstone is no longer the one that the leader read.
+    fn start_task(&mut self, op: &Start<'_>) -> Result<Reply, V::Error> {
+        let key = op.create.key;
+        let expected_tombstone_revision = op.revives;
+
+        let mut tombstone = None;
+        if let Some(revision) = expected_tombstone_revision {
+            tombstone = self.take_tombstone(key, revision)?;
+            if tombstone.is_none() {
                 return Ok(Reply::Changed);
             }
         }
 
-        let reply = self.create(&start.create, start.delay_ms)?;
+        let reply = self.create(&op.create, op.delay_ms)?;
         let Some(state) = self.state_if_applied(key, reply) else {
             return Ok(reply);
         };
 
-        if let Some(old) = deleted_task {
-            let create_request = start.create.stamp.unwrap_or_default();
-            inherit_from_deleted(state, old, create_request);
+        if let Some(tombstone) = tombstone {
+            let create_request = op.create.stamp.unwrap_or_default();
+            inherit_from_deleted(state, tombstone, create_request);
         }
 
-        // If clients can restart the task's `after` countdown, record when the series of restarts began.
-        state.lifecycle.set_series(start.series);
+        // This is `None` unless the task has a countdown (`schedule.after`) that clients can restart.
+        let countdown_restarts = op.series;
+        set_countdown_restarts(state, countdown_restarts);
 
         // The task may have inherited a ledger of finished periods. Have the caller adapt it to the new definition.
         if state.ledger.is_some() {
@@ -156,99 +164,147 @@ impl<V: View> Batch<'_, V> {
         Ok(Some(taken))
     }
 
-    /// Moves a task's due time to `series.due_ms`, because a client has restarted its `after` countdown. `stamp` has
-    /// the request's idempotency key.
+    /// Moves a task's due time to `restarts.due_ms`, because a client has restarted its countdown (`schedule.after`).
+    /// For example, restarting a five-minute countdown at 10:02 moves the due time from 10:05 to 10:07.
     ///
-    /// Refuses with `Changed` unless the task still has this `revision` and number of past due times. The old due time
-    /// is not checked, so that concurrent restarts do not make each other fail.
-    fn restart_countdown(
+    /// Refuses with `Changed` if the task was edited or has run since the leader read it. The old due time may have
+    /// changed, so that concurrent restarts do not make each other fail.
+    fn postpone_countdown(
         &mut self,
         key: TaskKey,
-        revision: u32,
-        dues_past: u64,
-        series: Restarts,
-        stamp: Stamp,
+        expected_revision: u32,
+        expected_past_due_count: u64,
+        restarts: Restarts,
+        request: Stamp,
     ) -> Result<Reply, V::Error> {
-        let (loaded, _) = self.load_task(key)?;
-        let Some(state) = loaded
-            .state_at_revision(revision)
-            .filter(|state| state.dues_past == dues_past)
-        else {
+        let (loaded, _metrics) = self.load_task(key)?;
+        let Some(state) = state_if_not_edited_or_run(loaded, expected_revision, expected_past_due_count) else {
             return Ok(Reply::Changed);
         };
-        let is_duplicate = is_duplicate_request(state, stamp);
-        if is_duplicate {
+        if is_duplicate_request(state, request) {
             return Ok(Reply::Done);
         }
-
         let Some(old_due_ms) = state.next_due_ms else {
             return Ok(Reply::Changed);
         };
-
-        // Restarts with no run in between form a series. The leader computed the new due time for the series that began
-        // at `series.since_ms`, so the task must not be in a different one.
-        let since_ms = state.lifecycle.series_since_ms(state.next_due_ms);
-        let is_other_series = since_ms.is_some_and(|since_ms| since_ms != series.since_ms);
-        if is_other_series {
+        if assumes_wrong_first_restart(state, restarts) {
             return Ok(Reply::Changed);
         }
 
-        state.next_due_ms = Some(series.due_ms);
-        state.lifecycle.set_series(Some(series));
+        state.next_due_ms = Some(restarts.due_ms);
+        set_countdown_restarts(state, Some(restarts));
+        remember_request(state, request);
 
-        // Remember the request, so that a duplicate of it is recognised.
-        remember_request(state, stamp);
-
-        if old_due_ms != series.due_ms {
+        if old_due_ms != restarts.due_ms {
             record_moved_due_time(state, old_due_ms);
-
-            // A refresh makes the dispatcher drop the task's queued attempts. Skip it while a run is unfinished, or
-            // frequent restarts could keep that run from ever being sent.
-            let has_unfinished_runs = !state.live.is_empty();
-            if !has_unfinished_runs {
-                loaded.refreshes_dispatcher = true;
-            }
+            refresh_dispatcher_if_idle(loaded);
         }
         Ok(Reply::Done)
     }
 
-    /// Restarts a countdown (a one-shot task with `schedule.after`), and stores its new definition. Refuses with
-    /// `Changed` if the task has changed since the leader read it.
-    fn restart_countdown_with_edit(&mut self, rearm: &Rearm<'_>) -> Result<Reply, V::Error> {
-        let Replace {
-            key, revision, due_ms, ..
-        } = rearm.replace;
+    /// Restarts a task's countdown (`schedule.after`), and stores a new definition for the task. Refuses with `Changed`
+    /// if the task has changed since the leader read it.
+    fn rearm_countdown(&mut self, restart: &Rearm<'_>) -> Result<Reply, V::Error> {
+        let edit = &restart.replace;
 
-        // `revision` is that of the new definition, so the task must still have the one before it.
-        let (loaded, tally) = self.load_task(key)?;
-        let Some(state) = loaded.state_at_revision(revision.saturating_sub(1)) else {
+        let (loaded, metrics) = self.load_task(edit.key)?;
+        let Some(state) = state_before_edit(loaded, edit) else {
             return Ok(Reply::Changed);
         };
-
-        let mut edit = rearm.replace.clone();
-        let mut moved_from_ms = None;
-
-        // `seen` is the task's progress as the leader read it. It is set only if the task's runs are to continue.
-        // Without it, `replace` cancels them all.
-        if let Some(expected_progress) = edit.seen {
-            if expected_progress != Seen::of(state) {
-                return Ok(Reply::Changed);
-            }
-
-            moved_from_ms = detach_old_due_time(state, rearm, tally);
-            refresh_preconditions(&mut edit, state);
+        if keeps_unfinished_runs(edit) && !has_expected_progress(state, edit) {
+            return Ok(Reply::Changed);
         }
 
-        let reply = self.replace(&edit, rearm.delay_ms)?;
-        if let Some(state) = self.state_if_applied(key, reply) {
-            // Remember when this series of consecutive restarts began, because `max_wait` counts from then.
-            let since_ms = rearm.since_ms;
-            state.lifecycle.set_series(Some(Restarts { since_ms, due_ms }));
-            if let Some(old_due_ms) = moved_from_ms {
-                record_moved_due_time(state, old_due_ms);
-            }
+        let prepared = prepare_task_for_restart(state, restart, metrics);
+        let reply = self.replace(&prepared.edit, restart.delay_ms)?;
+
+        if let Some(state) = self.state_if_applied(edit.key, reply) {
+            record_restart(state, restart, prepared.moved_from_ms);
         }
         Ok(reply)
+    }
+}
+
+/// Adds `deletion` to the deletes that the task remembers. A deleted task has no countdown, so this also forgets the
+/// countdown's restarts.
+fn record_deletion(state: &mut TaskState, deletion: Deletion) {
+    set_countdown_restarts(state, None);
+    state.lifecycle.add(deletion);
+}
+
+/// Stores since when clients have been restarting the task's countdown. `max_wait` counts from that time.
+fn set_countdown_restarts(state: &mut TaskState, restarts: Option<Restarts>) {
+    state.lifecycle.set_series(restarts);
+}
+
+/// The task's state, if the task still has this `revision` and has reached exactly `past_due_count` due times.
+fn state_if_not_edited_or_run(loaded: &mut LoadedTask, revision: u32, past_due_count: u64) -> Option<&mut TaskState> {
+    let state = loaded.state_at_revision(revision)?;
+    (state.dues_past == past_due_count).then_some(state)
+}
+
+/// Whether the leader's `planned` restart disagrees with the task about when clients first restarted the countdown.
+/// `max_wait` counts from that time, so the planned due time may then be wrong.
+fn assumes_wrong_first_restart(state: &TaskState, planned: Restarts) -> bool {
+    let first_restart_ms = state.lifecycle.series_since_ms(state.next_due_ms);
+    first_restart_ms.is_some_and(|first_restart_ms| first_restart_ms != planned.since_ms)
+}
+
+/// Makes the dispatcher read the task's timers again, unless the task has an unfinished run. A refresh drops queued
+/// attempts, so frequent restarts could otherwise keep that run from ever being sent.
+fn refresh_dispatcher_if_idle(loaded: &mut LoadedTask) {
+    let has_unfinished_runs = loaded.state.as_ref().is_some_and(|state| !state.live.is_empty());
+    if !has_unfinished_runs {
+        loaded.refreshes_dispatcher = true;
+    }
+}
+
+/// Whether the task's unfinished runs continue after `edit`, instead of being cancelled. The leader signals this by
+/// including the task's progress, as it has `seen` it, in the edit.
+fn keeps_unfinished_runs(edit: &Replace<'_>) -> bool {
+    edit.seen.is_some()
+}
+
+/// What is left to do for a countdown restart after [`prepare_task_for_restart`].
+struct PreparedRestart<'a> {
+    /// The edit that stores the new definition and due time.
+    edit: Replace<'a>,
+    /// The old due time, if the restart moves its run to a different time.
+    moved_from_ms: Option<u64>,
+}
+
+/// Deals with the task's old due time before a countdown restart, and returns the edit to apply afterwards.
+fn prepare_task_for_restart<'a>(
+    state: &mut TaskState,
+    restart: &Rearm<'a>,
+    metrics: &mut Tally,
+) -> PreparedRestart<'a> {
+    let edit = &restart.replace;
+    if !keeps_unfinished_runs(edit) {
+        // The edit itself cancels the old due time along with the runs.
+        return PreparedRestart {
+            edit: edit.clone(),
+            moved_from_ms: None,
+        };
+    }
+
+    let moved_from_ms = detach_old_due_time(state, restart, metrics);
+
+    // The task has just changed, so the edit must expect its new state.
+    let edit = rebase_edit(edit, state);
+    PreparedRestart { edit, moved_from_ms }
+}
+
+/// Records a countdown restart that has been applied. `moved_from_ms` is the old due time, if the restart moved it.
+fn record_restart(state: &mut TaskState, restart: &Rearm<'_>, moved_from_ms: Option<u64>) {
+    let restarts = Restarts {
+        since_ms: restart.since_ms,
+        due_ms: restart.replace.due_ms,
+    };
+    set_countdown_restarts(state, Some(restarts));
+
+    if let Some(old_due_ms) = moved_from_ms {
+        record_moved_due_time(state, old_due_ms);
     }
 }
 
@@ -256,10 +312,10 @@ impl<V: View> Batch<'_, V> {
 /// has decided that the old due time still gets a run, queues that run.
 ///
 /// Returns the old due time if the restart moves it to a different time instead.
-fn detach_old_due_time(state: &mut TaskState, restart: &Rearm<'_>, tally: &mut Tally) -> Option<u64> {
+fn detach_old_due_time(state: &mut TaskState, restart: &Rearm<'_>, metrics: &mut Tally) -> Option<u64> {
     let old_due_ms = state.next_due_ms.take()?;
     if restart.keeps_due {
-        queue_scheduled_run(state, old_due_ms, restart.replace.stamp.at_ms, tally);
+        queue_scheduled_run(state, old_due_ms, restart.replace.stamp.at_ms, metrics);
         return None;
     }
 
@@ -271,25 +327,26 @@ fn record_moved_due_time(state: &mut TaskState, from_ms: u64) {
     state.moved_from_ms = state.moved_from_ms.max(from_ms);
 }
 
-/// Lets a re-created task continue from the deleted task `old` that had its id. It takes over the revision number and
-/// the ledger of finished periods. It also takes over the past requests and jobs, to recognise late duplicates of them.
+/// Lets a re-created task continue from the deleted task `old` that had its id.
 fn inherit_from_deleted(state: &mut TaskState, old: TaskState, create_request: Stamp) {
     state.revision = old.revision.saturating_add(1);
+
+    // A ledger records which periods (days, weeks or months) are done, so that they do not run again. It is either in
+    // use, or retired: kept after its task was deleted or lost its `period`.
     if old.any_ledger().is_some() {
-        state.retired_ledger = old.retired_ledger;
         state.ledger = old.ledger;
+        state.retired_ledger = old.retired_ledger;
 
         // The ledger continues the old task's history, so the numbering of manual runs continues too.
         state.manual_fires = old.manual_fires;
     }
 
+    // Keep the records of past jobs, requests and deletes, in order to recognise late duplicates of them.
     state.jobs = old.jobs;
-
-    // Keep the record of past deletes. The last one can no longer be undone.
-    state.lifecycle = old.lifecycle;
-    state.lifecycle.set_saved_for_undelete(None);
-
-    // Take over the list of answered requests, and add the one that has created this task.
     state.answered = old.answered;
+    state.lifecycle = old.lifecycle;
     remember_request(state, create_request);
+
+    // The last delete can no longer be undone.
+    state.lifecycle.set_saved_for_undelete(None);
 }

@@ -4,6 +4,8 @@
 //! at the first operation that 0.1.0 cannot read ([`crate::op::Op::starts_recording`]), which is proposed only when no
 //! 0.1.0 node is left.
 
+use std::ops::Range;
+
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxRow, Recording};
 use crate::task::{Life, TaskState};
@@ -34,37 +36,49 @@ impl<V: View> Batch<'_, V> {
         self.loaded_tasks.get_mut(&key)?.state.as_mut()
     }
 
-    /// Processes the outcomes that the latest operation has added to the task, oldest first. Each one updates the count
-    /// of consecutive failures, is added to the list of runs, and may raise alerts.
-    ///
-    /// Then updates the index of retrying tasks, and removes the stored responses of a deleted task.
+    /// Records the outcomes of the runs that the current operation has ended, oldest first. Then updates the index of
+    /// retrying tasks, and removes the stored responses of a deleted task.
     pub(crate) fn record_new_outcomes(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        // Recording is off until no replica runs release 0.1.0, because all replicas must write the same data.
+        // All replicas must write the same data, so recording starts only once all are newer than release 0.1.0.
         if !self.is_recording()? {
             return Ok(());
         }
 
-        // The state is looked up again for each outcome, because the calls in the loop need `&mut self`.
-        let first_new = self.loaded_tasks.get(&key).map_or(0, |loaded| loaded.first_new_outcome);
-        for index in first_new.. {
-            let Some(state) = self.state_mut(key) else { break };
-            let Some(outcome) = state.outcomes.get(index).copied() else {
-                break;
-            };
-
-            state.count_streak(index);
-            self.list_run(key, &outcome)?;
-            self.raise_alerts(key, &outcome)?;
+        for index in self.new_outcome_indexes(key) {
+            self.record_outcome_at(key, index)?;
         }
 
-        if let Some(state) = self.state_mut(key) {
-            state.index_retries();
-        }
-
-        let is_deleted = self.state_mut(key).is_some_and(|state| state.life == Life::Deleted);
-        if is_deleted {
+        let Some(state) = self.state_mut(key) else {
+            return Ok(());
+        };
+        state.index_retries();
+        if state.life == Life::Deleted {
             self.drop_stored_responses(key)?;
         }
         Ok(())
+    }
+
+    /// The indexes of the outcomes that the current operation has appended to the task's history.
+    fn new_outcome_indexes(&self, key: TaskKey) -> Range<usize> {
+        if let Some(loaded) = self.loaded_tasks.get(&key)
+            && let Some(state) = &loaded.state
+        {
+            loaded.first_new_outcome..state.outcomes.len()
+        } else {
+            Range::default()
+        }
+    }
+
+    /// Processes the outcome at `index` in the task's history: updates the count of consecutive failures, adds the run
+    /// to the list of runs, and raises any alerts.
+    fn record_outcome_at(&mut self, key: TaskKey, index: usize) -> Result<(), V::Error> {
+        let Some(state) = self.state_mut(key) else {
+            return Ok(());
+        };
+        let outcome = state.outcomes[index];
+
+        state.count_streak(index);
+        self.list_run(key, &outcome)?;
+        self.raise_alerts(key, &outcome)
     }
 }

@@ -5,7 +5,7 @@ use crate::features::recovery::{ParkedRow, index_keys};
 use crate::op::tracking::TrackingOp;
 use crate::op::{Op, Reply};
 use crate::task::parked::ParkedRun;
-use crate::task::{Phase, TaskState};
+use crate::task::{LiveFire, Phase, TaskState};
 use xcron_types::id::TaskKey;
 
 /// Delay from an edit or a pause until the task's parked runs are due. Without it, they would appear to have been in
@@ -13,20 +13,23 @@ use xcron_types::id::TaskKey;
 const AFTER_WRITE_MS: u64 = 1_000;
 
 impl<V: View> Batch<'_, V> {
-    /// Makes a parked run (one that waits out a long backoff) due at `at_ms`, before that backoff ends. Replies
-    /// `Changed` if the run has changed, or cannot be moved any earlier.
+    /// Makes a parked run (one that waits out a long backoff) due at `at_ms`, before that backoff ends.
+    ///
+    /// Refuses with `Changed` if the run has changed since the leader read it, or cannot be moved any earlier. The run
+    /// then keeps its retry time, and the leader does not try to wake it again.
     pub(super) fn wake(&mut self, run: &ParkedRun, at_ms: u64) -> Result<Reply, V::Error> {
-        // Remove the index entry first, even if the run no longer exists. A restore can leave such stale entries, and
-        // the leader would otherwise keep trying to wake them.
+        // The leader finds the runs to wake in this index, so remove the entry even if the run cannot be woken. For
+        // example, a restore can leave an entry for a run that no longer exists.
         if self.is_in_parked_index(run)? {
             self.remove_from_index(run)?;
         }
 
-        let (loaded, _) = self.load_task(run.key)?;
+        let (loaded, _metrics) = self.load_task(run.key)?;
         let Some(state) = &mut loaded.state else {
             return Ok(Reply::Changed);
         };
-        if !bring_forward(state, run, at_ms) {
+        let was_moved = bring_forward(state, run, at_ms);
+        if !was_moved {
             return Ok(Reply::Changed);
         }
 
@@ -92,23 +95,36 @@ impl<V: View> Batch<'_, V> {
 /// Adds `run` to the task's parked runs: those in a long backoff that the leader retries early if their receiver
 /// recovers. Returns whether the run was parked.
 ///
-/// A run that has changed is left alone. If the run is blocked or its task was edited, ends its backoff instead.
+/// If the task was edited or the run is blocked, the run is not parked, and its backoff ends instead.
 fn try_to_park(state: &mut TaskState, run: &ParkedRun) -> bool {
-    let Some(live) = state.live.iter().find(|live| run.describes(live)) else {
+    let Some(waiting_run) = find_if_still_waiting(state, run) else {
         return false;
     };
 
     // An edit may have fixed the request, so it is worth trying again soon.
     let was_edited = state.revision != run.revision;
-    // A run that is blocked by a pause or by another run could not start when the receiver recovers.
-    let is_blocked = || state.must_stay(live);
-    if was_edited || is_blocked() {
+    if was_edited {
+        end_backoff(state, run);
+        return false;
+    }
+
+    // A blocked run would miss its early retry. Without the backoff, it is retried as soon as it is unblocked.
+    if is_blocked_by_pause_or_other_run(state, waiting_run) {
         end_backoff(state, run);
         return false;
     }
 
     state.tracking.edit(|tracked| tracked.parked.push(*run));
     true
+}
+
+/// Finds `run` among the task's unfinished runs. `None` if it has ended, or no longer waits for the same retry.
+fn find_if_still_waiting<'s>(state: &'s TaskState, run: &ParkedRun) -> Option<&'s LiveFire> {
+    state.live.iter().find(|unfinished| run.describes(unfinished))
+}
+
+fn is_blocked_by_pause_or_other_run(state: &TaskState, run: &LiveFire) -> bool {
+    state.must_stay(run)
 }
 
 /// Makes the next attempt of `run` due shortly after a client's latest write to the task. With an earlier time, the

@@ -27,41 +27,51 @@ impl ScheduleSnapshot {
     }
 }
 
+/// Updates the task's tracking state if `op` has edited the task, or changed the next due time of a recurring one.
 pub(super) fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnapshot) {
+    // An operation may be wrapped in a precondition on the task's calendar, which does not matter here.
+    let op = op.bare();
+
     if state.revision != before.revision {
         track_edit(state, op, before);
     } else if state.next_due_ms != before.next_due_ms && state.is_recurring() {
-        track_spent_due_times(state, op, before);
+        track_new_due_time(state, op, before);
     }
 }
 
 /// Updates a task's tracking state after the edit `op`. Records which revision its run ids come from, any due time that
 /// must not run again, and the notes that tell the client what the edit did to the runs.
 fn track_edit(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnapshot) {
-    // A run's id is derived from the task's revision. `carried` counts the earlier revisions whose runs continue in
-    // this one. Those runs must keep their ids, or receivers could not recognise a retry.
-    let keeps_run_ids = state.carried > 0;
-    let has_skipped_early_run = skips_early_run(op, before);
+    let id_revision = older_revision_for_run_ids(state, before.revision);
+    let spent_due_ms = original_time_of_skipped_early_run(op, before);
+    let notes_for_client = match op {
+        Op::ChangeSchedule(_, change) => change.notes.clone(),
+        _ => Vec::new(),
+    };
 
     state.tracking.edit(|tracked| {
-        if keeps_run_ids {
-            tracked.keep_run_ids_of(before.revision);
-        } else {
-            tracked.id_revision = None;
-        }
-
-        // For example, a client moved the 18:00 run to 15:00, and the task was paused at 15:00. The edit skips that
-        // run, so the task must not run at 18:00 either.
-        if has_skipped_early_run {
-            let original_due_ms = before.moved_from_ms;
-            tracked.spent_due_times.push(original_due_ms);
-        }
-
-        tracked.notes = match op {
-            Op::ChangeSchedule(_, change) => change.notes.clone(),
-            _ => Vec::new(),
-        };
+        tracked.id_revision = id_revision;
+        tracked.spent_due_times.extend(spent_due_ms);
+        tracked.notes = notes_for_client;
     });
+}
+
+/// The older revision from which a task derives its run ids after an edit. `None` if it uses its new revision.
+///
+/// A run's id normally comes from the task's current revision. But if runs continue across the edit, they must keep
+/// their ids, or receivers could not recognise a retry.
+fn older_revision_for_run_ids(state: &TaskState, previous_revision: u32) -> Option<u32> {
+    // `carried` is the number of earlier revisions whose runs continue in this one.
+    let keeps_run_ids = state.carried > 0;
+    keeps_run_ids.then(|| state.tracking.id_revision(previous_revision))
+}
+
+/// If the edit `op` skips a run that a client had brought forward, returns that run's original due time.
+///
+/// For example, a client moved the 18:00 run to 15:00, and the task was paused at 15:00. The edit skips that run, so
+/// the task must not run at 18:00 either.
+fn original_time_of_skipped_early_run(op: &Op<'_>, before: &ScheduleSnapshot) -> Option<u64> {
+    skips_early_run(op, before).then_some(before.moved_from_ms)
 }
 
 /// Whether the edit `op` skips a run that a client had brought forward, because its new time passed during a pause.
@@ -74,42 +84,54 @@ fn skips_early_run(op: &Op<'_>, before: &ScheduleSnapshot) -> bool {
     skips_paused_due_times && before.next_due_ms.is_none_or(|due_ms| due_ms < before.moved_from_ms)
 }
 
-/// Updates the list of spent due times after the task's next due time has changed. A due time is spent if its run was
-/// skipped or moved, and no later change of the schedule may run it again.
-///
-/// For example, a client moves the 18:00 run to 15:00. Once that early run is over, 18:00 is spent.
-fn track_spent_due_times(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnapshot) {
-    // The due time that the run had before a client moved it, or 0 if it was not moved.
-    let original_ms = before.moved_from_ms;
-    let is_past_early_run = has_passed_early_run(state, before);
-    let is_moved_again = has_second_move_replaced(state, original_ms);
-
-    if is_past_early_run {
+/// Updates a recurring task's tracking state after `op` has changed its next due time. Above all, records the due times
+/// that are now spent: their runs were skipped or moved, so no later change of the schedule may run them again.
+fn track_new_due_time(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnapshot) {
+    // While a run that was brought forward was waiting, the task may have missed a change of its calendar.
+    if has_passed_early_run(state, before) {
         recheck_calendar_after_early_run(state, before);
     }
+
+    let newly_spent = newly_spent_due_times(state, op, before);
 
     // Replicas must not read a clock, so the time of the latest outcome stands in for the current time.
     let now_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
     state.tracking.edit(|tracked| {
-        // This record was about the previous next due time.
+        add_spent_due_times(&mut tracked.spent_due_times, newly_spent, now_ms);
+
+        // A schedule edit that keeps the next due time leaves a record of that. It ends when the due time changes.
         tracked.due_time_kept_by_edit = None;
-
-        let spent = &mut tracked.spent_due_times;
-        spent.retain(|due_ms| due_ms.saturating_add(SPENT_MS) > now_ms);
-
-        if let Op::SkipNext(skip) = op {
-            spent.push(skip.expected_ms);
-        }
-        // The second move has overwritten `state.moved_from_ms`, so only this list can remember the original time.
-        if is_moved_again {
-            spent.push(original_ms);
-        }
-        if is_past_early_run {
-            spent.push(original_ms);
-        }
-
-        keep_latest(spent, SPENT_DUES_MAX);
     });
+}
+
+/// Lists the due times that must never run, now that `op` has changed the task's next due time.
+fn newly_spent_due_times(
+    state: &TaskState,
+    op: &Op<'_>,
+    before: &ScheduleSnapshot,
+) -> impl Iterator<Item = u64> + use<> {
+    let original_ms = before.moved_from_ms;
+
+    // A client has asked to skip the 18:00 run.
+    let skipped = match op {
+        Op::SkipNext(skip) => Some(skip.expected_ms),
+        _ => None,
+    };
+
+    // A client has moved the 18:00 run to 19:00, and now again. The state remembers only 19:00 as the old time.
+    let moved_twice = has_second_move_replaced(state, original_ms).then_some(original_ms);
+
+    // A client has moved the 18:00 run to 15:00, and that early run is now over.
+    let run_early = has_passed_early_run(state, before).then_some(original_ms);
+
+    [skipped, moved_twice, run_early].into_iter().flatten()
+}
+
+/// Adds `newly_spent` to the list of `spent` due times, and drops those that are too old or too many to keep.
+fn add_spent_due_times(spent: &mut Vec<u64>, newly_spent: impl Iterator<Item = u64>, now_ms: u64) {
+    spent.retain(|due_ms| due_ms.saturating_add(SPENT_MS) > now_ms);
+    spent.extend(newly_spent);
+    keep_latest(spent, SPENT_DUES_MAX);
 }
 
 /// Sorts `times_ms`, and removes all but the latest `count_max` of them.

@@ -86,24 +86,19 @@ impl<V: View> Batch<'_, V> {
         Ok((key, row.unwrap_or_default()))
     }
 
-    /// Passes a [`TrackingOp`] to its handler. The variants are unrelated, except that they all need the tracking state
-    /// that release 0.3.0 added to tasks.
+    /// Passes a [`TrackingOp`] to its handler. The variants have in common only that release 0.2.0 cannot read them.
     pub(crate) fn apply_tracking_op(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
         match *op {
-            // The caller handles these two: it turns tracking on before this call, and parks the run after it.
+            // `apply` itself does the work of these two, before and after this call.
             TrackingOp::Start | TrackingOp::Park(_) => Ok(Reply::Done),
 
-            // Settings of the whole Raft group. `KeepCauses` is proposed once all replicas can read failure causes.
+            // All replicas have been upgraded, so they may now keep the causes of failures.
             TrackingOp::KeepCauses => self.mark_replicas_as_upgraded(),
+            // A freeze makes the Raft group refuse writes and stop sending callbacks. It proceeds in stages.
             TrackingOp::Freeze(stage) => self.advance_freeze(stage),
-            TrackingOp::RaiseGeneration(generation_min) => self.set_next_leader_generation_min(generation_min),
+            TrackingOp::RaiseGeneration(generation_min) => self.raise_next_leader_generation(generation_min),
 
-            TrackingOp::DropOutput {
-                ref namespace,
-                ref attempts,
-            } => self.drop_output_of_namespace(namespace, attempts),
-
-            // Long jobs and their workers. `Release` frees the runs that wait behind a silent worker.
+            // Long jobs: their workers' reports, and the output in those.
             TrackingOp::Report(ref report) => self.apply_job_report(report),
             TrackingOp::SaveOutput {
                 key,
@@ -111,14 +106,19 @@ impl<V: View> Batch<'_, V> {
                 at_ms,
                 ref output,
             } => self.save_output(key, fire, at_ms, output),
+            TrackingOp::DropOutput {
+                ref namespace,
+                ref attempts,
+            } => self.drop_output_of_namespace(namespace, attempts),
             TrackingOp::Release {
                 key,
                 at_ms,
                 not_before_ms,
-            } => self.stop_waiting_for_silent_workers(key, at_ms, not_before_ms),
+            } => self.release_runs_behind_silent_workers(key, at_ms, not_before_ms),
 
-            // Retrying and failed runs. `Wake` ends a long backoff early.
+            // Retries a run before its long backoff has ended.
             TrackingOp::Wake { ref run, at_ms } => self.wake(run, at_ms),
+            // Closes a failed run without retrying it.
             TrackingOp::Resolve {
                 key,
                 run,
@@ -126,19 +126,19 @@ impl<V: View> Batch<'_, V> {
                 stamp,
             } => self.resolve_by_person(key, run, note, stamp),
 
-            // A task's schedule.
+            // A task's schedule. Its position is its next due time.
             TrackingOp::Position {
                 key,
                 expected_ms,
                 due_ms,
                 restarts_since_ms,
-            } => self.set_imported_due_time(key, expected_ms, due_ms, restarts_since_ms),
+            } => self.set_position_of_imported_task(key, expected_ms, due_ms, restarts_since_ms),
             TrackingOp::Postpone {
-                touch: ref request,
-                from_ms,
-                count,
-            } => self.postpone_and_skip_due_times(request, from_ms, count),
-            TrackingOp::Reindex { key, revision } => self.index_as_recurring(key, revision),
+                touch: ref move_request,
+                from_ms: first_skipped_ms,
+                count: skipped_count,
+            } => self.postpone_and_skip_due_times(move_request, first_skipped_ms, skipped_count),
+            TrackingOp::Reindex { key, revision } => self.reindex_as_recurring(key, revision),
         }
     }
 
@@ -158,7 +158,7 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    fn set_next_leader_generation_min(&mut self, generation_min: u64) -> Result<Reply, V::Error> {
+    fn raise_next_leader_generation(&mut self, generation_min: u64) -> Result<Reply, V::Error> {
         let (row_key, old) = self.group_tracking()?;
         self.put_row(row_key, &GroupTracking { generation_min, ..old })?;
         Ok(Reply::Done)
@@ -168,7 +168,7 @@ impl<V: View> Batch<'_, V> {
     /// Refuses with `Changed` if the task is gone.
     ///
     /// No report counts as overdue before `not_before_ms`, which gives workers time to reach a new leader.
-    fn stop_waiting_for_silent_workers(
+    fn release_runs_behind_silent_workers(
         &mut self,
         key: TaskKey,
         at_ms: u64,
@@ -184,28 +184,32 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    /// Gives an imported task its exported due time. Refuses with `Changed` unless it is still due at `expected_ms`.
+    /// Gives an imported task the next due time that it had when it was exported. Refuses with `Changed` unless the
+    /// task is still due at `expected_ms`.
     ///
-    /// If clients have been restarting the task's `after` countdown, `restarts_since_ms` is when they began.
-    fn set_imported_due_time(
+    /// `restarts_since_ms` is for a task with `schedule.after`, whose delay clients can restart to put off its run. It
+    /// is the time of the first such restart, from which the task's `max_wait` counts.
+    fn set_position_of_imported_task(
         &mut self,
         key: TaskKey,
         expected_ms: Option<u64>,
         due_ms: u64,
         restarts_since_ms: Option<u64>,
     ) -> Result<Reply, V::Error> {
-        let (loaded, _) = self.load_task(key)?;
-        let is_unchanged = |state: &&mut TaskState| state.life == Life::Pending && state.next_due_ms == expected_ms;
-        let Some(state) = loaded.state.as_mut().filter(is_unchanged) else {
+        let (loaded, _metrics) = self.load_task(key)?;
+        let Some(state) = &mut loaded.state else {
             return Ok(Reply::Changed);
         };
+        if state.life != Life::Pending || state.next_due_ms != expected_ms {
+            return Ok(Reply::Changed);
+        }
 
         set_next_due_time(state, due_ms, restarts_since_ms);
         loaded.refresh_dispatcher();
         Ok(Reply::Done)
     }
 
-    fn index_as_recurring(&mut self, key: TaskKey, revision: u32) -> Result<Reply, V::Error> {
+    fn reindex_as_recurring(&mut self, key: TaskKey, revision: u32) -> Result<Reply, V::Error> {
         let (loaded, _) = self.load_task(key)?;
         let Some(state) = loaded.state_at_revision(revision).filter(|state| !state.is_recurring()) else {
             return Ok(Reply::Changed);
@@ -241,74 +245,87 @@ impl<V: View> Batch<'_, V> {
 
     /// Clears the tracking state of a deleted task, such as its records of workers and resolved failures. If `op` is
     /// the delete itself, first saves what an undelete would need to restore.
-    fn clear_tracking(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
-        let was_just_deleted = before.life != Life::Deleted;
-        let undelete_needs_state = was_just_deleted
-            && self
-                .state_mut(before.key)
-                .is_some_and(|state| !is_restorable_from_last_outcome(state, before));
-
-        // Release 0.3.0 cannot read the saved state.
-        let saves_state = undelete_needs_state && self.replicas_are_newer_than_0_3()?;
-
+    fn track_deleted_task(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
+        let must_save = self.must_save_for_undelete(before)?;
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
         };
-        if saves_state {
-            // The delete has ended the running jobs. Record their workers, which may still be busy after an undelete.
-            track_jobs(state, op, before);
 
-            let saved = state_for_undelete(state, before);
-            state.lifecycle.set_saved_for_undelete(Some(Box::new(saved)));
+        if must_save {
+            save_for_undelete(state, op, before);
         }
-
         state.tracking = Tracking::default();
+
+        // In the format of release 0.3.0, a deleted task's ledger of periods stays in use, and must be kept up to date.
+        if state.ledger.is_some() {
+            self.advance_ledger(before.key, op, before.outcome_count)?;
+        }
         Ok(())
     }
 
-    /// Updates the task's tracking state and its ledger after `op`, by comparing the task with the snapshot `before`.
-    ///
-    /// The tracking state records resolved failures, the workers on the task's jobs, and the due times that were
-    /// skipped or run early. The ledger records which periods (days, weeks or months) are done.
+    /// Whether a deleted task must store extra state, so that an undelete can restore it to what it was `before`.
+    fn must_save_for_undelete(&mut self, before: &TaskSnapshot) -> Result<bool, V::Error> {
+        let was_deleted_earlier = before.life == Life::Deleted;
+        if was_deleted_earlier {
+            return Ok(false);
+        }
+        let Some(state) = self.state_mut(before.key) else {
+            return Ok(false);
+        };
+        if can_undelete_without_extra_state(state, before) {
+            return Ok(false);
+        }
+
+        // Release 0.3.0 cannot read the extra state.
+        self.replicas_are_newer_than_0_3()
+    }
+
+    /// Updates the task's records of its schedule, workers and failures after `op`, by comparing the task with the
+    /// snapshot `before`.
     pub(crate) fn track(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
-        // A task that was deleted or has lost its `period` keeps a retired ledger, which still records successes.
+        // A ledger records which periods (days, weeks or months) are done. It is retired when its task is deleted or
+        // loses its `period`, but still records successes then.
         if before.has_retired_ledger {
             self.update_retired_ledger(before.key, op, before.outcome_count)?;
         }
+
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
         };
-
-        let has_ledger = state.ledger.is_some();
         if state.life == Life::Deleted {
-            self.clear_tracking(op, before)?;
-            if has_ledger {
-                self.advance_ledger(before.key, op, before.outcome_count)?;
-            }
-            return Ok(());
+            return self.track_deleted_task(op, before);
         }
+        let has_ledger = state.ledger.is_some();
 
-        // `bare` strips the calendar precondition that may wrap an operation which sets a due time.
-        let unwrapped_op = op.bare();
-        track_schedule(state, unwrapped_op, &before.schedule);
+        track_schedule(state, op, &before.schedule);
         track_jobs(state, op, before);
 
         // A run that was cancelled while its request was in flight can still succeed, which resolves its failure.
-        if let Op::Attempted(attempt, _) = op
-            && attempt.result == AttemptResult::Delivered
+        if let Some(attempt) = successful_attempt(op)
             && let Some(run) = failed_run_of(state, attempt)
         {
             self.record_late_success(before.key, run, (attempt.at_ms, attempt.reason), attempt.expire_ms)?;
         }
 
-        // A task with a ledger records its failures there, rather than in the list of open failures.
         if has_ledger {
-            return self.advance_ledger(before.key, unwrapped_op, before.outcome_count);
+            self.track_outcomes_in_ledger(op, before)
+        } else {
+            self.track_outcomes_in_failure_list(before)
         }
+    }
+
+    /// Records the runs that `op` has ended in the task's ledger of periods, and starts the next period if it is ready.
+    fn track_outcomes_in_ledger(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
+        // An operation may be wrapped in a precondition on the task's calendar, which does not matter here.
+        self.advance_ledger(before.key, op.bare(), before.outcome_count)
+    }
+
+    /// Updates the task's list of open failures for the runs that have ended since the snapshot `before`.
+    fn track_outcomes_in_failure_list(&mut self, before: &TaskSnapshot) -> Result<(), V::Error> {
         self.track_failures(before.key, &before.failed, before.outcome_count)?;
 
         if let Some(state) = self.state_mut(before.key) {
-            forget_finished_redrives(state);
+            forget_finished_manual_retries(state);
         }
         Ok(())
     }
@@ -316,7 +333,7 @@ impl<V: View> Batch<'_, V> {
 
 /// Whether an undelete could restore the task from just the last outcome in its tombstone (the deleted task's state).
 /// True for nearly all deletes, which therefore store no extra state.
-fn is_restorable_from_last_outcome(tombstone: &TaskState, before: &TaskSnapshot) -> bool {
+fn can_undelete_without_extra_state(tombstone: &TaskState, before: &TaskSnapshot) -> bool {
     !tombstone.is_recurring()
         && tombstone.answered.len() <= 1
         && tombstone.outcomes.len() <= before.outcome_count + 1
@@ -325,6 +342,15 @@ fn is_restorable_from_last_outcome(tombstone: &TaskState, before: &TaskSnapshot)
         && before.jobs.is_empty()
         && before.pause.is_none()
         && before.countdown_restarts.is_none()
+}
+
+/// Stores what the delete `op` takes from a task in its `tombstone` (the deleted task's state), for a later undelete.
+fn save_for_undelete(tombstone: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
+    // The delete has ended the running jobs. Record their workers, which may still be busy after an undelete.
+    track_jobs(tombstone, op, before);
+
+    let saved = state_for_undelete(tombstone, before);
+    tombstone.lifecycle.set_saved_for_undelete(Some(Box::new(saved)));
 }
 
 /// Collects what a delete takes from a task, given its state after the delete (`tombstone`) and `before` it.
@@ -353,6 +379,14 @@ fn task_to_track(op: &Op<'_>) -> Option<TaskKey> {
     }
 }
 
+/// The attempt that `op` reports, if it reports a successful one.
+fn successful_attempt<'o>(op: &'o Op<'_>) -> Option<&'o Settle> {
+    match op {
+        Op::Attempted(attempt, _) if attempt.result == AttemptResult::Delivered => Some(attempt),
+        _ => None,
+    }
+}
+
 /// The identity of the run to which `attempt` belongs, if that run is recorded as failed.
 fn failed_run_of(state: &TaskState, attempt: &Settle) -> Option<RunRef> {
     let revision_in_run_id = state.tracking.id_revision(attempt.of.revision);
@@ -362,7 +396,7 @@ fn failed_run_of(state: &TaskState, attempt: &Settle) -> Option<RunRef> {
 }
 
 /// Drops the failures whose manual retry (redrive) has ended from the list of those being retried.
-fn forget_finished_redrives(state: &mut TaskState) {
+fn forget_finished_manual_retries(state: &mut TaskState) {
     if state.tracking.redriven.is_empty() {
         return;
     }
@@ -419,21 +453,26 @@ fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
     for job in &before.jobs {
         let has_ended = state.jobs.get(job.fire).is_none();
         if has_ended {
-            track_ended_job(state, job, ended_ms);
+            track_worker_of_ended_job(state, job, ended_ms);
         }
     }
 
-    // With exclusive jobs, the task may run only one job at a time.
-    if state.extract.has_exclusive_jobs {
-        supersede_workers_if_job_started(state, before);
+    // The worker of an ended job may still be busy, and must not overlap with a new job.
+    if allows_only_one_job(state) {
+        stop_old_workers_if_job_started(state, before);
     }
 
     update_blocking_of_queued_runs(state);
 }
 
+/// Whether the task has long jobs, and its `overlap` setting forbids running two of them at once.
+fn allows_only_one_job(state: &TaskState) -> bool {
+    state.extract.has_exclusive_jobs
+}
+
 /// If a job has started since the snapshot `before`, supersedes the workers of all other runs, so that they
 /// are told to stop. Workers of the same run are left alone, because a rerun may go to the same worker as before.
-fn supersede_workers_if_job_started(state: &mut TaskState, before: &TaskSnapshot) {
+fn stop_old_workers_if_job_started(state: &mut TaskState, before: &TaskSnapshot) {
     let is_new = |job: &&LongJob| before.jobs.iter().all(|old| old.fire != job.fire);
     let Some(new_job) = state.jobs.running().iter().find(is_new) else {
         return;
@@ -451,7 +490,7 @@ fn supersede_workers_if_job_started(state: &mut TaskState, before: &TaskSnapshot
 /// time and a worker may still be busy with one.
 fn update_blocking_of_queued_runs(state: &mut TaskState) {
     let is_paused_with_runs = state.pause.is_some() && !state.live.is_empty();
-    let is_exclusive = state.extract.has_exclusive_jobs;
+    let is_exclusive = allows_only_one_job(state);
     let blocks_queued_runs = is_paused_with_runs || (is_exclusive && state.active_jobs().next().is_some());
 
     // `edit` may allocate, so call it only for a change.
@@ -474,29 +513,34 @@ fn job_end_ms(state: &TaskState, op: &Op<'_>) -> u64 {
     state.outcomes.last().map_or(0, |outcome| outcome.at_ms)
 }
 
-/// Stores a record of the `worker` whose job has ended at `at_ms`. The worker may not know that the job has ended, and
-/// may still be working.
-fn track_ended_job(state: &mut TaskState, worker: &Execution, at_ms: u64) {
+/// Keeps track of a worker after its job has ended at `at_ms`, because the worker may not know that and may still be
+/// working. `worker` is its record from while the job was running.
+fn track_worker_of_ended_job(state: &mut TaskState, worker: &Execution, at_ms: u64) {
+    // A job and its worker's record have the same `fire`, which is the key of their run.
     let Some(&ended_job) = state.jobs.ended().iter().rfind(|job| job.fire == worker.fire) else {
         return;
     };
+
     let status = worker_status_after_job(worker, ended_job.reason, at_ms);
+    let updated_worker = Execution {
+        attempt: ended_job.attempt,
+        // If the worker has stopped reporting, nobody knows whether it did the work.
+        is_in_doubt: status == ExecutionStatus::Silent,
+        status,
+        ..*worker
+    };
+    state.tracking.edit(|tracked| store_worker(tracked, &updated_worker));
+}
 
-    state.tracking.edit(|tracked| {
-        // If the worker has claimed the exclusive right to run the job, that claim moves to the new record.
-        let claim = take_claim(tracked, worker.fire);
+/// Stores the record of a `worker` whose job has ended. None is needed if the worker has stopped and had no claim (the
+/// exclusive right to run the job).
+fn store_worker(tracked: &mut Tracked, worker: &Execution) {
+    // A worker with a claim has a record already. The new record replaces it, and takes over the claim.
+    let claim = take_claim(tracked, worker.fire);
 
-        let needs_record = claim.is_some() || status != ExecutionStatus::Ended;
-        if needs_record {
-            tracked.add(Execution {
-                attempt: ended_job.attempt,
-                claim,
-                is_in_doubt: status == ExecutionStatus::Silent,
-                status,
-                ..*worker
-            });
-        }
-    });
+    if claim.is_some() || worker.status != ExecutionStatus::Ended {
+        tracked.add(Execution { claim, ..*worker });
+    }
 }
 
 /// The status of a `worker` whose job has ended at `at_ms` for this `reason`.

@@ -2,13 +2,13 @@
 
 use crate::apply::fire::{conclude, finish_if_done};
 use crate::apply::write::remember_request;
-use crate::apply::{Batch, Tally, TaskChange, View};
+use crate::apply::{Batch, LoadedTask, Tally, TaskChange, View};
 use crate::features::undelete::{cleared_state, is_cancelled_by_delete};
 use crate::op::{Continuation, LifecycleOp, Op, Reply, Undelete};
 use crate::secondary_index::WITH_PERIOD;
 use crate::stored::extract_as;
 use crate::task::tracking::Tracked;
-use crate::task::{Life, Outcome, TaskState, TaskView, Trigger, Verdict};
+use crate::task::{Extract, Life, Outcome, TaskState, TaskView, Trigger, Verdict};
 
 impl<V: View> Batch<'_, V> {
     /// The task that this operation is about to delete, so that the replay of a backup can export it.
@@ -21,55 +21,75 @@ impl<V: View> Batch<'_, V> {
         Ok(task.zip(state).map(|(task, state)| TaskView { task, state }))
     }
 
-    /// Brings a deleted task back, with the next due time and progress that the leader has planned in
-    /// `op.continuation`. Refuses with `Changed` if the task's id was written again since that decision.
+    /// Brings a deleted task back, with the next due time and progress that the leader has planned. Refuses with
+    /// `Changed` if the task's id was written again since that decision.
     pub(super) fn undelete(&mut self, op: &Undelete<'_>) -> Result<Reply, V::Error> {
-        // The extract is the part of the definition that the state keeps a copy of, such as its index labels. All
-        // replicas must compute the same one, so the rules of release 0.2.0 apply until none runs that release.
-        let replicas_are_newer_than_0_2 = self.is_tracking()?;
-        let extract = extract_as(&op.task, replicas_are_newer_than_0_2);
-        let has_period = extract.labels.contains(&WITH_PERIOD);
+        let cached_fields = self.fields_to_cache_in_state(&op.task)?;
 
+        // The task's ledger of finished periods may still be in the format of release 0.3.0.
         self.upgrade_ledger_format(op.key)?;
-        let (loaded, tally) = self.load_task(op.key)?;
+
+        let (loaded, metrics) = self.load_task(op.key)?;
         let delete_to_undo = op.checked;
         if !delete_to_undo.is_still_latest_write(loaded.state.as_ref()) {
             return Ok(Reply::Changed);
         }
 
-        // If the record of the deleted task has expired, the task starts from an empty state.
-        let state = loaded
-            .state
-            .get_or_insert_with(|| TaskState::new(TaskState::NO_DUE, op.target));
-        reopen(state, delete_to_undo.revision);
-        state.target = op.target;
-        state.extract = extract;
-        state.delay_ms = op.delay_ms;
+        restore_task(loaded, op, cached_fields);
+        metrics.created += 1;
 
-        let plan = &op.continuation;
-        restore_progress(state, plan);
+        self.record_runs_missed_by_delete(op)?;
+        Ok(Reply::Done)
+    }
 
-        // Remember the request, so that a duplicate of it is recognised.
-        remember_request(state, op.stamp);
+    /// Extracts the fields of an encoded task definition that the task's state keeps a copy of, such as its labels.
+    fn fields_to_cache_in_state(&mut self, encoded_task: &[u8]) -> Result<Extract, V::Error> {
+        // All replicas must extract the same values, so the rules of release 0.2.0 apply until all are newer.
+        let replicas_are_newer_than_0_2 = self.is_tracking()?;
+        Ok(extract_as(encoded_task, replicas_are_newer_than_0_2))
+    }
 
-        // Record the runs that may have been sent before the delete, or that were missed while the task was deleted.
+    /// Adds outcomes to a task that was just undeleted, for the runs that the delete interrupted or that came due while
+    /// the task was deleted. Finishes the task if it has no work left.
+    fn record_runs_missed_by_delete(&mut self, op: &Undelete<'_>) -> Result<(), V::Error> {
+        let (loaded, metrics) = self.load_task(op.key)?;
+        let Some(state) = &mut loaded.state else { return Ok(()) };
+
+        // Only the outcomes from this index on are new, and may raise alerts.
         let first_new_outcome = state.outcomes.len();
-        let all_failures = record_outcomes(state, &plan.outcomes, tally);
+        loaded.first_new_outcome = first_new_outcome;
+        let all_failures = record_outcomes(state, &op.continuation.outcomes, metrics);
 
-        // A task with `period` may still have work in its ledger, which the caller adapts to the restored definition.
-        if !has_period {
+        let has_period = state.extract.labels.contains(&WITH_PERIOD);
+        if has_period {
+            // The task's ledger of periods may still have work. Have the caller adapt it to the restored definition.
+            self.ledger_to_update = Some(op.key);
+        } else {
             finish_if_done(state, op.expire_ms);
         }
 
-        loaded.definition = TaskChange::Put(op.task.to_vec());
-        loaded.first_new_outcome = first_new_outcome;
-        tally.created += 1;
-        self.ledger_to_update = has_period.then_some(op.key);
-
         // The task's list of failures has a size limit. Keep a count of those that did not fit.
-        self.track_failures(op.key, &all_failures, first_new_outcome)?;
-        Ok(Reply::Done)
+        self.track_failures(op.key, &all_failures, first_new_outcome)
     }
+}
+
+/// Gives a deleted task its definition back, and makes it pending with the progress that the leader has planned.
+/// `cached_fields` are the fields of the definition that the state keeps a copy of.
+fn restore_task(loaded: &mut LoadedTask, op: &Undelete<'_>, cached_fields: Extract) {
+    loaded.definition = TaskChange::Put(op.task.to_vec());
+
+    // If the record of the deleted task has expired, the task starts from an empty state.
+    let empty_state = || TaskState::new(TaskState::NO_DUE, op.target);
+    let state = loaded.state.get_or_insert_with(empty_state);
+    let deleted_revision = op.checked.revision;
+    reopen(state, deleted_revision);
+
+    state.extract = cached_fields;
+    state.target = op.target;
+    state.delay_ms = op.delay_ms;
+
+    restore_progress(state, &op.continuation);
+    remember_request(state, op.stamp);
 }
 
 /// Turns the state of a deleted task back into that of a pending one, with the next revision. Restores what the delete
@@ -135,11 +155,11 @@ fn restore_progress(state: &mut TaskState, plan: &Continuation) {
 
 /// Adds `outcomes` to the task's history. Returns its old and new failures, including those that no longer fit into the
 /// size-limited list `state.failed`.
-fn record_outcomes(state: &mut TaskState, outcomes: &[Outcome], tally: &mut Tally) -> Vec<Outcome> {
+fn record_outcomes(state: &mut TaskState, outcomes: &[Outcome], metrics: &mut Tally) -> Vec<Outcome> {
     let first_new = state.outcomes.len();
     let mut failures = state.failed.clone();
     for outcome in outcomes {
-        conclude(state, *outcome, tally);
+        conclude(state, *outcome, metrics);
     }
 
     let added = &state.outcomes[first_new..];

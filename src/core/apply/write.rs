@@ -186,7 +186,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Moves the next due time. A queued fire for the old one does not start any more.
-    pub(crate) fn touch_due(&mut self, touch: &Touch) -> Result<Reply, V::Error> {
+    pub(crate) fn move_next_run(&mut self, touch: &Touch) -> Result<Reply, V::Error> {
         let (loaded, _) = self.load_task(touch.key)?;
         let found = loaded
             .state_at_revision(touch.revision)

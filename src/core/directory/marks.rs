@@ -32,7 +32,7 @@ const PROBLEM_CHARS_MAX: usize = 1_000;
 const LAG_MS_MAX: u64 = 2 * 60_000;
 /// For this long after a restore, a cluster secret that differs from the backup's is reported as a mistake rather than
 /// accepted as a rotation.
-const SECRET_CHECKED_MS: u64 = 24 * 3_600_000;
+const SECRET_WARNING_DURATION_MS: u64 = 24 * 3_600_000;
 
 /// The progress of the continuous backup (`xcron backup follow`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,44 +65,50 @@ impl Restored {
         (created_ms < until_ms && (is_once || due_ms < until_ms)).then_some(from_ms)
     }
 
-    /// Decides whether a restore from a backup prevents `attempt` from being sent. If so, returns the result to record
-    /// instead. `created_ms` is the task's creation time.
-    ///
-    /// - `Withheld`: the run must be sent at most once, and the old cluster may have sent it.
-    /// - `Failed`: the run comes from the backup, and should have started before `fail_before_ms`.
-    pub fn withholds(&self, created_ms: u64, at_most_once: bool, attempt: &DueAttempt) -> Option<AttemptResult> {
-        let fire = attempt.fire;
-        let planned_start_ms = attempt.not_before_ms;
-
-        // A backfill or manual retry is sent long after its due time, so judge it by its planned start.
-        let run_ms = if fire.trigger.is_replay() {
-            planned_start_ms
-        } else {
-            fire.due_ms
-        };
-
-        if at_most_once && self.old_cluster_may_have_sent(created_ms, run_ms) {
+    /// Returns the result to record in place of `attempt`, if the restore from a backup forbids sending it. `None`
+    /// means that it may be sent. `task_created_ms` is when the attempt's task was created.
+    pub fn withholds(&self, task_created_ms: u64, at_most_once: bool, attempt: &DueAttempt) -> Option<AttemptResult> {
+        // Sending the run again would break its guarantee.
+        if at_most_once && self.old_cluster_may_have_sent(task_created_ms, run_time_ms(attempt)) {
             return Some(AttemptResult::Withheld);
         }
 
-        // Tasks that were created after the restore, and runs that a person has requested since, are not from the
-        // backup.
-        let restored_ms = self.at_ms;
-        let is_new_task = created_ms >= restored_ms;
-        let is_new_request = !fire.trigger.is_scheduled() && run_ms >= restored_ms;
-        if is_new_task || is_new_request {
-            return None;
+        // The restore has set a cutoff. Runs in the backup that should have started before it fail without being sent.
+        let planned_start_ms = attempt.not_before_ms;
+        if planned_start_ms < self.fail_before_ms && self.is_from_backup(task_created_ms, attempt) {
+            return Some(AttemptResult::Failed);
         }
 
-        // Unlike the due time, the planned start allows for jitter and for the backoff before a retry.
-        let is_too_late = planned_start_ms < self.fail_before_ms;
-        is_too_late.then_some(AttemptResult::Failed)
+        None
+    }
+
+    /// Whether the run of `attempt` comes from the backup. It does not if its task was created after the restore, or if
+    /// a client has requested the run since then.
+    fn is_from_backup(&self, task_created_ms: u64, attempt: &DueAttempt) -> bool {
+        let restored_ms = self.at_ms;
+        let is_new_task = task_created_ms >= restored_ms;
+
+        let is_requested_by_client = !attempt.fire.trigger.is_scheduled();
+        let is_new_request = is_requested_by_client && run_time_ms(attempt) >= restored_ms;
+
+        !is_new_task && !is_new_request
     }
 
     /// Whether the old cluster may have sent the run at `run_ms` between the backup and the restore.
     fn old_cluster_may_have_sent(&self, created_ms: u64, run_ms: u64) -> bool {
         self.doubt_ms
             .is_some_and(|(_, until_ms)| created_ms < until_ms && run_ms < until_ms)
+    }
+}
+
+/// The time by which a run counts as before or after a restore. That is its due time, except for a backfill or manual
+/// retry. Those are sent long after their due time, so their planned start counts instead.
+fn run_time_ms(attempt: &DueAttempt) -> u64 {
+    let is_backfill_or_manual_retry = attempt.fire.trigger.is_replay();
+    if is_backfill_or_manual_retry {
+        attempt.not_before_ms
+    } else {
+        attempt.fire.due_ms
     }
 }
 
@@ -278,30 +284,44 @@ impl Directory {
     /// Lists the backup and restore problems to show in the cluster's status. `secrets` are the fingerprints of this
     /// node's cluster secret.
     pub fn backup_findings(&self, secrets: &[String], now_ms: u64) -> Vec<ClusterProblem> {
-        let mut problems = Vec::new();
-
-        // `xcron backup follow` makes a continuous backup, and records its progress and its current problem here.
-        if let Some(continuous_backup) = self.followed() {
-            if continuous_backup.restorable_ms + LAG_MS_MAX < now_ms {
-                let since = rfc3339_ms(continuous_backup.restorable_ms);
-                problems.push(ClusterProblem::BackupBehind { since });
-            }
-            if let Some(detail) = self.read_mark(FOLLOWER_PROBLEM) {
-                problems.push(ClusterProblem::BackupFailing { detail });
-            }
-        }
-
-        if let Some(restore) = self.restored() {
-            // Soon after a restore, a secret that differs from the backup's is probably a mistake. Later it is taken
-            // for a deliberate rotation. A restore counts as recent for as long as it keeps runs on hold.
-            let are_runs_on_hold = self.firing_held_ms.is_some();
-            let is_recent = are_runs_on_hold || now_ms < restore.at_ms + SECRET_CHECKED_MS;
-            if is_recent && is_other_secret(&restore.secrets, secrets) {
-                let message = OTHER_SECRET.to_owned();
-                problems.push(ClusterProblem::Other { message });
-            }
+        let mut problems = self.continuous_backup_problems(now_ms);
+        if self.was_recently_restored_with_other_secret(secrets, now_ms) {
+            let message = OTHER_SECRET.to_owned();
+            problems.push(ClusterProblem::Other { message });
         }
         problems
+    }
+
+    /// Lists the problems of the continuous backup: it may be lagging, failing or both. Empty if there is no such
+    /// backup.
+    fn continuous_backup_problems(&self, now_ms: u64) -> Vec<ClusterProblem> {
+        // The backup process, `xcron backup follow`, stores its progress and its current error in this directory.
+        let Some(progress) = self.followed() else {
+            return Vec::new();
+        };
+        let current_error: Option<String> = self.read_mark(FOLLOWER_PROBLEM);
+
+        let mut problems = Vec::new();
+        if progress.restorable_ms + LAG_MS_MAX < now_ms {
+            let since = rfc3339_ms(progress.restorable_ms);
+            problems.push(ClusterProblem::BackupBehind { since });
+        }
+        if let Some(detail) = current_error {
+            problems.push(ClusterProblem::BackupFailing { detail });
+        }
+        problems
+    }
+
+    /// Whether the cluster was recently restored from a backup whose cluster secret matches none of the fingerprints in
+    /// `secrets`. That is probably a mistake, whereas a later difference is taken for a deliberate rotation.
+    fn was_recently_restored_with_other_secret(&self, secrets: &[String], now_ms: u64) -> bool {
+        let Some(restore) = self.restored() else { return false };
+
+        // A restore counts as recent for as long as it keeps runs on hold.
+        let are_runs_on_hold = self.firing_held_ms.is_some();
+        let is_recent = are_runs_on_hold || now_ms < restore.at_ms + SECRET_WARNING_DURATION_MS;
+
+        is_recent && is_other_secret(&restore.secrets, secrets)
     }
 
     /// Like [`Self::backup_findings`], as English text.

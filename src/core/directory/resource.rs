@@ -75,41 +75,59 @@ impl ResourceKind {
     /// Builds the table of functions through which callers handle resources of type `R` as JSON, without knowing `R`.
     const fn of<R: Resource>() -> Self {
         Self {
+            // The kind's name in API routes and files, such as `calendar`.
             word: R::WORD,
+            // The kind's name in messages to users.
             noun: R::NOUN,
-            parse: |bytes| {
-                let definition = json::parse::<R::Definition>(bytes)?;
-                Ok(to_json(&definition))
-            },
-            extract: |response| {
-                let definition = serde_json::from_str::<R::Definition>(response)?;
-                Ok(to_json(&definition))
-            },
-            normalize: |text| {
-                let resource = parse_and_validate::<R>(text)?;
-                Ok(to_json(&resource.show()))
-            },
-            put: |key, text| {
-                let resource = parse_and_validate::<R>(text)?;
-                Ok(resource.put(key, UNKNOWN_TIME_MS))
-            },
-            export: |directory| {
-                R::table(directory)
-                    .iter()
-                    .map(|(key, resource)| (key, to_json(&resource.reveal())))
-                    .collect()
-            },
+            parse: parse_definition_strictly::<R>,
+            extract: extract_definition_from_response::<R>,
+            normalize: fill_in_defaults_and_hide_secrets::<R>,
+            put: edit_that_stores::<R>,
+            export: list_definitions_with_secrets::<R>,
         }
     }
 }
 
+/// Parses a JSON definition as strictly as a node does, and encodes it again.
+fn parse_definition_strictly<R: Resource>(bytes: &[u8]) -> Result<RawJson, Invalid> {
+    let definition = json::parse::<R::Definition>(bytes)?;
+    Ok(to_json(&definition))
+}
+
+/// Returns the fields of an API response that belong to the resource's definition, and ignores the others.
+fn extract_definition_from_response<R: Resource>(response: &str) -> serde_json::Result<RawJson> {
+    let definition = serde_json::from_str::<R::Definition>(response)?;
+    Ok(to_json(&definition))
+}
+
+/// Rewrites a JSON definition as a node would return it after storing it.
+fn fill_in_defaults_and_hide_secrets<R: Resource>(text: &str) -> Result<RawJson, Invalid> {
+    let resource = parse_and_validate::<R>(text)?;
+    let as_returned_by_api = resource.show();
+    Ok(to_json(&as_returned_by_api))
+}
+
+/// Builds the edit of the cluster settings that stores the JSON definition `text` under `key`.
+fn edit_that_stores<R: Resource>(key: String, text: &str) -> Result<Edit, Invalid> {
+    let resource = parse_and_validate::<R>(text)?;
+    Ok(resource.put(key, PLACEHOLDER_NOW_MS))
+}
+
+/// Lists the key and JSON definition of every resource of type `R`, with its secrets revealed.
+fn list_definitions_with_secrets<R: Resource>(directory: &Directory) -> Vec<(&String, RawJson)> {
+    R::table(directory)
+        .iter()
+        .map(|(key, resource)| (key, to_json(&resource.reveal())))
+        .collect()
+}
+
 /// Stands in for the current time in the functions of [`ResourceKind`], which have no clock.
-const UNKNOWN_TIME_MS: u64 = 0;
+const PLACEHOLDER_NOW_MS: u64 = 0;
 
 /// Converts a JSON definition to the form in which the resource is stored.
 fn parse_and_validate<R: Resource>(text: &str) -> Result<R, Invalid> {
     let definition = json::parse::<R::Definition>(text.as_bytes())?;
-    R::read(definition, UNKNOWN_TIME_MS)
+    R::read(definition, PLACEHOLDER_NOW_MS)
 }
 
 fn to_json(definition: &impl Serialize) -> RawJson {

@@ -33,27 +33,38 @@ impl Directory {
     /// Checks whether an API token of `namespace` may make `edit` to the cluster settings. The edit must concern only
     /// that namespace, which may use only a fair share of the cluster's limits on flows, tokens and other entries.
     pub fn allows(&self, namespace: &str, edit: &Edit) -> Result<(), Denied> {
-        let is_in_namespace = |token: &Token| token.namespace.as_deref() == Some(namespace);
-        let is_foreign_flow = |key: &str| {
-            let (flow_namespace, _) = parts_of(key);
-            flow_namespace != namespace
-        };
+        if self.namespace_affected_by(edit) != Some(namespace) {
+            return Err(Denied::NotOwn);
+        }
+        self.check_room_for_edit(edit)
+    }
 
+    /// The namespace whose entry `edit` changes. `None` if the edit concerns the whole cluster, or a token that does
+    /// not exist.
+    fn namespace_affected_by<'a>(&'a self, edit: &'a Edit) -> Option<&'a str> {
         // An edit's owner tag only says who manages the entry, and grants no rights.
         match edit.without_owner() {
-            Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) if is_foreign_flow(key) => Err(Denied::NotOwn),
-            // These two remove a flow's limits or its pause, so they add no entry.
-            Edit::PaceFlow(_, pace) if *pace == Pace::default() => Ok(()),
-            Edit::PauseFlow(_, None) => Ok(()),
-            Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) => self.check_room_for_flow(key),
-            Edit::AddToken(_, token) if is_in_namespace(token) => self.check_room_for_token(token),
-            Edit::RemoveToken(name) if self.tokens.get(name).is_some_and(is_in_namespace) => Ok(()),
-            // Channels, alert rules and calendars.
-            _ if edit.namespace() == Some(namespace) => match self.table_over_fair_share(edit) {
+            Edit::AddToken(_, token) => token.namespace.as_deref(),
+            Edit::RemoveToken(name) => self.tokens.get(name)?.namespace.as_deref(),
+            _ => edit.namespace(),
+        }
+    }
+
+    /// Checks that whatever `edit` adds to the cluster settings fits into its namespace's fair share.
+    fn check_room_for_edit(&self, edit: &Edit) -> Result<(), Denied> {
+        match edit.without_owner() {
+            // Removing a flow's limits, a flow's pause or a token needs no room.
+            Edit::PaceFlow(_, limits) if *limits == Pace::default() => Ok(()),
+            Edit::PauseFlow(_, None) | Edit::RemoveToken(_) => Ok(()),
+
+            Edit::PaceFlow(key, _) | Edit::PauseFlow(key, Some(_)) => self.check_room_for_flow(key),
+            Edit::AddToken(_, token) => self.check_room_for_token(token),
+
+            // The other entries of a namespace are channels, alert rules and calendars.
+            _ => match self.table_over_fair_share(edit) {
                 Some(table) => Err(Denied::Share(table)),
                 None => Ok(()),
             },
-            _ => Err(Denied::NotOwn),
         }
     }
 

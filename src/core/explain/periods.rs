@@ -19,32 +19,48 @@ const DAYS_SEARCHED: usize = 2 * 366;
 ///
 /// For example, a task that is due every day and has a monthly period yields one due time per month.
 pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = u64>> {
-    let TaskView { task, state } = view;
-    let ledger = state.ledger.as_deref()?;
-    let period_dates = Dates::of(task)?;
-    let timezone = clock_of(&task.definition)?;
+    let ledger = view.state.ledger.as_deref()?;
 
-    // Visit the first due time of each day. Each item is that time if it opens a period, and `None` otherwise.
-    let mut next_due_ms = state.next_due_ms;
+    // All runs of one day belong to the same period, so only the first of them can open it.
+    let runs = first_run_of_each_day(view, timetable)?.take(DAYS_SEARCHED);
+
     let mut first_unvisited_period = ledger.next;
-    let openings_by_day = std::iter::from_fn(move || {
+    let opening_runs = runs.filter(move |run| {
+        // A run opens its own period, and any earlier ones that are still unopened.
+        let mut periods_reached = first_unvisited_period..=run.period;
+        first_unvisited_period = first_unvisited_period.max(run.period + 1);
+        periods_reached.any(|period| ledger.mark(period) == Mark::Unopened)
+    });
+
+    Some(opening_runs.map(|run| run.due_ms))
+}
+
+struct UpcomingRun {
+    due_ms: u64,
+    /// The index of the day, week or month that the run processes.
+    period: u32,
+}
+
+/// Lists the task's next run, and then its first run on each later day that has one. `None` for a task without
+/// `period`.
+fn first_run_of_each_day(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = UpcomingRun>> {
+    let period_dates = Dates::of(&view.task)?;
+    let timezone = clock_of(&view.task.definition)?;
+
+    let mut next_due_ms = view.state.next_due_ms;
+    Some(std::iter::from_fn(move || {
         let due_ms = next_due_ms?;
-        let scheduled_ms = regular_due_ms(timetable, state, due_ms);
 
-        // A due time opens its own period and any earlier ones that are still unopened.
+        // If a client has moved the run, its day and period are those of its place on the schedule.
+        let scheduled_ms = regular_due_ms(timetable, &view.state, due_ms);
         let period = period_dates.period_at(scheduled_ms);
-        let opens_period = (first_unvisited_period..=period).any(|index| ledger.mark(index) == Mark::Unopened);
-        first_unvisited_period = first_unvisited_period.max(period + 1);
 
-        // All due times of one day belong to the same period, so skip the rest of this day.
         let Day(day_number) = timezone.day(scheduled_ms);
         let end_of_day_ms = period_dates.start_ms(Day(day_number + 1)) - 1;
         next_due_ms = timetable.next_after(end_of_day_ms);
 
-        Some(opens_period.then_some(due_ms))
-    });
-
-    Some(openings_by_day.take(DAYS_SEARCHED).flatten())
+        Some(UpcomingRun { due_ms, period })
+    }))
 }
 
 /// The time on the schedule for which the run at `due_ms` stands. That is `due_ms` itself, unless a client has moved

@@ -23,38 +23,51 @@ pub struct SealedChannel(String);
 /// The newline-terminated export lines of the channels and alert rules in the namespace `only`, or in all namespaces.
 /// Channels come first, and include their secrets.
 pub fn alerting_lines(directory: &Directory, only: Option<&str>) -> Result<String, SealedChannel> {
-    let mut channels = directory.channels.iter().filter(|(key, _)| is_wanted(key, only));
+    let mut channels = directory
+        .channels
+        .iter()
+        .filter(|(key, _)| is_selected(parts_of(key).0, only));
     match channels.find(|(_, channel)| channel.has_sealed()) {
         Some((key, _)) => Err(SealedChannel(key.clone())),
         // Skip calendars and flows, which `limit_lines` exports.
-        None => Ok(RESOURCES[2..].iter().map(|kind| lines(kind, directory, only)).collect()),
+        None => Ok(RESOURCES[2..]
+            .iter()
+            .map(|kind| resource_lines(kind, directory, only))
+            .collect()),
     }
 }
 
-fn is_wanted(key: &str, only: Option<&str>) -> bool {
-    only.is_none_or(|only| only == parts_of(key).0)
+/// Whether an export includes `namespace`. It includes all namespaces unless `only_namespace` is set.
+pub(super) fn is_selected(namespace: &str, only_namespace: Option<&str>) -> bool {
+    only_namespace.is_none_or(|selected| selected == namespace)
 }
 
-/// The export lines of all resources of one `kind`, in the namespace `only` or, with `None`, in all namespaces.
-pub(super) fn lines(kind: &ResourceKind, directory: &Directory, only: Option<&str>) -> String {
+/// Exports all resources of one `kind`, such as all channels, as one JSON line each. If `only_namespace` is set,
+/// exports only the resources of that namespace.
+pub(super) fn resource_lines(kind: &ResourceKind, directory: &Directory, only_namespace: Option<&str>) -> String {
+    let kind_name = kind.word;
+    let list_definitions = kind.export;
+
     let mut text = String::new();
-    for (key, definition) in (kind.export)(directory) {
-        if !is_wanted(key, only) {
+    for (key, definition) in list_definitions(directory) {
+        let (namespace, name) = parts_of(key);
+        if !is_selected(namespace, only_namespace) {
             continue;
         }
 
-        let (namespace, name) = parts_of(key);
         let resource = NamedLine {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             definition,
         };
-        text += &line(kind.word, &resource, directory.owner(kind.word, key));
+        let managed_by = directory.owner(kind_name, key);
+        text += &format_json_line(kind_name, &resource, managed_by);
     }
     text
 }
 
-pub(super) fn line(field: &str, value: &impl Serialize, owner: Option<&String>) -> String {
+/// Formats one newline-terminated line of an export, such as `{"v":1,"flow":{...},"owner":"billing"}`.
+pub(super) fn format_json_line(field: &str, value: &impl Serialize, owner: Option<&String>) -> String {
     let value = serde_json::to_string(value).expect("plain structs always encode");
     let owner = owner.map_or(String::new(), |owner| {
         format!(",\"owner\":{}", serde_json::json!(owner))

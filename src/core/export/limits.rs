@@ -3,15 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use crate::directory::Directory;
-use crate::directory::resource::RESOURCES;
-use crate::export::alerting::{NamedLine, line, lines};
+use crate::directory::resource::{RESOURCES, ResourceKind};
+use crate::export::alerting::{NamedLine, format_json_line, is_selected, resource_lines};
 use crate::flow::parts_of;
 use crate::quota::FullQuota;
 use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 
-/// The position of calendars in [`RESOURCES`].
-const CALENDARS_INDEX: usize = 0;
+const CALENDARS: &ResourceKind = &RESOURCES[0];
 
 /// One export line that holds a flow, a quota, a channel, an alert rule or a calendar.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -68,40 +67,52 @@ impl QuotaLine {
 
 /// Exports the flow limits, quotas and calendars in the cluster settings (`directory`), one per line.
 ///
-/// If `only` names a namespace, exports only that namespace's settings, and leaves out the cluster's default quota.
-pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
-    let is_wanted = |namespace: &str| only.is_none_or(|only| only == namespace);
+/// If `only_namespace` is set, exports only that namespace's settings, and leaves out the cluster's default quota.
+pub fn limit_lines_of(directory: &Directory, only_namespace: Option<&str>) -> String {
     let mut text = String::new();
+    append_flow_lines(&mut text, directory, only_namespace);
+    append_quota_lines(&mut text, directory, only_namespace);
+    text + &resource_lines(CALENDARS, directory, only_namespace)
+}
 
+/// Appends an export line for each flow that a user has limited or paused.
+fn append_flow_lines(text: &mut String, directory: &Directory, only_namespace: Option<&str>) {
     for (key, limits) in directory.user_flows() {
         let (namespace, name) = parts_of(key);
-        if is_wanted(namespace) {
-            let flow = FlowLine {
-                namespace: namespace.to_owned(),
-                name: name.to_owned(),
-                rate: limits.pace.rate.map(|rate| rate.to_string()),
-                concurrency: limits.pace.concurrency,
-                paused: limits.pause.clone().map(|pause| FlowPauseLine { note: pause.note }),
-            };
-            let managed_by = directory.owner("flow", key);
-            text += &line("flow", &flow, managed_by);
+        if !is_selected(namespace, only_namespace) {
+            continue;
         }
-    }
 
+        let flow = FlowLine {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            rate: limits.pace.rate.map(|rate| rate.to_string()),
+            concurrency: limits.pace.concurrency,
+            paused: limits.pause.clone().map(|pause| FlowPauseLine { note: pause.note }),
+        };
+        let managed_by = directory.owner("flow", key);
+        text.push_str(&format_json_line("flow", &flow, managed_by));
+    }
+}
+
+/// Appends an export line for each namespace that has its own quota, and one for the cluster's default quota.
+fn append_quota_lines(text: &mut String, directory: &Directory, only_namespace: Option<&str>) {
     for namespace in directory.with_quotas() {
-        if is_wanted(namespace) {
-            text += &quota_line(namespace, directory.own_quota(namespace));
+        if is_selected(namespace, only_namespace) {
+            text.push_str(&quota_line(namespace, directory.own_quota(namespace)));
         }
     }
-    let is_default_unlimited = directory.default_quota.is_free();
-    if is_wanted(QuotaLine::DEFAULT) && !is_default_unlimited {
-        text += &quota_line(QuotaLine::DEFAULT, directory.default_quota);
-    }
 
-    text + &lines(&RESOURCES[CALENDARS_INDEX], directory, only)
+    // The default quota is exported as the quota of the pseudo-namespace `*`. An export of one real namespace
+    // therefore leaves it out.
+    let pseudo_namespace = QuotaLine::DEFAULT;
+    let is_default_unlimited = directory.default_quota.is_free();
+    if is_selected(pseudo_namespace, only_namespace) && !is_default_unlimited {
+        text.push_str(&quota_line(pseudo_namespace, directory.default_quota));
+    }
 }
 
 fn quota_line(namespace: &str, quota: FullQuota) -> String {
     let namespace = namespace.to_owned();
-    line("quota", &QuotaLine { namespace, quota }, None)
+    format_json_line("quota", &QuotaLine { namespace, quota }, None)
 }

@@ -3,10 +3,10 @@
 //!
 //! The functions are pure: the caller passes the time. `cli/import/requests.rs` sends the requests.
 
-use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use crate::export::plan::outline::{DefinitionOutline, PauseOutline, TouchOutline};
 use crate::export::{ReadLine, ReadState};
 use crate::form::merge::merge;
 use crate::form::{json, read, sizes};
@@ -17,6 +17,8 @@ use xcron_types::instant::{duration_ms, instant_ms, rfc3339_ms};
 use xcron_types::json::Timestamp;
 use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, REQUEST_BYTES_MAX};
 use xcron_types::text::escaped_json;
+
+mod outline;
 
 /// How to import a one-shot task whose due time has passed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -104,91 +106,73 @@ impl PlannedTask {
     }
 }
 
-/// The fields of a definition that planning needs. The node validates the complete definition later.
-#[derive(Deserialize)]
-struct DefinitionOutline {
-    id: String,
-    namespace: Option<String>,
-    #[serde(default)]
-    schedule: ScheduleOutline,
-    misfire: Option<MisfireOutline>,
-    ledger: Option<serde::de::IgnoredAny>,
-}
-
-#[derive(Default, Deserialize)]
-struct ScheduleOutline {
-    at: Option<String>,
-    after: Option<String>,
-    jitter: Option<String>,
-    timezone: Option<String>,
-    calendar: Option<serde::de::IgnoredAny>,
-}
-
-impl ScheduleOutline {
-    fn is_one_shot(&self) -> bool {
-        self.at.is_some() || self.after.is_some()
-    }
-}
-
-#[derive(Deserialize)]
-struct MisfireOutline {
-    grace: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct PauseOutline {
-    until: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct TouchOutline {
-    at: String,
-}
-
 /// Plans the requests that import one line of an export at `now_ms`, and lists what they cannot carry over. The plan
 /// has no task if the exported one has no run left.
 pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<ImportPlan, serde_json::Error> {
     let outline: DefinitionOutline = serde_json::from_str(line.task.get())?;
-    let state = &line.state;
     let name = match &outline.namespace {
         Some(namespace) => format!("{namespace}/{}", outline.id),
         None => outline.id.clone(),
     };
 
-    let mut losses = Vec::new();
+    let mut losses = losses_of_earlier_runs(&outline, &line.state);
+    let has_finished = line.state.life != "pending";
+    if has_finished {
+        return Ok(ImportPlan {
+            name,
+            task: None,
+            losses,
+        });
+    }
 
+    let mut task = task_as_exported(line, &outline, now_ms);
+    let next_run_loss = plan_next_run(&mut task, &outline, &line.state, overdue, now_ms)?;
+    losses.extend(next_run_loss);
+
+    // If the schedule ran out while the task was paused, there is no run left to import.
+    let has_schedule_ended = next_run_loss == Some(Loss::EndedInPause);
+    let task = if has_schedule_ended { None } else { Some(task) };
+    Ok(ImportPlan { name, task, losses })
+}
+
+/// Lists what an import loses of the runs that had started before the export: the unfinished and the failed ones.
+fn losses_of_earlier_runs(outline: &DefinitionOutline, state: &ReadState<'_>) -> Vec<Loss> {
+    // A ledger records which of a task's periods are done. It is imported too, and so preserves these runs.
+    if outline.ledger.is_some() {
+        return Vec::new();
+    }
+
+    let mut losses = Vec::new();
     if has_unexported_runs(state) {
         losses.push(Loss::OpenRuns);
     }
     if state.open_failures > 0 {
         losses.push(Loss::OpenFailures);
     }
+    losses
+}
 
-    let mut task = None;
-    if state.life == "pending" {
-        let mut planned = task_as_exported(line, &outline, now_ms);
-        if outline.schedule.is_one_shot() {
-            plan_one_shot(&mut planned, &outline, state, overdue, now_ms);
-        } else if let Some(loss) = plan_recurring(&mut planned, &outline, state, now_ms)? {
-            losses.push(loss);
-        }
-        task = Some(planned);
+/// Plans how an imported task gets its exported next run. Returns what the import cannot carry over, if anything.
+fn plan_next_run(
+    task: &mut PlannedTask,
+    outline: &DefinitionOutline,
+    state: &ReadState<'_>,
+    overdue: Overdue,
+    now_ms: u64,
+) -> Result<Option<Loss>, serde_json::Error> {
+    if outline.schedule.is_one_shot() {
+        plan_overdue_one_shot(task, outline, state, overdue, now_ms);
+        return Ok(None);
     }
 
-    // A ledger records which of a task's periods are done. Importing it preserves the unfinished, failed and missed
-    // runs, as periods for a person to check. Such a task can therefore lose only future runs.
-    if outline.ledger.is_some() {
-        let concerns_future_run = |loss: &Loss| matches!(loss, Loss::DisplacedRun | Loss::OtherNextRun);
-        losses.retain(concerns_future_run);
-    }
+    let loss = plan_recurring(task, outline, state, now_ms)?;
 
-    // A task whose schedule has ended is not imported. This never drops a task with a ledger, because of the filter
-    // above.
-    if losses.contains(&Loss::EndedInPause) {
-        task = None;
+    // A ledger records which of a task's periods are done, so a due time that has passed is not lost with one.
+    let concerns_past_due_time = matches!(loss, Some(Loss::MissedRun | Loss::EndedInPause));
+    if concerns_past_due_time && outline.ledger.is_some() {
+        return Ok(None);
     }
-
-    Ok(ImportPlan { name, task, losses })
+    Ok(loss)
 }
 
 /// Whether the task had unfinished runs that its exported definition does not bring back. The definition covers only
@@ -262,14 +246,9 @@ fn parse_time_ms(text: Option<&String>) -> Option<u64> {
     instant_ms(text?)
 }
 
-/// Plans what happens to an imported one-shot task if its due time has passed.
-///
-/// The cluster refuses a due time in the past. The importer then sends the fallback definition `task.when_past`, or
-/// skips the task if there is none. A fallback that is due at once is set in two cases:
-///
-/// - The user has chosen `Overdue::Fire`.
-/// - The task is paused, so it will not run until somebody resumes it.
-fn plan_one_shot(
+/// Plans for the case that a one-shot task's due time has passed when it is imported. The task is then due at once if
+/// the user has chosen `Overdue::Fire`. So is a paused task, because it will not run until somebody resumes it.
+fn plan_overdue_one_shot(
     task: &mut PlannedTask,
     outline: &DefinitionOutline,
     state: &ReadState<'_>,
@@ -280,21 +259,36 @@ fn plan_one_shot(
         return;
     }
 
-    let due_immediately = || with_one_shot_schedule(&task.definition, outline, "after", "0s");
-    let Some(at_ms) = parse_time_ms(outline.schedule.at.as_ref()) else {
-        // The schedule is a delay (`after`). Release 0.1.0 exported the full delay even if it had run out, so the
-        // imported task would wait all over again.
-        let has_delay_run_out = state.next_due_at.is_none();
-        if overdue == Overdue::Fire && has_delay_run_out {
-            task.definition = due_immediately();
-        }
-        return;
-    };
+    // A one-shot has either a fixed time (`at`) or a delay (`after`).
+    if let Some(due_ms) = parse_time_ms(outline.schedule.at.as_ref()) {
+        add_fallback_for_past_time(task, outline, state, due_ms, now_ms);
+    } else if overdue == Overdue::Fire {
+        remove_delay_if_run_out(task, outline, state);
+    }
+}
 
+/// Gives a one-shot task a fallback definition that is due at once, unless its run is too late to start. The importer
+/// sends the fallback if the cluster refuses `due_ms` for being in the past. Without one, it skips the task.
+fn add_fallback_for_past_time(
+    task: &mut PlannedTask,
+    outline: &DefinitionOutline,
+    state: &ReadState<'_>,
+    due_ms: u64,
+    now_ms: u64,
+) {
     // `misfire.grace` limits how late a run's first attempt may start, and does not apply to retries.
-    let had_first_attempt = state.retrying;
-    if had_first_attempt || !is_past_grace(outline, at_ms, now_ms) {
-        task.when_past = Some(due_immediately());
+    let is_too_late = !state.retrying && is_past_grace(outline, due_ms, now_ms);
+    if !is_too_late {
+        task.when_past = Some(with_one_shot_schedule(&task.definition, outline, "after", "0s"));
+    }
+}
+
+/// Makes a one-shot task due at once if its delay had run out before the export. Release 0.1.0 exported the full delay
+/// even then, so the imported task would wait all over again.
+fn remove_delay_if_run_out(task: &mut PlannedTask, outline: &DefinitionOutline, state: &ReadState<'_>) {
+    let has_delay_run_out = state.next_due_at.is_none();
+    if has_delay_run_out {
+        task.definition = with_one_shot_schedule(&task.definition, outline, "after", "0s");
     }
 }
 
@@ -306,6 +300,16 @@ fn is_past_grace(outline: &DefinitionOutline, due_ms: u64, now_ms: u64) -> bool 
     grace
         .and_then(duration_ms)
         .is_some_and(|grace_ms| now_ms > due_ms + jitter_ms + grace_ms)
+}
+
+/// A task's next run as it was exported, and as the new cluster would schedule it by itself.
+struct NextRun {
+    exported_due_ms: u64,
+    /// Whether a client had moved the run to `exported_due_ms`.
+    was_moved: bool,
+    /// The schedule's first due time after the import. `None` if the schedule has ended by then.
+    first_due_ms: Option<u64>,
+    timetable: Timetable,
 }
 
 /// The time that an import allows itself to create a task with a fixed delay and to move its first run.
@@ -327,29 +331,56 @@ fn plan_recurring(
     let (Some(timetable), Some(exported_due_ms)) = (timetable(task, now_ms), exported_due_ms) else {
         return Ok(plan_unknown_schedule(task, state, moved_to_ms, now_ms));
     };
-    let first_due_ms = timetable.next_after(now_ms);
 
-    if let Some(first_due_ms) = first_due_ms
-        && timetable.fixed_delay_ms().is_some()
-    {
-        plan_fixed_delay_run(task, exported_due_ms, first_due_ms, now_ms);
-        return Ok(None);
+    let run = NextRun {
+        exported_due_ms,
+        was_moved: moved_to_ms.is_some(),
+        first_due_ms: timetable.next_after(now_ms),
+        timetable,
+    };
+    Ok(plan_known_schedule(task, outline, state, &run, now_ms))
+}
+
+/// Plans the next `run` of a recurring task whose due times this program can compute. Returns what the import loses.
+fn plan_known_schedule(
+    task: &mut PlannedTask,
+    outline: &DefinitionOutline,
+    state: &ReadState<'_>,
+    run: &NextRun,
+    now_ms: u64,
+) -> Option<Loss> {
+    // A task with a fixed delay is due some time after its previous run has ended, rather than at set times. Its next
+    // run can therefore be moved anywhere without losing another one.
+    let has_fixed_delay = run.timetable.fixed_delay_ms().is_some();
+    if has_fixed_delay && let Some(first_due_ms) = run.first_due_ms {
+        plan_fixed_delay_run(task, run.exported_due_ms, first_due_ms, now_ms);
+        return None;
     }
 
-    if exported_due_ms <= now_ms {
-        return Ok(plan_past_run(task, state, &timetable, first_due_ms));
+    if run.exported_due_ms <= now_ms {
+        plan_past_run(task, state, run)
+    } else {
+        plan_future_run(task, outline, state, run)
     }
+}
 
-    let Some(first_due_ms) = first_due_ms else {
-        // The last run was moved beyond the end of the schedule.
-        convert_to_one_shot(task, outline, exported_due_ms);
-        return Ok(None);
+/// Plans a recurring task's next `run` if its exported due time is still ahead. Returns what the import loses.
+fn plan_future_run(
+    task: &mut PlannedTask,
+    outline: &DefinitionOutline,
+    state: &ReadState<'_>,
+    run: &NextRun,
+) -> Option<Loss> {
+    let Some(first_due_ms) = run.first_due_ms else {
+        // The schedule has ended, so this is its last run, which was moved beyond that end.
+        convert_to_one_shot(task, outline, run.exported_due_ms);
+        return None;
     };
 
-    if moved_to_ms.is_some() {
-        Ok(plan_moved_run(task, state, exported_due_ms, first_due_ms))
+    if run.was_moved {
+        plan_moved_run(task, state, run.exported_due_ms, first_due_ms)
     } else {
-        Ok(plan_regular_run(task, &timetable, exported_due_ms, first_due_ms))
+        plan_regular_run(task, &run.timetable, run.exported_due_ms, first_due_ms)
     }
 }
 
@@ -377,8 +408,8 @@ fn convert_to_one_shot(task: &mut PlannedTask, outline: &DefinitionOutline, due_
     task.original = None;
 }
 
-/// Plans the import of a recurring task whose due times this program cannot compute. The task is still sent, because
-/// the node may be a newer release that understands the schedule. Otherwise the node reports the error.
+/// Plans the next run of a recurring task whose due times this program cannot compute. The import still tries to create
+/// such a task, because the cluster may run a newer release that understands its schedule.
 ///
 /// `moved_to_ms` is the time to which a client had moved the next run, if any. Returns a loss if the exported due time
 /// has passed.
@@ -388,75 +419,107 @@ fn plan_unknown_schedule(
     moved_to_ms: Option<u64>,
     now_ms: u64,
 ) -> Option<Loss> {
-    // If `task.position` is set, the import sets the next due time directly. The client's move must still be repeated
-    // if it replaced a due time: after a move from 18:00 to 15:00, the task would otherwise run at 18:00 as well.
-    let must_repeat_move = task.position.is_none() || state.moved_from.is_some();
-    if must_repeat_move && let Some(moved_to_ms) = moved_to_ms {
+    if let Some(moved_to_ms) = moved_to_ms
+        && must_repeat_move(task, state)
+    {
         task.move_next_run_to(moved_to_ms);
     }
 
-    let next_ms = parse_time_ms(state.next_due_at.as_ref())?;
-    let is_missed = state.paused.is_none() && next_ms <= now_ms;
+    let exported_due_ms = parse_time_ms(state.next_due_at.as_ref())?;
+    let is_missed = state.paused.is_none() && exported_due_ms <= now_ms;
     is_missed.then_some(Loss::MissedRun)
 }
 
-/// Plans the import of a recurring task whose exported due time has passed. `first_ms` is the schedule's first due time
-/// after the import, or `None` if the schedule has ended by then.
-///
-/// Returns what the import loses. A paused task would have skipped the run anyway, so it loses nothing unless its
-/// schedule has ended.
-fn plan_past_run(
-    task: &mut PlannedTask,
-    state: &ReadState<'_>,
-    timetable: &Timetable,
-    first_ms: Option<u64>,
-) -> Option<Loss> {
-    let mut has_ended = first_ms.is_none();
+/// Whether the import must repeat the request with which a client had moved the task's next run.
+fn must_repeat_move(task: &PlannedTask, state: &ReadState<'_>) -> bool {
+    let import_sets_due_time_directly = task.position.is_some();
+    if !import_sets_due_time_directly {
+        return true;
+    }
 
-    // If a client had moved the missed run from 18:00 to 15:00, the imported task must not run at 18:00 either. It
-    // continues at the due time that follows the original one.
-    if let Some(moved_from_ms) = parse_time_ms(state.moved_from.as_ref()) {
-        match timetable.next_after(moved_from_ms) {
-            Some(following_ms) => {
-                let is_already_past_original = first_ms.is_some_and(|due_ms| due_ms >= following_ms);
-                if !is_already_past_original {
-                    task.move_next_run_to(following_ms);
-                }
-            }
-            None => has_ended = true,
+    // The run gets the right time anyway. But if it was moved from 18:00 to 15:00, only a move keeps the task from
+    // running at 18:00 as well.
+    let original_due_time = state.moved_from.as_ref();
+    original_due_time.is_some()
+}
+
+/// Plans the import of a recurring task whose next `run` is in the past by now. That run is dropped, and the task
+/// continues with its schedule. Returns what the import loses.
+fn plan_past_run(task: &mut PlannedTask, state: &ReadState<'_>, run: &NextRun) -> Option<Loss> {
+    let mut has_schedule_ended = run.first_due_ms.is_none();
+
+    // If a client had moved the dropped run from 18:00 to 15:00, the task must not run at 18:00 either. It continues
+    // with the due time after 18:00.
+    if let Some(original_ms) = parse_time_ms(state.moved_from.as_ref()) {
+        match run.timetable.next_after(original_ms) {
+            Some(continue_ms) => start_no_earlier_than(task, continue_ms, run.first_due_ms),
+            None => has_schedule_ended = true,
         }
     }
 
     if state.paused.is_none() {
-        Some(Loss::MissedRun)
-    } else if has_ended {
-        Some(Loss::EndedInPause)
-    } else {
-        None
+        return Some(Loss::MissedRun);
+    }
+
+    // A paused task would have skipped the run anyway, so it loses nothing unless its schedule has ended.
+    has_schedule_ended.then_some(Loss::EndedInPause)
+}
+
+/// Moves the imported task's first run to `earliest_ms`, unless the schedule's `first_due_ms` is that late already.
+fn start_no_earlier_than(task: &mut PlannedTask, earliest_ms: u64, first_due_ms: Option<u64>) {
+    if first_due_ms.is_none_or(|first_due_ms| first_due_ms < earliest_ms) {
+        task.move_next_run_to(earliest_ms);
     }
 }
 
-/// Plans the import of a task whose next run a client had moved to `moved_to_ms`. The import does this by moving the
-/// new task's first run, which is due at `first_ms`. Returns a loss if the task should have run at `first_ms` too.
-///
-/// After a move, a schedule continues after the later of the run's old and new time.
-fn plan_moved_run(task: &mut PlannedTask, state: &ReadState<'_>, moved_to_ms: u64, first_ms: u64) -> Option<Loss> {
-    let original_ms = parse_time_ms(state.moved_from.as_ref());
+/// Plans the import of a task whose next run a client had moved to `moved_to_ms`. The import repeats that move with the
+/// new task's first run, which is due at `first_due_ms`. Returns a loss if the task should have run at that time too.
+fn plan_moved_run(task: &mut PlannedTask, state: &ReadState<'_>, moved_to_ms: u64, first_due_ms: u64) -> Option<Loss> {
+    let client_move = ClientMove {
+        from_ms: parse_time_ms(state.moved_from.as_ref()),
+        to_ms: moved_to_ms,
+    };
 
-    if let Some(original_ms) = original_ms
-        && original_ms > moved_to_ms.max(first_ms)
-    {
-        // After a direct move, the task would still run at `original_ms`. Moving the run there first prevents that.
+    if let Some(original_ms) = client_move.original_time_that_would_repeat(first_due_ms) {
+        // A task never runs at a time from which its run was moved away. So move the run there first.
         task.move_next_run_to(original_ms);
         task.move_next_run_to(moved_to_ms);
-    } else if moved_to_ms != first_ms {
+    } else if moved_to_ms != first_due_ms {
         task.move_next_run_to(moved_to_ms);
     }
 
-    // For example, today's 09:00 run was postponed to 15:00, and the import happens at noon. The new task's first run
-    // is tomorrow's, so moving it to 15:00 today loses tomorrow's run.
-    let displaces_first_run = original_ms.is_some_and(|original_ms| original_ms.max(moved_to_ms) < first_ms);
-    displaces_first_run.then_some(Loss::DisplacedRun)
+    client_move.displaces_run_at(first_due_ms).then_some(Loss::DisplacedRun)
+}
+
+/// A client's move of the exported task's next run.
+struct ClientMove {
+    /// The run's original due time. `None` if the export lacks it.
+    from_ms: Option<u64>,
+    to_ms: u64,
+}
+
+impl ClientMove {
+    /// Returns the run's original due time if the imported task would run again at that time, after its first run was
+    /// moved straight from `first_due_ms` to the new time.
+    ///
+    /// For example, a daily task had skipped Monday, and a client moved Tuesday's run from 18:00 to 15:00. The imported
+    /// task's first run is Monday's. If that is moved to Tuesday 15:00, the task runs again at 18:00.
+    fn original_time_that_would_repeat(&self, first_due_ms: u64) -> Option<u64> {
+        let original_ms = self.from_ms?;
+        let was_brought_forward = self.to_ms < original_ms;
+        let is_after_first_run = first_due_ms < original_ms;
+        (was_brought_forward && is_after_first_run).then_some(original_ms)
+    }
+
+    /// Whether repeating the move would lose the imported task's first run, because that is a later run than the one
+    /// that the client moved.
+    ///
+    /// For example, today's 09:00 run was postponed to 15:00, and the import happens at noon. The imported task's first
+    /// run is tomorrow's, so moving it to 15:00 today loses tomorrow's run.
+    fn displaces_run_at(&self, first_due_ms: u64) -> bool {
+        let Some(original_ms) = self.from_ms else { return false };
+        original_ms < first_due_ms && self.to_ms < first_due_ms
+    }
 }
 
 /// Plans a next run that no client has moved.

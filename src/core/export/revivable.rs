@@ -6,8 +6,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use crate::export::ReadLine;
 use crate::export::plan::{definition, has_unexported_runs};
+use crate::export::{ReadLine, ReadState};
 use crate::form::merge::merge;
 use xcron_types::id::DEFAULT;
 use xcron_types::json::Timestamp;
@@ -53,35 +53,52 @@ struct StateOutline {
 }
 
 impl RevivableTask {
-    /// Parses a task's export line. Returns `None` if there is nothing to revive: the task had finished with no work
-    /// left, or the line holds only the ledger of periods that a deleted task left behind.
+    /// Parses a task's export line. Returns `None` if the task has nothing left to do, so that there is no point in
+    /// reviving it.
     pub fn from_line(text: &[u8]) -> serde_json::Result<Option<Self>> {
+        // `ReadLine` keeps the definition as text, for the request's body. `Outline` has the individual fields that
+        // `ReadLine` lacks, so the line is parsed as both.
         let line = ReadLine::from_json(text)?;
+        let outline: Outline = serde_json::from_slice(text)?;
 
-        // `ReadLine` keeps the definition as text and lacks some fields, so parse those separately.
-        let Outline { task, state } = serde_json::from_slice(text)?;
-
-        let is_only_ledger = task.callback.is_none();
-        let has_unfinished_or_failed_runs = has_unexported_runs(&line.state) || line.state.open_failures > 0;
-        let may_have_work = has_unfinished_or_failed_runs || task.period.is_some();
-        let is_finished = line.state.life == "finished";
-        if is_finished && (is_only_ledger || !may_have_work) {
+        if has_nothing_left_to_do(&outline.task, &line.state) {
             return Ok(None);
         }
 
-        // An export has only the number of unfinished and failed runs, which is not enough to restore them. A task with
-        // `period` is the exception, because its exported ledger lists them.
-        let has_unrestorable_work = has_unfinished_or_failed_runs && task.period.is_none();
+        // An export has only a count of the open work, which is not enough to restore it. A task with `period` loses
+        // nothing, because its exported ledger lists that work.
+        let would_lose_open_work = has_open_work(&line.state) && outline.task.period.is_none();
+
         Ok(Some(Self {
-            id: task.id,
-            namespace: task.namespace.unwrap_or_else(|| DEFAULT.to_owned()),
-            labels: task.labels,
-            revision: state.revision,
-            next_due_at: state.next_due_at,
-            definition: undelete_body(&line, state.created_at),
-            has_open_work: has_unrestorable_work,
+            id: outline.task.id,
+            namespace: outline.task.namespace.unwrap_or_else(|| DEFAULT.to_owned()),
+            labels: outline.task.labels,
+            revision: outline.state.revision,
+            next_due_at: outline.state.next_due_at,
+            definition: undelete_body(&line, outline.state.created_at),
+            has_open_work: would_lose_open_work,
         }))
     }
+}
+
+/// Whether an exported task had finished, and has no work that reviving it could bring back.
+fn has_nothing_left_to_do(task: &TaskOutline, state: &ReadState<'_>) -> bool {
+    if state.life != "finished" {
+        return false;
+    }
+
+    // A line without a callback is not a task. It holds only the ledger of periods that a deleted task left behind.
+    if task.callback.is_none() {
+        return true;
+    }
+
+    // A finished task with `period` may still have periods to run.
+    task.period.is_none() && !has_open_work(state)
+}
+
+/// Whether an exported task had open work: unfinished runs that its definition does not cover, or open failures.
+fn has_open_work(state: &ReadState<'_>) -> bool {
+    has_unexported_runs(state) || state.open_failures > 0
 }
 
 /// Builds the body of an undelete request: the exported definition with the schedule as its client wrote it, the task's

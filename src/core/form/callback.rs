@@ -235,27 +235,42 @@ pub fn check_url(url: &str) -> Result<(), Invalid> {
     url::check(url).map_err(|error| Invalid::new(Fault::BadUrl, format!("`callback.url` {error}")))
 }
 
-/// Replaces each `***` in the callback's headers and URLs with the secret that the `old` callback has there. Fails if
-/// there is no such secret, or if the callback becomes too large.
+/// Refuses a callback that has `***` where the `old` callback has no secret. Replaces every other `***` with that
+/// secret, and checks that the result is not too large.
 ///
 /// Responses show secrets as `***`, so a client that reads a task and writes it back sends them in that form.
 pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<(), Invalid> {
+    restore_header_secrets(callback, old)?;
+    restore_url_secrets(callback, old)?;
+    sizes::check(callback, old)
+}
+
+/// Replaces each header value `***` with the value that the `old` callback has. Fails if it has none.
+fn restore_header_secrets(callback: &mut Callback, old: Option<&Callback>) -> Result<(), Invalid> {
     // Reuse secrets only for the same scheme, host and port. Otherwise a client could have them sent to its own server.
     let old_at_same_host = old.filter(|old| target_of(&old.url) == target_of(&callback.url));
-    if let Err(header) = callback.restore_secrets(old_at_same_host) {
-        return Err(missing_secret_error("callback.headers", &header, ""));
-    }
 
+    callback
+        .restore_secrets(old_at_same_host)
+        .map_err(|header| missing_secret_error("callback.headers", &header, ""))
+}
+
+/// Replaces each `***` in the queries of the callback's URLs with the value that the `old` callback has. Fails if it
+/// has none, or if its URL is at another host.
+fn restore_url_secrets(callback: &mut Callback, old: Option<&Callback>) -> Result<(), Invalid> {
     for (field, url) in callback.urls_mut() {
-        // Without an old URL there are no secrets to restore, so any `***` is an error.
+        // An empty URL has no secrets, which makes any `***` an error.
         let old_url = old.and_then(|old| url_at_same_host(old, field, url)).unwrap_or("");
-        *url = secret::restored(url, old_url).map_err(|parameter| {
-            let hint = format!(". Write {ASTERISKS} for three asterisks");
-            missing_secret_error(field, &parameter, &hint)
-        })?;
+        *url = secret::restored(url, old_url).map_err(|parameter| missing_url_secret_error(field, &parameter))?;
     }
+    Ok(())
+}
 
-    sizes::check(callback, old)
+/// Builds the error for a `***` in a URL that matches no stored secret. The client may have meant three literal
+/// asterisks, so the message says how to escape them.
+fn missing_url_secret_error(field: &str, parameter: &str) -> Invalid {
+    let hint = format!(". Write {ASTERISKS} for three asterisks");
+    missing_secret_error(field, parameter, &hint)
 }
 
 /// Returns the URL that `old` has in `field`, if it has the same scheme, host and port as `new_url`.

@@ -55,21 +55,28 @@ pub fn read(given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, 
     })
 }
 
-/// Validates the `password` of an email channel, or the `secret` of any other. `***` keeps the value of `old`.
+/// Validates the `password` of an email channel, or the `secret` of any other.
+///
+/// The value `***` keeps the secret of `old`: the stored channel with the same name, kind and host, if there is one.
 fn read_secret(given: &ChannelDefinition, old: Option<&Channel>) -> Result<Option<Secret>, Invalid> {
     let (field, value) = match given.kind {
         ChannelKind::Email => ("password", &given.password),
         _ => ("secret", &given.secret),
     };
 
-    match value.as_deref() {
-        Some(HIDDEN) => match old.and_then(|old| old.secret.clone()) {
-            Some(old_secret) => Ok(Some(old_secret)),
-            None => Err(no_stored_value_error(field, "this name, kind and host")),
-        },
-        Some(text) => Ok(Some(Secret(read_credential(field, text)?))),
-        None => Ok(None),
-    }
+    let secret = match value.as_deref() {
+        None => return Ok(None),
+        Some(HIDDEN) => stored_secret(field, old)?,
+        Some(text) => Secret(read_credential(field, text)?),
+    };
+    Ok(Some(secret))
+}
+
+/// Returns the secret of `old`, the stored channel with the same name, kind and host as the one in the request. If
+/// there is no such secret, the error says so for the request's `field`.
+fn stored_secret(field: &str, old: Option<&Channel>) -> Result<Secret, Invalid> {
+    let secret = old.and_then(|old| old.secret.clone());
+    secret.ok_or_else(|| no_stored_value_error(field, "this name, kind and host"))
 }
 
 /// Converts a channel to its API form, with `***` in place of its secrets.

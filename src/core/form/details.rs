@@ -11,16 +11,15 @@ use xcron_types::json::Timestamp;
 
 /// Converts an attempt to its API form.
 ///
-/// [`UrlVisibility::Masked`] is for clients that may not see secrets. It omits response bodies, error messages and the
-/// text of a job's reports, which could contain some.
+/// `visibility` says whether the client may see secrets. If not, response bodies, error messages and the text of a
+/// job's reports are omitted, because they could contain some.
 pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibility: UrlVisibility) -> Attempt {
-    let shows_text = visibility == UrlVisibility::Whole;
-    let show_report = |stored: &StoredReport| report(stored, shows_text);
-    let stored_result = detail.and_then(|detail| detail.captured.as_ref());
-    let (response, error, body_fault) = captured(stored_result, visibility);
+    let result = convert_result(detail, visibility);
+    let report = detail.and_then(|detail| detail.report.as_ref());
+    let late_report = detail.and_then(|detail| detail.late_report.as_ref());
 
     // If the response's body failed a check, that is the cause of the failure.
-    let cause = body_fault.map(BodyFault::name).or(record.reason.cause());
+    let cause = result.body_fault.map(BodyFault::name).or(record.reason.cause());
     let ended_ms = record.at_ms;
 
     Attempt {
@@ -33,11 +32,35 @@ pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibilit
         node: NodeHex(record.node).to_string(),
         generation: record.generation,
         log_index: record.log_index,
+        response: result.response,
+        error: result.error,
+        report: report.map(|report| convert_report(report, visibility)),
+        late_report: late_report.map(|report| convert_report(report, visibility)),
+    }
+}
+
+/// The API form of what came back from an attempt: a response or an error. Both are `None` if nothing was stored.
+struct ApiResult {
+    response: Option<AttemptResponse>,
+    error: Option<AttemptError>,
+    /// The check that the response's body failed, if any.
+    body_fault: Option<BodyFault>,
+}
+
+/// Converts the response or error in an attempt's stored `detail` to its API form.
+fn convert_result(detail: Option<&AttemptDetail>, visibility: UrlVisibility) -> ApiResult {
+    let stored_result = detail.and_then(|detail| detail.captured.as_ref());
+    let (response, error, body_fault) = captured(stored_result, visibility);
+    ApiResult {
         response,
         error,
-        report: detail.and_then(|detail| detail.report.as_ref()).map(show_report),
-        late_report: detail.and_then(|detail| detail.late_report.as_ref()).map(show_report),
+        body_fault,
     }
+}
+
+/// Whether the client may see free text that could contain secrets. That takes the same right as seeing whole URLs.
+fn may_see_secrets(visibility: UrlVisibility) -> bool {
+    visibility == UrlVisibility::Whole
 }
 
 /// Converts the stored result of an attempt to its API form. With [`UrlVisibility::Masked`], the response's body and
@@ -48,7 +71,7 @@ pub fn captured(
     stored: Option<&Captured>,
     visibility: UrlVisibility,
 ) -> (Option<AttemptResponse>, Option<AttemptError>, Option<BodyFault>) {
-    let shows_text = visibility == UrlVisibility::Whole;
+    let shows_text = may_see_secrets(visibility);
     match stored {
         Some(Captured::Response {
             status,
@@ -86,7 +109,9 @@ pub fn captured(
     }
 }
 
-fn report(stored: &StoredReport, shows_text: bool) -> AttemptReport {
+/// Converts a job's report to its API form. Its message and output are omitted unless the client may see secrets.
+fn convert_report(stored: &StoredReport, visibility: UrlVisibility) -> AttemptReport {
+    let shows_text = may_see_secrets(visibility);
     let text = |text: &String| (shows_text && !text.is_empty()).then(|| text.clone());
     AttemptReport {
         at: Timestamp::from_millis(stored.at_ms),

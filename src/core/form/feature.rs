@@ -10,25 +10,37 @@ use xcron_types::v1::{CallbackPatch, RetryPreset, Schedule, TaskPatch};
 /// Returns the newest feature that a JSON merge patch of a task uses. Nodes of releases before that feature cannot
 /// apply the patch.
 pub(crate) fn of_patch(patch: &str) -> Feature {
+    // Some features show only once a field's value is parsed. Others are found in the text, even of an invalid patch.
+    Feature::newest([of_parsed_patch(patch), of_patch_text(patch)])
+}
+
+/// Returns the newest feature that the `schedule`, `callback` and `owner` of a merge patch use.
+fn of_parsed_patch(patch: &str) -> Feature {
     // A patch that does not parse counts as empty here, because every release rejects it anyway.
-    let TaskPatch {
-        schedule,
-        callback,
-        owner,
-        ..
-    } = parse(patch.as_bytes()).unwrap_or_default();
-    let fields = json::fields(patch.as_bytes());
-    let changes_owner = !owner.is_keep();
-    let changes_period = PeriodFields::NAMES.iter().any(|name| fields.contains_key(*name));
+    let patch: TaskPatch = parse(patch.as_bytes()).unwrap_or_default();
+    let omits_owner = patch.owner.is_keep();
 
     Feature::newest([
-        schedule.value().map_or(Feature::Base, of_schedule),
-        callback.value().map_or(Feature::Base, of_callback),
-        Feature::Owners.used_if(changes_owner),
+        patch.schedule.value().map_or(Feature::Base, of_schedule),
+        patch.callback.value().map_or(Feature::Base, of_callback),
+        Feature::Owners.used_if(!omits_owner),
+    ])
+}
+
+/// Returns the newest of the features that can be recognised by looking up single fields in a merge patch's JSON text.
+fn of_patch_text(patch: &str) -> Feature {
+    let top_level_fields = json::fields(patch.as_bytes());
+    let changes_period = PeriodFields::NAMES
+        .iter()
+        .any(|name| top_level_fields.contains_key(*name));
+    let changes_overdue_after = top_level_fields.contains_key("overdue_after");
+    let changes_fixed_delay = json::value_at(patch, "schedule.fixed_delay").is_some();
+
+    Feature::newest([
         Feature::Periods.used_if(changes_period),
-        Feature::Overdue.used_if(fields.contains_key("overdue_after")),
+        Feature::Overdue.used_if(changes_overdue_after),
+        Feature::FixedDelay.used_if(changes_fixed_delay),
         Feature::Recovery.used_if(sets_persistent_retry(patch)),
-        Feature::FixedDelay.used_if(json::value_at(patch, "schedule.fixed_delay").is_some()),
         Feature::SecretMarks.used_if(has_masked_secret_in_url(patch)),
     ])
 }

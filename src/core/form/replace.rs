@@ -18,45 +18,46 @@ pub fn is_written_back(body: &str) -> bool {
     value_at(body, "delivery").is_some()
 }
 
-/// Lists the fields that keep their stored values although `body`, which replaces a task, omits them.
+/// Lists the fields whose stored values must survive a request that replaces a task with `body`.
 ///
-/// An old client that reads a task and writes it back drops the fields that later releases added ([`LATER_FIELDS`]).
-/// Such a field is kept, unless the client knows it, or it contradicts the rest of `body`. `parsed_body` is the result
-/// of parsing `body` without any stored values.
+/// For example, an old client reads a task, and writes it back without `period` because it does not know that field.
+/// The task then keeps its `period`. This can happen to any of the [`LATER_FIELDS`].
+///
+/// `parsed_body` is the result of parsing `body` by itself.
 pub fn fields_to_keep(
     body: &str,
     parsed_body: &Result<Definition, DefinitionError>,
     client_knows: impl Fn(&str) -> bool,
 ) -> Vec<&'static str> {
-    let allows_period = match parsed_body {
-        Ok(definition) => !excludes_period(definition),
+    let definition = match parsed_body {
+        Ok(definition) => Some(definition),
         // The body uses something that requires `period`, so keeping the stored one may make it valid.
-        Err(DefinitionError::MissingPeriod(_)) => true,
+        Err(DefinitionError::MissingPeriod(_)) => None,
         // No stored field can make this body valid.
         Err(DefinitionError::Other(_)) => return Vec::new(),
     };
 
-    let mut fields = Vec::new();
-    for &path in LATER_FIELDS.iter().filter(|path| !client_knows(path)) {
-        let is_still_wanted = match path {
-            "period" => allows_period,
-            // `needs` requires `period`, which comes before it in `LATER_FIELDS`.
-            "needs" => fields.contains(&"period"),
-            _ => may_still_want(path, body, parsed_body.as_ref().ok()),
-        };
-        if is_still_wanted && is_omitted(body, path) {
-            fields.push(path);
+    let mut kept = Vec::new();
+    for &field in LATER_FIELDS {
+        if !client_knows(field) && body_allows_keeping(field, body, definition, &kept) && is_omitted(body, field) {
+            kept.push(field);
         }
     }
-    fields
+    kept
 }
 
-/// Whether the author of `body` may still want the stored field at `path`. `parsed` is the body, if it is valid.
-fn may_still_want(path: &str, body: &str, parsed: Option<&Definition>) -> bool {
-    match path {
+/// Whether the stored value of `field` can be combined with the rest of `body`.
+///
+/// `definition` is the parsed body, or `None` if the body is invalid without a `period`. `kept` lists the fields that
+/// are kept so far.
+fn body_allows_keeping(field: &str, body: &str, definition: Option<&Definition>, kept: &[&str]) -> bool {
+    match field {
+        "period" => definition.is_none_or(|definition| !excludes_period(definition)),
+        // `needs` requires `period`, which is decided first.
+        "needs" => kept.contains(&"period"),
         // Persistent retries cannot be combined with a limit on attempts.
         "retry.persistent" => !retry::sets_max_attempts(body),
-        "schedule.fixed_delay" => parsed.is_some_and(fixed_delay::is_possible_for),
+        "schedule.fixed_delay" => definition.is_some_and(fixed_delay::is_possible_for),
         // Only an edited response keeps the field. A body written from scratch removes it, as in release 0.4.0, so
         // most writes of one-shots need not read the stored task.
         _ => is_written_back(body),
@@ -85,10 +86,10 @@ pub fn excludes_period(definition: &Definition) -> bool {
         || (callback.is_template() && uses_last_success(callback))
 }
 
-/// Parses the `body` of a request that replaces a task, keeping the `stored` values of `fields`, which an old client
-/// has omitted because it does not know them (see [`fields_to_keep`]).
+/// Parses the `body` of a request that replaces a task, after filling in `fields` from the task's `stored` definition.
+/// Those are the fields that an old client has omitted because it does not know them (see [`fields_to_keep`]).
 ///
-/// Returns the new definition and, if any value was kept, a note that tells the client so.
+/// Returns the new definition and, if any stored value was kept, a note that tells the client so.
 pub fn keeping(
     fields: &[&str],
     body: &str,
@@ -96,30 +97,47 @@ pub fn keeping(
     namespace: &str,
     now_ms: u64,
 ) -> Result<(Definition, Option<String>), Invalid> {
-    let stored_json = to_api_json(stored)?;
+    let CompletedBody { json, note } = fill_in_stored_fields(body, fields, stored)?;
 
-    let mut merged = body.to_owned();
-    let mut kept = Vec::new();
-    for &path in fields {
-        if let Some(value) = value_at(&stored_json, path) {
-            merged = merge(&merged, &patch_that_sets(path, value));
-            kept.push(path);
-        }
-    }
-
-    let parsed = read::whole(merged.as_bytes(), namespace, now_ms);
-    if kept.is_empty() {
-        return Ok((parsed?, None));
-    }
-
-    match parsed {
-        Ok(definition) => Ok((definition, Some(kept_fields_note(&kept)))),
+    let parsed_definition = read::whole(json.as_bytes(), namespace, now_ms);
+    match parsed_definition {
+        Ok(definition) => Ok((definition, note)),
         Err(mut invalid) => {
             // A kept field may be the cause of the error, so tell the client about it.
-            invalid.message = format!("{}. {}", invalid.message, kept_fields_note(&kept));
+            if let Some(note) = note {
+                invalid.message = format!("{}. {note}", invalid.message);
+            }
             Err(invalid)
         }
     }
+}
+
+/// A request's body with stored fields filled in.
+struct CompletedBody {
+    json: String,
+    /// Tells the client which fields were filled in. `None` if there are none.
+    note: Option<String>,
+}
+
+/// Copies `fields` from the `stored` definition into the JSON `body`. Skips the fields that `stored` does not have.
+fn fill_in_stored_fields(body: &str, fields: &[&str], stored: &Definition) -> Result<CompletedBody, Invalid> {
+    let stored_json = to_api_json(stored)?;
+
+    let mut json = body.to_owned();
+    let mut copied = Vec::new();
+    for &field in fields {
+        if let Some(value) = value_at(&stored_json, field) {
+            json = merge(&json, &patch_that_sets(field, value));
+            copied.push(field);
+        }
+    }
+
+    let note = if copied.is_empty() {
+        None
+    } else {
+        Some(kept_fields_note(&copied))
+    };
+    Ok(CompletedBody { json, note })
 }
 
 /// Builds a JSON merge patch that sets the field at a dotted `path`. For example, `retry.persistent` and `true` give
@@ -147,10 +165,13 @@ fn kept_fields_note(kept: &[&str]) -> String {
     format!("The task keeps its `{fields}`, which the request omits. To remove `{fields}`, set `{nulls}` to null.")
 }
 
-/// Like [`keeping`], for the fields `period` and `needs`. `needs` is kept only if `body` omits it. The caller must have
-/// checked that `stored` has `period`, and that `body` omits it.
+/// Parses the `body` of a request that replaces a task, after filling in `period` from the task's `stored` definition.
+/// If `body` omits `needs`, that is filled in too. The caller must have checked that `stored` has `period`, and that
+/// `body` omits it.
 ///
-/// Exists for programs written against release 0.4.0.
+/// Returns the new definition, and a note that tells the client which stored fields were kept.
+///
+/// Exists for programs written against release 0.4.0. Newer ones call [`keeping`], which handles any field.
 pub fn keeping_period(
     body: &[u8],
     stored: &Definition,
@@ -164,14 +185,14 @@ pub fn keeping_period(
     let body = String::from_utf8_lossy(body);
     let body = body.trim_start_matches(BYTE_ORDER_MARK);
 
-    let fields: &[&str] = if is_omitted(body, "needs") {
+    let fields_to_fill_in: &[&str] = if is_omitted(body, "needs") {
         &["period", "needs"]
     } else {
         &["period"]
     };
-    let (definition, note) = keeping(fields, body, stored, namespace, now_ms)?;
+    let (definition, note_for_client) = keeping(fields_to_fill_in, body, stored, namespace, now_ms)?;
 
-    // There is no note only if the caller was wrong and `stored` has no `period`. Release 0.4.0 returns one even then.
-    let note = note.unwrap_or_else(|| kept_fields_note(&["period"]));
-    Ok((definition, note))
+    // Release 0.4.0 always returns a note, even if `stored` turns out to have nothing to keep.
+    let note_for_client = note_for_client.unwrap_or_else(|| kept_fields_note(&["period"]));
+    Ok((definition, note_for_client))
 }
