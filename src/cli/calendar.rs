@@ -31,7 +31,7 @@ mod tests;
 mod warnings;
 mod words;
 
-use dates::Dates;
+use dates::{Dates, describe_changes};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -173,7 +173,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             show.table(&rows(&response.body, "calendars")?, &CALENDARS)
         }
         Command::Show { name } => {
-            let response = client.get_calendar(segment(&name, "calendar")?).raw().await?;
+            let response = client.get_calendar(validate_name(&name)?).raw().await?;
             let id_field = "name";
             show.one(&response.body, id_field)
         }
@@ -183,20 +183,36 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             workday,
             remove,
         } => {
-            let mut dates = Dates::of_lists(&holiday.concat(), &workday.concat()).map_err(usage)?;
-            dates.removed = remove.concat();
+            let dates = dates_from_flags(&holiday, &workday, &remove)?;
             set_dates(api, show, &edit_flags, &dates).await
         }
         Command::Import {
             edit_flags,
             file,
-            flags,
-        } => import_file(api, show, &edit_flags, &file, &flags).await,
+            flags: import_flags,
+        } => import_file(api, show, &edit_flags, &file, &import_flags).await,
         Command::Delete { name } => {
-            let response = client.delete_calendar(segment(&name, "calendar")?).raw().await?;
+            let response = client.delete_calendar(validate_name(&name)?).raw().await?;
             show.done(&name, &response.body, &format!("deleted {name}"))
         }
     }
+}
+
+/// Returns a calendar's name if it can be used as a segment of a URL's path, and otherwise a usage error.
+fn validate_name(name: &str) -> anyhow::Result<&str> {
+    segment(name, "calendar")
+}
+
+/// Collects the values of `--holiday`, `--workday` and `--remove`. Each flag can be repeated, and each repetition is a
+/// list of dates. Fails if a date is both a holiday and a workday.
+fn dates_from_flags(
+    holidays: &[Box<[Date]>],
+    workdays: &[Box<[Date]>],
+    removed: &[Box<[Date]>],
+) -> anyhow::Result<Dates> {
+    let mut dates = Dates::of_lists(&holidays.concat(), &workdays.concat()).map_err(usage)?;
+    dates.removed = removed.concat();
+    Ok(dates)
 }
 
 /// `xcron calendar set`: adds the holidays and workdays in `dates` to the calendar, and removes `dates.removed`.
@@ -215,7 +231,7 @@ async fn set_dates(api: &Api, show: Show, edit_flags: &EditFlags, dates: &Dates)
 
     // A dry run lists every date that would change. A real change lists only the removed dates.
     let change_lines = if edit_flags.dry_run {
-        dates.differences(&stored, &new)
+        describe_changes(&stored, &new, dates)
     } else {
         dates.removed.iter().map(|date| format!("removed {date}")).collect()
     };
@@ -223,54 +239,66 @@ async fn set_dates(api: &Api, show: Show, edit_flags: &EditFlags, dates: &Dates)
 }
 
 /// `xcron calendar import`: replaces the stored dates in the range that the file covers.
+///
+/// `import_flags` say how to read the file, and `edit_flags` say which calendar to change, and how.
 async fn import_file(
     api: &Api,
     show: Show,
     edit_flags: &EditFlags,
     file: &Path,
-    flags: &entry::ImportFlags,
+    import_flags: &entry::ImportFlags,
 ) -> anyhow::Result<()> {
     // The file is applied to `base`: a copy of the stored calendar, or an empty one with `--replace`.
     let (stored, base) = edit_flags.fetch_stored_and_base(api).await?;
+    let file_dates = read_and_report_skipped(file, import_flags, &edit_flags.weekend_and_validity(&base))?;
 
-    // The parser needs the weekend and the end date that the new calendar will have.
-    let defaults = CalendarDefinition {
-        weekend: edit_flags.weekend().or(base.weekend.clone()),
-        valid_until: edit_flags.valid_until,
-        ..CalendarDefinition::default()
-    };
+    // The update also removes the dates in the file's range that the file no longer has, and extends `valid_until`.
+    let update = file_dates.with_removals_and_validity(&base);
+    let new = edit_flags.merged_calendar(&update, &base);
+    print_changed_dates(api, show, describe_changes(&stored, &new, &update))?;
 
-    let dates = read_dates(file, flags, &defaults)
+    let further_lines = Vec::new();
+    edit_flags
+        .save_and_report(api, show, &new, &update, further_lines)
+        .await
+}
+
+/// Reads the dates in a calendar file, and tells the user about each part of it that is not imported. `target` has the
+/// weekend and the `valid_until` of the calendar that they are for.
+fn read_and_report_skipped(
+    file: &Path,
+    flags: &entry::ImportFlags,
+    target: &CalendarDefinition,
+) -> anyhow::Result<Dates> {
+    let dates = read_dates(file, flags, target)
         .map_err(|reason| usage(format!("cannot import {}: {reason}", file.display())))?;
+
     for skipped in &dates.skipped {
         complain(&format!("not imported: {}", escaped(skipped)));
     }
+    Ok(dates)
+}
 
-    // Remove the stored dates that lie within the file's range but are not in the file, and update `valid_until`.
-    let dates = dates.with_removals_and_validity(&base);
-    let new = edit_flags.merged_calendar(&dates, &base);
-    for line in dates.differences(&stored, &new) {
-        // Use standard error if standard output carries JSON, YAML or the output of `--curl`.
-        let prints_curl_commands = api.prints_curl_commands();
-        if show.is_for_people() && !prints_curl_commands {
+/// Prints `lines` to standard output, or to standard error if the former carries JSON, YAML or the output of `--curl`.
+fn print_changed_dates(api: &Api, show: Show, lines: Vec<String>) -> anyhow::Result<()> {
+    let uses_stdout = show.is_for_people() && !api.prints_curl_commands();
+    for line in lines {
+        if uses_stdout {
             print(&(line + "\n"))?;
         } else {
             complain(&line);
         }
     }
-
-    // The changed dates have been printed above.
-    let change_lines = Vec::new();
-    edit_flags.save_and_report(api, show, &new, &dates, change_lines).await
+    Ok(())
 }
 
-fn read_dates(file: &Path, flags: &entry::ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
+fn read_dates(file: &Path, flags: &entry::ImportFlags, target: &CalendarDefinition) -> Result<Dates, String> {
     let bytes = if file == Path::new("-") {
         text_file::bytes_of(io::stdin())
     } else {
         text_file::bytes_at(file)
     };
-    import::parse(&bytes.map_err(|error| error.to_string())?, flags, given)
+    import::parse(&bytes.map_err(|error| error.to_string())?, flags, target)
 }
 
 impl EditFlags {
@@ -279,9 +307,19 @@ impl EditFlags {
         Some(days.iter().filter(|day| *day != "none").cloned().collect())
     }
 
+    /// A calendar without dates, with the two settings that reading a file depends on: `--valid-until`, and the weekend
+    /// from `--weekend` or else from `base`.
+    fn weekend_and_validity(&self, base: &CalendarDefinition) -> CalendarDefinition {
+        CalendarDefinition {
+            weekend: self.weekend().or(base.weekend.clone()),
+            valid_until: self.valid_until,
+            ..CalendarDefinition::default()
+        }
+    }
+
     /// Returns the stored calendar, and the calendar to apply the change to: a copy, or an empty one with `--replace`.
     async fn fetch_stored_and_base(&self, api: &Api) -> anyhow::Result<(CalendarDefinition, CalendarDefinition)> {
-        let request = api.auxiliary_client().get_calendar(segment(&self.name, "calendar")?);
+        let request = api.auxiliary_client().get_calendar(validate_name(&self.name)?);
         match request.await.map_err(anyhow::Error::new) {
             Ok(calendar) if self.replace => Ok((calendar.definition, CalendarDefinition::default())),
             Ok(calendar) => Ok((calendar.definition.clone(), calendar.definition)),

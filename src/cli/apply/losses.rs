@@ -8,7 +8,7 @@ use futures_util::TryStreamExt;
 use crate::apply::manifest::{Body, Item, Kind};
 use crate::apply::needs::parents_if_has_period;
 use crate::apply::planner::{Action, Plan};
-use crate::apply::renames::{format_period_labels, is_closed, periods_of};
+use crate::apply::renames::{is_closed, labels_of_matching_periods, periods_of};
 use xcron_client::Client;
 use xcron_core::features::periods::notes::ADVICE;
 use xcron_types::alerts::AlertRuleDefinition;
@@ -111,7 +111,7 @@ async fn describe_losses(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec
 /// the ledger, and goes on reporting its unfinished periods.
 async fn describe_ledger_after_delete(client: &Client, id: &str) -> anyhow::Result<String> {
     let periods = periods_of(client, id).await?;
-    let unfinished_labels = format_period_labels(&periods, |period| !is_closed(period));
+    let unfinished_labels = labels_of_matching_periods(&periods, |period| !is_closed(period));
 
     Ok(match unfinished_labels {
         Some(labels) => format!(

@@ -59,6 +59,10 @@ impl Kind {
         self.resource().map_or("task", |kind| kind.word)
     }
 
+    pub(super) fn is_calendar(self) -> bool {
+        self.word() == "calendar"
+    }
+
     pub(super) fn is_flow(self) -> bool {
         self.word() == "flow"
     }

@@ -34,7 +34,7 @@ pub(super) struct Plan {
     pub(super) notes: Vec<String>,
     /// The stored tasks of `--owner` that have a `period` and are no longer in the files, by id. New tasks are compared
     /// with these to detect renames.
-    pub(super) tasks_missing_from_files: BTreeMap<String, TaskInfo>,
+    pub(super) rename_candidates: BTreeMap<String, TaskInfo>,
     /// Reasons why `apply` refuses this plan unless `--force-rename` is given.
     pub(super) objections: Vec<String>,
     /// Whether the node supports the field `period`. Release 0.2.0 refuses even `"period": null`.
@@ -216,7 +216,7 @@ fn is_within(inner: &str, outer: &str) -> bool {
 /// Fills in `Step::runs` for the steps that create, delete or reschedule a task. Each preview takes several requests,
 /// so only the first [`PREVIEWED_TASKS_MAX`] such steps get one.
 pub(super) async fn preview_affected_runs(client: &Client, plan: &mut Plan, now: Timestamp) -> anyhow::Result<()> {
-    let calendar_steps = plan.steps.iter().filter(|step| step.kind.word() == "calendar");
+    let calendar_steps = plan.steps.iter().filter(|step| step.kind.is_calendar());
     let changed_calendars: BTreeSet<String> = calendar_steps.map(|step| step.name.clone()).collect();
 
     let mut steps = plan.steps.iter_mut().filter(|step| affects_task_runs(step));
@@ -248,9 +248,9 @@ async fn preview_runs(
     now: Timestamp,
 ) -> anyhow::Result<()> {
     // A create has no old task, and a delete has no new one.
-    let old = match step.revision {
-        Some(_) => Some(client.tasks().get(&step.name).await?),
-        None => None,
+    let old = match step.action {
+        Action::Create => None,
+        Action::Update | Action::Delete => Some(client.tasks().get(&step.name).await?),
     };
     let new = match &step.body {
         Some(Body::Task(task)) => Some(&**task),
@@ -265,13 +265,18 @@ async fn preview_runs(
         runs::of_task(client, &step.name, old.as_ref(), new, now).await?
     };
 
-    // Count the running jobs and pending retries that are cancelled by a delete, or by an edit of a one-shot. For an
-    // edit of a recurring task, the plan already has a note from the node about them.
-    let is_delete = new.is_none();
-    if let Some(old) = old
-        && (is_delete || !old.definition.schedule.is_recurring())
-    {
-        step.runs.cancelled = old.running.len() + old.retrying.len();
+    if let Some(old) = &old {
+        step.runs.cancelled = cancelled_runs_to_report(old, step.action);
     }
     Ok(())
+}
+
+/// Counts the running jobs and pending retries that updating or deleting the `stored` task would cancel.
+///
+/// Returns 0 for an update of a recurring task, because the node's own notes on that update already report them.
+fn cancelled_runs_to_report(stored: &TaskInfo, action: Action) -> usize {
+    if action == Action::Update && stored.definition.schedule.is_recurring() {
+        return 0;
+    }
+    stored.running.len() + stored.retrying.len()
 }

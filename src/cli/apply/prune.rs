@@ -10,11 +10,12 @@ use crate::apply::planner::{Action, Plan, Step};
 use crate::apply::runs::Runs;
 use crate::resource::{self, ResourceMetadata};
 use xcron_client::Client;
+use xcron_types::json::RawJson;
 use xcron_types::tasks::Filter;
+use xcron_types::v1::TaskInfo;
 
-/// For each calendar's name, the number of the owner's pending tasks that use it.
-type TaskCounts = BTreeMap<String, u64>;
-
+/// Handles the stored tasks and resources of `--owner` that are no longer in the files. Adds their deletes to `plan` if
+/// `--prune` or `--prune-all` asks for that, and otherwise only notes.
 pub(super) async fn add_deletes(
     client: &Client,
     items: &[Item],
@@ -23,132 +24,182 @@ pub(super) async fn add_deletes(
 ) -> anyhow::Result<()> {
     let Some(owner) = options.owner else { return Ok(()) };
 
-    let own_tasks_per_calendar = prune_tasks(client, owner, options.prunes, plan).await?;
-    prune_resources(client, items, owner, options.prunes_all, &own_tasks_per_calendar, plan).await
+    let own_tasks = OwnTasks::fetch(client, owner, plan).await?;
+    delete_or_note_tasks(own_tasks.missing_from_files, owner, options.prunes, plan);
+    plan.rename_candidates = own_tasks.rename_candidates;
+
+    let pruner = ResourcePruner {
+        client,
+        items,
+        owner,
+        should_delete: options.prunes_all,
+        own_tasks_per_calendar: own_tasks.pending_per_calendar,
+    };
+    pruner.prune_all_kinds(plan).await
 }
 
-/// Finds the tasks that were applied with `--owner OWNER`, but are no longer in the files. Plans their deletes if
-/// `should_delete`, and otherwise only adds a note.
-///
-/// Also returns how many of the owner's pending tasks use each calendar, which decides whether it can be pruned.
-async fn prune_tasks(client: &Client, owner: &str, should_delete: bool, plan: &mut Plan) -> anyhow::Result<TaskCounts> {
-    let filter = Filter {
-        owner: Some(owner.to_owned()),
-        ..Filter::default()
-    };
-    let mut pages = client.tasks().list().query(&filter).page_size(1_000).pages();
+/// What pruning needs to know about the stored tasks of `--owner`.
+#[derive(Default)]
+struct OwnTasks {
+    /// The id and the revision of each task that is no longer in the files.
+    missing_from_files: BTreeSet<(String, u32)>,
+    /// Those of the missing tasks that have a `period`, by id. Renaming such a task could repeat finished work.
+    rename_candidates: BTreeMap<String, TaskInfo>,
+    /// For each calendar's name, the number of pending tasks that use it.
+    pending_per_calendar: BTreeMap<String, u64>,
+}
 
-    let mut orphans = BTreeSet::new();
-    let mut own_tasks_per_calendar = TaskCounts::new();
-    while let Some(page) = pages.try_next().await? {
-        anyhow::ensure!(
-            page.value.incomplete.is_empty(),
-            "cannot list all tasks of {owner}: some groups have no leader"
-        );
+impl OwnTasks {
+    /// Lists all stored tasks of `owner`, and finds those that are not in the files from which `plan` was made.
+    async fn fetch(client: &Client, owner: &str, plan: &Plan) -> anyhow::Result<Self> {
+        let filter = Filter {
+            owner: Some(owner.to_owned()),
+            ..Filter::default()
+        };
+        let mut pages = client.tasks().list().query(&filter).page_size(1_000).pages();
 
-        for task in page.value.tasks {
-            let calendar = task.definition.schedule.calendar.clone().and_then(|rule| rule.name);
-            let is_pending = task.next_due_at.is_some();
-            if let Some(calendar) = calendar
-                && is_pending
-            {
-                *own_tasks_per_calendar.entry(calendar).or_default() += 1;
+        let mut own_tasks = Self::default();
+        while let Some(page) = pages.try_next().await? {
+            anyhow::ensure!(
+                page.value.incomplete.is_empty(),
+                "cannot list all tasks of {owner}: some groups have no leader"
+            );
+
+            for task in page.value.tasks {
+                own_tasks.record_calendar_use(&task);
+                let is_in_files = plan.items_in_files.contains(&(Kind::TASK, task.id.clone()));
+                if !is_in_files {
+                    own_tasks.record_missing_from_files(task);
+                }
             }
+        }
+        Ok(own_tasks)
+    }
 
-            if plan.items_in_files.contains(&(Kind::TASK, task.id.clone())) {
-                continue;
-            }
-            orphans.insert((task.id.clone(), task.revision));
-
-            // The task may have been renamed in the files. If it has a `period`, a rename could repeat finished work,
-            // so save the task for `flag_likely_renames`.
-            if task.definition.period.is_some() {
-                plan.tasks_missing_from_files.insert(task.id.clone(), task);
-            }
+    fn record_calendar_use(&mut self, task: &TaskInfo) {
+        let calendar = task.definition.schedule.calendar.clone().and_then(|rule| rule.name);
+        let is_pending = task.next_due_at.is_some();
+        if let Some(calendar) = calendar
+            && is_pending
+        {
+            *self.pending_per_calendar.entry(calendar).or_default() += 1;
         }
     }
 
+    fn record_missing_from_files(&mut self, task: TaskInfo) {
+        self.missing_from_files.insert((task.id.clone(), task.revision));
+        if task.definition.period.is_some() {
+            self.rename_candidates.insert(task.id.clone(), task);
+        }
+    }
+}
+
+/// Plans the deletes of the `tasks` of `owner` that are no longer in the files, each given as its id and revision.
+/// Unless `should_delete`, only adds a note about them.
+fn delete_or_note_tasks(tasks: BTreeSet<(String, u32)>, owner: &str, should_delete: bool, plan: &mut Plan) {
     if should_delete {
-        for (id, revision) in orphans {
+        for (id, revision) in tasks {
             plan.steps.push(delete_step(Kind::TASK, id, Some(revision)));
         }
-    } else if let Some((example, _)) = orphans.first() {
+    } else if let Some((example, _)) = tasks.first() {
         plan.notes.push(format!(
             "tasks of {owner} that are not in the files: {}, such as {example}; --prune deletes them",
-            orphans.len()
+            tasks.len()
         ));
     }
-    Ok(own_tasks_per_calendar)
 }
 
-/// Finds the calendars, flows, channels and alert rules of `owner` that are no longer in the files. If `should_delete`,
-/// plans the deletes of those that nothing uses. Adds a note for each one that is kept.
-async fn prune_resources(
-    client: &Client,
-    items: &[Item],
-    owner: &str,
+/// A calendar, flow, channel or alert rule in the cluster.
+struct StoredResource {
+    kind: Kind,
+    metadata: ResourceMetadata,
+    definition: RawJson,
+}
+
+/// Handles the calendars, flows, channels and alert rules of `owner` that are no longer in the files.
+struct ResourcePruner<'a> {
+    client: &'a Client,
+    items: &'a [Item],
+    owner: &'a str,
+    /// Whether `--prune-all` was given.
     should_delete: bool,
-    own_tasks_per_calendar: &TaskCounts,
-    plan: &mut Plan,
-) -> anyhow::Result<()> {
-    // Go in reverse order of creation, so that an alert rule is deleted before the channels that it refers to.
-    for kind in Kind::all().rev() {
-        let Some(resource) = kind.resource() else { continue };
-        let kind_name = resource.word;
+    /// For each calendar's name, the number of the owner's pending tasks that use it.
+    own_tasks_per_calendar: BTreeMap<String, u64>,
+}
 
-        for (stored, definition) in resource::list(client, resource).await? {
-            let name = &stored.name;
-            if stored.owner.as_deref() != Some(owner) || plan.items_in_files.contains(&(kind, name.clone())) {
-                continue;
-            }
+impl ResourcePruner<'_> {
+    /// Adds a delete or a note to `plan` for each of the owner's resources that is no longer in the files.
+    async fn prune_all_kinds(&self, plan: &mut Plan) -> anyhow::Result<()> {
+        // Go in reverse order of creation, so that an alert rule is deleted before the channels that it refers to.
+        for kind in Kind::all().rev() {
+            // Skip tasks, which are not resources.
+            let Some(resource_kind) = kind.resource() else { continue };
 
-            let note = format!("{kind_name} {name} of {owner} is not in the files");
-            if !should_delete {
-                plan.notes.push(note + "; --prune-all deletes it");
-                continue;
-            }
-
-            let is_used_by_files = items.iter().any(|item| depends_on(&item.body, kind_name, name));
-            // A stored alert rule does not count if this plan deletes it or replaces it with a version from the files.
-            let is_used_by_stored_rule = stored.used_by.iter().any(|rule| !changes_alert_rule(plan, rule));
-            let is_used_by_foreign_task = kind_name == "calendar"
-                && has_tasks_of_other_owners(client, name, definition.as_str(), own_tasks_per_calendar).await?;
-
-            if is_used_by_files || is_used_by_stored_rule || is_used_by_foreign_task {
-                plan.notes.push(note + ", but stays while it is in use");
-            } else {
-                let expected_revision = None;
-                plan.steps.push(delete_step(kind, stored.name, expected_revision));
+            for (metadata, definition) in resource::list(self.client, resource_kind).await? {
+                let is_own = metadata.owner.as_deref() == Some(self.owner);
+                if is_own && !plan.items_in_files.contains(&(kind, metadata.name.clone())) {
+                    let stored = StoredResource {
+                        kind,
+                        metadata,
+                        definition,
+                    };
+                    self.delete_or_note(stored, plan).await?;
+                }
             }
         }
+        Ok(())
     }
-    Ok(())
+
+    /// Plans the delete of a resource that is no longer in the files, or adds a note that says why it is kept.
+    async fn delete_or_note(&self, stored: StoredResource, plan: &mut Plan) -> anyhow::Result<()> {
+        let kind = stored.kind.word();
+        let note = format!("{kind} {} of {} is not in the files", stored.metadata.name, self.owner);
+
+        if !self.should_delete {
+            plan.notes.push(note + "; --prune-all deletes it");
+        } else if self.is_used_after_apply(&stored, plan).await? {
+            plan.notes.push(note + ", but stays while it is in use");
+        } else {
+            let expected_revision = None;
+            plan.steps
+                .push(delete_step(stored.kind, stored.metadata.name, expected_revision));
+        }
+        Ok(())
+    }
+
+    /// Whether any task or alert rule will still refer to the `stored` resource once `plan` has been applied.
+    async fn is_used_after_apply(&self, stored: &StoredResource, plan: &Plan) -> anyhow::Result<bool> {
+        let ResourceMetadata {
+            name,
+            used_by: alert_rules,
+            ..
+        } = &stored.metadata;
+        let kind = stored.kind;
+
+        let is_used_by_files = self.items.iter().any(|item| depends_on(&item.body, kind.word(), name));
+        let is_used_by_stored_rule = alert_rules.iter().any(|rule| is_alert_rule_untouched(rule, plan));
+        let is_used_by_other_owners = kind.is_calendar() && self.has_tasks_of_other_owners(stored).await?;
+        Ok(is_used_by_files || is_used_by_stored_rule || is_used_by_other_owners)
+    }
+
+    /// Whether `calendar` is used by more tasks than those of the current owner.
+    async fn has_tasks_of_other_owners(&self, calendar: &StoredResource) -> anyhow::Result<bool> {
+        let name = &calendar.metadata.name;
+
+        // A dry run of writing the calendar unchanged reports how many tasks use it, whoever owns them.
+        let dry_run = resource::put(self.client, "calendar", name, calendar.definition.as_str()).param("dry_run", true);
+        let response = dry_run.decode_as::<ResourceMetadata>().await?;
+        let all_tasks = response.effect.unwrap_or_default().tasks;
+
+        let own_tasks = self.own_tasks_per_calendar.get(name).copied().unwrap_or(0);
+        Ok(all_tasks > own_tasks)
+    }
 }
 
-/// Whether the stored `calendar`, whose JSON is `definition`, is used by more tasks than those of the current owner.
-async fn has_tasks_of_other_owners(
-    client: &Client,
-    calendar: &str,
-    definition: &str,
-    own_tasks_per_calendar: &TaskCounts,
-) -> anyhow::Result<bool> {
-    // A dry run of writing the calendar unchanged reports how many tasks use it, whoever owns them.
-    let dry_run = resource::put(client, "calendar", calendar, definition).param("dry_run", true);
-    let all_tasks = dry_run
-        .decode_as::<ResourceMetadata>()
-        .await?
-        .effect
-        .unwrap_or_default()
-        .tasks;
-
-    let own_tasks = own_tasks_per_calendar.get(calendar).copied().unwrap_or(0);
-    Ok(all_tasks > own_tasks)
-}
-
-fn changes_alert_rule(plan: &Plan, name: &str) -> bool {
-    plan.steps
-        .iter()
-        .any(|step| step.kind.word() == "alert" && step.name == name)
+/// Whether the stored alert rule `name` stays as it is: `plan` neither deletes it nor replaces it with a new version.
+fn is_alert_rule_untouched(name: &str, plan: &Plan) -> bool {
+    let mut alert_steps = plan.steps.iter().filter(|step| step.kind.word() == "alert");
+    alert_steps.all(|step| step.name != name)
 }
 
 /// Whether the item `body` depends on the calendar or channel `name`. `word` is the resource's kind.

@@ -11,7 +11,7 @@ use crate::apply::planner::{Action, Plan};
 use xcron_client::{Client, Error};
 use xcron_types::json::RawJson;
 use xcron_types::json::merge::canonical;
-use xcron_types::ledgers::{LedgerPreview, RetiredLedger};
+use xcron_types::ledgers::{LedgerEffect, LedgerPreview, RetiredLedger};
 use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus};
 use xcron_types::problem::Code;
 use xcron_types::v1::{TaskInfo, TaskPatch, TaskSpec};
@@ -30,30 +30,39 @@ pub(super) async fn flag_likely_renames(
     deletes_old_tasks: bool,
     plan: &mut Plan,
 ) -> Result<(), Error> {
-    let mut deleted_task_ledgers = None;
+    let mut deleted_task_ledgers = LedgerCache::default();
     for step in plan.steps.iter().filter(|step| step.action == Action::Create) {
         let id = &step.name;
         let Some(Body::Task(new)) = &step.body else { continue };
-        let Some(old) = likeliest_predecessor(&plan.tasks_missing_from_files, id, new) else {
+        let Some(old) = likeliest_predecessor(&plan.rename_candidates, id, new) else {
             // No stored task resembles this one, but the old task may already have been deleted.
             let objection = objection_from_deleted_tasks(client, id, new, &mut deleted_task_ledgers).await?;
             plan.objections.extend(objection);
             continue;
         };
 
-        let rename = LikelyRename {
-            old,
-            old_periods: periods_of(client, &old.id).await?,
-            new_id: id,
-            new,
-            new_first_period: fetch_first_period(client, id, new).await?,
-        };
+        let rename = LikelyRename::fetch(client, old, id, new).await?;
         match rename.find_harm(client, items, deletes_old_tasks).await? {
             Some(harm) => plan.objections.push(rename.objection(&harm)),
             None => plan.notes.extend(rename.note()),
         }
     }
     Ok(())
+}
+
+/// The ledgers that the namespace's deleted tasks have left behind. They are fetched when they are first needed.
+#[derive(Default)]
+struct LedgerCache {
+    ledgers: Option<Vec<RetiredLedger>>,
+}
+
+impl LedgerCache {
+    async fn get_or_fetch(&mut self, client: &Client) -> Result<&[RetiredLedger], Error> {
+        if self.ledgers.is_none() {
+            self.ledgers = Some(fetch_ledgers_of_deleted_tasks(client).await?);
+        }
+        Ok(self.ledgers.as_deref().unwrap_or_default())
+    }
 }
 
 /// A new task in the plan, and the stored task that it seems to replace under another id.
@@ -67,7 +76,18 @@ struct LikelyRename<'a> {
     new_first_period: Option<String>,
 }
 
-impl LikelyRename<'_> {
+impl<'a> LikelyRename<'a> {
+    /// Fetches the periods of the `old` task, and the first period that the `new` one would run.
+    async fn fetch(client: &Client, old: &'a TaskInfo, new_id: &'a String, new: &'a TaskSpec) -> Result<Self, Error> {
+        Ok(Self {
+            old,
+            old_periods: periods_of(client, &old.id).await?,
+            new_id,
+            new,
+            new_first_period: fetch_first_period(client, new_id, new).await?,
+        })
+    }
+
     /// Describes the first way found in which the rename would repeat or miss periods. `None` means that it is safe.
     async fn find_harm(
         &self,
@@ -126,31 +146,28 @@ impl LikelyRename<'_> {
     /// `None` if the new task's first period is unknown.
     fn note(&self) -> Option<String> {
         let new_first = self.new_first_period.as_deref()?;
-        let old_id = &self.old.id;
+        let beginning = format!("{}, and begins with {new_first} at its next due time", self.summary());
 
         // Period labels, such as `2027-03-02`, sort by date.
-        let taken_over = format_period_labels(&self.old_periods, |period| period.period.as_str() >= new_first);
-        let advice = match taken_over {
-            Some(labels) => format!(
-                ". It takes over {labels}: after this apply, resolve these under {old_id}, and do not retry them"
-            ),
-            None => String::new(),
+        let is_taken_over = |period: &PeriodStatus| period.period.as_str() >= new_first;
+        let Some(labels) = labels_of_matching_periods(&self.old_periods, is_taken_over) else {
+            return Some(beginning);
         };
 
-        let summary = self.summary();
+        let old_id = &self.old.id;
         Some(format!(
-            "{summary}, and begins with {new_first} at its next due time{advice}"
+            "{beginning}. It takes over {labels}: after this apply, resolve these under {old_id}, and do not retry them"
         ))
     }
 }
 
 /// Finds the stored task that the new task `id` resembles most: first by its URL, and then by its body.
 fn likeliest_predecessor<'a>(
-    tasks_missing_from_files: &'a BTreeMap<String, TaskInfo>,
+    rename_candidates: &'a BTreeMap<String, TaskInfo>,
     id: &str,
     new: &TaskSpec,
 ) -> Option<&'a TaskInfo> {
-    let candidates = tasks_missing_from_files
+    let candidates = rename_candidates
         .values()
         .filter(|old| is_alike(&old.id, &old.definition, id, new));
     candidates.max_by_key(|old| {
@@ -171,21 +188,18 @@ fn has_dependent_tasks(items: &[Item], id: &String) -> bool {
 /// Returns a reason to stop the apply if the new task `id` would repeat periods of a task that is already deleted.
 ///
 /// All that remains of a deleted task is its ledger, the record of its periods. So the only sign of a rename is that
-/// both tasks have the same `period.first`. The ledgers are fetched once, and kept in `ledger_cache`.
+/// both tasks have the same `period.first`.
 async fn objection_from_deleted_tasks(
     client: &Client,
     id: &str,
     new: &TaskSpec,
-    ledger_cache: &mut Option<Vec<RetiredLedger>>,
+    ledger_cache: &mut LedgerCache,
 ) -> Result<Option<String>, Error> {
     let Some(first) = new.period.as_ref().and_then(|period| period.first.as_ref()) else {
         return Ok(None);
     };
 
-    if ledger_cache.is_none() {
-        *ledger_cache = Some(fetch_ledgers_of_deleted_tasks(client).await?);
-    }
-    let ledgers = ledger_cache.as_deref().unwrap_or_default();
+    let ledgers = ledger_cache.get_or_fetch(client).await?;
 
     // A task that is re-created under its old id continues its own ledger, so it is not a rename.
     if ledgers.iter().any(|ledger| ledger.id == id) {
@@ -263,7 +277,7 @@ fn describe_repeated_periods(periods: &[PeriodStatus], first: Option<&str>) -> O
         return Some("its first period cannot be determined in advance".to_owned());
     };
 
-    let repeated = format_period_labels(periods, |period| {
+    let repeated = labels_of_matching_periods(periods, |period| {
         let may_be_done = is_closed(period) || period.in_doubt || period.state == PeriodState::Running;
         period.period.as_str() >= first && may_be_done
     })?;
@@ -274,33 +288,39 @@ fn describe_repeated_periods(periods: &[PeriodStatus], first: Option<&str>) -> O
 /// new task would not wait for these. Returns `None` if there are none, or if `first` is unknown.
 fn describe_abandoned_periods(periods: &[PeriodStatus], first: Option<&str>) -> Option<String> {
     let first = first?;
-    let abandoned = format_period_labels(periods, |period| period.period.as_str() < first && !is_closed(period))?;
+    let abandoned = labels_of_matching_periods(periods, |period| period.period.as_str() < first && !is_closed(period))?;
     Some(format!("the tasks that need it would no longer wait for {abandoned}"))
 }
 
 /// Returns the label, such as `2027-03-02`, of the oldest period that a new task would run.
 ///
-/// Asks the node with a dry run. Falls back to the task's `period.first` if the node cannot tell, because the task's
-/// calendar does not exist yet or the node runs release 0.3.0.
+/// Asks the node, and falls back to the task's `period.first` if the node cannot tell.
 async fn fetch_first_period(client: &Client, id: &str, task: &TaskSpec) -> Result<Option<String>, Error> {
     // Leave `needs` out of the dry run, because the parent tasks may not exist until this apply creates them.
     let mut without_needs = task.clone();
     without_needs.needs = None;
 
-    // `revive` allows the id of a deleted task to be reused.
-    let dry_run = client.tasks().put(id, &without_needs).revive().dry_run();
-    let effect = match dry_run.decode_as::<LedgerPreview>().await {
-        Err(error) if error.code() == Some(&Code::UnknownCalendar) => None,
-        preview => preview?.periods,
-    };
-
-    let Some(effect) = effect else {
+    let Some(periods) = preview_periods(client, id, &without_needs).await? else {
         return Ok(without_needs.period.and_then(|period| period.first));
     };
 
     // The task would catch up on some past periods, and then go on with its next one. Labels sort by date.
-    let past_periods = effect.would_run.into_iter();
-    Ok(past_periods.chain([effect.next]).min())
+    let past_periods = periods.would_run.into_iter();
+    Ok(past_periods.chain([periods.next]).min())
+}
+
+/// Asks the node, by a dry run, which periods a new task would run. Returns `None` if the node cannot tell.
+async fn preview_periods(client: &Client, id: &str, task: &TaskSpec) -> Result<Option<LedgerEffect>, Error> {
+    // `revive` allows the id of a deleted task to be reused.
+    let dry_run = client.tasks().put(id, task).revive().dry_run();
+
+    match dry_run.decode_as::<LedgerPreview>().await {
+        // A node of release 0.3.0 leaves `periods` out of its response.
+        Ok(preview) => Ok(preview.periods),
+        // The task's calendar does not exist until this apply creates it.
+        Err(error) if error.code() == Some(&Code::UnknownCalendar) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// All periods of a task, oldest first.
@@ -316,7 +336,10 @@ pub(super) fn is_closed(period: &PeriodStatus) -> bool {
 }
 
 /// Lists the labels of the periods that match `test`, shortened for a message. `None` if no period matches.
-pub(super) fn format_period_labels(periods: &[PeriodStatus], test: impl Fn(&PeriodStatus) -> bool) -> Option<String> {
+pub(super) fn labels_of_matching_periods(
+    periods: &[PeriodStatus],
+    test: impl Fn(&PeriodStatus) -> bool,
+) -> Option<String> {
     let labels: Vec<_> = periods
         .iter()
         .filter(|period| test(period))

@@ -97,25 +97,20 @@ fn describe_value(value: Option<&RawJson>, zone: Option<&str>) -> String {
 
 /// Returns the lines that say how many runs a step moves, adds, removes or cancels, with a few examples.
 fn describe_runs(runs: &Runs) -> Vec<String> {
-    let at_least = if runs.truncated { "at least " } else { "" };
-
     let mut lines = Vec::new();
-    for verb in ["move", "appear", "vanish"] {
-        let matching: Vec<&RunChange> = runs.changes.iter().filter(|run| verb_for(run) == Some(verb)).collect();
-        if matching.is_empty() {
-            continue;
-        }
+    lines.extend(describe_matching_runs(runs, "move", RunChange::is_moved));
+    lines.extend(describe_matching_runs(runs, "appear", RunChange::is_added));
+    lines.extend(describe_matching_runs(runs, "vanish", RunChange::is_removed));
 
-        lines.push(format!("runs that {verb}: {at_least}{}", matching.len()));
-        lines.extend(matching.iter().take(RUNS_SHOWN).map(|run| describe_run(run, runs)));
+    if runs.unknown {
+        let reason = if runs.has_fixed_delay {
+            "a fixed delay counts from the end of each run"
+        } else {
+            "this plan changes its calendar too"
+        };
+        lines.push(format!("its runs are not listed, because {reason}"));
     }
 
-    if runs.has_fixed_delay {
-        lines.push("its runs are not listed, because a fixed delay counts from the end of each run".to_owned());
-    } else if runs.unknown {
-        // Otherwise, runs are unknown because they depend on a calendar that is not stored in its new form yet.
-        lines.push("its runs are not listed, because this plan changes its calendar too".to_owned());
-    }
     if runs.cancelled > 0 {
         lines.push(format!(
             "! running jobs and open retries that this cancels: {}",
@@ -125,14 +120,18 @@ fn describe_runs(runs: &Runs) -> Vec<String> {
     lines
 }
 
-/// The verb under which the plan lists a change of a run. `None` if the run has neither an old nor a new due time.
-fn verb_for(run: &RunChange) -> Option<&'static str> {
-    match (run.from, run.to) {
-        (Some(_), Some(_)) => Some("move"),
-        (None, Some(_)) => Some("appear"),
-        (Some(_), None) => Some("vanish"),
-        (None, None) => None,
+/// Describes the changed runs that pass `test`: a heading with the `verb` and their number, such as "runs that move:
+/// 12", and a line for each of the first few. Returns no lines if there are no such runs.
+fn describe_matching_runs(runs: &Runs, verb: &str, test: fn(&RunChange) -> bool) -> Vec<String> {
+    let matching: Vec<&RunChange> = runs.changes.iter().filter(|run| test(run)).collect();
+    if matching.is_empty() {
+        return Vec::new();
     }
+
+    let at_least = if runs.truncated { "at least " } else { "" };
+    let mut lines = vec![format!("runs that {verb}: {at_least}{}", matching.len())];
+    lines.extend(matching.iter().take(RUNS_SHOWN).map(|run| describe_run(run, runs)));
+    lines
 }
 
 /// Formats a run's old and new due time, in the zone of its task.

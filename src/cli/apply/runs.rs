@@ -1,5 +1,6 @@
 //! Works out which runs of the next 30 days a planned change would move, add or remove.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use serde::Serialize;
@@ -47,6 +48,13 @@ impl Runs {
         }
     }
 
+    fn of_fixed_delay() -> Self {
+        Self {
+            has_fixed_delay: true,
+            ..Self::unknown()
+        }
+    }
+
     /// Fetches the time zone of each affected task. If a task cannot be read, its runs are shown in UTC.
     pub(super) async fn add_zones(&mut self, client: &Client) {
         for id in self.changes.iter().filter_map(|run| run.task.as_ref()) {
@@ -69,6 +77,49 @@ pub(super) struct RunChange {
     pub(super) task: Option<String>,
     pub(super) from: Option<Timestamp>,
     pub(super) to: Option<Timestamp>,
+}
+
+impl RunChange {
+    fn moved(from: Timestamp, to: Timestamp) -> Self {
+        Self {
+            task: None,
+            from: Some(from),
+            to: Some(to),
+        }
+    }
+
+    fn added(due: Timestamp) -> Self {
+        Self {
+            task: None,
+            from: None,
+            to: Some(due),
+        }
+    }
+
+    fn removed(due: Timestamp) -> Self {
+        Self {
+            task: None,
+            from: Some(due),
+            to: None,
+        }
+    }
+
+    pub(super) fn is_moved(&self) -> bool {
+        self.from.is_some() && self.to.is_some()
+    }
+
+    pub(super) fn is_added(&self) -> bool {
+        self.from.is_none() && self.to.is_some()
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.from.is_some() && self.to.is_none()
+    }
+
+    /// Whether the run's old or new due time is at or before `end_ms`.
+    fn is_due_by(&self, end_ms: u64) -> bool {
+        self.from.iter().chain(&self.to).any(|due| due.as_millis() <= end_ms)
+    }
 }
 
 /// Collects the runs that a change of a calendar would move, add or remove, from the result of its dry run.
@@ -105,12 +156,8 @@ pub(super) async fn of_task(
     let new_schedule = new.map(|task| &task.schedule);
 
     // A fixed delay counts from the end of each run, so its due times cannot be predicted.
-    let mut schedules = old_schedule.into_iter().chain(new_schedule);
-    if schedules.any(|schedule| schedule.fixed_delay == Some(true)) {
-        return Ok(Runs {
-            has_fixed_delay: true,
-            ..Runs::unknown()
-        });
+    if old_schedule.is_some_and(is_fixed_delay) || new_schedule.is_some_and(is_fixed_delay) {
+        return Ok(Runs::of_fixed_delay());
     }
 
     let created_at = old.map(|old| old.created_at);
@@ -122,18 +169,20 @@ pub(super) async fn of_task(
     };
     let truncated_at = earliest_truncation(&old_times, &new_times);
 
-    // A task with a `period` does not run at every due time. The requests here are sent only for such a task.
+    // A task with a `period` does not run at every due time.
     if let Some(task) = pending_old_task {
-        let first_run_request = client.tasks().explain(id);
-        keep_one_time_per_period(&mut old_times, task, first_run_request).await?;
+        keep_runs_of_stored_task(client, id, task, &mut old_times).await?;
     }
     if let Some(task) = new {
-        let first_run_request = dry_run_request(client, id, task);
-        keep_one_time_per_period(&mut new_times, task, first_run_request).await?;
+        keep_runs_of_planned_task(client, id, task, &mut new_times).await?;
     }
 
     let zone = new_schedule.or(old_schedule).and_then(zone);
     Ok(compare(&old_times, &new_times, truncated_at, zone, now.as_millis()))
+}
+
+fn is_fixed_delay(schedule: &Schedule) -> bool {
+    schedule.fixed_delay == Some(true)
 }
 
 /// Returns the time after which two previews cannot be compared, because one of them was cut off there at
@@ -186,35 +235,85 @@ async fn fetch_due_times(
     }
 }
 
-/// Removes the due times at which a task with a `period` would not run. For example, a task with a daily schedule and a
-/// monthly period runs only once a month. Does nothing for a task without a `period`.
-///
-/// `first_run_request` is an unsent request for the task's next runs. Due times before the first of those are removed.
-async fn keep_one_time_per_period(
-    due_times: &mut Vec<Timestamp>,
+/// Removes the due times at which the stored task `id` will not run because of its `period`, if it has one.
+async fn keep_runs_of_stored_task(
+    client: &Client,
+    id: &str,
     task: &TaskSpec,
-    first_run_request: Request<Explanation>,
+    due_times: &mut Vec<Timestamp>,
 ) -> Result<(), Error> {
-    let Some(period) = &task.period else { return Ok(()) };
-    let Ok(clock) = LocalClock::new(zone(&task.schedule).unwrap_or("UTC")) else {
-        return Ok(());
-    };
+    if let Some(filter) = PeriodFilter::of(task) {
+        let explanation = client.tasks().explain(id).await?;
+        filter.keep_actual_runs(due_times, &explanation);
+    }
+    Ok(())
+}
 
-    match first_run_request.await?.next.first() {
-        Some(first_run) => due_times.retain(|due| *due >= first_run.at),
-        None => due_times.clear(),
+/// Removes the due times at which `task`, once written under `id`, will not run because of its `period`, if it has one.
+async fn keep_runs_of_planned_task(
+    client: &Client,
+    id: &str,
+    task: &TaskSpec,
+    due_times: &mut Vec<Timestamp>,
+) -> Result<(), Error> {
+    if let Some(filter) = PeriodFilter::of(task) {
+        let explanation = dry_run_request(client, id, task).await?;
+        filter.keep_actual_runs(due_times, &explanation);
+    }
+    Ok(())
+}
+
+/// Picks the due times at which a task with a `period` really runs. For example, a task with a daily schedule and a
+/// monthly period runs only once a month.
+struct PeriodFilter {
+    /// The task runs at most once in each day, week or month.
+    unit: Unit,
+    time_zone: LocalClock,
+}
+
+impl PeriodFilter {
+    /// Returns `None` if the task has no `period`. Also returns `None` if this program does not know the task's time
+    /// zone, because it then cannot tell which due times share a period.
+    fn of(task: &TaskSpec) -> Option<Self> {
+        let period_unit = period_unit_of(task)?;
+        let time_zone = LocalClock::new(zone(&task.schedule).unwrap_or("UTC")).ok()?;
+
+        // A holiday can move January's run from 31 January to 1 February. February then has two runs, and both are
+        // real. So for such a task, only due times on the same day are duplicates.
+        let unit = if moves_runs_off_holidays(&task.schedule) {
+            Unit::Day
+        } else {
+            period_unit
+        };
+        Some(Self { unit, time_zone })
     }
 
-    // A run that is moved off a holiday may land in another week or month, but still processes its original period. So
-    // if holidays can move runs, only due times on the same day are duplicates.
-    let on_holiday = task.schedule.calendar.as_ref().and_then(|rule| rule.on_holiday);
-    let unit = match on_holiday {
-        Some(OnHoliday::Next | OnHoliday::Previous) => Unit::Day,
-        // Convert the API's enum of units to the scheduler's, which has the same order.
-        _ => Unit::ALL[period.unit as usize],
-    };
-    due_times.dedup_by_key(|due| unit.index(clock.day(due.as_millis())));
-    Ok(())
+    /// Keeps the first due time in each period, starting at the task's next run according to the node's `explanation`.
+    fn keep_actual_runs(&self, due_times: &mut Vec<Timestamp>, explanation: &Explanation) {
+        match explanation.next.first() {
+            Some(next_run) => due_times.retain(|due| *due >= next_run.at),
+            None => due_times.clear(),
+        }
+        due_times.dedup_by_key(|due| self.period_number(*due));
+    }
+
+    /// The number of the day, week or month that contains `due`.
+    fn period_number(&self, due: Timestamp) -> u32 {
+        let local_date = self.time_zone.day(due.as_millis());
+        self.unit.index(local_date)
+    }
+}
+
+/// The length of the task's periods, as the scheduler's type. `None` if the task has no `period`.
+fn period_unit_of(task: &TaskSpec) -> Option<Unit> {
+    // The API's enum and the scheduler's both list day, business day, week and month, in that order.
+    let position = task.period.as_ref()?.unit as usize;
+    Some(Unit::ALL[position])
+}
+
+fn moves_runs_off_holidays(schedule: &Schedule) -> bool {
+    let on_holiday = schedule.calendar.as_ref().and_then(|rule| rule.on_holiday);
+    matches!(on_holiday, Some(OnHoliday::Next | OnHoliday::Previous))
 }
 
 /// Lists the runs that move, appear or vanish when a task's due times change from `old` to `new`.
@@ -227,28 +326,30 @@ pub(super) fn compare(
     zone: Option<&str>,
     now_ms: u64,
 ) -> Runs {
-    let horizon_ms = now_ms + HORIZON_MS;
-    let mut end_ms = truncated_at.map_or(u64::MAX, Timestamp::as_millis);
-    let mut pairing = Pairing::AnyDate;
-
-    // A one-shot's run is listed however far ahead it is, and counts as moved whatever its new date. Recurring runs are
-    // listed only up to the horizon, and count as moved only within the same local date.
     let is_recurring = old.len() > 1 || new.len() > 1;
+
+    // A one-shot's run counts as moved whatever its new date, and a recurring run only within the same local date.
+    let pairing = if is_recurring {
+        Pairing::same_date_in(zone)
+    } else {
+        Pairing::AnyDate
+    };
+    let mut changes = diff_due_times(old, new, &pairing);
+
+    // List recurring runs for the next 30 days only. A one-shot's run is listed however far ahead it is.
+    let horizon_ms = now_ms + HORIZON_MS;
     if is_recurring {
-        end_ms = end_ms.min(horizon_ms);
-        if let Ok(time_zone) = LocalClock::new(zone.unwrap_or("UTC")) {
-            pairing = Pairing::SameDateIn(time_zone);
-        }
+        changes.retain(|run| run.is_due_by(horizon_ms));
+    }
+    if let Some(cutoff) = truncated_at {
+        changes.retain(|run| run.is_due_by(cutoff.as_millis()));
     }
 
-    // Drop the changes after `end_ms` only once removed and added runs are paired. Otherwise a run that moves across
-    // `end_ms` would be shown as removed or added.
-    let mut changes = diff_due_times(old, new, &pairing);
-    changes.retain(|run| run.from.iter().chain(&run.to).any(|time| time.as_millis() <= end_ms));
-
+    // A cutoff beyond those 30 days loses nothing that would have been listed.
+    let truncated = truncated_at.is_some_and(|cutoff| cutoff.as_millis() < horizon_ms);
     Runs {
         changes,
-        truncated: end_ms < horizon_ms,
+        truncated,
         zone: zone.map(str::to_owned),
         ..Runs::default()
     }
@@ -261,36 +362,63 @@ enum Pairing {
     SameDateIn(LocalClock),
 }
 
+impl Pairing {
+    /// Pairs runs by their date in `zone`, which defaults to UTC. If the zone is unknown, pairs runs of any dates.
+    fn same_date_in(zone: Option<&str>) -> Self {
+        match LocalClock::new(zone.unwrap_or("UTC")) {
+            Ok(time_zone) => Self::SameDateIn(time_zone),
+            Err(_) => Self::AnyDate,
+        }
+    }
+
+    /// Returns `Equal` if the two due times form a pair. Otherwise orders them by date.
+    fn compare(&self, first: Timestamp, second: Timestamp) -> Ordering {
+        match self {
+            Self::AnyDate => Ordering::Equal,
+            Self::SameDateIn(time_zone) => {
+                let first_date = time_zone.day(first.as_millis());
+                let second_date = time_zone.day(second.as_millis());
+                first_date.cmp(&second_date)
+            }
+        }
+    }
+}
+
 /// Lists the due times that are removed from `old` or added in `new`. Both lists must be sorted. A removed and an added
 /// time that `pairing` matches are combined into one moved run.
 fn diff_due_times(old: &[Timestamp], new: &[Timestamp], pairing: &Pairing) -> Vec<RunChange> {
-    let mut removed = old
-        .iter()
-        .copied()
-        .filter(|time| new.binary_search(time).is_err())
-        .peekable();
-    let mut added = new
-        .iter()
-        .copied()
-        .filter(|time| old.binary_search(time).is_err())
-        .peekable();
-    let date_of = |time: &Timestamp| match pairing {
-        // All times get the same key, so any two can be paired.
-        Pairing::AnyDate => None,
-        Pairing::SameDateIn(time_zone) => Some(time_zone.day(time.as_millis())),
-    };
+    let mut removed = difference(old, new).peekable();
+    let mut added = difference(new, old).peekable();
 
-    // Merge the two lists by date. Each change takes the next removed time, the next added time, or both if their dates
-    // are equal.
+    // Merge the two lists by date, as in a merge sort.
     let mut changes = Vec::new();
-    loop {
-        let next_times = removed.peek().into_iter().chain(added.peek());
-        let Some(earliest_date) = next_times.map(date_of).min() else {
-            return changes;
-        };
-
-        let from = removed.next_if(|time| date_of(time) == earliest_date);
-        let to = added.next_if(|time| date_of(time) == earliest_date);
-        changes.push(RunChange { task: None, from, to });
+    while let (Some(&from), Some(&to)) = (removed.peek(), added.peek()) {
+        match pairing.compare(from, to) {
+            Ordering::Less => {
+                changes.push(RunChange::removed(from));
+                removed.next();
+            }
+            Ordering::Greater => {
+                changes.push(RunChange::added(to));
+                added.next();
+            }
+            Ordering::Equal => {
+                changes.push(RunChange::moved(from, to));
+                removed.next();
+                added.next();
+            }
+        }
     }
+
+    changes.extend(removed.map(RunChange::removed));
+    changes.extend(added.map(RunChange::added));
+    changes
+}
+
+/// Those of `times` that are not in `other`, which must be sorted.
+fn difference(times: &[Timestamp], other: &[Timestamp]) -> impl Iterator<Item = Timestamp> {
+    times
+        .iter()
+        .copied()
+        .filter(move |time| other.binary_search(time).is_err())
 }

@@ -1,7 +1,7 @@
 //! The JSON Schema of the files that `xcron apply` reads. It is derived from the API's types.
 
 use schemars::JsonSchema;
-use schemars::generate::SchemaSettings;
+use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::json;
 
 use crate::apply::manifest::Kind;
@@ -12,6 +12,26 @@ use xcron_types::v1::TaskSpec;
 
 /// The JSON Schema of the files that `xcron apply` reads.
 pub(super) fn file_schema() -> serde_json::Value {
+    let mut schema = derive_schema_from_api_types();
+    adapt_api_types_to_files(&mut schema["definitions"]);
+
+    // A file may have `${VARIABLE}` or a local time where the API requires a certain format, so accept any string.
+    remove_string_constraints(&mut schema);
+
+    json!({
+        "$schema": schema["$schema"],
+        "title": "A file for xcron plan and xcron apply",
+        "type": "object",
+        "properties": schema["properties"],
+        // Also allow the top-level keys `$schema` and `x-...`, with any value.
+        "patternProperties": {"^(x-|\\$schema$)": {}},
+        "additionalProperties": false,
+        "definitions": schema["definitions"],
+    })
+}
+
+/// Generates a first version of the file's schema, in which each item has the schema of its API request body.
+fn derive_schema_from_api_types() -> serde_json::Value {
     #[derive(JsonSchema)]
     #[expect(dead_code, reason = "only its schema is used")]
     struct File {
@@ -27,25 +47,16 @@ pub(super) fn file_schema() -> serde_json::Value {
     }
 
     let mut generator = SchemaSettings::draft07().into_generator();
-    // A file must not set a task's `ledger`, so leave out that field's type. The type can be removed only after
-    // generating the schema of `TaskSpec` has added it.
+    omit_ledger_type(&mut generator);
+    generator.into_root_schema_for::<File>().to_value()
+}
+
+/// Keeps the type of a task's field `ledger` out of the schema, because a file must not set that field. The field
+/// itself, which refers to the type, is removed later by [`remove_api_only_fields`].
+fn omit_ledger_type(generator: &mut SchemaGenerator) {
+    // A task's schema is generated only once, and that adds the ledger's type. So generate it now, and remove the type.
     generator.subschema_for::<TaskSpec>();
     generator.definitions_mut().remove("ExportedLedger");
-    let mut schema = generator.into_root_schema_for::<File>().to_value();
-
-    adapt_api_types_to_files(&mut schema["definitions"]);
-    remove_string_constraints(&mut schema);
-
-    json!({
-        "$schema": schema["$schema"],
-        "title": "A file for xcron plan and xcron apply",
-        "type": "object",
-        "properties": schema["properties"],
-        // Also allow the top-level keys `$schema` and `x-...`, with any value.
-        "patternProperties": {"^(x-|\\$schema$)": {}},
-        "additionalProperties": false,
-        "definitions": schema["definitions"],
-    })
 }
 
 /// Edits the schemas of the API's request bodies, so that they describe the items of an `xcron apply` file.

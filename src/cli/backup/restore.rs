@@ -1,27 +1,26 @@
 //! Restores a backup as a new cluster, either into a local data directory or by uploading it to an uninitialised node.
 
+mod settings;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-use crate::backup::source::{Point, Source};
+use crate::backup::restore::settings::SettingsRewriter;
+use crate::backup::source::{OpenedBackup, Point};
 use crate::exit::{CliError, Exit};
 use crate::online::Api;
 use crate::{complain, print, process};
-use xcron_backup::history::{Tip, directory_in};
-use xcron_core::apply::digest_of_row;
-use xcron_core::backup::{BackupCheck, BackupPart, BackupRow, Provenance, RestoreStep};
-use xcron_core::directory::{Directory, Edit};
-use xcron_core::stored::encode_directory;
+use xcron_core::backup::{BackupCheck, BackupPart, Provenance, RestoreStep};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
 use xcron_server::config::{Config, parse_groups};
 use xcron_server::node::Restoring;
 use xcron_types::backup::RestoreRequest;
 use xcron_types::cluster::ClusterFounded;
-use xcron_types::id::{GroupCount, GroupId, TaskKey};
+use xcron_types::id::GroupCount;
 use xcron_types::problem::Code;
 
 const RESTORED: &str = "\
@@ -69,32 +68,30 @@ pub(crate) fn store_config() -> anyhow::Result<Config> {
 
 impl Restore {
     /// Returns the number of Raft groups for the new cluster: `--groups`, or else the number in the backup.
-    fn group_count(&self, source: &Source) -> anyhow::Result<GroupCount> {
+    fn group_count(&self, backup: &OpenedBackup) -> anyhow::Result<GroupCount> {
         match self.groups {
             Some(groups) => Ok(groups),
             // Validate the backup's count with the parser of `--groups`, which takes text.
-            None => Ok(parse_groups(&source.manifest.groups.to_string())?),
+            None => Ok(parse_groups(&backup.manifest.groups.to_string())?),
         }
     }
 
     /// Collects what the new cluster records about its backup. Warns if the backup's time is ahead of the local clock.
-    fn provenance(&self, source: &Source) -> anyhow::Result<Provenance> {
-        let at_ms = source.at_ms()?;
-        // Each callback carries a generation number, and receivers may reject one that is lower than they have seen. A
-        // restored cluster derives its first generation from the clock.
-        if at_ms > SystemClock::default().wall_ms() {
-            complain(
-                "warning: this machine's clock is behind the time of the backup, so receivers may refuse the new generations",
-            );
-        }
+    fn provenance(&self, backup: &OpenedBackup) -> anyhow::Result<Provenance> {
+        let at_ms = backup.at_ms()?;
+        warn_if_clock_is_behind(at_ms);
 
-        // The old cluster has run since the restore point if the user says so, or restores to an earlier time.
-        let has_run_since = self.ran_since || !self.point_in_time.is_latest();
         Ok(Provenance {
             at_ms,
-            secrets: source.manifest.details.secrets.clone(),
-            has_run_since,
+            secrets: backup.manifest.details.secrets.clone(),
+            has_run_since: self.old_cluster_ran_after_restore_point(),
         })
+    }
+
+    /// Whether the flags show that the old cluster went on running after the state that is restored. That is so if the
+    /// user says it with `--ran-since`, or if `--until` stops before the end of the backup.
+    fn old_cluster_ran_after_restore_point(&self) -> bool {
+        self.ran_since || !self.point_in_time.is_latest()
     }
 
     /// Reads the backup and passes each part to `on_part`. Returns the totals and checksums of the parts passed.
@@ -103,90 +100,31 @@ impl Restore {
     /// the restore, ensures that no node ever starts with the old cluster's settings.
     async fn read_parts_for_new_cluster(
         &self,
-        source: &mut Source,
+        backup: &mut OpenedBackup,
         mut on_part: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
     ) -> anyhow::Result<BackupCheck> {
-        let old_cluster = source.cluster().to_owned();
-        let last_backup_positions = source.last_backup_positions.clone();
+        let mut rewriter = SettingsRewriter::new(self, backup);
         let mut totals = BackupCheck::default();
-        let mut digest_change = 0;
 
-        let edit_and_forward = async |mut part: BackupPart| {
-            // The settings are in the first part of the Raft group `DIRECTORY`.
-            let is_settings_group = part.head.group == GroupId::DIRECTORY;
-            let is_first_part_of_group = part.from.is_empty();
-            if is_settings_group && is_first_part_of_group {
-                let old_settings = directory_in(&part)?;
-                let record_lineage = self.lineage_edit(&old_settings, &old_cluster, &last_backup_positions);
-                let new_settings = self.adapt_cluster_settings(old_settings, record_lineage)?;
-                digest_change = replace_directory(&mut part.rows, &new_settings);
-            }
-
-            // Every part carries the digest of its whole group, so all of them need the correction. The digest is the
-            // wrapping sum of the rows' hashes.
-            if is_settings_group {
-                part.head.state.digest = part.head.state.digest.wrapping_add(digest_change);
-            }
-
+        let rewrite_and_forward = async |mut part: BackupPart| {
+            rewriter.rewrite(&mut part)?;
             totals.add(&part)?;
             on_part(part).await
         };
 
-        source.read(edit_and_forward).await?;
+        backup.read(rewrite_and_forward).await?;
         Ok(totals)
-    }
-
-    /// Builds the edit that adds `old_cluster` to the lineage, the list of clusters from which this data was restored.
-    ///
-    /// The lineage also stores `last_backup_positions`, which say how far the backups had got. From them, a later
-    /// restore can tell whether an old cluster has written more since.
-    fn lineage_edit(&self, settings: &Directory, old_cluster: &str, last_backup_positions: &[Tip]) -> Edit {
-        let now_ms = SystemClock::default().wall_ms();
-        let mut lineage = settings
-            .lineage()
-            .restored_from(old_cluster, last_backup_positions, now_ms);
-        lineage.is_rewound = !self.point_in_time.is_latest();
-        Edit::lineage(&lineage)
-    }
-
-    /// Turns the cluster settings from the backup into those of the new cluster.
-    ///
-    /// A real restore applies `record_lineage`, which notes the cluster that the data came from. A trial restore
-    /// (`--rehearsal`) is marked as a trial instead, and expects no continuous backup.
-    fn adapt_cluster_settings(&self, mut settings: Directory, record_lineage: Edit) -> anyhow::Result<Directory> {
-        // The "follower" is `xcron backup follow`. A problem that it reported concerns only the old cluster.
-        let clear_backup_problem = Edit::follower_problem("");
-        let mut edits = vec![clear_backup_problem];
-        if self.rehearsal {
-            let expect_no_backup = Edit::followed(None);
-            edits.extend([expect_no_backup, Edit::rehearsal()]);
-        } else {
-            edits.push(record_lineage);
-        }
-
-        // These edits are stored as special entries in the table of flows, so they can fail if that table is full.
-        for edit in edits {
-            match settings.edited(&edit) {
-                Some(edited) => settings = edited,
-                None if self.rehearsal => bail!("too many flows have limits, so the rehearsal cannot be recorded"),
-                None => {
-                    // Without its lineage, the new cluster cannot prove that it may continue the old backup.
-                    complain("warning: too many flows have limits, so the new cluster may need a new backup location");
-                }
-            }
-        }
-        Ok(settings)
     }
 
     /// The message that a finished restore prints. `next` is the advice on next steps. With `--rehearsal`, a notice
     /// that the cluster sends no callbacks is printed in place of that advice.
-    fn report(&self, groups: GroupCount, source: &Source, next: &[&str]) -> String {
+    fn report(&self, groups: GroupCount, backup: &OpenedBackup, next: &[&str]) -> String {
         let next = if self.rehearsal {
             REHEARSAL.to_owned()
         } else {
             next.concat()
         };
-        format!("restored into {} groups: {}\n{next}", groups.get(), source.manifest)
+        format!("restored into {} groups: {}\n{next}", groups.get(), backup.manifest)
     }
 
     /// Restores the backup at `location` into the empty data directory `data`, and returns the message to print.
@@ -200,14 +138,14 @@ impl Restore {
     ) -> anyhow::Result<String> {
         Restoring::check_empty(&data)?;
         let config = store_config()?;
-        let mut source = self.point_in_time.open(location, &data, &config).await?;
-        let provenance = self.provenance(&source)?;
-        let groups = self.group_count(&source)?;
+        let mut backup = self.point_in_time.open(location, &data, &config).await?;
+        let provenance = self.provenance(&backup)?;
+        let groups = self.group_count(&backup)?;
 
         let config = Config { data, groups, ..config };
         // A rehearsal, a restore with `--until` and a restore of a continuous backup always start with runs paused.
         let pauses_runs =
-            hold_firing || self.rehearsal || self.point_in_time.is_given() || source.is_continuous_backup();
+            hold_firing || self.rehearsal || self.point_in_time.is_given() || backup.is_continuous_backup();
         let mut restoring = Restoring::begin(&config)?;
         restoring.set_provenance(provenance);
         if pauses_runs {
@@ -216,7 +154,7 @@ impl Restore {
 
         let failure_context = || format!("not restored; empty {} before trying again", config.data.display());
         let totals = self
-            .read_parts_for_new_cluster(&mut source, async |part| Ok(restoring.add(part)?))
+            .read_parts_for_new_cluster(&mut backup, async |part| Ok(restoring.add(part)?))
             .await
             .with_context(failure_context)?;
         // A restore is exact if the old cluster has done nothing since the backup.
@@ -227,7 +165,7 @@ impl Restore {
         if !pauses_runs && !is_exact {
             complain(DELETED_TASKS_WARNING);
         }
-        Ok(self.report(groups, &source, &[RESTORED, &advice(pauses_runs, is_exact)]))
+        Ok(self.report(groups, &backup, &[RESTORED, &advice(pauses_runs, is_exact)]))
     }
 
     /// Restores the backup by sending it, part by part, to a node that belongs to no cluster yet.
@@ -245,43 +183,35 @@ impl Restore {
 
         // A continuous backup is replayed into temporary files, which contain the tasks' data.
         process::make_files_private();
-        let mut source = self
+        let mut backup = self
             .point_in_time
             .open(location, &std::env::temp_dir(), &store_config()?)
             .await?;
-        let provenance = self.provenance(&source)?;
-        let groups = self.group_count(&source)?;
-        let has_run_since = provenance.has_run_since;
+        let provenance = self.provenance(&backup)?;
+        let groups = self.group_count(&backup)?;
 
-        // The upload is a sequence of numbered steps: `Begin`, one `Part` for each part of the backup, and `Finish`.
-        let mut request = self.new_upload_request()?;
-        let begin = RestoreStep::Begin {
-            groups,
-            provenance,
-            allows_other_secret,
-        };
-        send_step(api, &mut request, &begin).await?;
+        let mut upload = self.new_upload(api)?;
+        upload
+            .send(&RestoreStep::Begin {
+                groups,
+                provenance,
+                allows_other_secret,
+            })
+            .await?;
+        let send_part = async |part: BackupPart| upload.send(&RestoreStep::Part(part)).await;
+        let totals = self.read_parts_for_new_cluster(&mut backup, send_part).await?;
+        let cluster = upload.finish(&RestoreStep::Finish(totals.finish()?)).await?;
 
-        let upload_part = async |part| {
-            request.number += 1;
-            send_step(api, &mut request, &RestoreStep::Part(part)).await.map(drop)
-        };
-        let totals = self.read_parts_for_new_cluster(&mut source, upload_part).await?;
-
-        request.number += 1;
-        let finish = RestoreStep::Finish(totals.finish()?);
-        let cluster = send_until_cluster_exists(api, &mut request, &finish).await?;
-
-        // Nothing is lost or repeated if the old cluster has stayed frozen since the backup.
-        let is_exact = totals.is_frozen() && !has_run_since;
+        // Nothing is lost or repeated if the old cluster was frozen for the backup, and has stayed so.
+        let is_exact = totals.is_frozen() && !self.old_cluster_ran_after_restore_point();
         // After an upload, the cluster always waits for the operator to resume its runs.
         let pauses_runs = true;
-        print(&self.report(groups, &source, &[STOP_OLD, &advice(pauses_runs, is_exact)]))?;
+        print(&self.report(groups, &backup, &[STOP_OLD, &advice(pauses_runs, is_exact)]))?;
         Ok(cluster)
     }
 
-    /// Builds the request that is reused for every step of one upload.
-    fn new_upload_request(&self) -> anyhow::Result<RestoreRequest> {
+    /// Prepares an upload to the node. Sends nothing yet.
+    fn new_upload<'a>(&self, api: &'a Api) -> anyhow::Result<Upload<'a>> {
         // The node uses this id to tell the steps of this restore from those of another one.
         let random_id = u32::try_from(SystemEntropy::default().next_u64() >> 32)?;
 
@@ -291,7 +221,46 @@ impl Restore {
         if self.rehearsal {
             request.rehearsal = Some(true);
         }
-        Ok(request)
+        Ok(Upload { api, request })
+    }
+}
+
+/// The upload of a backup to a node, as a sequence of numbered steps: `Begin`, one `Part` for each part of the backup,
+/// and `Finish`.
+struct Upload<'a> {
+    api: &'a Api,
+    /// The request that is reused for every step. Its `number` is that of the next step.
+    request: RestoreRequest,
+}
+
+impl Upload<'_> {
+    /// Sends the next step.
+    async fn send(&mut self, step: &RestoreStep) -> anyhow::Result<()> {
+        send_step(self.api, &mut self.request, step).await?;
+        self.request.number += 1;
+        Ok(())
+    }
+
+    /// Repeats the last step until the node has initialised the new cluster, and returns that cluster.
+    async fn finish(mut self, last_step: &RestoreStep) -> anyhow::Result<ClusterFounded> {
+        loop {
+            if let Some(cluster) = send_step(self.api, &mut self.request, last_step).await? {
+                return Ok(cluster);
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Warns if the local clock shows an earlier time than `backup_ms`.
+///
+/// Each callback carries a generation number, and receivers may reject one that is lower than they have seen. A
+/// restored cluster derives its first generation from the clock, so it would be too low.
+fn warn_if_clock_is_behind(backup_ms: u64) {
+    if backup_ms > SystemClock::default().wall_ms() {
+        complain(
+            "warning: this machine's clock is behind the time of the backup, so receivers may refuse the new generations",
+        );
     }
 }
 
@@ -308,35 +277,6 @@ async fn check_node_has_no_cluster(api: &Api) -> anyhow::Result<()> {
     Err(CliError::new(Exit::Conflict, text)
         .next("'xcron cluster status' shows it. To replace it, see doc/backup.md")
         .into())
-}
-
-/// Repeats the last step of a restore until the node has initialised the new cluster, and returns that cluster.
-async fn send_until_cluster_exists(
-    api: &Api,
-    request: &mut RestoreRequest,
-    last_step: &RestoreStep,
-) -> anyhow::Result<ClusterFounded> {
-    loop {
-        if let Some(cluster) = send_step(api, request, last_step).await? {
-            return Ok(cluster);
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
-}
-
-/// Writes the cluster's metadata (`directory`) as the first of these backup rows, replacing any old copy. Returns the
-/// change in the rows' checksum, which the caller must apply with a wrapping add.
-fn replace_directory(rows: &mut Vec<BackupRow>, directory: &Directory) -> u64 {
-    let key = TaskKey([0; 16]);
-    let new = encode_directory(directory);
-
-    let mut change = digest_of_row(key, &new);
-    if let Some(BackupRow::Directory(old)) = rows.first() {
-        change = change.wrapping_sub(digest_of_row(key, old));
-        rows.remove(0);
-    }
-    rows.insert(0, BackupRow::Directory(new.into()));
-    change
 }
 
 fn advice(pauses_runs: bool, is_exact: bool) -> String {

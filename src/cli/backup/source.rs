@@ -1,27 +1,28 @@
 //! The input of a restore: a single backup, or a continuous one that is replayed up to a point in time.
 
+mod replay;
+
 use std::ops::RangeInclusive;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
 use futures_util::{StreamExt, stream};
-use indicatif::ProgressBar;
-use tempfile::TempDir;
 
 use crate::backup::key_file::KeyFile;
+use crate::backup::source::replay::ScratchStore;
 use crate::complain;
 use crate::exit::{CliError, Exit, usage};
 use xcron_backup::history::{self, Tip};
 use xcron_backup::key::{Keys, PUBLIC_KEY_WARNING};
-use xcron_backup::location::{Location, REQUESTS_AT_ONCE, log_name};
+use xcron_backup::location::{Location, REQUESTS_AT_ONCE};
 use xcron_backup::manifest::{MANIFEST, Manifest};
 use xcron_backup::series::{self, BackupSeries, Histories};
 use xcron_backup::verify::read_parts;
 use xcron_backup::{BackupError, FailureKind};
-use xcron_core::backup::log::{ChainLink, LogObject, LogRead};
+use xcron_core::backup::log::{LogRead, LogSlice};
 use xcron_core::backup::{BackupCheck, BackupPart, Inventory};
 use xcron_server::config::Config;
-use xcron_server::node::{Replaying, Restoring};
+use xcron_server::node::Replaying;
 use xcron_types::instant::{instant_ms, rfc3339_ms};
 
 const LATEST: u64 = u64::MAX;
@@ -47,7 +48,8 @@ fn parse_until(text: &str) -> Result<u64, &'static str> {
     instant_ms(text).ok_or("must be latest, or a time with its offset, such as 2026-12-24T07:59:00Z")
 }
 
-pub(crate) struct Source {
+/// A backup that is ready to be read, as of its restore point.
+pub(crate) struct OpenedBackup {
     location: Location,
     /// The backup's manifest. For a continuous backup, it is updated to describe the state after the log replay.
     pub(super) manifest: Manifest,
@@ -55,7 +57,7 @@ pub(crate) struct Source {
     /// cluster records this, so that a later restore can tell whether an old cluster has written more since.
     pub(super) last_backup_positions: Vec<Tip>,
     /// The temporary store in which a continuous backup has been rebuilt. `None` for a single backup.
-    scratch_store: Option<(Replaying, TempDir)>,
+    rebuilt_continuous_backup: Option<ScratchStore>,
     /// For each Raft group, the index of the last log entry in the replayed state.
     last_log_indexes: Vec<u64>,
     /// The log files that come after the restore point. Each item is the directory of one series (a full snapshot and
@@ -97,35 +99,51 @@ impl Point {
 
     /// Opens the backup at the location `text`, as of this restore point. A continuous backup is replayed in the
     /// directory `scratch`, which needs disk space for all tasks.
-    pub(crate) async fn open(&self, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<Source> {
-        self.open_for(ErrorWording::Restore, text, scratch, config).await
+    pub(crate) async fn open(&self, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<OpenedBackup> {
+        self.open_with_wording(ErrorWording::Restore, text, scratch, config)
+            .await
     }
 
     /// Like [`Self::open`], but errors are worded for `xcron export --deleted-since`.
-    pub(crate) async fn open_for_export(&self, text: &str, scratch: &Path, config: &Config) -> anyhow::Result<Source> {
-        self.open_for(ErrorWording::ExportDeleted, text, scratch, config).await
+    pub(crate) async fn open_for_export(
+        &self,
+        text: &str,
+        scratch: &Path,
+        config: &Config,
+    ) -> anyhow::Result<OpenedBackup> {
+        self.open_with_wording(ErrorWording::ExportDeleted, text, scratch, config)
+            .await
     }
 
     /// Opens the backup at `location`, at the point in time that these flags select. A continuous backup is replayed in
     /// the directory `scratch`. `wording` decides which command's flags the error messages mention.
-    async fn open_for(
+    async fn open_with_wording(
         &self,
         wording: ErrorWording,
         location: &str,
         scratch: &Path,
         config: &Config,
-    ) -> anyhow::Result<Source> {
+    ) -> anyhow::Result<OpenedBackup> {
         let loader = Loader {
             root: Location::open(location).await?,
-            keys: self.keys.source().for_reading(),
+            keys: self.read_decryption_keys(),
             until_ms: self.until.unwrap_or(LATEST),
-            // Several clusters may have written to one location. `--history` chooses one by its id.
-            wanted_cluster: self.history.as_ref(),
+            wanted_cluster: self.wanted_cluster_id(),
             wording,
             scratch,
             config,
         };
         Box::pin(loader.load()).await
+    }
+
+    /// Reads the keys in `--key-file`. An unreadable file causes an error only later, if the backup is encrypted.
+    fn read_decryption_keys(&self) -> Keys {
+        self.keys.source().for_reading()
+    }
+
+    /// The value of `--history`, which chooses a cluster if several have written backups to one location.
+    fn wanted_cluster_id(&self) -> Option<&String> {
+        self.history.as_ref()
     }
 }
 
@@ -145,7 +163,7 @@ impl Loader<'_> {
     ///
     /// A continuous backup has one subdirectory for each series, which is a full snapshot and the log of later writes.
     /// A single backup has its manifest directly in the location.
-    async fn load(self) -> anyhow::Result<Source> {
+    async fn load(self) -> anyhow::Result<OpenedBackup> {
         let (manifest, listing) = tokio::join!(self.root.manifest(), series::names(&self.root));
 
         let has_series = match listing {
@@ -176,76 +194,80 @@ impl Loader<'_> {
         self.load_root(manifest?).await
     }
 
-    async fn load_continuous(&self, histories: &Histories) -> anyhow::Result<Source> {
+    async fn load_continuous(&self, histories: &Histories) -> anyhow::Result<OpenedBackup> {
         let cluster = history::choose(histories, self.wanted_cluster, self.until_ms, &self.keys)
             .await
             .with_context(|| self.root.text.clone())?;
 
-        let mut source = Box::pin(self.restore_to_scratch_store(&histories[&cluster])).await?;
-        source.last_backup_positions = histories.values().flat_map(|history| history::tips(history)).collect();
-        source
+        let mut backup = Box::pin(self.restore_to_scratch_store(&histories[&cluster])).await?;
+        backup.last_backup_positions = histories.values().flat_map(|history| history::tips(history)).collect();
+        backup
             .last_backup_positions
             .sort_by_key(|(_, began_ms, _)| std::cmp::Reverse(*began_ms));
-        Ok(source)
+        Ok(backup)
     }
 
-    /// Loads the backup whose `manifest` is directly in the location. That is either a single backup, or one series (a
-    /// snapshot and its log) whose subdirectory the user has named within a continuous backup.
-    async fn load_root(self, manifest: Manifest) -> anyhow::Result<Source> {
-        let path = &self.root.text;
-        if let Some(wanted) = self.wanted_cluster
-            && *wanted != manifest.cluster
-        {
-            let text = format!("{path} is a backup of cluster {}, not of {wanted:?}", manifest.cluster);
-            return Err(CliError::new(Exit::NotFound, text).into());
-        }
+    /// Loads the backup whose `manifest` is directly in the location, and not in a subdirectory.
+    ///
+    /// That is normally a single backup. But the user may also name one subdirectory of a continuous backup, which
+    /// holds a snapshot and its log.
+    async fn load_root(self, manifest: Manifest) -> anyhow::Result<OpenedBackup> {
+        self.check_is_wanted_cluster(&manifest.cluster)?;
 
-        // The manifest of a single backup has no `ended_ms`.
-        let is_series = manifest.details.ended_ms.is_some();
-        if is_series {
+        if is_snapshot_of_continuous_backup(&manifest) {
             let history = [BackupSeries::inspect(self.root.clone(), &self.keys.all).await?];
             return Box::pin(self.restore_to_scratch_store(&history)).await;
         }
 
         if self.until_ms != LATEST {
+            let path = &self.root.text;
             let flag = self.wording.time_flag();
             return Err(usage(format!(
                 "{path} is not a continuous backup, so {flag} cannot choose a time"
             )));
         }
-        Source::from_manifest(self.root, manifest, &self.keys)
+        OpenedBackup::from_manifest(self.root, manifest, &self.keys)
+    }
+
+    /// Fails if `--history` names another cluster than the one that was backed up.
+    fn check_is_wanted_cluster(&self, cluster: &str) -> anyhow::Result<()> {
+        if let Some(wanted) = self.wanted_cluster
+            && wanted != cluster
+        {
+            let text = format!("{} is a backup of cluster {cluster}, not of {wanted:?}", self.root.text);
+            return Err(CliError::new(Exit::NotFound, text).into());
+        }
+        Ok(())
     }
 
     /// Rebuilds the state at `self.until_ms` in a temporary store, by loading a snapshot and replaying its log.
     ///
-    /// `history` lists one cluster's series, newest first. A series is a snapshot and the log of later writes.
-    async fn restore_to_scratch_store(&self, history: &[BackupSeries]) -> anyhow::Result<Source> {
+    /// `history` lists one cluster's backups, newest first. Each is a snapshot and the log of later writes.
+    async fn restore_to_scratch_store(&self, history: &[BackupSeries]) -> anyhow::Result<OpenedBackup> {
         let (index, manifest) = self.choose_snapshot(history).await?;
-        let newer_series = &history[..index];
-        let series = &history[index];
-        let older_series = &history[index + 1..];
-        let mut source = Source::from_manifest(series.location.clone(), manifest, &self.keys)?;
+        let newer = &history[..index];
+        let chosen = &history[index];
+        let older = &history[index + 1..];
 
-        std::fs::create_dir_all(self.scratch).with_context(|| format!("cannot create {}", self.scratch.display()))?;
-        let directory = TempDir::with_prefix_in(Restoring::SCRATCH_PREFIX, self.scratch)?;
-        let mut store = Replaying::begin(directory.path(), self.config)?;
-
-        if let Err(error) = source.load_snapshot(&mut store).await {
-            return Err(explain_snapshot_error(error, series, older_series));
+        let mut backup = OpenedBackup::from_manifest(chosen.location.clone(), manifest, &self.keys)?;
+        let mut scratch = ScratchStore::create_in(self.scratch, self.config)?;
+        if let Err(error) = backup.load_snapshot(&mut scratch.store).await {
+            return Err(explain_snapshot_error(error, chosen, older));
         }
-        let log_file_count = series.length;
-        let end_ms = source
-            .replay_log(&mut store, log_file_count, self.until_ms, self.wording)
+
+        let log_file_count = chosen.length;
+        let reached_ms = backup
+            .replay_log(&mut scratch.store, log_file_count, self.until_ms, self.wording)
             .await?;
 
-        // Remember the logs of the newer series, oldest first. `xcron export --deleted-since` reads them.
-        for newer in newer_series.iter().rev() {
-            self.check_no_writes_are_lost(newer, series, end_ms)?;
-            source.unreplayed_logs.push((newer.location.clone(), 1..=newer.length));
+        // The newer backups were skipped. Refuse the result if that would silently lose their writes.
+        for skipped in newer.iter().rev() {
+            self.check_no_writes_are_lost(skipped, chosen, reached_ms)?;
         }
 
-        source.scratch_store = Some((store, directory));
-        Ok(source)
+        backup.record_unreplayed_logs(newer);
+        backup.rebuilt_continuous_backup = Some(scratch);
+        Ok(backup)
     }
 
     /// Fails if the latest state was requested, but the series `skipped` has writes that the restored one lacks.
@@ -268,32 +290,47 @@ impl Loader<'_> {
 
     /// Finds the newest snapshot that was complete by `self.until_ms`. Returns its index in `history` and its manifest.
     ///
-    /// `history` lists one cluster's series, newest first. A series is a snapshot and the log of later writes.
+    /// `history` lists one cluster's backups, newest first. Each is a snapshot and the log of later writes.
     async fn choose_snapshot(&self, history: &[BackupSeries]) -> anyhow::Result<(usize, Manifest)> {
-        let mut earliest_ms = None;
+        let mut earliest_restorable_ms = None;
         for (index, series) in history.iter().enumerate() {
-            let is_unfinished = series.finished_ms.is_none();
-            let began_too_late = series.start.began_ms > self.until_ms;
-            let manifest = match &series.manifest {
-                Some(manifest) => manifest.clone(),
-                // This snapshot could not be used anyway, so it does not matter that it has no readable manifest.
-                None if is_unfinished || began_too_late => continue,
-                // The manifest exists, but could not be decoded. Read it again to learn why.
-                None => series
-                    .location
-                    .manifest()
-                    .await
-                    .map_err(|error| explain_snapshot_error(error, series, &history[index + 1..]))?,
+            let older = &history[index + 1..];
+            let Some(manifest) = self.manifest_of(series, older).await? else {
+                continue;
             };
 
-            match manifest.details.ended_ms {
-                // This snapshot may contain writes from after the requested time, so try an older one.
-                Some(ended_ms) if ended_ms > self.until_ms => earliest_ms = Some(ended_ms),
-                _ => return Ok((index, manifest)),
+            // A snapshot may contain any write up to its end, so it cannot restore an earlier time. A continuous backup
+            // always records that end, so the default is only a safeguard.
+            let snapshot_end_ms = manifest.details.ended_ms.unwrap_or(0);
+            if snapshot_end_ms <= self.until_ms {
+                return Ok((index, manifest));
             }
+            earliest_restorable_ms = Some(snapshot_end_ms);
         }
 
-        Err(self.no_snapshot_error(earliest_ms))
+        Err(self.no_snapshot_error(earliest_restorable_ms))
+    }
+
+    /// Returns the manifest of the snapshot in `series`. Returns `None` if there is no readable one, but the restore
+    /// could not have used that snapshot anyway.
+    ///
+    /// Fails if a snapshot that the restore may need has a damaged manifest. The error suggests an `older` one.
+    async fn manifest_of(&self, series: &BackupSeries, older: &[BackupSeries]) -> anyhow::Result<Option<Manifest>> {
+        if let Some(manifest) = &series.manifest {
+            return Ok(Some(manifest.clone()));
+        }
+
+        let is_unfinished = series.finished_ms.is_none();
+        let began_too_late = series.start.began_ms > self.until_ms;
+        if is_unfinished || began_too_late {
+            return Ok(None);
+        }
+
+        // The file could not be decoded when the backups were listed, and that error was not kept. Read it again.
+        match series.location.manifest().await {
+            Ok(now_readable) => Ok(Some(now_readable)),
+            Err(error) => Err(explain_snapshot_error(error, series, older)),
+        }
     }
 
     /// The error for a backup that has no usable snapshot at the requested time. `earliest_ms` is the earliest time
@@ -310,6 +347,11 @@ impl Loader<'_> {
         };
         CliError::new(Exit::NotFound, format!("{} {reason}", self.root.text)).into()
     }
+}
+
+/// Whether `xcron backup follow` wrote this snapshot. Unlike a single backup, it records when a snapshot ended.
+fn is_snapshot_of_continuous_backup(manifest: &Manifest) -> bool {
+    manifest.details.ended_ms.is_some()
 }
 
 /// Whether an error in reading a backup means that its content is damaged. Failures of access, such as a failed request
@@ -347,16 +389,9 @@ fn has_later_writes(unfinished: &BackupSeries, replayed: &BackupSeries, end_ms: 
     is_ahead && at_ms.abs_diff(end_ms) > SHORTFALL_MS_MAX
 }
 
-/// Why the replay of a log has stopped before the requested time.
-#[derive(Clone, Copy)]
-enum ReplayStop {
-    EndOfLog { last_file: u64 },
-    NextFileTooLate { ended_ms: u64 },
-}
-
-impl Source {
-    /// Creates a source for the snapshot that `manifest` describes. If the snapshot is encrypted, selects its key from
-    /// `keys`. No data is read yet.
+impl OpenedBackup {
+    /// Opens the snapshot that `manifest` describes. If the snapshot is encrypted, selects its key from `keys`. No
+    /// data is read yet.
     fn from_manifest(mut location: Location, manifest: Manifest, keys: &Keys) -> anyhow::Result<Self> {
         location.key = keys.find(manifest.details.key.as_ref())?;
         let is_key_publicly_known = location.key.as_ref().is_some_and(|key| key.is_public);
@@ -368,14 +403,14 @@ impl Source {
             location,
             manifest,
             last_backup_positions: Vec::new(),
-            scratch_store: None,
+            rebuilt_continuous_backup: None,
             last_log_indexes: Vec::new(),
             unreplayed_logs: Vec::new(),
         })
     }
 
     pub(crate) fn is_continuous_backup(&self) -> bool {
-        self.scratch_store.is_some()
+        self.rebuilt_continuous_backup.is_some()
     }
 
     /// The id of the cluster that was backed up.
@@ -383,7 +418,7 @@ impl Source {
         &self.manifest.cluster
     }
 
-    /// The time of the restore point. The source contains every write that was acknowledged before it.
+    /// The time of the restore point. The backup contains every write that was acknowledged before it.
     pub(crate) fn at_ms(&self) -> anyhow::Result<u64> {
         instant_ms(&self.manifest.began_at).context("the backup has no valid time")
     }
@@ -401,89 +436,13 @@ impl Source {
         Ok(())
     }
 
-    /// Applies the log files 1 to `file_count` to `store`, and stops before the first one that ends after `until_ms`.
-    /// Returns the time that the store has reached.
-    ///
-    /// Also updates the manifest to describe the new state, and records the remaining files in `unreplayed_logs`.
-    async fn replay_log(
-        &mut self,
-        store: &mut Replaying,
-        file_count: u64,
-        until_ms: u64,
-        wording: ErrorWording,
-    ) -> anyhow::Result<u64> {
-        let location = &self.location;
-        let mut files = stream::iter(1..=file_count)
-            .map(|number| location.log_object(number))
-            .buffered(REQUESTS_AT_ONCE);
-        let progress = ProgressBar::new(file_count);
-
-        let mut previous_checksum = ChainLink::default();
-        let mut applied_files = 0;
-        // The end of the base snapshot is the earliest time that can be restored.
-        let mut reached_ms = self.manifest.details.ended_ms.unwrap_or(0);
-        let mut stop = ReplayStop::EndOfLog { last_file: file_count };
-
-        while let Some(file) = files.next().await {
-            progress.inc(1);
-            let damaged_file_error = |cause: anyhow::Error| {
-                let text = format!("{}/{}: {cause:#}", location.text, log_name(applied_files + 1));
-                wording.error_suggesting_time(text, reached_ms)
-            };
-
-            // Each file has the checksum of the one before it, which reveals a missing or foreign file.
-            let file = file.and_then(|file| check_chain(file, &previous_checksum, &self.manifest.cluster));
-            let (batch, checksum) = match file {
-                Ok(file) => (file.read, file.checksum),
-                // Ignore an unreadable file if the store is already exactly at the requested time.
-                Err(_) if reached_ms == until_ms => break,
-                Err(error) if is_damage(&error) => return Err(damaged_file_error(error)),
-                Err(error) => {
-                    return Err(error.context(format!("cannot read the log after {}", rfc3339_ms(reached_ms))));
-                }
-            };
-            if batch.ended_ms > until_ms {
-                stop = ReplayStop::NextFileTooLate {
-                    ended_ms: batch.ended_ms,
-                };
-                break;
-            }
-
-            let on_delete = None;
-            store
-                .replay_with(&batch, on_delete)
-                .map_err(|error| damaged_file_error(error.into()))?;
-
-            previous_checksum = checksum;
-            applied_files += 1;
-            reached_ms = reached_ms.max(batch.ended_ms);
-            record_replayed_batch(batch, &mut self.manifest, &mut self.last_log_indexes);
+    /// Remembers the logs of the series that are `newer` than the restore point, which are given newest first.
+    /// `xcron export --deleted-since` reads those logs.
+    fn record_unreplayed_logs(&mut self, newer: &[BackupSeries]) {
+        for series in newer.iter().rev() {
+            let file_numbers = 1..=series.length;
+            self.unreplayed_logs.push((series.location.clone(), file_numbers));
         }
-
-        let remaining_files = applied_files + 1..=file_count;
-        self.unreplayed_logs.push((location.clone(), remaining_files));
-
-        let missed_requested_time = until_ms != LATEST && until_ms != reached_ms;
-        if missed_requested_time {
-            self.check_stopped_close_to(until_ms, stop)
-                .map_err(|text| wording.error_suggesting_time(text, reached_ms))?;
-        }
-        Ok(reached_ms)
-    }
-
-    /// Accepts a replay that stopped before the requested time only if the log goes on beyond that time, and the
-    /// restored state is at most [`SHORTFALL_MS_MAX`] older than requested.
-    fn check_stopped_close_to(&self, until_ms: u64, stop: ReplayStop) -> Result<(), String> {
-        // A backup has every write that was acknowledged before its manifest's `began_at`.
-        let complete_until_ms = instant_ms(&self.manifest.began_at).unwrap_or(0);
-        let reason = match stop {
-            ReplayStop::NextFileTooLate { .. } if until_ms <= complete_until_ms + SHORTFALL_MS_MAX => return Ok(()),
-            ReplayStop::NextFileTooLate { ended_ms } => format!("the next one is {}", rfc3339_ms(ended_ms)),
-            ReplayStop::EndOfLog { last_file } => format!("it ends with {}", log_name(last_file)),
-        };
-
-        let path = &self.location.text;
-        Err(format!("{path} has no point at {}: {reason}", rfc3339_ms(until_ms)))
     }
 
     /// Passes each batch of log entries after the restore point to `on_batch`, in order. Entries that appear in two
@@ -517,43 +476,26 @@ impl Source {
         &mut self,
         mut on_part: impl AsyncFnMut(BackupPart) -> anyhow::Result<()>,
     ) -> anyhow::Result<Inventory> {
-        // A single backup is read straight from its files. A continuous one has been rebuilt in a temporary store.
-        let Some((store, _)) = &self.scratch_store else {
+        let Some(rebuilt) = &self.rebuilt_continuous_backup else {
+            // This is a single backup, which is read straight from its files.
             return read_parts(&self.location, &self.manifest, on_part).await;
         };
 
-        let mut check = BackupCheck::default();
-        for part in store.parts() {
+        let mut totals = BackupCheck::default();
+        for part in rebuilt.store.parts() {
             let part = part?;
-            check.add(&part)?;
+            totals.add(&part)?;
             on_part(part).await?;
         }
 
-        // The manifest's totals predate the log replay. `count` overwrites them, and returns the new totals.
-        self.manifest.count(&check)
+        // The manifest's totals are still those of the snapshot, from before the log was replayed.
+        overwrite_totals(&mut self.manifest, &totals)
     }
 }
 
-/// Updates a backup's manifest, and each Raft group's last log index, to describe the state after `batch`.
-fn record_replayed_batch(batch: LogRead, manifest: &mut Manifest, last_log_indexes: &mut [u64]) {
-    for (last_index, slice) in last_log_indexes.iter_mut().zip(&batch.slices) {
-        *last_index = slice.last().max(*last_index);
-    }
-
-    // `began_at` promises that the backup has every earlier write, which takes a batch that covers all groups.
-    if batch.is_whole() {
-        manifest.began_at = rfc3339_ms(batch.began_ms);
-    }
-    manifest.details.secrets = batch.secrets;
-}
-
-/// Returns `object` if it is the next one in the log of `cluster`, after the object whose checksum is `link`.
-fn check_chain(object: LogObject, link: &ChainLink, cluster: &str) -> anyhow::Result<LogObject> {
-    ensure!(
-        object.previous == *link && object.read.cluster == cluster,
-        "it does not follow the object before it"
-    );
-    Ok(object)
+/// Stores the task counts and the digest of `totals` in `manifest`, and returns them.
+fn overwrite_totals(manifest: &mut Manifest, totals: &BackupCheck) -> anyhow::Result<Inventory> {
+    manifest.count(totals)
 }
 
 /// Removes the log entries from `batch` that have been seen already. `last_log_indexes` has the last index seen for
@@ -562,22 +504,31 @@ fn check_chain(object: LogObject, link: &ChainLink, cluster: &str) -> anyhow::Re
 /// Entries repeat because each snapshot starts a new log, which overlaps the end of the previous one.
 fn skip_known_entries(batch: &mut LogRead, last_log_indexes: &mut [u64]) -> anyhow::Result<()> {
     for (last_index, slice) in last_log_indexes.iter_mut().zip(&mut batch.slices) {
-        // For example, a slice with `after == 10` starts at index 11. If `last_index` is 12, two entries are known.
-        let Some(known_count) = last_index.checked_sub(slice.after) else {
-            anyhow::bail!("the backup has a gap before {}", rfc3339_ms(batch.began_ms));
-        };
-        let known_count = usize::try_from(known_count)?;
+        let has_gap = slice.after > *last_index;
+        ensure!(!has_gap, "the backup has a gap before {}", rfc3339_ms(batch.began_ms));
 
-        if known_count > slice.entries.len() {
-            // The slice ends before `last_index`, so its digest describes an outdated state and must not be verified.
-            slice.digest = None;
-            slice.entries.clear();
-        } else {
-            slice.entries.drain(..known_count);
-        }
+        remove_entries_up_to(*last_index, slice)?;
 
-        slice.after = *last_index;
-        *last_index = slice.last();
+        let new_entry_count = slice.entries.len() as u64;
+        *last_index = last_index.saturating_add(new_entry_count);
     }
+    Ok(())
+}
+
+/// Removes the entries up to and including `last_index`, so that the slice starts right after that index. The slice
+/// must not start later than that.
+fn remove_entries_up_to(last_index: u64, slice: &mut LogSlice) -> anyhow::Result<()> {
+    // For example, a slice with `after == 10` starts at index 11. If `last_index` is 12, two entries are removed.
+    let count = usize::try_from(last_index - slice.after)?;
+
+    if count > slice.entries.len() {
+        // The slice ends before `last_index`, so its digest describes an outdated state and must not be verified.
+        slice.digest = None;
+        slice.entries.clear();
+    } else {
+        slice.entries.drain(..count);
+    }
+
+    slice.after = last_index;
     Ok(())
 }

@@ -245,31 +245,59 @@ enum ContentCheck {
     Unclear(UnclearContent),
 }
 
-/// Checks whether an unrecognised column, or a column of remarks, has content that could affect the imported dates.
-/// Columns with any other `role` always keep it.
+/// Checks whether a column that would not be imported has content that could affect the imported dates.
 fn check_content(role: Column, cells: &[Cell<'_>], table: &TableContext<'_>) -> ContentCheck {
-    let fills_every_row = cells.len() == table.row_count;
-
     match role {
-        Column::Unknown | Column::Remark if has_dates(cells, table.date_format) => {
-            ContentCheck::Unclear(UnclearContent::Dates)
-        }
-        Column::Unknown if fills_every_row && repeats_row_number_or_date(cells) => ContentCheck::Redundant,
-        Column::Unknown if cells.iter().all(|cell| words::yes_or_no(cell.text).is_some()) => {
-            // Yes and no may say which rows are holidays. That is settled if the user has said what the dates are.
-            if table.user_declared_content {
-                ContentCheck::KeepRole
-            } else {
-                ContentCheck::Unclear(UnclearContent::YesOrNo)
-            }
-        }
-        Column::Unknown | Column::Remark if cells.iter().all(is_duration) => {
-            ContentCheck::Unclear(UnclearContent::Durations)
-        }
-        Column::Unknown if table.has_main_date_column && cells.iter().all(|cell| is_meant_as_date(cell.text)) => {
-            ContentCheck::Unclear(UnclearContent::UnreadableDates)
-        }
+        Column::Unknown => check_unknown_column(cells, table),
+        Column::Remark => check_remark_column(cells, table),
+        // The heading or the user has said what the column means.
         _ => ContentCheck::KeepRole,
+    }
+}
+
+/// Checks that a column whose heading announces remarks does not in fact hold dates or lengths of holidays.
+fn check_remark_column(cells: &[Cell<'_>], table: &TableContext<'_>) -> ContentCheck {
+    if has_dates(cells, table.date_format) {
+        ContentCheck::Unclear(UnclearContent::Dates)
+    } else if cells.iter().all(is_duration) {
+        ContentCheck::Unclear(UnclearContent::Durations)
+    } else {
+        ContentCheck::KeepRole
+    }
+}
+
+/// Judges a column with an unrecognised heading by its cells. The first test that matches decides.
+fn check_unknown_column(cells: &[Cell<'_>], table: &TableContext<'_>) -> ContentCheck {
+    if has_dates(cells, table.date_format) {
+        return ContentCheck::Unclear(UnclearContent::Dates);
+    }
+
+    let fills_every_row = cells.len() == table.row_count;
+    if fills_every_row && repeats_row_number_or_date(cells) {
+        return ContentCheck::Redundant;
+    }
+
+    if cells.iter().all(|cell| words::yes_or_no(cell.text).is_some()) {
+        return check_yes_or_no_column(table);
+    }
+    if cells.iter().all(is_duration) {
+        return ContentCheck::Unclear(UnclearContent::Durations);
+    }
+
+    // This may be a second column of dates, such as the end dates, in a format that cannot be read.
+    if table.has_main_date_column && cells.iter().all(|cell| is_meant_as_date(cell.text)) {
+        return ContentCheck::Unclear(UnclearContent::UnreadableDates);
+    }
+    ContentCheck::KeepRole
+}
+
+/// Judges an unrecognised column that has only "yes" and "no". It may say which rows are holidays, so the user must
+/// explain it. That is not needed after a flag such as `--as holidays`, which says that all rows are holidays.
+fn check_yes_or_no_column(table: &TableContext<'_>) -> ContentCheck {
+    if table.user_declared_content {
+        ContentCheck::KeepRole
+    } else {
+        ContentCheck::Unclear(UnclearContent::YesOrNo)
     }
 }
 

@@ -195,28 +195,39 @@ impl Dates {
         preceding_years.find(|year| year > first_year && !holiday_years.contains(year))
     }
 
-    /// Describes the changes from `old` to `new`, one line for each date: `+ 2027-01-01 holiday New Year` for a date
-    /// that is new or has changed its kind, and `- 2027-01-02` for a removed one.
-    pub(super) fn differences(&self, old: &CalendarDefinition, new: &CalendarDefinition) -> Vec<String> {
-        // `of_lists` fails only for a date that is both a holiday and a workday, which a valid calendar does not have.
-        let old_days = Self::of_lists(&old.holidays, &old.workdays).unwrap_or_default().days;
-        let new_days = Self::of_lists(&new.holidays, &new.workdays).unwrap_or_default().days;
-
-        let mut lines = Vec::new();
-        for (date, (kind, _)) in &new_days {
-            let is_unchanged = old_days.get(date).is_some_and(|(old_kind, _)| old_kind == kind);
-            if !is_unchanged {
-                // A calendar does not store the names of its dates, so take the name from the input.
-                let name = self.days.get(date).map_or("", |(_, name)| name);
-                let line = format!("+ {date} {} {}", kind.word(), escaped(name));
-                lines.push(line.trim_end().to_owned());
-            }
-        }
-
-        let removed = old_days.keys().filter(|date| !new_days.contains_key(date));
-        lines.extend(removed.map(|date| format!("- {date}")));
-        lines
+    /// The name that the input gives `date`, such as "New Year". Empty if it has none.
+    fn name_of(&self, date: Date) -> &str {
+        self.days.get(&date).map_or("", |(_, name)| name)
     }
+}
+
+/// Describes the changes from `old` to `new`, one line for each date: `+ 2027-01-01 holiday New Year` for a date that
+/// is new or has changed its kind, and `- 2027-01-02` for a removed one.
+///
+/// A calendar does not store the names of its dates, so those come from `input`, the file or flags that the user gave.
+pub(super) fn describe_changes(old: &CalendarDefinition, new: &CalendarDefinition, input: &Dates) -> Vec<String> {
+    let old_days = days_of(old);
+    let new_days = days_of(new);
+
+    let mut lines = Vec::new();
+    for (date, (kind, _)) in &new_days {
+        let is_unchanged = old_days.get(date).is_some_and(|(old_kind, _)| old_kind == kind);
+        if !is_unchanged {
+            let line = format!("+ {date} {} {}", kind.word(), escaped(input.name_of(*date)));
+            lines.push(line.trim_end().to_owned());
+        }
+    }
+
+    let removed = old_days.keys().filter(|date| !new_days.contains_key(date));
+    lines.extend(removed.map(|date| format!("- {date}")));
+    lines
+}
+
+/// The holidays and workdays of a calendar, each with its kind and an empty name.
+fn days_of(calendar: &CalendarDefinition) -> BTreeMap<Date, (Kind, String)> {
+    // This fails only for a date that is both a holiday and a workday, which a valid calendar does not have.
+    let dates = Dates::of_lists(&calendar.holidays, &calendar.workdays);
+    dates.unwrap_or_default().days
 }
 
 /// The date up to which a list of holidays is assumed to be complete: normally the end of the year of its `last` date.

@@ -215,7 +215,7 @@ impl Entry {
             }
         }
 
-        self.record_name_parts();
+        self.examine_name_parts();
     }
 
     /// Whether the first and the last day of every span fall on one of these `weekdays`.
@@ -228,6 +228,8 @@ impl Entry {
 
     /// Takes the type of day from a name that is a marker, such as "Workday", or else from a name that contains one,
     /// such as "Epiphany (regional holiday)".
+    ///
+    /// "Workday" within a longer name counts only if the entry `is_weekend`. On a weekday, it refers to another day.
     fn apply_marker_in_names(&mut self, is_weekend: bool) {
         if let Some(day_type) = self.names.iter().find_map(|name| words::day_type(name)) {
             self.apply_type_from_name(day_type);
@@ -240,8 +242,16 @@ impl Entry {
             .find_map(|name| words::day_type_in_name(name, is_weekend));
         if let Some(day_type) = type_within_name {
             self.apply_type_from_name(day_type);
-            // A file that tags its days off states types explicitly, so its untagged rows may not be holidays.
-            self.has_explicit_type |= self.names.iter().any(|name| has_chinese_day_off_tag(name));
+            self.count_day_off_tag_as_explicit_type();
+        }
+    }
+
+    /// Treats the tag in a name such as "元旦(休)", meaning "New Year (rest)", like a cell in a `type` column.
+    ///
+    /// Chinese calendars put this tag on every day off. So their rows without it must not be assumed to be holidays.
+    fn count_day_off_tag_as_explicit_type(&mut self) {
+        if self.names.iter().any(|name| has_chinese_day_off_tag(name)) {
+            self.has_explicit_type = true;
         }
     }
 
@@ -259,26 +269,36 @@ impl Entry {
         }
     }
 
-    /// Splits a name such as "Short day (New Year)" in two, and adds both parts to `unrecognised_texts`. If the second
-    /// part is a remark such as "(afternoon)" and the type of day is unknown, also marks the entry as unclear.
-    fn record_name_parts(&mut self) {
+    /// Looks at the two parts of a name such as "Short day (New Year)", because either may say what kind of day it is.
+    fn examine_name_parts(&mut self) {
         let Some(name) = self.names.first() else { return };
-        let Some((prefix, suffix)) = name.split_once(['(', '（', '[', ':']) else {
+        let Some((prefix, suffix)) = split_name(name) else {
             return;
         };
-        let prefix = prefix.trim().to_owned();
-        let suffix = suffix.trim_end_matches([')', '）', ']']).trim().to_owned();
 
+        // In "Christmas Eve (afternoon)", the remark casts doubt on a full day off, so the user has to decide.
         if self.day_type.is_none() && is_qualifying_remark(&suffix) {
             self.mark_unclear(&suffix);
         }
 
-        // The import later compares these texts across rows. One that many share, such as "Short day", is a category.
-        self.unrecognised_texts
-            .push((Field::Prose("prefix".to_owned()), prefix));
-        self.unrecognised_texts
-            .push((Field::Prose("suffix".to_owned()), suffix));
+        // A part that many rows share, such as "Short day", may name a kind of day.
+        self.keep_for_comparing_rows("prefix", prefix);
+        self.keep_for_comparing_rows("suffix", suffix);
     }
+
+    /// Keeps a free text of this row, so that the import can later find texts that sort the rows into kinds of days.
+    /// Only texts with the same `origin`, such as `description`, are compared with each other.
+    pub(super) fn keep_for_comparing_rows(&mut self, origin: &str, text: String) {
+        self.unrecognised_texts.push((Field::Prose(origin.to_owned()), text));
+    }
+}
+
+/// Splits a name at its first bracket or colon: "Short day (New Year)" becomes "Short day" and "New Year". Full-width
+/// brackets count too. `None` if the name has neither.
+fn split_name(name: &str) -> Option<(String, String)> {
+    let (prefix, rest) = name.split_once(['(', '（', '[', ':'])?;
+    let suffix = rest.trim_end_matches([')', '）', ']']);
+    Some((prefix.trim().to_owned(), suffix.trim().to_owned()))
 }
 
 /// Whether a name has the tag 休 ("rest"), with which Chinese calendars mark their days off.

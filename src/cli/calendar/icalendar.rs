@@ -36,6 +36,15 @@ struct EventLength {
     ends_at_day_boundary: bool,
 }
 
+impl EventLength {
+    /// The distance from the event's first day to its last, which is zero for a one-day event.
+    fn first_to_last_day(&self) -> Result<jiff::Span, &'static str> {
+        // Many files give a one-day event the same start and end, which computes as zero days.
+        let days = if self.days == 0 { 1 } else { self.days };
+        jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")
+    }
+}
+
 /// Repairs the UTF-8 characters that an iCalendar file splits across lines. Other files are returned unchanged.
 ///
 /// iCalendar wraps a long line with a *fold*: a line break followed by a space or a tab. Some programs put the fold
@@ -242,39 +251,50 @@ impl Event {
     /// Computes the length of an event whose `DTEND` is `end_text`. `end_flag` is the value of `--end`.
     fn length_until(&self, start: civil::Date, end_text: &str, end_flag: Option<End>) -> Result<EventLength, String> {
         let end = date_of(end_text)?;
-
-        // A start without a time makes this an all-day event, even if its end has a time.
-        let starts_without_time = self.get("DTSTART").is_some_and(|start| start.len() == "YYYYMMDD".len());
-        let ends_at_day_boundary = is_local_midnight(end_text) || starts_without_time;
-        let ends_at_utc_midnight = end_text.ends_with("T000000Z");
+        let days_before_end_date = end.duration_since(start).as_hours() / 24;
 
         let includes_end_date = match end_flag {
             Some(end_flag) => end_flag == End::Inclusive,
-            // An event that ends at 09:00 takes up part of its end date. One that ends at 00:00 does not.
-            None => !ends_at_day_boundary && !ends_at_utc_midnight,
+            None => self.takes_up_part_of_end_date(end_text),
         };
-        let days_before_end_date = end.duration_since(start).as_hours() / 24;
         Ok(EventLength {
             days: days_before_end_date + i64::from(includes_end_date),
-            ends_at_day_boundary,
+            ends_at_day_boundary: self.ends_at_local_day_boundary(end_text),
         })
     }
 
+    /// Whether the event's `DTEND`, which is `end_text`, is the end of a whole local day.
+    fn ends_at_local_day_boundary(&self, end_text: &str) -> bool {
+        // A start without a time makes this an all-day event, even if its end has a time.
+        let starts_without_time = self.get("DTSTART").is_some_and(|start| start.len() == "YYYYMMDD".len());
+        is_local_midnight(end_text) || starts_without_time
+    }
+
+    /// Whether the event lasts into the date of its `DTEND`, which is `end_text`. An event that ends at 09:00 does, and
+    /// one that ends at 00:00 does not.
+    fn takes_up_part_of_end_date(&self, end_text: &str) -> bool {
+        // Dates are read as they are written, without converting time zones, so 00:00 UTC counts as 00:00 too.
+        let ends_at_utc_midnight = end_text.ends_with("T000000Z");
+        !self.ends_at_local_day_boundary(end_text) && !ends_at_utc_midnight
+    }
+
     /// Converts the event to an entry, with one span of dates for each occurrence. An endless series stops at `until`.
+    ///
+    /// `is_apple_file` says whether the event is from one of Apple's calendars, which mark days off in their own way.
     fn entry(&self, until: Option<Date>, flags: &ImportFlags, is_apple_file: bool) -> Result<Entry, String> {
         let mut entry = self.undated_entry(is_apple_file);
         add_location(&mut entry, self.text("LOCATION"), flags);
 
         let start_text = self.get("DTSTART").ok_or("it has no DTSTART")?;
         let start = date_of(start_text)?;
+        // With `--end`, the user says whether an event's end date is its last day, or the day after that.
         let length = self.length(start, flags.end)?;
-        // Many files give a one-day event the same start and end, which computes as zero days.
-        let days = if length.days == 0 { 1 } else { length.days };
-        let first_to_last_day = jiff::Span::new().try_days(days - 1).map_err(|_| "it lasts too long")?;
+        let first_to_last_day = length.first_to_last_day()?;
 
+        // An event from 09:00 to 13:00 may or may not be a day off.
         let is_all_day = is_local_midnight(start_text) && length.ends_at_day_boundary;
         if !is_all_day {
-            mark_timed_event_unclear(&mut entry);
+            let_user_decide_on_timed_event(&mut entry);
         }
 
         for first in self.occurrences(start, until)? {
@@ -318,7 +338,7 @@ fn add_location(entry: &mut Entry, location: String, flags: &ImportFlags) {
 /// Marks an event that has a time of day as an unclear half day, so that the user decides whether it is a day off.
 ///
 /// An event that is known to be worked is left as it is, because such events often list their office hours.
-fn mark_timed_event_unclear(entry: &mut Entry) {
+fn let_user_decide_on_timed_event(entry: &mut Entry) {
     // `day_type_in_name` accepts a marker such as "workday" only on a weekend. Here, it counts on any day.
     let assume_weekend = true;
     let type_from_name = words::day_type_in_name(&entry.names[0], assume_weekend);
@@ -371,12 +391,20 @@ impl YearlyRule {
             }
         }
 
-        // Without `BYMONTH`, `BYMONTHDAY` repeats in every month, and `BYDAY` counts the weekdays of the whole year.
-        let has_day_without_month = rule.month.is_none() && uppercase.contains("BY");
-        if !is_yearly || has_day_without_month {
+        if !is_yearly || rule.names_day_without_month(&uppercase) {
             return Err(unsupported());
         }
         Ok(rule)
+    }
+
+    /// Whether this rule, which was parsed from the uppercase `text`, has `BYMONTHDAY` or `BYDAY` but no `BYMONTH`.
+    /// `BYMONTHDAY` would then repeat in every month, and `BYDAY` would count the weekdays of the whole year.
+    fn names_day_without_month(&self, text: &str) -> bool {
+        if self.month.is_some() {
+            return false;
+        }
+        // Besides `BYMONTH`, the parser accepts only two parts that start with `BY`, and both name a day.
+        text.contains("BY")
     }
 
     /// Lists the dates of this rule: `start`, and then at most one in each year. The rule's own `UNTIL` or `COUNT` ends

@@ -8,13 +8,15 @@ use jiff::ToSpan;
 use jiff::civil::Weekday;
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::json::Date;
-use xcron_types::limits::{CALENDAR_DATES_MAX, CALENDAR_YEAR_MAX};
+use xcron_types::limits::CALENDAR_DATES_MAX;
 use xcron_types::text_file::{self, Comments, NotText};
 
-use crate::calendar::dates::{CALENDAR_YEAR_MIN, Dates, Kind, between, weekend_of};
+use crate::calendar::dates::{Dates, Kind, between, weekend_of};
 use crate::calendar::entry::{Entry, FileContent, ImportFlags};
 use crate::calendar::words::DayType;
 use crate::calendar::{icalendar, json, kinds, regions, spreadsheet, table, warnings};
+
+mod days;
 
 /// Limits above which an imported file has suspiciously many holidays, so that the user must confirm it with `--as`.
 /// Each pair is the maximum number of holidays on weekdays, and the number of consecutive days in which they are
@@ -28,49 +30,126 @@ const WEEKDAYS_IN_FULL_YEAR_MIN: usize = 200;
 const LATEST_FIRST_BUSINESS_DAY: i16 = 10;
 /// A year's last business day is expected on or after this day of the year, which is about 28 December.
 const EARLIEST_LAST_BUSINESS_DAY: i16 = 362;
-/// Lowest plausible ratio of worked weekdays to worked weekend days. A six-day week has 5, and a seven-day week 2.5.
-const WEEKDAYS_PER_WORKED_WEEKEND_DAY_MIN: usize = 4;
 /// A file lists nearly all weekend days if it has more than this many of them for each one that it omits.
 const WEEKEND_DAYS_LISTED_PER_OMITTED: usize = 8;
-/// Maximum number of dates, including duplicates, that all date ranges of a file may expand to.
-const EXPANDED_MAX: usize = 1 << 20;
 
-/// Parses an iCalendar, JSON or CSV file, detecting the format from its content. `given` supplies the weekend days, and
-/// the `valid_until` at which endlessly repeating events stop.
-pub(super) fn parse(bytes: &[u8], flags: &ImportFlags, given: &CalendarDefinition) -> Result<Dates, String> {
+/// Parses an iCalendar, JSON or CSV file, detecting the format from its content.
+///
+/// `target` is the calendar that the dates are for. It supplies the weekend days, and the `valid_until` at which
+/// endlessly repeating events stop.
+pub(super) fn parse(bytes: &[u8], flags: &ImportFlags, target: &CalendarDefinition) -> Result<Dates, String> {
     let text = decode(bytes, flags.encoding.as_deref())?;
+    let file = ParsedFile::read(&text, flags, target.valid_until)?;
 
-    // The steps below all add to this result: the days, and also warnings and notes on skipped rows.
-    let mut dates = Dates::default();
-    let mut entries = read_entries(&text, flags, given, &mut dates)?;
-    let weekend = weekend_of(dates.weekend.as_ref().or(given.weekend.as_ref()))?;
+    let mut import = Import::new(file, flags, target)?;
+    import.select_and_classify_entries()?;
+    import.add_listed_dates()?;
 
-    // Drop the entries of other regions, and decide the type of day of the rest.
-    for entry in &mut entries {
-        entry.infer_type_from_names(&weekend);
-    }
-    regions::select(&mut entries, flags, &mut dates)?;
-    kinds::mark_unclear_entries(&mut entries, &weekend);
-    kinds::apply_kind_flags(&mut entries, flags)?;
-
-    add_entries(&mut dates, &entries, flags.declared_content)?;
-
-    // Remarks such as "work on 9 October instead" are not parsed. They are harmless if workdays have rows of their own,
-    // or if the user has confirmed with `--as` that the rows are complete.
-    if !dates.has_any(Kind::Workday) && flags.declared_content.is_none() {
-        refuse_remarks_about_other_days(&entries)?;
+    // A file in xcron's own API format is exact, so it needs no inference or checks.
+    if !import.is_api_format() {
+        import.add_implied_dates_and_check()?;
     }
 
-    // Only xcron's own API format states the weekend. Such a file is exact, so it needs no inference or checks.
-    let is_api_format = dates.weekend.is_some();
-    if !is_api_format {
-        add_implied_dates_and_check(&mut dates, &entries, flags.declared_content, &weekend)?;
-    }
-
-    if dates.days.len() > CALENDAR_DATES_MAX {
+    if import.result.days.len() > CALENDAR_DATES_MAX {
         return Err(format!("a calendar can have at most {CALENDAR_DATES_MAX} dates"));
     }
-    Ok(dates)
+    Ok(import.result)
+}
+
+/// The conversion of a file's entries into holidays and workdays.
+struct Import<'a> {
+    flags: &'a ImportFlags,
+    weekend: Vec<Weekday>,
+    /// The file's rows or events.
+    entries: Vec<Entry>,
+    /// The dates so far, and the warnings and notes for the user.
+    result: Dates,
+}
+
+impl<'a> Import<'a> {
+    /// Starts an import. The weekend is the one that the file states, or else that of the `target` calendar.
+    fn new(file: ParsedFile, flags: &'a ImportFlags, target: &CalendarDefinition) -> Result<Self, String> {
+        let weekend_names = file.settings_and_notes.weekend.as_ref().or(target.weekend.as_ref());
+        let weekend = weekend_of(weekend_names)?;
+        Ok(Self {
+            flags,
+            weekend,
+            entries: file.entries,
+            result: file.settings_and_notes,
+        })
+    }
+
+    /// Whether the file is a calendar of xcron's own API, which is the only format that states the weekend.
+    fn is_api_format(&self) -> bool {
+        self.result.weekend.is_some()
+    }
+
+    /// Drops the entries of other regions, and decides the type of day of the rest. Fails if the user has to decide.
+    fn select_and_classify_entries(&mut self) -> Result<(), String> {
+        for entry in &mut self.entries {
+            entry.infer_type_from_names(&self.weekend);
+        }
+        regions::select(&mut self.entries, self.flags, &mut self.result)?;
+        kinds::mark_unclear_entries(&mut self.entries, &self.weekend);
+        kinds::apply_kind_flags(&mut self.entries, self.flags)
+    }
+
+    /// Adds the days of all entries to the result. Fails if the file may mention further days only in its remarks.
+    fn add_listed_dates(&mut self) -> Result<(), String> {
+        let declared_content = self.flags.declared_content;
+        days::add_entries(&mut self.result, &self.entries, declared_content)?;
+
+        // A remark such as "work on 9 October instead" is not parsed, so that workday could be missed. There is no such
+        // risk if the file has rows for its workdays, or if the user has confirmed with `--as` that no row is missing.
+        let has_workday_rows = self.result.has_any(Kind::Workday);
+        if has_workday_rows || declared_content.is_some() {
+            return Ok(());
+        }
+        refuse_remarks_about_other_days(&self.entries)
+    }
+
+    /// Adds the dates that the file implies by omitting them, and drops those that follow the normal week. Fails or
+    /// warns if the result is implausible.
+    fn add_implied_dates_and_check(&mut self) -> Result<(), String> {
+        let declared_content = self.flags.declared_content;
+        refuse_file_without_dates(&self.result)?;
+        add_omitted_weekend_days_if_worked(&mut self.result, declared_content, &self.weekend)?;
+
+        // The next step may drop the workdays from Monday to Friday, but the check after it needs them.
+        let listed_workdays = ListedWorkdays::of(&self.result, &self.weekend);
+        let coverage = self.convert_full_list_to_exceptions(&listed_workdays);
+        self.check_is_plausible(&listed_workdays, coverage)?;
+
+        let warnings = warnings::find(&self.entries, &self.result, declared_content, &self.weekend);
+        self.result.warnings.extend(warnings);
+        Ok(())
+    }
+
+    /// If the file accounts for every day, reduces the result to the days that differ from the normal week. Returns
+    /// which days the file accounts for.
+    fn convert_full_list_to_exceptions(&mut self, workdays: &ListedWorkdays) -> Coverage {
+        let coverage = if lists_business_days(&self.entries, self.flags.declared_content) {
+            // A list of all business days accounts for the other days too: they are off.
+            add_unlisted_days_as_holidays(&mut self.result, workdays);
+            Coverage::EveryDay
+        } else {
+            infer_coverage(&self.result, workdays)
+        };
+
+        if coverage == Coverage::EveryDay {
+            reduce_to_exceptions(&mut self.result, &self.weekend);
+        }
+        coverage
+    }
+
+    /// Fails or warns if the file has suspiciously many workdays or holidays, which suggests that it was misread.
+    fn check_is_plausible(&mut self, workdays: &ListedWorkdays, coverage: Coverage) -> Result<(), String> {
+        let problem = implausible_workdays(workdays, coverage).or_else(|| excess_holidays(&self.result, &self.weekend));
+        match problem {
+            Some(problem) => report_implausible_result(&mut self.result, &problem, self.flags.declared_content),
+            None => Ok(()),
+        }
+    }
 }
 
 /// Fails if a remark mentions further days, such as a make-up workday, which the import would miss.
@@ -85,40 +164,6 @@ fn refuse_remarks_about_other_days(entries: &[Entry]) -> Result<(), String> {
             ));
         }
     }
-    Ok(())
-}
-
-/// Adds the dates that the file implies by omitting them, and drops those that follow the normal week. Fails or warns
-/// if the result is implausible.
-///
-/// `declared_content` is the value of `--as`, with which the user says what the file lists.
-fn add_implied_dates_and_check(
-    dates: &mut Dates,
-    entries: &[Entry],
-    declared_content: Option<FileContent>,
-    weekend: &[Weekday],
-) -> Result<(), String> {
-    refuse_file_without_dates(dates)?;
-    handle_omitted_weekend_days(dates, declared_content, weekend)?;
-
-    let workdays = ListedWorkdays::of(dates, weekend);
-    let coverage = if lists_business_days(entries, declared_content) {
-        add_unlisted_days_as_holidays(dates, &workdays);
-        Coverage::EveryDay
-    } else {
-        infer_coverage(dates, &workdays)
-    };
-    if coverage == Coverage::EveryDay {
-        reduce_to_exceptions(dates, weekend);
-    }
-
-    let problem = implausible_workdays(&workdays, coverage).or_else(|| excess_holidays(dates, weekend));
-    if let Some(problem) = problem {
-        report_implausible_result(dates, &problem, declared_content)?;
-    }
-
-    let warnings = warnings::find(entries, dates, declared_content, weekend);
-    dates.warnings.extend(warnings);
     Ok(())
 }
 
@@ -157,38 +202,65 @@ fn report_implausible_result(
     Ok(())
 }
 
-/// Detects whether a file is iCalendar, JSON or CSV, and reads its events or rows. Adds to `dates` a note on each
-/// skipped part, and a warning about any `--column` that matches no heading.
-fn read_entries(
-    text: &str,
-    flags: &ImportFlags,
-    given: &CalendarDefinition,
-    dates: &mut Dates,
-) -> Result<Vec<Entry>, String> {
-    let start = text.trim_start();
-    let is_icalendar = start
-        .get(.."BEGIN:".len())
-        .is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:"));
-    if is_icalendar {
-        // The location is the only property of an event that `--column` can name.
-        dates
-            .warnings
-            .extend(warnings::unused_columns(flags, [icalendar::LOCATION]));
-        return icalendar::read(text, given.valid_until, flags, &mut dates.skipped);
+/// The content of a calendar file, before it is interpreted.
+struct ParsedFile {
+    /// The file's rows or events.
+    entries: Vec<Entry>,
+    /// Holds no days yet. It has only the file's own `weekend` and `valid_until`, and the messages from reading it.
+    settings_and_notes: Dates,
+}
+
+impl ParsedFile {
+    /// Detects whether a file is iCalendar, JSON or CSV, and reads it. Endlessly repeating events stop at `until`.
+    fn read(text: &str, flags: &ImportFlags, until: Option<Date>) -> Result<Self, String> {
+        let first_word = text.trim_start().get(.."BEGIN:".len());
+        let is_icalendar = first_word.is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:"));
+        if is_icalendar {
+            Self::read_icalendar(text, flags, until)
+        } else {
+            Self::read_table(text, flags)
+        }
     }
 
-    let rows = if start.starts_with(['{', '[']) {
-        json::read(text, dates)?
-    } else {
-        spreadsheet::read(text, flags, &mut dates.skipped)?
-    };
-    let headings = rows
-        .iter()
-        .flat_map(|row| &row.cells)
-        .map(|(heading, _)| heading.as_str());
-    dates.warnings.extend(warnings::unused_columns(flags, headings));
+    /// Reads the events of an iCalendar file. Endlessly repeating events stop at `until`.
+    fn read_icalendar(text: &str, flags: &ImportFlags, until: Option<Date>) -> Result<Self, String> {
+        let mut settings_and_notes = Dates::default();
 
-    table::read(&rows, flags)
+        // Warn of a `--column` that has no effect. The location is the only property of an event that it can name.
+        let warning = warnings::unused_columns(flags, [icalendar::LOCATION]);
+        settings_and_notes.warnings.extend(warning);
+
+        let entries = icalendar::read(text, until, flags, &mut settings_and_notes.skipped)?;
+        Ok(Self {
+            entries,
+            settings_and_notes,
+        })
+    }
+
+    /// Reads the rows of a JSON or CSV file.
+    fn read_table(text: &str, flags: &ImportFlags) -> Result<Self, String> {
+        let mut settings_and_notes = Dates::default();
+
+        let is_json = text.trim_start().starts_with(['{', '[']);
+        let rows = if is_json {
+            json::read(text, &mut settings_and_notes)?
+        } else {
+            spreadsheet::read(text, flags, &mut settings_and_notes.skipped)?
+        };
+
+        // Warn of a `--column` that matches no heading.
+        let cells = rows.iter().flat_map(|row| &row.cells);
+        let headings = cells.map(|(heading, _)| heading.as_str());
+        settings_and_notes
+            .warnings
+            .extend(warnings::unused_columns(flags, headings));
+
+        let entries = table::read(&rows, flags)?;
+        Ok(Self {
+            entries,
+            settings_and_notes,
+        })
+    }
 }
 
 /// Decodes a file from the `encoding` that `--encoding` names, or else from the one that its bytes suggest.
@@ -264,7 +336,7 @@ fn decode_east_asian(bytes: &[u8]) -> Option<Cow<'_, str>> {
 ///
 /// With `--as days-off`, they are added as workdays. Without `--as`, this fails if the file lists nearly all weekend
 /// days, because the few omitted ones are probably worked.
-fn handle_omitted_weekend_days(
+fn add_omitted_weekend_days_if_worked(
     dates: &mut Dates,
     declared_content: Option<FileContent>,
     weekend: &[Weekday],
@@ -294,101 +366,6 @@ fn lists_business_days(entries: &[Entry], declared_content: Option<FileContent>)
     }
 }
 
-/// Decides whether a row is imported as a holiday or as a workday. The error is the reason for skipping it.
-///
-/// `day_type` is the file's statement about this row, and `declared_content` is the user's about the whole file, such
-/// as `--as holidays`.
-fn holiday_or_workday(
-    day_type: Option<DayType>,
-    declared_content: Option<FileContent>,
-    lists_all_business_days: bool,
-) -> Result<Kind, &'static str> {
-    let user_declared_days_off = matches!(declared_content, Some(FileContent::Holidays | FileContent::DaysOff));
-
-    let is_day_off = match day_type {
-        Some(DayType::DayOff) => true,
-        Some(DayType::Workday) => false,
-        Some(DayType::RegionalHoliday) => return Err("it is regional"),
-        // People work on such a day. A list of all business days must keep it, because every date missing from that
-        // list becomes a holiday.
-        Some(DayType::ObservanceOrHalfDay) if lists_all_business_days => return Ok(Kind::Workday),
-        Some(DayType::ObservanceOrHalfDay) => return Err("it is not a full day off"),
-        // A date under a heading such as "Trade date" is a workday, unless `--as` says that the file lists days off.
-        Some(DayType::ListedBusinessDay) => user_declared_days_off,
-        // An unmarked date is a holiday, unless `--as` says that the file lists workdays or business days.
-        None => user_declared_days_off || declared_content.is_none(),
-    };
-    Ok(if is_day_off { Kind::Holiday } else { Kind::Workday })
-}
-
-/// Expands the entries' spans into single days, and adds each to `dates` as a holiday or a workday.
-///
-/// `declared_content` is the user's statement of what the file lists, such as `--as workdays`, for entries that do not
-/// say.
-fn add_entries(dates: &mut Dates, entries: &[Entry], declared_content: Option<FileContent>) -> Result<(), String> {
-    let lists_all_business_days = lists_business_days(entries, declared_content);
-    let mut counts = DayCounts::default();
-
-    for entry in entries {
-        let file_position = &entry.file_position;
-        let name = entry.names.join(" ");
-        match holiday_or_workday(entry.day_type, declared_content, lists_all_business_days) {
-            Ok(kind) => add_spans(dates, &entry.spans, kind, &name, &mut counts)
-                .map_err(|reason| format!("{file_position}: {reason}"))?,
-            Err(skip_reason) => dates.skipped.push(format!("{file_position}: {name:?}: {skip_reason}")),
-        }
-    }
-
-    if counts.too_early > 0 {
-        dates
-            .skipped
-            .push(format!("dates before {CALENDAR_YEAR_MIN}: {}", counts.too_early));
-    }
-    Ok(())
-}
-
-/// Running totals of the days to which the spans of a file expand.
-#[derive(Default)]
-struct DayCounts {
-    /// All days, including duplicates.
-    total: usize,
-    /// The days that were skipped, because they are before the first year that a calendar can hold.
-    too_early: usize,
-}
-
-/// Adds every day of the inclusive `spans` to `dates` with this `kind` and `name`, and updates the file's `counts`.
-fn add_spans(
-    dates: &mut Dates,
-    spans: &[(Date, Date)],
-    kind: Kind,
-    name: &str,
-    counts: &mut DayCounts,
-) -> Result<(), String> {
-    for &(first, last) in spans {
-        if last < first {
-            return Err(format!("it ends on {last}, before it begins on {first}"));
-        }
-
-        for (day_in_span, date) in between(first, last).enumerate() {
-            counts.total += 1;
-            let year = date.0.year();
-            let has_too_many_days = counts.total > EXPANDED_MAX || day_in_span >= CALENDAR_DATES_MAX;
-            if has_too_many_days || year > CALENDAR_YEAR_MAX {
-                return Err(format!(
-                    "a calendar can have at most {CALENDAR_DATES_MAX} dates, up to the year {CALENDAR_YEAR_MAX}"
-                ));
-            }
-
-            if year < CALENDAR_YEAR_MIN {
-                counts.too_early += 1;
-            } else {
-                dates.add(date, kind, name)?;
-            }
-        }
-    }
-    Ok(())
-}
-
 /// The workdays that a file lists, in order.
 struct ListedWorkdays {
     on_weekdays: Vec<Date>,
@@ -404,6 +381,15 @@ impl ListedWorkdays {
             on_weekdays,
             on_weekends,
         }
+    }
+
+    /// Whether more weekend days are worked than in any usual working week.
+    fn has_too_many_weekend_days(&self) -> bool {
+        // A six-day week has 5 worked weekdays for each worked weekend day, and a seven-day week has 2.5.
+        const PLAUSIBLE_RATIO_MIN: usize = 4;
+
+        let weekend_days_max = self.on_weekdays.len() / PLAUSIBLE_RATIO_MIN;
+        self.on_weekends.len() > weekend_days_max
     }
 }
 
@@ -466,24 +452,23 @@ fn reduce_to_exceptions(dates: &mut Dates, weekend: &[Weekday]) {
 
 /// Describes why the file's workdays were probably misread. Returns `None` if they are plausible.
 fn implausible_workdays(workdays: &ListedWorkdays, coverage: Coverage) -> Option<String> {
-    let ListedWorkdays {
-        on_weekdays,
-        on_weekends,
-    } = workdays;
-    let works_many_weekends = on_weekends.len() * WEEKDAYS_PER_WORKED_WEEKEND_DAY_MIN > on_weekdays.len();
-
     match coverage {
-        Coverage::WorkdaysOnly => Some(format!(
-            "it has no holiday, and {} workdays such as {} that are no weekend",
-            on_weekdays.len(),
-            on_weekdays[0]
-        )),
+        // Ordinary weekdays are worked anyway, so the file is probably meant as a list of all business days.
+        Coverage::WorkdaysOnly => {
+            let count = workdays.on_weekdays.len();
+            let example = workdays.on_weekdays.first()?;
+            Some(format!(
+                "it has no holiday, and {count} workdays such as {example} that are no weekend"
+            ))
+        }
         // "Holiday: no" on a Sunday is read as a workday, but may only mean that the day is not a named holiday.
-        Coverage::EveryDay if works_many_weekends => Some(format!(
-            "it makes {} weekend days business days, such as {}",
-            on_weekends.len(),
-            on_weekends[0]
-        )),
+        Coverage::EveryDay if workdays.has_too_many_weekend_days() => {
+            let count = workdays.on_weekends.len();
+            let example = workdays.on_weekends.first()?;
+            Some(format!(
+                "it makes {count} weekend days business days, such as {example}"
+            ))
+        }
         Coverage::EveryDay | Coverage::Exceptions => None,
     }
 }

@@ -1,6 +1,6 @@
 //! Reads an event's type of day and its regions, which each publisher of iCalendar files labels differently. No I/O.
 
-use crate::calendar::entry::{Entry, Field};
+use crate::calendar::entry::Entry;
 use crate::calendar::icalendar::{APPLE_DAY_TYPE, Event};
 use crate::calendar::words::{self, DayType};
 
@@ -17,29 +17,21 @@ impl Event {
             thunderbird_regions: thunderbird_regions.as_deref(),
         };
 
-        let day_type = self.apple_day_type(is_apple_file).or_else(|| labels.day_type());
-        // An unrecognised label is usually just prose, except in Thunderbird's calendars.
-        let has_kind_label = day_type.is_some() || labels.is_from_thunderbird();
-
         let mut entry = Entry {
             file_position: format!("line {}", self.line),
             names: vec![self.text("SUMMARY")],
-            day_type,
-            has_explicit_type: day_type.is_some(),
-            kind_label: has_kind_label.then(|| labels.kind_label().to_owned()),
-            unrecognised_texts: vec![
-                (Field::Prose("description".to_owned()), labels.headline.to_owned()),
-                (Field::Prose("categories".to_owned()), categories.clone()),
-            ],
             ..Entry::default()
         };
+        let stated_type = self.apple_day_type(is_apple_file).or_else(|| labels.day_type());
+        set_stated_type(&mut entry, stated_type, &labels);
         self.restrict_to_regions(&mut entry, labels.regions());
-
-        if day_type.is_none()
-            && let Some(phrase) = phrase_limiting_day_off(&description)
-        {
-            entry.mark_unclear(phrase);
+        if stated_type.is_none() {
+            mark_unclear_if_day_off_is_limited(&mut entry, &description);
         }
+
+        // A file may also sort its events into kinds of days by words that are not recognised.
+        entry.keep_for_comparing_rows("description", labels.headline.to_owned());
+        entry.keep_for_comparing_rows("categories", categories);
         entry
     }
 
@@ -155,6 +147,25 @@ impl Labels<'_> {
         const GOOGLE_HINT_ON_HIDING: &str = "\\n如需隐藏";
 
         self.description.contains(GOOGLE_HINT_ON_HIDING) || self.headline.starts_with("Observance")
+    }
+}
+
+/// Records the type of day that an event states, if any, and the file's own word for it, such as "Public holiday". The
+/// user can refer to that word with `--kind`.
+fn set_stated_type(entry: &mut Entry, stated_type: Option<DayType>, labels: &Labels<'_>) {
+    entry.day_type = stated_type;
+    entry.has_explicit_type = stated_type.is_some();
+
+    // An unrecognised label is usually just prose. Only in Thunderbird's calendars does it always name a type of day.
+    if stated_type.is_some() || labels.is_from_thunderbird() {
+        entry.kind_label = Some(labels.kind_label().to_owned());
+    }
+}
+
+/// Leaves it to the user to decide on an event whose description has a phrase such as "not a public holiday".
+fn mark_unclear_if_day_off_is_limited(entry: &mut Entry, description: &str) {
+    if let Some(phrase) = phrase_limiting_day_off(description) {
+        entry.mark_unclear(phrase);
     }
 }
 
