@@ -170,20 +170,41 @@ fn utf16_to_utf8(bytes: &[u8], decode_unit: fn([u8; 2]) -> u16) -> Vec<u8> {
 #[derive(Debug)]
 pub struct Utf8Stream<R> {
     input: R,
-    form: Option<StreamForm>,
+    /// `None` until the first chunk has been read.
+    format: Option<FileFormat>,
     ready: io::Cursor<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct StreamForm {
-    /// Decodes a UTF-16 code unit in the byte order of the input. `None` for UTF-8.
-    decode_unit: Option<fn([u8; 2]) -> u16>,
+enum Encoding {
+    Utf8,
+    Utf16 {
+        /// Decodes a code unit in the byte order of the input.
+        decode_unit: fn([u8; 2]) -> u16,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+struct FileFormat {
+    encoding: Encoding,
     /// Whether lines end with a lone CR; `None` until known. Decided at the first line ending, because later ones may
     /// be part of a value.
     lines_end_with_cr: Option<bool>,
 }
 
-impl StreamForm {
+impl FileFormat {
+    /// Detects the encoding from the start of a file. Its line endings are detected later.
+    fn detect(first_chunk: &[u8]) -> Self {
+        let encoding = match detect_utf16(first_chunk) {
+            Some(decode_unit) => Encoding::Utf16 { decode_unit },
+            None => Encoding::Utf8,
+        };
+        Self {
+            encoding,
+            lines_end_with_cr: None,
+        }
+    }
+
     /// Replaces each CR in `chunk` with a line feed, if the file's lines end with a lone CR. The first chunk with a
     /// line break decides that for the whole file.
     fn convert_line_endings(&mut self, chunk: &mut [u8]) {
@@ -220,7 +241,7 @@ impl<R: BufRead> Utf8Stream<R> {
     pub fn new(input: R) -> Self {
         Self {
             input,
-            form: None,
+            format: None,
             ready: io::Cursor::default(),
         }
     }
@@ -230,12 +251,10 @@ impl<R: BufRead> Utf8Stream<R> {
         let mut chunk = Vec::new();
         self.input.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)?;
 
-        // The first chunk determines the encoding.
-        let form = self.form.get_or_insert(StreamForm {
-            decode_unit: detect_utf16(&chunk),
-            lines_end_with_cr: None,
-        });
-        if let Some(decode_unit) = form.decode_unit {
+        // The first chunk determines the format of the whole file.
+        let format = self.format.get_or_insert_with(|| FileFormat::detect(&chunk));
+
+        if let Encoding::Utf16 { decode_unit } = format.encoding {
             if ends_inside_surrogate_pair(&chunk, decode_unit) {
                 // Read the two bytes that complete the character.
                 self.input.by_ref().take(2).read_to_end(&mut chunk)?;
@@ -243,7 +262,7 @@ impl<R: BufRead> Utf8Stream<R> {
             chunk = utf16_to_utf8(&chunk, decode_unit);
         }
 
-        form.convert_line_endings(&mut chunk);
+        format.convert_line_endings(&mut chunk);
         Ok(chunk)
     }
 }

@@ -11,13 +11,13 @@ use tokio::sync::mpsc;
 use crate::Shared;
 use crate::http::{ApiError, Context, Json, Ndjson, NoStore, Operation, Routes};
 use xcron_fire::test_clock::Goal;
-use xcron_types::clock::{AdvanceRequest, ClockReading};
+use xcron_types::clock::{AdvanceEvent, AdvanceRequest, ClockReading};
 use xcron_types::json::Timestamp;
 use xcron_types::limits::INSTANT_MS_MAX;
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
 
-const DEFAULT_WAIT: Duration = Duration::from_secs(10);
+const DEFAULT_JOB_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of response lines buffered for the client. When the buffer is full, the test clock stops advancing
 /// until the client reads.
 const LINES_MAX: usize = 256;
@@ -67,10 +67,12 @@ async fn advance(
     let now = Timestamp::from_millis(api.clock.wall_ms());
     let goal = parse_goal(&request, now)?;
 
-    let (sender, mut events) = mpsc::channel(LINES_MAX);
+    // The clock does not move on while a long job runs, but waits for its report for at most this long.
+    let job_timeout = request.wait.map_or(DEFAULT_JOB_TIMEOUT, Into::into);
+
+    let (event_sender, event_receiver) = mpsc::channel(LINES_MAX);
     let advancing = async move {
-        let wait = request.wait.map_or(DEFAULT_WAIT, Into::into);
-        if let Err(error) = clock.advance(goal, wait, sender).await {
+        if let Err(error) = clock.advance(goal, job_timeout, event_sender).await {
             tracing::error!(%error, "cannot advance the test clock");
         }
         // Work may have become overdue. Review incidents before the response ends, so that a test can rely on their
@@ -78,15 +80,27 @@ async fn advance(
         Box::pin(crate::incidents::review(&api)).await;
     };
 
-    let lines = stream::poll_fn(move |poll_context| events.poll_recv(poll_context));
-    let lines = lines.map(|event| serde_json::to_string(&event).expect("plain structs always encode") + "\n");
+    // The response's body runs `advancing`, so closing the connection stops the clock.
+    let body = run_and_stream_events(advancing, event_receiver, context);
+    Ok(NoStore(Ndjson(body)))
+}
 
-    // Merge `advancing` into the response as a stream without items, instead of spawning it. Closing the connection
-    // then drops it, which stops the clock.
-    let advancing_without_lines = advancing.into_stream().filter_map(async |()| None);
-    let lines = stream::select(lines, advancing_without_lines);
-    let lines = lines.take_until(async move { context.stopped().await });
-    Ok(NoStore(Ndjson(Body::from_stream(lines.map(Ok::<_, Infallible>)))))
+/// Returns a response body that runs `work` while the client reads it, and has one line of JSON for each of the
+/// `events`. The body ends early if the server stops.
+fn run_and_stream_events(
+    work: impl Future<Output = ()> + Send + 'static,
+    mut events: mpsc::Receiver<AdvanceEvent>,
+    context: Context,
+) -> Body {
+    let event_lines = stream::poll_fn(move |poll_context| events.poll_recv(poll_context))
+        .map(|event| serde_json::to_string(&event).expect("plain structs always encode") + "\n");
+
+    // `select` polls both of its streams. So as a stream that yields no lines, `work` runs alongside the other one.
+    let work_without_lines = work.into_stream().filter_map(async |()| None);
+    let server_stopped = async move { context.stopped().await };
+    let lines = stream::select(event_lines, work_without_lines).take_until(server_stopped);
+
+    Body::from_stream(lines.map(Ok::<_, Infallible>))
 }
 
 fn parse_goal(request: &AdvanceRequest, now: Timestamp) -> Result<Goal, ApiError> {

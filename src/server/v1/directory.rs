@@ -31,8 +31,8 @@ pub(crate) async fn newest(api: &ApiState, limit: Option<Duration>) -> Result<Ar
     newest.ok_or_else(|| ApiError::new(Code::Unavailable, message))
 }
 
-/// The same for a read. Without a leader, this node's copy will do.
-pub(crate) async fn fresh(api: &ApiState, limit: Option<Duration>) -> Result<Arc<Directory>, ApiError> {
+/// Loads the directory for a read: the newest one or, without a leader, this node's copy.
+pub(crate) async fn load_directory(api: &ApiState, limit: Option<Duration>) -> Result<Arc<Directory>, ApiError> {
     newest(api, limit).await.or_else(|_| known(api))
 }
 
@@ -89,7 +89,7 @@ pub(crate) struct ResourceRequest {
 impl ResourceRequest {
     /// Starts a read of the resource `name`. Loads the newest directory or, without a leader, this node's copy.
     pub(crate) async fn for_read(api: Arc<ApiState>, caller: ResourceCaller, name: String) -> Result<Self, ApiError> {
-        let directory = fresh(&api, caller.timeout).await?;
+        let directory = load_directory(&api, caller.timeout).await?;
         Ok(caller.call(directory, api, name))
     }
 

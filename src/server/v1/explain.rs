@@ -9,7 +9,7 @@ use crate::http::call::{show, timed_out, within};
 use crate::http::error::read_error;
 use crate::http::search::{offload_if_slow, with_step_limit};
 use crate::http::{ApiError, Context, Json, Operation, Query, QueryFirst, READS, Routes, TaskInPath};
-use crate::v1::directory::fresh;
+use crate::v1::directory::load_directory;
 use crate::v1::writes::task_id;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{Consistency, EndedFire};
@@ -107,7 +107,7 @@ pub(super) async fn attach_calendar(
     bounds: &mut Bounds,
 ) -> Result<(), ApiError> {
     if bounds.calendar.is_some() {
-        fresh(api, limit).await?.attach_calendar(namespace, bounds);
+        load_directory(api, limit).await?.attach_calendar(namespace, bounds);
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use axum::extract::State;
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Ndjson, Operation, Page, QueryFirst, READS, Routes};
-use crate::v1::directory::fresh;
+use crate::v1::directory::load_directory;
 use crate::v1::page_tokens::PageTokens;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{Consistency, Cursor};
@@ -42,7 +42,7 @@ static LIMITS: Operation = Operation {
 
 async fn limits(State(api): Shared, context: Context, only: Option<Namespace>) -> Result<Ndjson, ApiError> {
     let (stored, only) = (
-        fresh(&api, context.timeout).await?,
+        load_directory(&api, context.timeout).await?,
         only.as_ref().map(Namespace::as_str),
     );
     let directory = api.channels.header_keys.open_directory(Arc::unwrap_or_clone(stored));
@@ -129,7 +129,7 @@ async fn attach_calendars(api: &ApiState, views: &mut [TaskView]) -> Result<(), 
     let needs_calendar =
         |view: &TaskView| view.state.ledger.is_some() && view.task.definition.bounds.calendar.is_some();
     if views.iter().any(needs_calendar) {
-        let directory = fresh(api, None).await?;
+        let directory = load_directory(api, None).await?;
         for view in views.iter_mut().filter(|view| needs_calendar(view)) {
             directory.attach_calendar(view.task.id.namespace(), &mut view.task.definition.bounds);
         }

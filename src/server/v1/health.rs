@@ -4,6 +4,7 @@ mod coverage;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use axum::extract::State;
 use futures_util::future::{OptionFuture, join, join_all, join5};
@@ -18,6 +19,7 @@ use crate::v1::writes::check_note;
 use crate::{ApiState, Shared};
 use xcron_cluster::admin::activity::Observation;
 use xcron_cluster::admin::zone_summary;
+use xcron_cluster::router::health::WorkReport;
 use xcron_core::activity::Breaker;
 use xcron_core::directory::Directory;
 use xcron_core::features::calendars::{CalendarId, running_out_warning, runs_out_after};
@@ -25,7 +27,7 @@ use xcron_core::features::overdue::item::command;
 use xcron_core::flow::parts_of;
 use xcron_core::release::Feature;
 use xcron_schedule::Day;
-use xcron_types::cluster::{ClusterProblem, ClusterStatus, GroupStatus, NodeSettings};
+use xcron_types::cluster::{ClusterProblem, ClusterStatus, GroupStatus, NamedStatus, NodeSettings};
 use xcron_types::health::{ExpiredResolved, FindingKind, FindingSeverity, HealthFinding, HealthReport, ResolveExpired};
 use xcron_types::id::Namespace;
 use xcron_types::json::Timestamp;
@@ -74,76 +76,162 @@ pub(crate) async fn build_health_report(
     sees_cluster: bool,
     visibility: UrlVisibility,
 ) -> HealthReport {
-    let known_directory = api.directory.known();
-    let directory = known_directory.clone().unwrap_or_default();
+    let inputs = ReportInputs::read(api, only_namespace, sees_cluster, visibility).await;
+    let mut findings = inputs.into_findings(api, sees_cluster);
 
-    // Callers with cluster-wide access get a fresh cluster status instead of the cached one. During a rolling restart,
-    // an operator stops the next node as soon as this report is clean, so it must not be outdated.
-    let fresh_status = OptionFuture::from(sees_cluster.then(|| api.cluster.named_status()));
-    let (unfinished_work, fresh_status, cached_view, (node_findings, node_settings), resource_findings) = join5(
-        api.health.work(only_namespace),
-        fresh_status,
-        api.cluster.observe(),
-        fetch_node_findings_and_settings(api, sees_cluster),
-        check_calendars_and_channels(api, &directory, only_namespace, visibility),
-    )
-    .await;
-    let (status, problems) = match &fresh_status {
-        Some(fresh) => (&fresh.status, fresh.problems()),
-        None => (&cached_view.status, problems_for_teams(&directory, &cached_view.status)),
-    };
-
-    // A part that could not be read becomes a finding too, so that the report is never wrongly clean.
-    let mut unreadable_parts = Vec::new();
-    if known_directory.is_none() {
-        unreadable_parts.push("the alert rules, calendars and flows".to_owned());
-    }
-
-    let mut findings = check_cluster(api, &directory, status, problems, sees_cluster);
-    findings.extend(merge_node_findings(
-        status,
-        node_findings,
-        sees_cluster,
-        &mut unreadable_parts,
-    ));
-
-    let is_rolling_restart = has_recently_started_node(status);
-    findings.extend(settings::findings(
-        &node_settings,
-        &api.cluster.names(),
-        is_rolling_restart,
-    ));
-
-    if unfinished_work.unknown_groups > 0 {
-        let total = api.tasks.group_count();
-        unreadable_parts.push(format!(
-            "all unfinished work in {} of {total} groups",
-            unfinished_work.unknown_groups
-        ));
-    }
-    for part in unreadable_parts {
-        let message = format!("Could not read {part}");
-        findings.push(HealthFinding::new(FindingKind::Unknown, None, message));
-    }
-
-    findings.extend(unfinished_work.findings);
-    findings.extend(resource_findings);
-    findings.extend(check_flows(&directory, &cached_view));
-
-    if known_directory.is_some() {
-        add_gaps_in_alerting(
-            api,
-            &directory,
-            &unfinished_work.namespaces,
-            sees_cluster,
-            &mut findings,
-        );
-    }
-
+    // A finding without a namespace is about the cluster, and concerns every namespace.
     if only_namespace.is_some() {
         findings.retain(|finding| finding.namespace.is_none() || finding.namespace.as_deref() == only_namespace);
     }
     HealthReport::new(only_namespace.map(str::to_owned), findings)
+}
+
+/// Everything that is read from the cluster for one health report.
+struct ReportInputs {
+    /// The cluster's settings, such as its alert rules. Empty unless `is_directory_loaded`.
+    directory: Arc<Directory>,
+    is_directory_loaded: bool,
+    cluster: ClusterState,
+    unfinished_work: WorkReport,
+    findings_by_node: BTreeMap<String, Vec<HealthFinding>>,
+    settings_by_node: BTreeMap<String, NodeSettings>,
+    calendar_and_channel_findings: Vec<HealthFinding>,
+}
+
+impl ReportInputs {
+    /// Reads all inputs concurrently. `sees_cluster` means that the caller has access to all namespaces.
+    async fn read(api: &ApiState, only_namespace: Option<&str>, sees_cluster: bool, visibility: UrlVisibility) -> Self {
+        let known_directory = api.directory.known();
+        let is_directory_loaded = known_directory.is_some();
+        let directory = known_directory.unwrap_or_default();
+
+        // During a rolling restart, an operator stops the next node as soon as the report is clean. So for such a
+        // caller, the cached status of the cluster is not good enough.
+        let read_fresh_status = OptionFuture::from(sees_cluster.then(|| api.cluster.named_status()));
+        let (unfinished_work, fresh, cached, node_reports, calendar_and_channel_findings) = join5(
+            api.health.work(only_namespace),
+            read_fresh_status,
+            api.cluster.observe(),
+            fetch_node_findings_and_settings(api, sees_cluster),
+            check_calendars_and_channels(api, &directory, only_namespace, visibility),
+        )
+        .await;
+
+        let (findings_by_node, settings_by_node) = node_reports;
+        Self {
+            directory,
+            is_directory_loaded,
+            cluster: ClusterState { fresh, cached },
+            unfinished_work,
+            findings_by_node,
+            settings_by_node,
+            calendar_and_channel_findings,
+        }
+    }
+
+    /// Derives the findings of the health report. `sees_cluster` means that the caller has access to all namespaces.
+    #[inline]
+    fn into_findings(self, api: &ApiState, sees_cluster: bool) -> Vec<HealthFinding> {
+        let unreadable_parts = self.unreadable_parts(api, sees_cluster);
+        let directory = &self.directory;
+        let status = self.cluster.status();
+
+        // The cluster and its nodes.
+        let problems = self.cluster.visible_problems(directory);
+        let mut findings = check_cluster(api, directory, status, problems, sees_cluster);
+        findings.extend(merge_node_findings(status, self.findings_by_node, sees_cluster));
+        let is_rolling_restart = has_recently_started_node(status);
+        let node_names = api.cluster.names();
+        findings.extend(settings::findings(
+            &self.settings_by_node,
+            &node_names,
+            is_rolling_restart,
+        ));
+
+        // A part that could not be read becomes a finding too, so that the report is never wrongly clean.
+        for part in unreadable_parts {
+            let message = format!("Could not read {part}");
+            findings.push(HealthFinding::new(FindingKind::Unknown, None, message));
+        }
+
+        // The namespaces' tasks and resources.
+        findings.extend(self.unfinished_work.findings);
+        findings.extend(self.calendar_and_channel_findings);
+        findings.extend(check_flows(directory, &self.cluster.cached));
+
+        // Without the directory, all alert rules would seem to be missing.
+        if self.is_directory_loaded {
+            let namespaces = &self.unfinished_work.namespaces;
+            add_gaps_in_alerting(api, directory, namespaces, sees_cluster, &mut findings);
+        }
+        findings
+    }
+
+    /// Describes each input that could not be read, in words that complete "Could not read ...".
+    #[inline]
+    fn unreadable_parts(&self, api: &ApiState, sees_cluster: bool) -> Vec<String> {
+        let mut parts = Vec::new();
+        if !self.is_directory_loaded {
+            parts.push("the alert rules, calendars and flows".to_owned());
+        }
+
+        for node_id in live_node_ids(self.cluster.status()) {
+            if !self.findings_by_node.contains_key(node_id) {
+                parts.push(format!("the problems of {}", node_label(node_id, sees_cluster)));
+            }
+        }
+
+        let unread_groups = self.unfinished_work.unknown_groups;
+        if unread_groups > 0 {
+            let total = api.tasks.group_count();
+            parts.push(format!("all unfinished work in {unread_groups} of {total} groups"));
+        }
+        parts
+    }
+}
+
+/// The state of the cluster's nodes and Raft groups.
+struct ClusterState {
+    /// The status as of this request. It is read only for a caller with access to all namespaces.
+    fresh: Option<NamedStatus>,
+    /// The state as of about a second ago, which all callers share.
+    cached: Arc<Observation>,
+}
+
+impl ClusterState {
+    /// Returns the newest status that was read.
+    #[inline]
+    fn status(&self) -> &ClusterStatus {
+        match &self.fresh {
+            Some(fresh) => &fresh.status,
+            None => &self.cached.status,
+        }
+    }
+
+    /// Returns the cluster's problems that the caller may see. Only a caller with access to all namespaces has a fresh
+    /// status, and sees all of them.
+    #[inline]
+    fn visible_problems(&self, directory: &Directory) -> Vec<ClusterProblem> {
+        match &self.fresh {
+            Some(fresh) => fresh.problems(),
+            None => problems_for_teams(directory, &self.cached.status),
+        }
+    }
+}
+
+/// Lists the nodes whose gossip arrives (`alive`), or that respond over TCP.
+fn live_node_ids(status: &ClusterStatus) -> impl Iterator<Item = &String> {
+    let live_nodes = status.nodes.iter().filter(|node| node.alive || node.responds);
+    live_nodes.map(|node| &node.id)
+}
+
+/// Names a node in a finding. Only a caller with access to all namespaces may learn its id.
+fn node_label(node_id: &str, sees_cluster: bool) -> String {
+    if sees_cluster {
+        format!("node {node_id}")
+    } else {
+        "a node".to_owned()
+    }
 }
 
 /// Whether a live node has started so recently that a rolling restart may be under way.
@@ -195,8 +283,7 @@ async fn fetch_node_findings_and_settings(
     (findings_by_node, settings_by_node)
 }
 
-/// Collects the findings that each node reports about itself. A live node that has not responded is added to
-/// `unreadable_parts`.
+/// Collects the findings that each live node reports about itself.
 ///
 /// `sees_cluster` is false for a caller whose token is limited to one namespace. Such a caller gets no node ids, and
 /// only findings that are about a namespace.
@@ -204,28 +291,21 @@ fn merge_node_findings(
     status: &ClusterStatus,
     mut findings_by_node: BTreeMap<String, Vec<HealthFinding>>,
     sees_cluster: bool,
-    unreadable_parts: &mut Vec<String>,
 ) -> Vec<HealthFinding> {
     let mut findings = Vec::new();
-    // A node counts as live if its gossip arrives (`alive`), or if it responds over TCP.
-    for node in status.nodes.iter().filter(|node| node.alive || node.responds) {
-        let name = if sees_cluster {
-            format!("node {}", node.id)
-        } else {
-            "a node".to_owned()
-        };
-        let Some(reported) = findings_by_node.remove(&node.id) else {
-            unreadable_parts.push(format!("the problems of {name}"));
+    for node_id in live_node_ids(status) {
+        let Some(reported) = findings_by_node.remove(node_id) else {
             continue;
         };
 
+        let name = node_label(node_id, sees_cluster);
         for mut finding in reported {
             if !sees_cluster && finding.namespace.is_none() {
                 continue;
             }
 
             finding.message = format!("{} (on {name})", finding.message.trim_end_matches('.'));
-            finding.name = sees_cluster.then(|| node.id.clone());
+            finding.name = sees_cluster.then(|| node_id.clone());
             // Without node ids, the findings of several nodes can be identical.
             if !findings.contains(&finding) {
                 findings.push(finding);

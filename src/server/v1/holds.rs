@@ -1,15 +1,17 @@
 //! The routes that stop and resume all runs: freezing and unfreezing the cluster, and reviewing and resuming runs after
 //! a restore.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use xcron_types::backup::OverdueRun;
 use xcron_types::json::Timestamp;
 
-use crate::Shared;
 use crate::http::operation::{Operation, READS};
 use crate::http::{ApiError, Context, Json, QueryFirst, Routes};
 use crate::v1::backup::{await_group_call, refuse_rehearsal};
 use crate::v1::directory::{self, edit};
+use crate::{ApiState, Shared};
 use xcron_cluster::router::continuity::OverdueCursor;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::release::Feature;
@@ -42,28 +44,47 @@ static FREEZE: Operation = Operation {
 
 /// Holds all runs and refuses further writes, so that a backup can capture the cluster's final state.
 async fn freeze(State(api): Shared, Context { timeout, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
-    let can_all_nodes_freeze = api.tasks.supports(Feature::Continuity);
-    if !can_all_nodes_freeze {
-        return Err(ApiError::new(
-            Code::Unavailable,
-            "nothing was frozen: upgrade every node, and remove `allow_downgrade` and `downgrade_to`",
-        ));
-    }
+    require_freeze_support(&api)?;
 
-    // The Raft groups order competing freezes and unfreezes by the revision of the cluster's settings. A random id
-    // makes every freeze change the settings, so that even a repeated freeze gets a new revision.
-    let freeze_id = api.entropy.next_u64();
-
-    // Record the freeze in the settings first, so that the cluster's status shows it even if this request is cut off.
-    edit(&api, timeout, Edit::frozen(Some(freeze_id))).await?;
-    let message_on_failure = "the cluster is partly frozen";
-    let freeze_all_groups = api.continuity.freeze(true);
-    let groups_with_callbacks_in_flight = await_group_call(timeout, message_on_failure, freeze_all_groups).await?;
+    // Record the freeze first, so that the cluster's status shows it even if this request is cut off.
+    record_freeze_in_settings(&api, timeout).await?;
+    let groups_with_callbacks_in_flight = freeze_all_groups(&api, timeout).await?;
 
     let mut status = FreezeStatus::default();
     status.frozen = true;
     status.draining = groups_with_callbacks_in_flight;
     Ok(Json(status))
+}
+
+/// Fails unless every node has a release that can freeze, and will not be downgraded.
+#[inline]
+fn require_freeze_support(api: &ApiState) -> Result<(), ApiError> {
+    // `Continuity` is the set of features that includes freezing.
+    if api.tasks.supports(Feature::Continuity) {
+        return Ok(());
+    }
+    Err(ApiError::new(
+        Code::Unavailable,
+        "nothing was frozen: upgrade every node, and remove `allow_downgrade` and `downgrade_to`",
+    ))
+}
+
+/// Marks the cluster as frozen in its replicated settings.
+///
+/// Each change of the settings gets a higher revision. If a freeze and an unfreeze race, each Raft group obeys the one
+/// with the higher revision.
+async fn record_freeze_in_settings(api: &ApiState, timeout: Option<Duration>) -> Result<(), ApiError> {
+    // With a random id, even a repeated freeze changes the settings, and so gets a new revision.
+    let freeze_id = api.entropy.next_u64();
+    edit(api, timeout, Edit::frozen(Some(freeze_id))).await
+}
+
+/// Tells every Raft group to refuse writes and start no callbacks. Returns the number of groups that are still waiting
+/// for callbacks in flight.
+async fn freeze_all_groups(api: &ApiState, timeout: Option<Duration>) -> Result<u32, ApiError> {
+    let is_frozen = true;
+    let message_on_failure = "the cluster is partly frozen";
+    await_group_call(timeout, message_on_failure, api.continuity.freeze(is_frozen)).await
 }
 
 static UNFREEZE: Operation = Operation {

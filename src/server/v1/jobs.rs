@@ -7,6 +7,7 @@ mod output;
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use serde_json::Value;
@@ -131,41 +132,60 @@ static CANCEL_RUN: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/cancel-run")
 };
 
-/// Cancels the run `fire`, or all of the task's running and retrying runs if that is `None`. The schedule continues.
+/// Cancels the run `run_id`, or all of the task's running and retrying runs if that is `None`. The schedule continues.
 async fn cancel_run(
     State(api): Shared,
     context: Context,
     _: NoConditions,
-    IdempotencyKey(key): IdempotencyKey,
-    RunToCancel(fire): RunToCancel,
-    TaskInPath(id): TaskInPath,
+    IdempotencyKey(client_key): IdempotencyKey,
+    RunToCancel(run_id): RunToCancel,
+    TaskInPath(task): TaskInPath,
 ) -> Result<WithEtag<Json<TaskRevision>>, ApiError> {
-    // Hash the run's id into the idempotency key, so that the same key for another run counts as a new request.
-    let fire_id = fire.map(|fire| fire.to_string()).unwrap_or_default();
-    let key = bind_key_to_request(key, "cancel-run", Condition::None, fire_id.as_bytes());
-    let advice = "Retrying may cancel a later run, unless the request had `fire_id` or an Idempotency-Key";
     let request = CancelRuns {
-        id: id.clone(),
-        key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
-        fire,
+        id: task.clone(),
+        key: idempotency_key_of_cancel(&api, client_key, run_id),
+        fire: run_id,
     };
+    let revision = send_cancel(&api, context.timeout, request).await?;
 
-    let timeout = context.timeout;
-    let audited = AuditedWrite::begin(&id);
-    let cancelled = within(timeout, api.jobs.calls.cancel(request)).await;
-    let cancelled =
-        cancelled.ok_or_else(|| timed_out(timeout, "the run may or may not have been cancelled", advice))?;
-
-    let written = match cancelled {
-        Ok(Some(revision)) => Ok(revision),
-        Ok(None) => Err(nothing_to_cancel_error(fire)),
-        Err(failed) => Err(error_wording_with_advice("changed", advice.to_owned()).error(failed)),
-    };
-    // Record the result in the audit log before an error is returned.
-    let revision = audited.end(written)?;
-
-    let id = id.id().to_owned();
+    let id = task.id().to_owned();
     Ok(WithEtag(revision, Json(TaskRevision { id, revision })))
+}
+
+/// Returns the idempotency key to store for a cancel. It is random if the client has sent none.
+#[inline]
+fn idempotency_key_of_cancel(api: &ApiState, client_key: Option<u128>, run_id: Option<FireId>) -> u128 {
+    // Hash the run's id into the key, so that the same key for another run counts as a new request.
+    let run_id_text = run_id.map(|id| id.to_string()).unwrap_or_default();
+    let stored_key = bind_key_to_request(client_key, "cancel-run", Condition::None, run_id_text.as_bytes());
+    stored_key.unwrap_or_else(|| random_key(api.entropy.as_ref()))
+}
+
+/// Sends a cancel to the task's leader, and records its result in the audit log. Returns the task's revision.
+async fn send_cancel(api: &ApiState, timeout: Option<Duration>, request: CancelRuns) -> Result<u32, ApiError> {
+    let retry_advice = "Retrying may cancel a later run, unless the request had `fire_id` or an Idempotency-Key";
+    let run_id = request.fire;
+
+    // The audit entry says "unknown" until `end` is called. After a timeout, that is the right result.
+    let audit_entry = AuditedWrite::begin(&request.id);
+    let Some(reply) = within(timeout, api.jobs.calls.cancel(request)).await else {
+        return Err(timed_out(
+            timeout,
+            "the run may or may not have been cancelled",
+            retry_advice,
+        ));
+    };
+
+    let result = match reply {
+        Ok(Some(revision)) => Ok(revision),
+        Ok(None) => Err(nothing_to_cancel_error(run_id)),
+        Err(failed) => {
+            // The error says that the task was not "changed".
+            let wording = error_wording_with_advice("changed", retry_advice.to_owned());
+            Err(wording.error(failed))
+        }
+    };
+    audit_entry.end(result)
 }
 
 /// The error for a cancel that did not find the run `fire` or, if that is `None`, any run.
@@ -241,6 +261,7 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
     let timeout = request.context.timeout;
 
     // Verify the URL before reading the body, so that a forged request costs only a signature check.
+    // The ticket in the URL identifies the job.
     let (ticket, mut sender) = verify_report_url(api, token)?;
 
     let body: ClaimedReport = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
@@ -257,13 +278,16 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
         String::new()
     };
 
-    let stored = within(timeout, store_report(jobs, sender, ticket, report)).await;
-    if !live_output.is_empty() && matches!(stored, Some(Ok(_))) {
+    let Some(reply) = within(timeout, store_report(jobs, sender, ticket, report)).await else {
+        return Err(report_timeout_error(timeout));
+    };
+    let result = reply.map_err(failed_report_error)?;
+
+    if !live_output.is_empty() {
         output::forward_heartbeat_output(api, sender, ticket, live_output).await;
     }
 
-    let result = stored.ok_or_else(|| timed_out(timeout, MAYBE_STORED, SAFE_TO_RESEND))?;
-    match result.map_err(failed_report_error)? {
+    match result {
         ReportResult::Handled(response) => Ok(response),
         ReportResult::NeedsUpgrade => Err(ApiError::malformed(
             "`claimant` and `in_doubt` are not supported until every node is upgraded: send the report without them",
@@ -283,6 +307,12 @@ fn add_sender_details(sender: &mut ReportSender, report: &ClaimedReport) -> Resu
         return Err(malformed("`in_doubt` is allowed only with the status `failed`").into());
     }
     Ok(())
+}
+
+/// The error for a job's report whose result is unknown, because the task's leader has not replied in time.
+#[inline]
+fn report_timeout_error(timeout: Option<Duration>) -> ApiError {
+    timed_out(timeout, MAYBE_STORED, SAFE_TO_RESEND)
 }
 
 /// Converts the failure to store a job's report into an API error.
@@ -305,8 +335,6 @@ enum ReportResult {
 }
 
 /// Sends a job's report to the task's leader, with the details about its sender if every node supports those.
-///
-/// A report can also claim the job for its worker, so the response says whether that worker may go on.
 async fn store_report(
     jobs: &Jobs,
     sender: ReportSender,
@@ -315,21 +343,27 @@ async fn store_report(
 ) -> Result<ReportResult, Failed> {
     let has_sender_details = sender != ReportSender::default();
     if has_sender_details {
-        // `report_by` includes the sender, and returns `None` if some node is too old for that.
-        if let Some(response) = jobs.calls.report_by(sender, ticket, report.clone()).await? {
-            return Ok(ReportResult::Handled(response));
-        }
-
-        // The fallback below omits the sender. Losing a claim, or the warning that the work may have been done, could
-        // make the job run twice, so such a report is refused.
-        if sender.claimant.is_some() || sender.is_in_doubt {
-            return Ok(ReportResult::NeedsUpgrade);
+        match jobs.calls.report_by(sender, ticket, report.clone()).await? {
+            Some(response) => return Ok(ReportResult::Handled(response)),
+            // Some node is too old for the details. Go on without them only if that is safe.
+            None if could_job_run_twice_without(&sender) => return Ok(ReportResult::NeedsUpgrade),
+            None => {}
         }
     }
 
     let response = jobs.calls.report(ticket, report).await?;
-    let fencing_token = None;
-    Ok(ReportResult::Handled(ClaimResponse::new(response, fencing_token)))
+    // Only a worker that has claimed the sole right to run the job gets a token as proof, and this one has not.
+    let claim_token = None;
+    Ok(ReportResult::Handled(ClaimResponse::new(response, claim_token)))
+}
+
+/// Whether a job could run twice if its report were stored without the details about its `sender`.
+#[inline]
+fn could_job_run_twice_without(sender: &ReportSender) -> bool {
+    // A claim keeps other workers from running the same job.
+    let claims_job = sender.claimant.is_some();
+    // "In doubt" warns against a retry, because the failed job may have done its work.
+    claims_job || sender.is_in_doubt
 }
 
 /// Checks the signature and expiry of the `token` in a long job's report URL. Returns the ticket in it, which

@@ -5,7 +5,6 @@
 use axum::extract::State;
 use axum::http::Uri;
 
-use crate::Shared;
 use crate::auth::audit::Change;
 use crate::http::Routes;
 use crate::http::call::{timed_out, within};
@@ -18,6 +17,7 @@ use crate::v1::actions::{Action, BODY_REQUIRED};
 use crate::v1::page_tokens::PageTokens;
 use crate::v1::reads::failed_read_error;
 use crate::v1::writes::{check_note, error_wording};
+use crate::{ApiState, Shared};
 use xcron_cluster::router::{Cursor, Failed};
 use xcron_core::features::periods::form::read_ledger;
 use xcron_core::intent::Intent;
@@ -61,18 +61,24 @@ async fn list(
         return Err(ApiError::malformed(format!("invalid `state`: must be {names}")));
     }
 
-    let page = within(timeout, api.tasks.periods(id, query))
-        .await
-        .ok_or_else(|| timed_out(timeout, "could not read the periods", "retry"))?;
-    // A read is also rejected if the task exists, but has no periods. `failed_read_error` would report that as a
-    // missing task.
-    let page = page.map_err(|failed| match failed {
-        Failed::Rejected(_) => error_wording("read").error(failed),
-        _ => failed_read_error(failed),
-    })?;
+    let Some(result) = within(timeout, api.tasks.periods(id, query)).await else {
+        return Err(timed_out(timeout, "could not read the periods", "retry"));
+    };
+    let page = result.map_err(periods_read_error)?;
 
     let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
     Ok(Page(Json(page), link))
+}
+
+/// Converts a failed read of a task's periods into an API error.
+#[inline]
+fn periods_read_error(failed: Failed) -> ApiError {
+    match failed {
+        // Other reads report any rejection as "no such task". This one is also rejected if the task has no periods, so
+        // it reports the rejection's own reason.
+        Failed::Rejected(_) => error_wording("read").error(failed),
+        _ => failed_read_error(failed),
+    }
 }
 
 static RESOLVE: Operation = Operation {
@@ -128,8 +134,7 @@ async fn ledgers(
     only_namespace: Option<Namespace>,
     Query(query): Query<PageQuery>,
 ) -> Result<Page<Json<LedgerPage>>, ApiError> {
-    let token_scope = format!("ledgers {:x} {only_namespace:?}", api.cluster.id());
-    let tokens = PageTokens::new(&api, token_scope);
+    let tokens = page_tokens_for_ledgers(&api, only_namespace.as_ref());
     let from = match query.token() {
         Some(token) => tokens.read(token, |text| text.parse().ok())?,
         None => Cursor::default(),
@@ -146,6 +151,15 @@ async fn ledgers(
 
     let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
     Ok(Page(Json(page), link))
+}
+
+/// Returns the encoder of page tokens for a list of retired ledgers. Its tokens are valid only for that list, in this
+/// cluster and with the same namespace.
+#[inline]
+fn page_tokens_for_ledgers<'a>(api: &'a ApiState, only_namespace: Option<&Namespace>) -> PageTokens<'a> {
+    // This text must never change, because the next page may be read from a node of another release.
+    let list_name = format!("ledgers {:x} {only_namespace:?}", api.cluster.id());
+    PageTokens::new(api, list_name)
 }
 
 type Audited = Result<WithExtension<WithEtag<Json<TaskRevision>>, Change>, ApiError>;

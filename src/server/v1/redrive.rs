@@ -10,7 +10,7 @@ use crate::http::output::WithExtension;
 use crate::http::{ApiError, Context, IdempotencyKey, Json, Operation, Query, Routes};
 use crate::v1::fires::Wanted;
 use crate::v1::paging::incomplete;
-use crate::v1::redrive::failures::{Position, end_of_past_ms};
+use crate::v1::redrive::failures::{FailurePosition, now_as_cutoff_ms};
 use crate::v1::redrive::writes::RunWrites;
 use crate::v1::writes::{check_note, task_id};
 use crate::{ApiState, Shared};
@@ -235,13 +235,13 @@ async fn by_filter(
     // Runs that fail from now on are left out. Otherwise the pages would never end while the target is down.
     let (start, before_ms) = match token {
         Some(token) => tokens.read(&token, read_position)?,
-        None => (Position::first(wanted), end_of_past_ms(api)),
+        None => (FailurePosition::first(wanted), now_as_cutoff_ms(api)),
     };
 
     let found = failures::search(api, wanted, &start, before_ms, limit, takes).await;
     let id = |fire: &FailedFire| (fire.task.clone(), fire.outcome.run().id(fire.task.key()));
     Ok(Selection {
-        fires: found.fires.iter().map(id).collect(),
+        fires: found.failures.iter().map(id).collect(),
         next: found
             .next
             .map(|next| tokens.token(&format!("{before_ms}.{}", next.text()))),
@@ -249,7 +249,7 @@ async fn by_filter(
     })
 }
 
-fn read_position(text: &str) -> Option<(Position, u64)> {
+fn read_position(text: &str) -> Option<(FailurePosition, u64)> {
     let (before_ms, position) = text.split_once('.')?;
-    Some((Position::parse(position)?, before_ms.parse().ok()?))
+    Some((FailurePosition::parse(position)?, before_ms.parse().ok()?))
 }

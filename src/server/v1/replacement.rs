@@ -19,7 +19,7 @@ use crate::http::{ApiError, Incoming, Input, JsonBytes, Signature, call};
 use crate::v1::writes::error_wording;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::form::read;
-use xcron_core::form::replace::{fields_to_keep, is_written_back, keeping};
+use xcron_core::form::replace::{fields_to_keep, is_written_back, keeping as parse_with_stored_fields};
 use xcron_core::intent::Condition;
 use xcron_core::task::Definition;
 use xcron_types::id::TaskId;
@@ -58,12 +58,12 @@ impl Input for Replacement {
 enum ClientKind {
     /// The value of `xcron-known-fields`.
     Declared(String),
-    /// Looks like a write by `xcron apply` of release 0.3.0.
-    ApplyWithoutPlanMark,
+    /// Looks like a write by `xcron apply` of release 0.3.0, but no dry run has announced the removal of a field.
+    UnconfirmedApply,
     /// The plan of an `xcron apply` of release 0.3.0 or 0.4.0, or the write that a marked plan has announced.
     PlannedApply {
-        /// The field that this release removes by omitting it.
-        removable_field: &'static str,
+        /// The newer field that this release knows, and therefore omits only in order to remove it.
+        known_field: &'static str,
     },
     /// Looks like the Java class `Schedules` of either release.
     JavaSchedules,
@@ -73,34 +73,54 @@ enum ClientKind {
 impl ClientKind {
     /// Identifies the client, to tell whether it omits a field in order to remove it, or because it does not know it.
     ///
-    /// Current clients declare their fields in a header. Older deploy tools do not, so they are recognised by the
-    /// headers and parameters that they are known to send.
+    /// Current clients declare their fields in a header. Older deploy tools do not, so they are recognised by their
+    /// user agent, and by the headers and parameters that they are known to send.
     fn of(request: &Incoming) -> Self {
         let headers = &request.parts.headers;
         if let Some(fields) = headers.get(KNOWN_FIELDS_HEADER) {
             return Self::Declared(fields.to_str().unwrap_or_default().to_owned());
         }
 
-        let is_conditional = headers.contains_key(IF_MATCH);
-        // An older `xcron apply` always sends an idempotency key and a namespace. It first plans with a dry run.
-        let may_be_apply = headers.contains_key("idempotency-key") && has_parameter(request, "namespace=");
-        let is_planned_apply = is_plan_or_planned_write(request) && may_be_apply;
-
         match headers.get(USER_AGENT) {
-            // `xcron apply` of release 0.3.0 sends no user agent. It knows `period`, so it omits that on purpose.
-            None if is_planned_apply => Self::PlannedApply {
-                removable_field: "period",
-            },
-            None if may_be_apply && is_conditional => Self::ApplyWithoutPlanMark,
-            // `xcron apply` of release 0.4.0 sends this user agent, and knows `overdue_after`.
-            Some(agent) if agent == "xcron-rust" && is_planned_apply => Self::PlannedApply {
-                removable_field: "overdue_after",
-            },
-            // The class `Schedules` in the Java SDK of either release.
-            Some(agent) if agent == "xcron-java" && is_conditional && has_parameter(request, "revive=true") => {
-                Self::JavaSchedules
+            None => Self::detect_apply_of_release_0_3(request),
+            Some(agent) if agent == "xcron-rust" => Self::detect_apply_of_release_0_4(request),
+            Some(agent) if agent == "xcron-java" => Self::detect_java_schedules(request),
+            Some(_) => Self::Unknown,
+        }
+    }
+
+    /// Recognises `xcron apply` of release 0.3.0, which knows the field `period`.
+    fn detect_apply_of_release_0_3(request: &Incoming) -> Self {
+        if !looks_like_older_apply(request) {
+            return Self::Unknown;
+        }
+
+        if is_plan_or_planned_write(request) {
+            Self::PlannedApply { known_field: "period" }
+        } else if request.parts.headers.contains_key(IF_MATCH) {
+            Self::UnconfirmedApply
+        } else {
+            Self::Unknown
+        }
+    }
+
+    /// Recognises `xcron apply` of release 0.4.0, which knows the field `overdue_after`.
+    fn detect_apply_of_release_0_4(request: &Incoming) -> Self {
+        if looks_like_older_apply(request) && is_plan_or_planned_write(request) {
+            Self::PlannedApply {
+                known_field: "overdue_after",
             }
-            _ => Self::Unknown,
+        } else {
+            Self::Unknown
+        }
+    }
+
+    /// Recognises the class `Schedules` in the Java SDK of releases 0.3.0 and 0.4.0.
+    fn detect_java_schedules(request: &Incoming) -> Self {
+        if request.parts.headers.contains_key(IF_MATCH) && has_parameter(request, "revive=true") {
+            Self::JavaSchedules
+        } else {
+            Self::Unknown
         }
     }
 
@@ -108,9 +128,9 @@ impl ClientKind {
     fn knows(&self, field: &str, body: &str) -> bool {
         match (self, field) {
             (Self::Declared(fields), _) => fields.split(',').any(|known| ["*", field].contains(&known.trim())),
-            (Self::ApplyWithoutPlanMark | Self::JavaSchedules, "period") => !is_written_back(body),
+            (Self::UnconfirmedApply | Self::JavaSchedules, "period") => !is_written_back(body),
             (Self::JavaSchedules, "overdue_after") => true,
-            (Self::PlannedApply { removable_field }, _) => field == *removable_field,
+            (Self::PlannedApply { known_field }, _) => field == *known_field,
             _ => false,
         }
     }
@@ -118,6 +138,11 @@ impl ClientKind {
 
 fn has_parameter(request: &Incoming, prefix: &str) -> bool {
     request.query().split('&').any(|pair| pair.starts_with(prefix))
+}
+
+/// Whether the request has an idempotency key and a namespace, as every request of an older `xcron apply` does.
+fn looks_like_older_apply(request: &Incoming) -> bool {
+    request.parts.headers.contains_key("idempotency-key") && has_parameter(request, "namespace=")
 }
 
 /// Whether the request looks like the dry run with which `xcron apply` plans, or sends back a revision that such a plan
@@ -129,23 +154,17 @@ fn is_plan_or_planned_write(request: &Incoming) -> bool {
 }
 
 impl Replacement {
-    /// The request's precondition, without the mark of a plan.
-    pub(super) fn strip_plan_mark(&self, condition: Condition) -> Condition {
-        match (&self.client, condition) {
-            (ClientKind::PlannedApply { .. }, Condition::Revision(revision)) => {
-                Condition::Revision(revision & !PLAN_MARK)
-            }
-            _ => condition,
-        }
-    }
+    /// Returns what this request needs so that an older `xcron apply` can confirm the removal of a field.
+    pub(super) fn removal_confirmation(&self) -> RemovalConfirmation {
+        let ClientKind::PlannedApply { known_field } = self.client else {
+            return RemovalConfirmation::default();
+        };
 
-    /// If this request is a plan, returns the field that its write could remove only with a mark.
-    pub(super) fn removal_by_older_apply(&self) -> Option<PlannedRemoval> {
-        match self.client {
-            ClientKind::PlannedApply { removable_field: field } if is_written_back(&self.text()) => {
-                Some(PlannedRemoval { field })
-            }
-            _ => None,
+        // A body that was read from the API and sent back may have lost the field by accident.
+        let needs_confirmation = is_written_back(&self.text());
+        RemovalConfirmation {
+            may_send_mark: true,
+            field_to_confirm: needs_confirmation.then_some(known_field),
         }
     }
 
@@ -164,41 +183,69 @@ impl Replacement {
         let now_ms = api.clock.wall_ms();
         let parsed = read::replacement(&self.json.bytes, id.namespace(), now_ms);
 
+        // A parse error is not final yet: the body may be invalid only because it lacks a stored field.
         let body = &*self.text();
-        // A parse error is not final yet: the body may be invalid only because it lacks the stored `period`.
         let kept_fields = fields_to_keep(body, &parsed, |field| self.client.knows(field, body));
-        if kept_fields.is_empty() {
-            return Ok((parsed.map_err(read::DefinitionError::into_invalid)?, None));
+
+        if !kept_fields.is_empty()
+            && let Some(stored) = read_stored_definition(api, self.timeout, id).await?
+        {
+            let (definition, note) = parse_with_stored_fields(&kept_fields, body, &stored, id.namespace(), now_ms)?;
+            return Ok((definition, note));
         }
 
-        let stored = call::within(self.timeout, api.tasks.read(id.clone(), Consistency::Linearizable)).await;
-        let stored = stored.ok_or_else(|| call::timed_out(self.timeout, "the task was not updated", "try again"))?;
-        match stored {
-            Ok(stored) => {
-                // Parse the body again, with the stored values of the kept fields.
-                let (merged_definition, note) =
-                    keeping(&kept_fields, body, &stored.task.definition, id.namespace(), now_ms)?;
-                Ok((merged_definition, note))
-            }
-            // The task does not exist, so there is nothing to keep.
-            Err(Failed::Rejected(_)) => Ok((parsed.map_err(read::DefinitionError::into_invalid)?, None)),
-            // Word the failed read as a failed update, which is what the client asked for.
-            Err(failed) => Err(error_wording("updated").error(failed)),
-        }
+        // There is nothing to keep, or the task does not exist yet.
+        let definition = parsed.map_err(read::DefinitionError::into_invalid)?;
+        Ok((definition, None))
     }
 }
 
-/// A field that an older `xcron apply` may be about to remove.
-pub(super) struct PlannedRemoval {
-    field: &'static str,
+/// Reads the definition that a `PUT` is about to replace. Returns `None` if the task does not exist.
+///
+/// Errors speak of a failed update, because that is what the client has asked for.
+async fn read_stored_definition(
+    api: &ApiState,
+    timeout: Option<Duration>,
+    id: &TaskId,
+) -> Result<Option<Definition>, ApiError> {
+    let reading = api.tasks.read(id.clone(), Consistency::Linearizable);
+    let Some(result) = call::within(timeout, reading).await else {
+        return Err(call::timed_out(timeout, "the task was not updated", "try again"));
+    };
+
+    match result {
+        Ok(view) => Ok(Some(view.task.definition)),
+        // The leader rejects a read only if there is no such task.
+        Err(Failed::Rejected(_)) => Ok(None),
+        Err(failed) => Err(error_wording("updated").error(failed)),
+    }
 }
 
-impl PlannedRemoval {
-    /// Marks the revision of the plan's `diff`, if the diff removes the field.
-    pub(super) fn approve_in_dry_run(&self, diff: &mut TaskDiff) {
+/// Lets an older `xcron apply` confirm that it means to remove a field. It has no effect on other clients.
+///
+/// That tool makes a dry run first, and then sends the dry run's revision in `If-Match`. If the dry run shows the
+/// removal, its revision gets a mark. A write that sends the mark back may remove the field.
+#[derive(Clone, Copy, Default)]
+pub(super) struct RemovalConfirmation {
+    may_send_mark: bool,
+    field_to_confirm: Option<&'static str>,
+}
+
+impl RemovalConfirmation {
+    /// Adds the mark to the revision in a dry run's `diff`, if that diff removes the field.
+    pub(super) fn offer_in_dry_run(self, diff: &mut TaskDiff) {
+        let Some(field) = self.field_to_confirm else { return };
         let mut changes = diff.changes.iter();
-        if changes.any(|change| change.field.starts_with(self.field) && change.to.is_none()) {
+        if changes.any(|change| change.field.starts_with(field) && change.to.is_none()) {
             diff.revision |= PLAN_MARK;
+        }
+    }
+
+    /// Removes the mark from the revision in the request's precondition, which leaves the task's real revision.
+    pub(super) fn strip_mark(self, condition: Condition) -> Condition {
+        match condition {
+            Condition::Revision(revision) if self.may_send_mark => Condition::Revision(revision & !PLAN_MARK),
+            _ => condition,
         }
     }
 }

@@ -168,6 +168,9 @@ async fn get<R: ApiResource>(
     Ok(Json(response))
 }
 
+/// The JSON body that describes a resource of type `R`, together with its owner.
+type ResponseBody<R> = Owned<<R as ApiResource>::Response>;
+
 /// Creates or replaces a resource, such as a calendar, in the directory (the cluster's replicated settings). A dry run
 /// only reports what the write would change.
 async fn put<R: ApiResource>(
@@ -176,24 +179,46 @@ async fn put<R: ApiResource>(
     Path(Name(name, _)): Path<Name<R>>,
     QueryFirst(query): QueryFirst<ResourceQuery>,
     Json(definition): Json<R::Definition>,
-) -> Result<WithExtension<Json<Owned<R::Response>>, Change>, ApiError> {
+) -> Result<WithExtension<Json<ResponseBody<R>>, Change>, ApiError> {
     let request = ResourceRequest::for_write(api, caller, name).await?;
     let edit = edit_that_stores::<R>(&request, definition)?;
 
     // Even a dry run returns a copy of the directory that includes the edit.
     let edited_directory = request.commit_or_dry_run(edit, &query).await?;
-    let resource = &R::table(&edited_directory)[&request.resource_key()];
-    let mut response = request.response_with_owner(&edited_directory, &request.name, resource);
+    let new_version = &R::table(&edited_directory)[&request.resource_key()];
+    let mut body = request.response_with_owner(&edited_directory, &request.name, new_version);
 
-    if query.dry_run == Some(true) {
-        resource.add_dry_run_effects(&request, &mut response.resource).await?;
-        let audit_change = None;
-        return Ok(WithExtension(Json(response), audit_change));
-    }
+    let audit_change = if query.dry_run == Some(true) {
+        complete_dry_run(new_version, &request, &mut body).await?;
+        None
+    } else {
+        complete_write(new_version, &request, &mut body).await?;
+        Some(new_version.audit_change())
+    };
+    Ok(WithExtension(Json(body), audit_change))
+}
 
-    resource.after_write(&request, &mut response.resource).await?;
-    R::add_status(&request, std::slice::from_mut(&mut response)).await;
-    Ok(WithExtension(Json(response), Some(resource.audit_change())))
+/// Adds the effects that storing `new_version` would have to the response's `body`.
+async fn complete_dry_run<R: ApiResource>(
+    new_version: &R,
+    request: &ResourceRequest,
+    body: &mut ResponseBody<R>,
+) -> Result<(), ApiError> {
+    let body_without_owner = &mut body.resource;
+    new_version.add_dry_run_effects(request, body_without_owner).await
+}
+
+/// Does the follow-up work after `new_version` has been stored, such as sending it to every Raft group. Adds the result
+/// and the resource's live status to the response's `body`.
+async fn complete_write<R: ApiResource>(
+    new_version: &R,
+    request: &ResourceRequest,
+    body: &mut ResponseBody<R>,
+) -> Result<(), ApiError> {
+    let body_without_owner = &mut body.resource;
+    new_version.after_write(request, body_without_owner).await?;
+    R::add_status(request, std::slice::from_mut(body)).await;
+    Ok(())
 }
 
 fn edit_that_stores<R: ApiResource>(request: &ResourceRequest, definition: R::Definition) -> Result<Edit, Invalid> {

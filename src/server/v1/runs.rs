@@ -13,8 +13,9 @@ use crate::http::{ApiError, Context, Json, Operation, Page, Query, READS, Routes
 use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::{incomplete, target};
 use xcron_cluster::router::runs::{ListedRun, RunKind, RunList, RunSelection, RunStage};
+use xcron_core::reason::Reason;
 use xcron_core::secondary_index;
-use xcron_core::task::Phase;
+use xcron_core::task::{FireKey, Outcome, Phase};
 use xcron_types::common::{Label, PageQuery};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::{Timestamp, one_of};
@@ -111,52 +112,100 @@ fn parse_filter(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelectio
     })
 }
 
+/// What is known about a run, whether it has finished or is in progress.
+struct RunFacts {
+    /// Identifies the run within its task, by its due time and what has triggered it.
+    key: FireKey,
+    /// The revision of the task from which the run's id is derived. It need not be the current one.
+    id_revision: u32,
+    attempts: u16,
+    status: RunStatus,
+    /// `None` while the run is in progress.
+    outcome: Option<Outcome>,
+    /// Why the run has ended, or why it waits for a retry.
+    reason: Option<Reason>,
+    retry_ms: Option<u64>,
+    /// The progress that a long job has reported, from 0 to 1.
+    progress: Option<f64>,
+}
+
+impl RunFacts {
+    fn of(stage: RunStage) -> Self {
+        match stage {
+            RunStage::Finished(outcome) => Self {
+                key: outcome.fire,
+                id_revision: outcome.id_revision(),
+                attempts: outcome.attempts,
+                status: RunStatus::Finished,
+                outcome: Some(outcome),
+                reason: Some(outcome.reason),
+                retry_ms: None,
+                progress: None,
+            },
+            RunStage::InProgress {
+                live,
+                revision,
+                progress,
+            } => {
+                let (status, reason, retry_ms) = match live.phase {
+                    Phase::Retrying { at_ms, reason, .. } => (RunStatus::Retrying, Some(reason), Some(at_ms)),
+                    _ => (RunStatus::Running, None, None),
+                };
+                Self {
+                    key: live.fire,
+                    id_revision: revision,
+                    attempts: live.attempts,
+                    status,
+                    outcome: None,
+                    reason,
+                    retry_ms,
+                    progress: progress.map(|millionths| f64::from(millionths) / 1e6),
+                }
+            }
+        }
+    }
+
+    /// Returns the id with which the run is sent to its receiver. `None` if it has ended without an attempt, because
+    /// then no receiver has seen that id.
+    fn public_id(&self, task: &TaskId) -> Option<String> {
+        if self.outcome.is_some() && self.attempts == 0 {
+            return None;
+        }
+        Some(self.key.id(task.key(), self.id_revision).to_string())
+    }
+}
+
 /// Converts a finished or unfinished run for the response.
 fn to_response(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisibility, now_ms: u64) -> Run {
-    // A run's id is derived from one revision of the task's definition, which need not be the current one.
-    let (fire, revision, attempts) = match stage {
-        RunStage::Finished(outcome) => (outcome.fire, outcome.id_revision(), outcome.attempts),
-        RunStage::InProgress { live, revision, .. } => (live.fire, revision, live.attempts),
-    };
-    let (outcome, progress) = match stage {
-        RunStage::Finished(outcome) => (Some(outcome), None),
-        RunStage::InProgress { progress, .. } => (None, progress),
-    };
-    let (status, reason, retry_ms) = match stage {
-        RunStage::Finished(outcome) => (RunStatus::Finished, Some(outcome.reason), None),
-        RunStage::InProgress { live, .. } => match live.phase {
-            Phase::Retrying { at_ms, reason, .. } => (RunStatus::Retrying, Some(reason), Some(at_ms)),
-            _ => (RunStatus::Running, None, None),
-        },
-    };
+    let run = RunFacts::of(stage);
 
-    let ended_ms = outcome.map(|outcome| outcome.at_ms);
+    let ended_ms = run.outcome.map(|outcome| outcome.at_ms);
     let until_ms = ended_ms.unwrap_or(now_ms);
     let duration_ms = summary.started_ms.map(|start_ms| until_ms.saturating_sub(start_ms));
 
-    // No receiver has seen the id of a run that ended without an attempt.
-    let has_id = attempts > 0 || outcome.is_none();
+    // One outcome can stand for several due times, as when a series of them was skipped.
+    let due_time_count = run.outcome.map_or(1, |outcome| outcome.count);
     // A receiver's response may contain secrets, so only a caller who may see unmasked URLs gets its excerpt.
     let shows_excerpt = visibility == UrlVisibility::Whole && !summary.excerpt.is_empty();
 
     Run {
         task: summary.task.id().to_owned(),
         namespace: summary.task.namespace().to_owned(),
-        status,
-        verdict: outcome.map(|outcome| outcome.verdict),
-        reason: reason.map(|reason| reason.name().into_owned()),
-        cause: reason.and_then(|reason| reason.cause().map(str::to_owned)),
-        fire_id: has_id.then(|| fire.id(summary.task.key(), revision).to_string()),
-        trigger: fire.trigger.into(),
-        // One outcome can stand for several due times, as when a series of them was skipped.
-        dues: outcome.map_or(1, |outcome| outcome.count),
-        attempts,
-        due_at: Timestamp::from_millis(fire.due_ms),
+        status: run.status,
+        verdict: run.outcome.map(|outcome| outcome.verdict),
+        reason: run.reason.map(|reason| reason.name().into_owned()),
+        cause: run.reason.and_then(|reason| reason.cause().map(str::to_owned)),
+        fire_id: run.public_id(&summary.task),
+        trigger: run.key.trigger.into(),
+        dues: due_time_count,
+        attempts: run.attempts,
+        due_at: Timestamp::from_millis(run.key.due_ms),
         started_at: summary.started_ms.map(Timestamp::from_millis),
         ended_at: ended_ms.map(Timestamp::from_millis),
         duration_ms,
-        retry_at: retry_ms.map(Timestamp::from_millis),
-        progress: progress.map(|millionths| f64::from(millionths) / 1e6),
+        retry_at: run.retry_ms.map(Timestamp::from_millis),
+        progress: run.progress,
+        // The API calls the scheme, host and port of a callback its target.
         target: summary.origin,
         excerpt: shows_excerpt.then_some(summary.excerpt),
     }

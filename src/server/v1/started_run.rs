@@ -9,7 +9,7 @@ use crate::ApiState;
 use crate::http::ApiError;
 use crate::v1::reads::read_task;
 use xcron_core::features::overdue::item::command;
-use xcron_core::task::{FireKey, TaskState, TaskView, Trigger};
+use xcron_core::task::{Answered, FireKey, TaskState, TaskView, Trigger};
 use xcron_types::id::TaskId;
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
@@ -23,60 +23,74 @@ pub(super) struct RunReport {
     pub(super) warning: Option<String>,
 }
 
-/// Gathers the details for the response to a successful "run now" write, by reading the task. `key` is the write's
-/// idempotency key, as the task stores it. The result has a warning if an earlier run is still waiting for a retry.
+/// Gathers the details for the response to a successful "run now" write, by reading the task. `request_key` is the
+/// write's idempotency key, as the task stores it.
 ///
-/// With `must_identify`, the result also names the new run, and a failed read is an error. Otherwise a failed read is
-/// only a warning.
+/// The result warns if an earlier run is still waiting for a retry. With `must_identify`, it also names the new run.
 pub(super) async fn report_after_write(
     api: &ApiState,
     timeout: Option<Duration>,
     id: TaskId,
-    key: u128,
+    request_key: u128,
     must_identify: bool,
 ) -> Result<RunReport, ApiError> {
-    let timeout = if must_identify { timeout } else { Some(WARNING_TIME) };
+    if !must_identify {
+        let warning = read_warning_only(api, id, request_key).await;
+        return Ok(RunReport { run: None, warning });
+    }
 
-    match read_task(api, timeout, id).await {
-        Ok(view) => Ok(RunReport {
-            run: if must_identify {
-                find_started_run(&view, key)
-            } else {
-                None
-            },
-            warning: second_run_warning(&view, key),
-        }),
+    let Ok(view) = read_task(api, timeout, id).await else {
         // Replace the read's error, which would wrongly tell the client that nothing was done.
-        Err(_) if must_identify => Err(ApiError::new(
+        return Err(ApiError::new(
             Code::Unknown,
             "the run was queued, but could not be identified; repeat the request with the same Idempotency-Key",
-        )),
-        Err(_) => Ok(RunReport {
-            run: None,
-            warning: Some("Could not check whether an earlier run is waiting for a retry as well.".to_owned()),
-        }),
+        ));
+    };
+    Ok(RunReport {
+        run: find_started_run(&view, request_key),
+        warning: second_run_warning(&view, request_key),
+    })
+}
+
+/// Reads the task, and warns if an earlier run is still waiting for a retry. A mere warning must not hold up or fail
+/// the response to a successful write, so the read gets only `WARNING_TIME`, and its failure is a warning too.
+async fn read_warning_only(api: &ApiState, id: TaskId, request_key: u128) -> Option<String> {
+    match read_task(api, Some(WARNING_TIME), id).await {
+        Ok(view) => second_run_warning(&view, request_key),
+        Err(_) => Some("Could not check whether an earlier run is waiting for a retry as well.".to_owned()),
     }
 }
 
-/// Warns that the work may be done twice if an earlier run is still waiting for a retry. `key` is the idempotency key
-/// of the "run now" request, whose own run does not count.
-fn second_run_warning(TaskView { task, state }: &TaskView, key: u128) -> Option<String> {
+/// Warns that the work may be done twice if an earlier run is still waiting for a retry. `request_key` is the
+/// idempotency key of the "run now" request, whose own run does not count.
+fn second_run_warning(view: &TaskView, request_key: u128) -> Option<String> {
+    let state = &view.state;
     // A task that tracks which periods are done never has two runs for the same work.
     let tracks_periods = state.ledger.is_some();
     if tracks_periods {
         return None;
     }
 
-    let waiting = state.retrying().find(|live| !was_started_by(state, live.fire, key))?;
+    let mut waiting_runs = state.retrying().map(|live| live.fire);
+    let earlier_run = waiting_runs.find(|run| !was_started_by(state, *run, request_key))?;
 
-    let due_at = Timestamp::from_millis(waiting.fire.due_ms);
-    let fire_id = state.run(waiting.fire).id(task.id.key());
-    let resolve_command = command(task.id.namespace(), "task resolve --note TEXT", task.id.id(), "");
+    let due_at = Timestamp::from_millis(earlier_run.due_ms);
+    let resolve_command = command_that_ends_run(view, earlier_run);
     Some(format!(
         "This adds a second run with a new webhook-id, so the work may be done twice: the run due at {due_at} is still \
          waiting for a retry. `xcron task retry` sends a waiting run without adding one. If the new run does the work, \
-         end the waiting one: {resolve_command} {fire_id}"
+         end the waiting one: {resolve_command}"
     ))
+}
+
+/// Returns the command line that ends a waiting run, such as `xcron task resolve --note TEXT invoices RUN_ID`.
+fn command_that_ends_run(TaskView { task, state }: &TaskView, run: FireKey) -> String {
+    let no_flags = "";
+    let command_for_task = command(task.id.namespace(), "task resolve --note TEXT", task.id.id(), no_flags);
+
+    // A run's id is derived from the run and from the key under which its task is stored.
+    let run_id = state.run(run).id(task.id.key());
+    format!("{command_for_task} {run_id}")
 }
 
 /// Whether the task has recorded that the "run now" request with the idempotency key `key` started `run`.
@@ -87,9 +101,9 @@ fn was_started_by(state: &TaskState, run: FireKey, key: u128) -> bool {
 /// Returns the run started by the write with the stored idempotency key `key`. Returns `None` if the task's state no
 /// longer identifies that run.
 fn find_started_run(view: &TaskView, key: u128) -> Option<StartedRun> {
-    let (run, revision) = match xcron_core::features::periods::list::started_by(&view.state, key) {
+    let RunIdentity { run, revision } = match xcron_core::features::periods::list::started_by(&view.state, key) {
         // The id of a period's run does not depend on the revision.
-        Some(run) => (run, 0),
+        Some(run) => RunIdentity { run, revision: 0 },
         None => find_manual_run(&view.state, key)?,
     };
 
@@ -99,48 +113,60 @@ fn find_started_run(view: &TaskView, key: u128) -> Option<StartedRun> {
     })
 }
 
-/// Returns the run that the "run now" request with the idempotency key `key` has started, and the task revision from
-/// which that run's id is derived.
-fn find_manual_run(state: &TaskState, key: u128) -> Option<(FireKey, u32)> {
-    let live_runs = state.live.iter().map(|live| (live.fire, state.id_revision(live.fire)));
-    let ended_runs = state.outcomes.iter().map(|ended| (ended.fire, ended.id_revision()));
-    let runs = live_runs.chain(ended_runs);
-
-    for (run, revision) in runs.clone() {
-        if was_started_by(state, run, key) {
-            return Some((run, revision));
-        }
-    }
-
-    // Release 0.2.0 does not record which request started a run. Fall back on the times of the task's recent writes,
-    // because a manual run is due at the time of the write that started it.
-    let writes: Vec<_> = state
-        .answered
-        .iter()
-        .map(|write| (write.request, write.at_ms))
-        .collect();
-    match_run_by_write_time(key, &writes, runs.collect())
+/// The two values from which a run's id is derived, besides its task.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct RunIdentity {
+    run: FireKey,
+    /// The revision of the task that is hashed into the id. It can be older than the current one.
+    revision: u32,
 }
 
-/// Finds the manual run that is due at the time of the write with the idempotency key `key`. Returns `None` if there is
-/// no certain match.
-///
-/// `writes` has idempotency keys and times, oldest first. Each of the `runs` has a revision, which is only passed on.
-fn match_run_by_write_time(key: u128, writes: &[(u128, u64)], mut runs: Vec<(FireKey, u32)>) -> Option<(FireKey, u32)> {
-    let &(_, at_ms) = writes.iter().find(|(write_key, _)| *write_key == key)?;
-    let simultaneous_keys: Vec<u128> = writes
-        .iter()
-        .filter(|(_, written_ms)| *written_ms == at_ms)
-        .map(|(write_key, _)| *write_key)
-        .collect();
+/// Finds the run that the "run now" request with the idempotency key `request_key` has started.
+fn find_manual_run(state: &TaskState, request_key: u128) -> Option<RunIdentity> {
+    let recorded_run = known_runs(state).find(|known| was_started_by(state, known.run, request_key));
+    if recorded_run.is_some() {
+        return recorded_run;
+    }
 
-    runs.retain(|(run, _)| run.trigger == Trigger::Manual && run.due_ms == at_ms);
+    // Release 0.2.0 does not record which request started a run. But a task remembers the writes that it has recently
+    // answered, and a manual run is due at the time of the write that started it.
+    let recent_writes = &state.answered;
+    match_run_by_write_time(request_key, recent_writes, known_runs(state).collect())
+}
+
+/// Lists the runs in a task's state: first the unfinished ones, then those that have recently ended.
+fn known_runs(state: &TaskState) -> impl Iterator<Item = RunIdentity> {
+    let unfinished = state.live.iter().map(move |live| RunIdentity {
+        run: live.fire,
+        revision: state.id_revision(live.fire),
+    });
+    let ended = state.outcomes.iter().map(|outcome| RunIdentity {
+        run: outcome.fire,
+        revision: outcome.id_revision(),
+    });
+    unfinished.chain(ended)
+}
+
+/// Finds the manual run that is due at the time of the write with the idempotency key `request_key`. Returns `None` if
+/// there is no certain match. `writes` must be sorted oldest first.
+///
+/// Several writes can share a millisecond. If this one is the second of them, it has started the second of their runs.
+fn match_run_by_write_time(request_key: u128, writes: &[Answered], mut runs: Vec<RunIdentity>) -> Option<RunIdentity> {
+    let is_own_write = |write: &&Answered| write.request == request_key;
+    let written_ms = writes.iter().find(is_own_write)?.at_ms;
+
+    let simultaneous_writes: Vec<&Answered> = writes.iter().filter(|write| write.at_ms == written_ms).collect();
+    let own_position = simultaneous_writes.iter().position(is_own_write)?;
+
+    // Runs with the same due time are numbered, and so sort in the order in which they were started.
+    runs.retain(|known| known.run.trigger == Trigger::Manual && known.run.due_ms == written_ms);
     runs.sort_unstable();
 
-    // Runs that start in the same millisecond are numbered in order, so the n-th write has started the n-th run.
-    let position = simultaneous_keys.iter().position(|write_key| *write_key == key)?;
     // If the counts differ, the match is ambiguous: one write was of another kind, or a run is no longer stored.
-    (runs.len() == simultaneous_keys.len()).then(|| runs[position])
+    if runs.len() != simultaneous_writes.len() {
+        return None;
+    }
+    Some(runs[own_position])
 }
 
 #[cfg(test)]
@@ -154,7 +180,11 @@ mod tests {
             trigger: Trigger::Manual,
             number,
         };
-        let writes = [(10, 4), (11, 5), (12, 5), (13, 6), (14, 6)];
+        let writes = [(10, 4), (11, 5), (12, 5), (13, 6), (14, 6)].map(|(request, at_ms)| Answered {
+            request,
+            at_ms,
+            revision: 1,
+        });
         let runs = [
             manual(5, 3),
             FireKey::scheduled(5),
@@ -162,8 +192,8 @@ mod tests {
             manual(4, 1),
             manual(6, 5),
         ];
-        let number =
-            |key| match_run_by_write_time(key, &writes, runs.map(|run| (run, 1)).to_vec()).map(|(run, _)| run.number);
+        let runs = runs.map(|run| RunIdentity { run, revision: 1 });
+        let number = |key| match_run_by_write_time(key, &writes, runs.to_vec()).map(|found| found.run.number);
         assert_eq!(
             [10, 11, 12, 13, 99].map(number),
             [Some(1), Some(2), Some(3), None, None]

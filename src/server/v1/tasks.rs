@@ -16,7 +16,7 @@ use crate::http::{
 use crate::v1::bursts::BurstNote;
 use crate::v1::explain::attach_calendar;
 use crate::v1::reads::read_task;
-use crate::v1::replacement::Replacement;
+use crate::v1::replacement::{RemovalConfirmation, Replacement};
 use crate::v1::writes::{
     bind_key_to_request, distant_retry_note, error_wording, error_wording_with_advice, id_from_key, location,
     notes_on_ineffective_options, reword_if_id_taken, write_notes,
@@ -87,31 +87,35 @@ async fn create(
         idempotency_key,
         is_dry_run,
     } = options;
-    let (id, definition) = read::new_task(&body.bytes, &namespace, api.clock.wall_ms())?;
+    let (client_id, definition) = read::new_task(&body.bytes, &namespace, api.clock.wall_ms())?;
+    // The body can be large, so free it before waiting for the write.
     drop(body);
     api.jobs.require_public_url_for_job(&definition)?;
 
     // If the client chose no id, derive one from its idempotency key, so that a retry finds the same task.
-    let is_id_from_key = id.is_none() && idempotency_key.is_some();
-    let id = id.or_else(|| idempotency_key.map(|key| id_from_key(key, &namespace)));
-    sizes.check(&api, timeout, id.as_ref(), &definition.callback).await?;
+    let is_id_from_key = client_id.is_none() && idempotency_key.is_some();
+    let stable_id = client_id.or_else(|| idempotency_key.map(|key| id_from_key(key, &namespace)));
+    sizes
+        .check(&api, timeout, stable_id.as_ref(), &definition.callback)
+        .await?;
 
     let intent = Intent::Create(definition);
+    let verb_in_errors = "created";
     if is_dry_run {
         return Box::pin(dry_run::simulate_write(
             &api,
             timeout,
             namespace.as_str(),
-            id,
+            stable_id,
             intent,
-            "created",
+            verb_in_errors,
         ))
         .await;
     }
 
-    let id = id.unwrap_or_else(|| random_id(&api, &namespace));
-    let wording = error_wording_with_advice("created", format!("It is safe to retry with the id {}", id.id()));
-    let notes = ResponseNotes::prepare(&api, &id, &intent);
+    let id = stable_id.unwrap_or_else(|| random_id(&api, &namespace));
+    let wording = error_wording_with_advice(verb_in_errors, format!("It is safe to retry with the id {}", id.id()));
+    let notes = ResponseNotes::before_write(&api, &id, &intent);
 
     let written = match write(&api, timeout, idempotency_key, id.clone(), intent, &wording).await {
         Ok(written) => written,
@@ -120,8 +124,8 @@ async fn create(
         Err(error) => return Err(error),
     };
 
-    let notes = notes.finish(&api, timeout, &id, written.is_new).await;
-    Ok(response(&id, written, notes))
+    let note_texts = notes.complete_after_write(&api, timeout, &id, written.is_new).await;
+    Ok(response(&id, written, note_texts))
 }
 
 static GET: Operation = Operation {
@@ -162,24 +166,23 @@ static REPLACE: Operation = Operation {
 /// Creates the task, or replaces its definition. Fields that an older client does not know keep their stored values.
 async fn replace(
     State(api): Shared,
-    Conditions(condition): Conditions,
+    Conditions(sent_condition): Conditions,
     EditOptions(mut options, open_runs_policy): EditOptions,
     put_mode: PutMode,
     sizes: SizeLimits,
     body: Replacement,
     TaskInPath(id): TaskInPath,
 ) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
+    // Hash the request into the key, so that a different request with the same key does not count as a retry.
     options.idempotency_key = bind_key_to_request(
         options.idempotency_key,
         &put_mode.request_name(),
-        condition,
+        sent_condition,
         &body.json.bytes,
     );
 
-    // An older `xcron apply` confirms the removal of a field in two steps: the response to its dry run (its plan) has
-    // a marked revision, which its write sends back in `If-Match`. The mark is not part of the task's real revision.
-    let condition = body.strip_plan_mark(condition);
-    let removal_by_older_apply = body.removal_by_older_apply();
+    // An older `xcron apply` may remove a field only after a dry run has shown it that removal.
+    let removal_confirmation = body.removal_confirmation();
 
     let (definition, kept_fields_note) = body.parse_keeping_unknown_fields(&api, &id).await?;
     api.jobs.require_public_url_for_job(&definition)?;
@@ -187,17 +190,28 @@ async fn replace(
         .check(&api, options.timeout, Some(&id), &definition.callback)
         .await?;
 
-    let condition = tighten_create_only_condition(&api, &options, condition);
+    let condition = condition_for_leader(&api, &options, sent_condition, removal_confirmation);
     let intent = put_mode.intent(definition, condition);
-    let mut response = apply_edit(&api, options, open_runs_policy, id, intent).await?;
+    let WithEtag(revision, mut response) = apply_edit(&api, options, open_runs_policy, id, intent).await?;
 
-    let WithEtag(_, Upserted { body: written, .. }) = &mut response;
-    written.notes.extend(kept_fields_note);
-    // Only a dry run has a diff. If it shows the removal, mark its revision as described above.
-    if let (Some(removal), Some(diff)) = (removal_by_older_apply, &mut written.diff) {
-        removal.approve_in_dry_run(diff);
+    response.body.notes.extend(kept_fields_note);
+    if let Some(dry_run_diff) = &mut response.body.diff {
+        removal_confirmation.offer_in_dry_run(dry_run_diff);
     }
-    Ok(response)
+    Ok(WithEtag(revision, response))
+}
+
+/// Converts the precondition that a `PUT` has sent into the one that the task's leader checks.
+#[inline]
+fn condition_for_leader(
+    api: &ApiState,
+    options: &WriteOptions,
+    sent_condition: Condition,
+    removal_confirmation: RemovalConfirmation,
+) -> Condition {
+    // An older `xcron apply` confirms a field's removal with a mark in the revision. The leader must not see it.
+    let condition = removal_confirmation.strip_mark(sent_condition);
+    tighten_create_only_condition(api, options, condition)
 }
 
 /// Tightens the precondition of a create-only `PUT` that has an idempotency key, and returns any other unchanged.
@@ -348,6 +362,7 @@ async fn apply_edit(
         Some(choice) => Intent::WithOpenRuns(Box::new(intent), choice),
         None => intent,
     };
+    let verb_in_errors = "updated";
     if is_dry_run {
         return Box::pin(dry_run::simulate_write(
             api,
@@ -355,15 +370,16 @@ async fn apply_edit(
             id.namespace(),
             Some(id.clone()),
             intent,
-            "updated",
+            verb_in_errors,
         ))
         .await;
     }
 
-    let mut notes = ResponseNotes::prepare(api, &id, &intent);
+    // The response has notes that warn of likely mistakes, and of unexpected effects on the task's runs.
+    let mut notes = ResponseNotes::before_write(api, &id, &intent);
     let is_timer_restart = restarts_timer(&intent);
 
-    // Every edit needs a key, because `edit_notes` uses it to recognise this edit in the task's state.
+    // Every edit needs a key, by which `read_notes_on_runs` recognises it in the task's state.
     let idempotency_key = idempotency_key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
     let written = write(
         api,
@@ -371,20 +387,25 @@ async fn apply_edit(
         Some(idempotency_key),
         id.clone(),
         intent,
-        &error_wording("updated"),
+        &error_wording(verb_in_errors),
     )
     .await?;
 
-    // A write that changes nothing keeps the revision, so an existing task at revision 1 has never been edited.
-    let has_been_edited = !written.is_new && written.revision > 1;
-    // `edit_notes` costs an extra read. Restarts of a debounce timer skip it, because they are very frequent.
-    if has_been_edited && !is_timer_restart {
-        let run_notes = Box::pin(edit_notes(api, timeout, &id, idempotency_key)).await;
-        notes.add_missing(run_notes);
+    // The notes on runs cost an extra read. Restarts of a debounce timer skip it, because they are very frequent.
+    if may_have_changed_existing_task(written) && !is_timer_restart {
+        let notes_on_runs = Box::pin(read_notes_on_runs(api, timeout, &id, idempotency_key)).await;
+        notes.add_missing(notes_on_runs);
     }
 
-    let notes = notes.finish(api, timeout, &id, written.is_new).await;
-    Ok(response(&id, written, notes))
+    let note_texts = notes.complete_after_write(api, timeout, &id, written.is_new).await;
+    Ok(response(&id, written, note_texts))
+}
+
+/// Whether a write may have changed a task that existed before it.
+#[inline]
+fn may_have_changed_existing_task(written: Written) -> bool {
+    // A task starts at revision 1, and every change raises that. If it is still 1, this write has changed nothing.
+    !written.is_new && written.revision > 1
 }
 
 /// Collects the warnings for the response to a write. Some come from the request, and others from the write's result.
@@ -399,7 +420,7 @@ struct ResponseNotes {
 impl ResponseNotes {
     /// Starts with the notes about likely mistakes in `intent`. Call this before the write, which consumes the intent.
     #[inline]
-    fn prepare(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
+    fn before_write(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
         let intent_without_policy = intent.bare();
         Self {
             texts: write_notes(api, id, intent_without_policy),
@@ -416,7 +437,13 @@ impl ResponseNotes {
     }
 
     /// Adds the notes that can only be computed after the write, and returns all notes.
-    async fn finish(self, api: &ApiState, timeout: Option<Duration>, id: &TaskId, is_new_task: bool) -> Vec<String> {
+    async fn complete_after_write(
+        self,
+        api: &ApiState,
+        timeout: Option<Duration>,
+        id: &TaskId,
+        is_new_task: bool,
+    ) -> Vec<String> {
         let mut texts = self.texts;
         if is_new_task && self.has_period {
             texts.extend(Box::pin(notes_on_periods_of_new_task(api, timeout, id)).await);
@@ -451,20 +478,34 @@ async fn notes_on_periods(api: &ApiState, timeout: Option<Duration>, mut view: T
         return Vec::new();
     }
 
-    let preview = async {
-        attach_calendar(api, timeout, view.task.id.namespace(), &mut view.task.definition.bounds).await?;
-        let write_changed_task = true;
-        dry_run::effect_on_periods(api, &view, write_changed_task).await
-    };
-    match preview.await {
-        Ok(preview) => preview.notes,
-        // The write has succeeded, so this error must not fail the request.
-        Err(_) => vec![EFFECT_ON_PERIODS_UNKNOWN_NOTE.to_owned()],
-    }
+    // The write has succeeded, so an error here must not fail the request.
+    let notes = compute_notes_on_periods(api, timeout, &mut view).await;
+    notes.unwrap_or_else(|_| vec![EFFECT_ON_PERIODS_UNKNOWN_NOTE.to_owned()])
+}
+
+/// Describes which periods will run, be missed or be skipped, for a task that a write has just created or changed.
+async fn compute_notes_on_periods(
+    api: &ApiState,
+    timeout: Option<Duration>,
+    view: &mut TaskView,
+) -> Result<Vec<String>, ApiError> {
+    // Periods can be business days, which depend on the task's calendar.
+    attach_calendar(api, timeout, view.task.id.namespace(), &mut view.task.definition.bounds).await?;
+
+    // The effect follows from the task as the write leaves it, so a real write and a dry run share this code. Only a
+    // dry run also uses it for a task that is unchanged.
+    let write_changed_task = true;
+    let effect = dry_run::effect_on_periods(api, view, write_changed_task).await?;
+    Ok(effect.notes)
 }
 
 /// Rereads the task, and returns notes on how the edit with this `idempotency_key` has affected its runs.
-async fn edit_notes(api: &ApiState, timeout: Option<Duration>, id: &TaskId, idempotency_key: u128) -> Vec<String> {
+async fn read_notes_on_runs(
+    api: &ApiState,
+    timeout: Option<Duration>,
+    id: &TaskId,
+    idempotency_key: u128,
+) -> Vec<String> {
     let view = match read_task(api, timeout, id.clone()).await {
         Ok(view) => view,
         Err(error) if error.code == Code::TaskNotFound => return Vec::new(),

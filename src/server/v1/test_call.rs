@@ -11,7 +11,7 @@ use crate::http::call::{random_id, read_if_exists, within};
 use crate::http::output::JsonBytes;
 use crate::http::search::offload_if_slow;
 use crate::http::{ApiError, Context, DEFINITIONS, Json, Operation, READS, Routes, WithExtension};
-use crate::v1::directory::fresh;
+use crate::v1::directory::load_directory;
 use crate::v1::writes::task_id;
 use crate::{ApiState, Shared};
 use xcron_core::directory::Directory;
@@ -28,10 +28,12 @@ use xcron_core::task::{
     BodyFault, Callback, Captured, Definition, FireKey, JobTerms, Task, TaskState, TaskView, Trigger,
 };
 use xcron_core::{batch, template};
-use xcron_outbound::deliver::{Attempt, Batched, Deliver, Delivered, Extras, Pacing, Precedence, Reading, ReportTo};
+use xcron_outbound::deliver::{
+    Attempt, Attempting, Batched, Deliver, Delivered, Extras, Pacing, Precedence, Reading, ReportTo,
+};
 use xcron_runtime::clock::Clock;
 use xcron_types::id::{FireId, Namespace, TaskId, TaskKey};
-use xcron_types::json::{JsonMembers, from_members};
+use xcron_types::json::{Invalid, JsonMembers, from_members};
 use xcron_types::limits::{REPORT_LATE_MS_MAX, TEST_CALLS_MAX, TEST_CALLS_PER_NAMESPACE_MAX};
 use xcron_types::periods::{PeriodFields, WithPeriod};
 use xcron_types::problem::Code;
@@ -43,6 +45,8 @@ use xcron_types::webhook;
 const TEST_TIMEOUT: Duration = Duration::from_secs(7);
 /// Minimum time for which a test call holds its concurrency permit. This also limits the rate of test calls.
 const PERMIT_TIME: Duration = Duration::from_secs(1);
+/// The run number that a test call sends. All runs outside the schedule have this one.
+const RUN_NUMBER: u64 = 0;
 
 /// The HTTP client and the rate limiter for test calls.
 #[derive(Debug)]
@@ -247,23 +251,17 @@ async fn attempt_once(
     extras: Extras,
     timeout: Duration,
 ) -> Result<CallOutcome, ApiError> {
-    // Test calls have their own limit, so they are exempt from the receiver's concurrency limit.
-    let sending_nodes = 1;
-    let pacing = Pacing::new(Precedence::Exempt, sending_nodes);
-    let always_send = Box::new(|| true);
-    let sending = api
-        .test_calls
-        .deliver
-        .attempt_paced(attempt, extras, always_send, pacing);
-
-    let Some(((delivered, captured), _)) = within(Some(timeout), sending).await else {
+    let Some((exchange, _connection_statistics)) = within(Some(timeout), start_request(api, attempt, extras)).await
+    else {
         return Ok(CallOutcome::timed_out(timeout));
     };
+
+    let (delivered, response_or_error) = exchange;
     match delivered {
         Delivered::Ended { answer, is_sent } => Ok(CallOutcome {
             answer,
             is_sent,
-            captured,
+            captured: response_or_error,
         }),
         // The HTTP client gave up before sending, because the receiver was busy with earlier requests.
         Delivered::Withdrawn => Ok(CallOutcome::timed_out(timeout)),
@@ -274,64 +272,114 @@ async fn attempt_once(
     }
 }
 
+/// Starts the HTTP request of a test call. `extras` says how to check its response, and where a long job reports.
+#[inline]
+fn start_request(api: &ApiState, attempt: Attempt, extras: Extras) -> Attempting {
+    // Test calls have their own limit, so they are exempt from the concurrency limit that nodes share for a receiver.
+    let nodes_sharing_limit = 1;
+    let pacing = Pacing::new(Precedence::Exempt, nodes_sharing_limit);
+
+    // The client asks this just before it sends. A real run could have been deleted by then, but a test call cannot.
+    let is_still_wanted = Box::new(|| true);
+    api.test_calls
+        .deliver
+        .attempt_paced(attempt, extras, is_still_wanted, pacing)
+}
+
 /// Decides whether a test call has succeeded under the callback's `rules`, and describes it. Leaves `took_ms` unset.
 #[inline]
-fn evaluate(outcome: &CallOutcome, rules: &Reading, fire_id: FireId) -> TestCallResult {
-    let has_success_status = matches!(outcome.answer, TargetAnswer::Status { code, .. } if rules.is_success(code));
+fn evaluate(outcome: &CallOutcome, rules: &Reading, run_id: FireId) -> TestCallResult {
+    // A response whose body has failed the callback's check is not a `Status` but `Rejected`, so it is no success.
+    let is_request_successful = matches!(outcome.answer, TargetAnswer::Status { code, .. } if rules.is_success(code));
 
-    // The receiver of a batch can reject one item in an otherwise successful response.
-    let item_rejection = match &rules.batch {
-        Some(batch) if has_success_status => batch.rejection(fire_id),
-        _ => None,
-    };
-    let answer = if item_rejection.is_some() {
-        outcome.answer.rejected()
+    // The receiver of a batch can reject one run in an otherwise successful response.
+    let run_rejection = if is_request_successful {
+        rejection_within_batch(rules, run_id)
     } else {
-        outcome.answer
+        None
+    };
+    let reason = if run_rejection.is_some() {
+        outcome.answer.rejected().reason()
+    } else {
+        outcome.answer.reason()
     };
 
     let (response, error, failed_body_check) = details::captured(outcome.captured.as_deref(), UrlVisibility::Whole);
-    let body_fault = item_rejection.or(failed_body_check).map(BodyFault::name);
+    let fault_in_body = run_rejection.or(failed_body_check).map(BodyFault::name);
 
     let mut result = TestCallResult::default();
-    result.delivered = has_success_status && item_rejection.is_none();
-    result.reason = answer.reason().name().into_owned();
-    result.cause = body_fault.or(answer.reason().cause()).map(str::to_owned);
+    result.delivered = is_request_successful && run_rejection.is_none();
+    result.reason = reason.name().into_owned();
+    result.cause = fault_in_body.or(reason.cause()).map(str::to_owned);
     result.sent = outcome.is_sent;
     result.response = response.map(Into::into);
     result.error = error.map(Into::into);
     result
 }
 
+/// Returns why the response to a batch request has rejected a run. `None` if it has not, or if there was no batch.
+#[inline]
+fn rejection_within_batch(rules: &Reading, run_id: FireId) -> Option<BodyFault> {
+    // The HTTP client shares `batch`, and has stored the failed runs there when it read the response.
+    let batch = rules.batch.as_ref()?;
+    batch.rejection(run_id)
+}
+
 /// Builds and validates a temporary task for the callback under test. If the request names an existing task, that
-/// task's state is used.
+/// task's secrets and state are used.
 async fn build_test_task(
     api: &ApiState,
     timeout: Option<Duration>,
     namespace: &Namespace,
-    WithPeriod { base: request, fields }: WithPeriod<TestCallRequest>,
+    request: WithPeriod<TestCallRequest>,
 ) -> Result<TaskView, ApiError> {
-    let id = task_id("id", request.id.as_deref().unwrap_or("test"), namespace)?;
-    let now_ms = api.clock.wall_ms();
+    let requested_id = request.base.id.as_deref();
+    let names_task = requested_id.is_some();
+    let id = task_id("id", requested_id.unwrap_or("test"), namespace)?;
 
-    // Going through JSON gives the callback the same validation as that of a real task.
-    let mut spec = TaskSpec::new(request.schedule.unwrap_or_else(Schedule::manual), request.callback);
-    spec.flow = request.flow;
-    let spec = serde_json::to_vec(&WithPeriod::new(spec, fields)).expect("a body that was read from JSON encodes");
-    let mut definition = read::whole(&spec, namespace.as_str(), now_ms)?;
+    let now_ms = api.clock.wall_ms();
+    let mut definition = validate_as_task_definition(request, namespace, now_ms)?;
     api.jobs.require_public_url_for_job(&definition)?;
 
-    let stored = match request.id {
-        Some(_) => read_if_exists(api, timeout, &id).await?,
-        None => None,
+    let stored = if names_task {
+        read_if_exists(api, timeout, &id).await?
+    } else {
+        None
     };
     let stored_callback = stored.as_ref().map(|view| &view.task.definition.callback);
     restore_secrets(&mut definition.callback, stored_callback)?;
 
-    let directory = fresh(api, timeout).await?;
+    // The callback's placeholders can count business days, so they need the dates of the task's calendar.
+    let directory = load_directory(api, timeout).await?;
     directory.attach_calendar(namespace.as_str(), &mut definition.bounds);
     check_not_paused(&directory, &id, &definition)?;
 
+    Ok(with_stored_or_new_state(id, definition, stored, now_ms))
+}
+
+/// Converts the request for a test call into a task's definition, with the same validation as for a real task.
+#[inline]
+fn validate_as_task_definition(
+    request: WithPeriod<TestCallRequest>,
+    namespace: &Namespace,
+    now_ms: u64,
+) -> Result<Definition, Invalid> {
+    let WithPeriod {
+        base: test_call,
+        fields: period_fields,
+    } = request;
+    let mut spec = TaskSpec::new(test_call.schedule.unwrap_or_else(Schedule::manual), test_call.callback);
+    spec.flow = test_call.flow;
+
+    // The validation is part of parsing a definition, so the task has to go through JSON.
+    let json =
+        serde_json::to_vec(&WithPeriod::new(spec, period_fields)).expect("a body that was read from JSON encodes");
+    read::whole(&json, namespace.as_str(), now_ms)
+}
+
+/// Combines a temporary `definition` with the state of the `stored` task, or else with that of a task created now.
+#[inline]
+fn with_stored_or_new_state(id: TaskId, definition: Definition, stored: Option<TaskView>, now_ms: u64) -> TaskView {
     let (created_ms, state) = match stored {
         Some(view) => (view.task.created_ms, view.state),
         None => (now_ms, TaskState::new(now_ms, target_of(&definition.callback.url))),
@@ -342,7 +390,7 @@ async fn build_test_task(
         created_ms,
         revision: state.revision,
     };
-    Ok(TaskView { task, state })
+    TaskView { task, state }
 }
 
 /// Replaces each masked secret (`***`) in `callback` with its value in the `stored` callback. Fails if there is no such
@@ -378,7 +426,8 @@ fn check_not_paused(directory: &Directory, id: &TaskId, definition: &Definition)
     Ok(())
 }
 
-/// Builds the attempt of a test call, which looks like a run's first attempt apart from the header `xcron-test`.
+/// Builds the attempt of a test call, which looks like a run's first attempt apart from the header `xcron-test`. Also
+/// returns how to check its response, and where a long job reports.
 fn build_attempt(
     api: &ApiState,
     namespace: &Namespace,
@@ -387,59 +436,75 @@ fn build_attempt(
     fire: FireKey,
 ) -> (Attempt, Extras) {
     // Use a random task key, so that the call's id matches no real run and a job's report changes nothing.
-    let key = random_id(api, namespace).key();
-    let fire_id = fire.id(key, JobTicket::TEST_REVISION).of_test();
-    let task = &view.task.id;
-    let due_ms = fire.due_ms;
+    let task_key = random_id(api, namespace).key();
+    let fire_id = id_with_test_prefix(task_key, fire);
     let generation = highest_generation(&view.state);
-    // Runs outside the schedule have the number 0.
-    let run_number = 0;
 
-    // Capture the response even if the callback's own setting says otherwise, because the client wants to see it.
-    let mut reading = Reading::of(callback, Capture::Always);
-    reading.capture = Capture::Always;
-
-    // A receiver that expects batches gets a batch of one run.
-    let mut body = callback.body.clone();
-    if callback.batch_max().is_some() {
-        reading.batch = Some(Arc::new(Batched::new(vec![(fire_id, fire.trigger, run_number)])));
-        let item = batch::Item {
+    let body = if callback.batch_max().is_some() {
+        // A receiver that expects batches gets a batch of one run.
+        batch::body(std::iter::once(batch::Item {
             id: fire_id,
-            task,
-            due_ms,
+            task: &view.task.id,
+            due_ms: fire.due_ms,
             attempt: 1,
             generation,
             body: &callback.body,
-        };
-        body = batch::body(std::iter::once(item));
-    }
+        }))
+    } else {
+        callback.body.clone()
+    };
 
-    let report_to = job_report_address(api, callback, key, fire);
+    let extras = Extras {
+        reading: rules_for_response(callback, fire_id, fire.trigger),
+        report_to: job_report_address(api, callback, task_key, fire),
+    };
+    let attempt = Attempt {
+        url: callback.url.as_str().into(),
+        method: callback.method,
+        headers: request_headers(callback, &body).into(),
+        body: body.into(),
+        task_id: view.task.id.clone(),
+        fire_id,
+        due_ms: fire.due_ms,
+        trigger: fire.trigger,
+        attempt: 1,
+        run: RUN_NUMBER,
+        generation,
+        now_ms: fire.due_ms,
+        timeout_ms: callback.timeout_ms,
+        sign_with: callback.sign_with.as_deref().map(Into::into),
+        needs_own_connection: true,
+    };
+    (attempt, extras)
+}
 
+/// Returns the id of a test call's run. It starts with a fixed prefix, by which receivers can recognise a test.
+fn id_with_test_prefix(task_key: TaskKey, fire: FireKey) -> FireId {
+    fire.id(task_key, JobTicket::TEST_REVISION).of_test()
+}
+
+/// Returns the callback's own headers, and those that a test call with this `body` adds.
+fn request_headers(callback: &Callback, body: &[u8]) -> Vec<(String, String)> {
     let mut headers = callback.headers.clone();
     if !body.is_empty() {
         headers.push(("content-type".to_owned(), callback.content_type().to_owned()));
     }
     headers.push((webhook::TEST.to_owned(), "true".to_owned()));
+    headers
+}
 
-    let attempt = Attempt {
-        url: callback.url.as_str().into(),
-        method: callback.method,
-        headers: headers.into(),
-        body: body.into(),
-        task_id: task.clone(),
-        fire_id,
-        due_ms,
-        trigger: fire.trigger,
-        attempt: 1,
-        run: run_number,
-        generation,
-        now_ms: due_ms,
-        timeout_ms: callback.timeout_ms,
-        sign_with: callback.sign_with.as_deref().map(Into::into),
-        needs_own_connection: true,
-    };
-    (attempt, Extras { reading, report_to })
+/// Returns the rules by which the HTTP client checks the response to a test call, and keeps a copy of it.
+fn rules_for_response(callback: &Callback, fire_id: FireId, trigger: Trigger) -> Reading {
+    let default_capture = Capture::Always;
+    let mut rules = Reading::of(callback, default_capture);
+    // The callback's own setting may have replaced that default, but the client wants to see the response in any case.
+    rules.capture = Capture::Always;
+
+    if callback.batch_max().is_some() {
+        let runs_in_batch = vec![(fire_id, trigger, RUN_NUMBER)];
+        rules.batch = Some(Arc::new(Batched::new(runs_in_batch)));
+    }
+    rules
 }
 
 /// Returns the highest leader generation that the task's recorded attempts have sent, and at least 1.
@@ -453,18 +518,26 @@ fn highest_generation(state: &TaskState) -> u64 {
 /// Returns the signed URL to which the receiver reports a test call's outcome. `None` unless the callback starts a long
 /// job, which is one that responds at once and reports its outcome later.
 fn job_report_address(api: &ApiState, callback: &Callback, key: TaskKey, fire: FireKey) -> Option<Box<ReportTo>> {
-    let terms = JobTerms::from(callback.completion()?);
+    let Some(job_settings) = callback.completion() else {
+        // Only the callback of a long job has the field `completion`.
+        return None;
+    };
+    let terms = JobTerms::from(job_settings);
+
+    // The URL contains this ticket, which describes the attempt that the report is about.
     let ticket = JobTicket {
         key,
+        fire,
+        terms,
+        attempt: 1,
+        expire_ms: fire.due_ms + terms.timeout_ms + REPORT_LATE_MS_MAX,
+        // The temporary task has never been edited.
         revision: JobTicket::TEST_REVISION,
         edits: 0,
-        fire,
-        attempt: 1,
+        // It follows no schedule: its run is due when expected, skips no earlier due times, and has no successor.
         expected_ms: fire.due_ms,
         skipped: Skipped::default(),
         next_due_ms: None,
-        terms,
-        expire_ms: fire.due_ms + terms.timeout_ms + REPORT_LATE_MS_MAX,
     };
     Some(Box::new(api.jobs.report_to(&ticket)))
 }

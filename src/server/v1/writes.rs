@@ -7,7 +7,7 @@ use crate::http::ApiError;
 use crate::http::error::ErrorWording;
 use crate::http::headers::key_of;
 use xcron_core::features::overdue::item::command;
-use xcron_core::flow::{flow_key_of, timers_flow_of};
+use xcron_core::flow::{flow_key, timers_flow_of};
 use xcron_core::intent::{Condition, Intent};
 use xcron_core::task::{Definition, LiveFire, Task, TaskState};
 use xcron_core::{explain, form};
@@ -78,21 +78,22 @@ pub(super) fn notes_on_ineffective_options(
     explain::without_effect(task, |flow| may_have_limits(api, id, flow), language)
 }
 
-/// Whether limits may apply to the flow named `flow` in the task's namespace. If not, naming that flow has no effect.
+/// Whether rate limits may apply to the flow (a named queue of callbacks) that the task `id` names. If not, naming that
+/// flow has no effect.
 fn may_have_limits(api: &ApiState, id: &TaskId, flow: &str) -> bool {
-    // An SDK chooses the flow of its transactional timers, and the limits of their target still apply to them.
-    let is_sdk_timer_flow = timers_flow_of(flow).is_some();
-    if is_sdk_timer_flow {
+    // The SDKs generate flow names such as `timers-HASH:HANDLER`. Those flows need no limits of their own, because the
+    // limits for the callback's host apply to them.
+    let is_generated_by_sdk = timers_flow_of(flow).is_some();
+    if is_generated_by_sdk {
         return true;
     }
 
-    // The limits are unknown until this node has loaded the cluster's directory.
-    let Some(directory) = api.directory.known() else {
+    // The limits are unknown until this node has loaded the cluster's settings.
+    let Some(cluster_settings) = api.directory.known() else {
         return true;
     };
-    // The URL only matters for the key of a task without a named flow.
-    let unused_url = "";
-    directory.flows.contains_key(&flow_key_of(id, Some(flow), unused_url))
+    let namespace = Namespace::parse(id.namespace()).unwrap_or_default();
+    cluster_settings.flows.contains_key(&flow_key(&namespace, flow))
 }
 
 /// Returns notes about likely mistakes in a write: a schedule that is often misunderstood, or options without effect.
@@ -118,10 +119,10 @@ fn patched_schedule_notes(patch: &str) -> Option<Vec<String>> {
     Some(explain::notes(&schedule, &bounds, Language::English))
 }
 
-/// Warns the editor of a task with persistent retries that one of its runs will not be retried within the next minute.
+/// Warns, after an edit, if a run will not be retried for over a minute although its task has persistent retries.
 ///
-/// With persistent retries, a failing run is parked, which means that it is retried as soon as its receiver works
-/// again. A run that last failed before the task got that policy is not parked, and waits for its scheduled attempt.
+/// Persistent retries normally resend a failing run as soon as its receiver works again. But if a run failed at 9:00
+/// and the task got that policy at 9:05, the run still waits for the retry that was scheduled at 9:00.
 pub(super) fn distant_retry_note(task: &Task, state: &TaskState, now_ms: u64) -> Option<String> {
     const MINUTE_MS: u64 = 60_000;
     let has_persistent_retries = task.definition.retry.is_some_and(|policy| policy.is_persistent());
@@ -129,10 +130,8 @@ pub(super) fn distant_retry_note(task: &Task, state: &TaskState, now_ms: u64) ->
         return None;
     }
 
-    let is_parked = |live: &LiveFire| state.tracking.parked.iter().any(|run| run.fire == live.fire);
-    let unparked = state.retrying().filter(|live| !is_parked(live));
-    let latest_retry_ms = unparked.map(LiveFire::at_ms).max()?;
-    if latest_retry_ms <= now_ms + MINUTE_MS {
+    let retry_ms = latest_fixed_retry_ms(state)?;
+    if retry_ms <= now_ms + MINUTE_MS {
         return None;
     }
 
@@ -140,9 +139,18 @@ pub(super) fn distant_retry_note(task: &Task, state: &TaskState, now_ms: u64) ->
     let no_flags = "";
     Some(format!(
         "A waiting run keeps its next attempt at {}, even if the receiver works before then. To send it now, use `{}`.",
-        rfc3339_ms(latest_retry_ms),
+        rfc3339_ms(retry_ms),
         command(task.id.namespace(), "task retry", task.id.id(), no_flags)
     ))
+}
+
+/// Returns the latest time at which one of the task's runs is scheduled to be retried. Ignores parked runs, which are
+/// retried earlier if their receiver recovers.
+fn latest_fixed_retry_ms(state: &TaskState) -> Option<u64> {
+    let is_parked = |run: &LiveFire| state.tracking.parked.iter().any(|parked| parked.fire == run.fire);
+    let runs_with_fixed_retry = state.retrying().filter(|run| !is_parked(run));
+    let retry_times_ms = runs_with_fixed_retry.map(LiveFire::at_ms);
+    retry_times_ms.max()
 }
 
 /// Parses a task id within a namespace. `name` is the field or parameter to mention in the error.

@@ -181,6 +181,31 @@ impl<'de> Value<'de> {
         }
         Ok(Cow::Borrowed(&json[1..json.len() - 1]))
     }
+
+    /// Reads a value that may be a name or an object, and tells the visitor which of the two it is.
+    ///
+    /// `visit_map` would bypass the strict checks of the object's fields. So the visitors of such types agree to get an
+    /// object through `visit_some`, which hands them this deserializer.
+    fn deserialize_name_or_object<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let is_object = self.json.starts_with('{');
+        if is_object {
+            visitor.visit_some(self)
+        } else {
+            visitor.visit_newtype_struct(self)
+        }
+    }
+
+    /// Reads a time in a schedule. A string that is no valid time gets the code `bad_schedule`. A value of another JSON
+    /// type keeps its usual error.
+    fn deserialize_schedule_time<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let is_string = self.string().is_ok();
+        let time = visitor.visit_newtype_struct(self);
+        if is_string {
+            time.map_err(|error| error.with_fault(Fault::BadSchedule))
+        } else {
+            time
+        }
+    }
 }
 
 /// Decodes JSON whose syntax has been checked. The only possible error is an unpaired surrogate escape in a string.
@@ -231,14 +256,8 @@ impl<'de> Deserializer<'de> for Value<'de> {
         match name {
             // The type wants the unparsed JSON text.
             RAW_JSON => visitor.visit_str(self.json),
-            // The type accepts a name or an object. By agreement with its visitor, `visit_some` means "an object".
-            // Passing `self` on keeps the strict checks for the object's fields.
-            NAME_OR_OBJECT if self.json.starts_with('{') => visitor.visit_some(self),
-            // Report an invalid time string with the code `bad_schedule`. A non-string gets the ordinary error below.
-            SCHEDULE_TIME if self.string().is_ok() => {
-                let time = visitor.visit_newtype_struct(self);
-                time.map_err(|error| error.with_fault(Fault::BadSchedule))
-            }
+            NAME_OR_OBJECT => self.deserialize_name_or_object(visitor),
+            SCHEDULE_TIME => self.deserialize_schedule_time(visitor),
             // The type is a map that tolerates duplicate keys.
             LAST_KEY_WINS => visitor.visit_newtype_struct(Self {
                 may_repeat_keys: true,

@@ -14,38 +14,45 @@ pub(super) fn namespaces_without_rules(directory: &Directory, namespaces: &BTree
         .iter()
         .filter(|name| directory.rules_of(name).next().is_none());
     let message = "There is no alert rule, so nobody is told about failed or overdue work";
-    without_rule.map(|name| note(name, message.to_owned())).collect()
+    without_rule
+        .map(|name| missing_rule_finding(name, message.to_owned()))
+        .collect()
 }
 
-/// Returns a note for each namespace with overdue work that none of its own alert rules reports. The note names the
-/// first such task. Rules that cover the whole cluster send these notes, so that somebody still hears of the task.
+/// Returns a finding for each namespace with overdue work that none of its own alert rules reports.
+///
+/// The rules that cover the whole cluster send these findings, so that somebody still hears of that work.
 pub(super) fn unreported_overdue_work(directory: &Directory, findings: &[HealthFinding]) -> Vec<HealthFinding> {
-    let mut notes: Vec<HealthFinding> = Vec::new();
+    // If there are no rules at all, the health report already says so for each namespace.
+    if directory.rules.is_empty() {
+        return Vec::new();
+    }
+
+    let mut gaps: Vec<HealthFinding> = Vec::new();
     for overdue in findings.iter().filter(|finding| finding.kind == FindingKind::Overdue) {
         let Some(namespace) = &overdue.namespace else { continue };
-
         if is_reported_by_a_rule(directory, namespace, overdue) {
             continue;
         }
 
-        // If there are no rules at all, the health report already says so for each namespace.
-        let already_has_note =
-            directory.rules.is_empty() || notes.iter().any(|note| note.namespace == overdue.namespace);
-        if already_has_note {
-            continue;
+        let is_first_in_namespace = gaps.iter().all(|gap| gap.namespace != overdue.namespace);
+        if is_first_in_namespace {
+            gaps.push(unreported_work_finding(namespace, overdue));
         }
-
-        // A finding without a task summarises those that the report does not list one by one.
-        let tasks = overdue.task.as_deref().unwrap_or("further tasks");
-        let mut finding = note(
-            namespace,
-            format!("No alert rule of namespace {namespace} reports the overdue work of {tasks}"),
-        );
-        finding.task.clone_from(&overdue.task);
-        finding.cause = Some("overdue".to_owned());
-        notes.push(finding);
     }
-    notes
+    gaps
+}
+
+/// Builds the finding that no alert rule of `namespace` reports the work in the `overdue` finding.
+fn unreported_work_finding(namespace: &str, overdue: &HealthFinding) -> HealthFinding {
+    // An overdue finding without a task summarises the tasks that the report does not list one by one.
+    let tasks = overdue.task.as_deref().unwrap_or("further tasks");
+    let message = format!("No alert rule of namespace {namespace} reports the overdue work of {tasks}");
+
+    let mut finding = missing_rule_finding(namespace, message);
+    finding.task.clone_from(&overdue.task);
+    finding.cause = Some("overdue".to_owned());
+    finding
 }
 
 /// Whether one of the namespace's alert rules both matches the task of the `overdue` finding and reports overdue work.
@@ -83,7 +90,7 @@ fn has_incident_channel(directory: &Directory, namespace: &str, rule: &Rule) -> 
         .any(|channel| rule.sends_incidents(channel.kind))
 }
 
-fn note(namespace: &str, message: String) -> HealthFinding {
+fn missing_rule_finding(namespace: &str, message: String) -> HealthFinding {
     let mut finding = HealthFinding::new(FindingKind::NoAlertRule, Some(namespace), message);
     finding.command = Some(command(namespace, "alert set", "all", " --channel NAME"));
     finding

@@ -67,33 +67,45 @@ fn finding(message: String, is_warning: bool) -> HealthFinding {
     finding
 }
 
-/// Reports the nodes on which the key file `file` contains a publicly known key.
+/// Reports the nodes on which the key file `file` contains a key that anyone can guess.
 ///
 /// This happens if an operator supplies a PEM file: each line counts as a key, and the `BEGIN` line is always the same.
 fn guessable_key_finding(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<HealthFinding> {
-    let mut names = Vec::new();
-    let mut is_first_key_on_any_node = false;
+    let mut affected_nodes = Vec::new();
+    let mut is_in_use = false;
     for (name, node) in nodes {
-        if let Some(position) = node.keys_in(file).iter().position(|key| key.public) {
-            names.push(*name);
-            is_first_key_on_any_node |= position == 0;
+        if let Some(position) = position_of_guessable_key(node, file) {
+            affected_nodes.push(*name);
+            is_in_use |= is_key_in_use(file, position);
         }
     }
-    if names.is_empty() {
+    if affected_nodes.is_empty() {
         return None;
     }
 
-    // Decide whether the publicly known key is still in use. Every key in the cluster secret's file grants access, but
-    // in a file of encryption keys only the first encrypts new data.
-    let is_in_use = is_first_key_on_any_node || file == NodeSettings::SECRET;
     let advice = if is_in_use {
         PEM_WARNING
     } else {
         "a retired key is public. Replace the credentials that it has encrypted, then remove it"
     };
-    let message = format!("{file} on {}: {advice}", names.join(", "));
+    let message = format!("{file} on {}: {advice}", affected_nodes.join(", "));
     let is_warning = is_in_use;
     Some(finding(message, is_warning))
+}
+
+/// Finds the first key in one of a node's key files whose text is common knowledge, which is what `public` means here.
+fn position_of_guessable_key(node: &NodeSettings, file: &str) -> Option<usize> {
+    node.keys_in(file).iter().position(|key| key.public)
+}
+
+/// Whether the key at `position` in the key file `file` is still in use, as opposed to retired.
+fn is_key_in_use(file: &str, position: usize) -> bool {
+    // Every key of the cluster secret grants access.
+    if file == NodeSettings::SECRET {
+        return true;
+    }
+    // Of the encryption keys, only the first encrypts new data. The others are kept to decrypt old data.
+    position == 0
 }
 
 /// Returns a finding if the nodes have different values for the setting `key`. It is a warning only if the values must

@@ -10,9 +10,9 @@ use crate::v1::list::scan::scan;
 use crate::v1::reads::failed_read_error;
 use xcron_core::task::TaskView;
 use xcron_types::common::MissingGroup;
-use xcron_types::id::Namespace;
+use xcron_types::id::{GroupId, Namespace};
 use xcron_types::limits::SORTED_TASKS_MAX;
-use xcron_types::tasks::{self, CountQuery, ListOrder};
+use xcron_types::tasks::{CountQuery, Filter as FilterParameters, ListOrder};
 use xcron_types::v1::TaskCounts;
 
 /// The number of tasks that a count reads if the request has no `limit`: as many as a sorted list may have.
@@ -30,39 +30,45 @@ static COUNT: Operation = Operation {
     ..Operation::get("/v1/tasks:count")
 };
 
-/// Counts the tasks that match the filter, by health. The response says if the scan has stopped at its limit, or could
-/// not read some groups.
+/// Counts the tasks that match the filter, by health. The response says if there were too many tasks to read them all,
+/// or if some groups could not be read.
 async fn count(
     State(api): Shared,
     Context { timeout, .. }: Context,
     namespace: Namespace,
-    Query(filter): Query<tasks::Filter>,
+    Query(filter_parameters): Query<FilterParameters>,
     Query(query): Query<CountQuery>,
 ) -> Result<Json<TaskCounts>, ApiError> {
-    let filter = Filter::new(namespace, filter)?;
-    let read_max = query.limit.and_then(|limit| limit.0.try_into().ok());
+    let filter = Filter::new(namespace, filter_parameters)?;
+    let tasks_to_read_max = requested_read_max(query).unwrap_or(DEFAULT_READ_MAX);
 
     let mut counts = TaskCounts::default();
     let count_task = |view: TaskView| {
-        // Count only what a list would show. A list by due time omits the tasks that have no place in that order, such
-        // as paused or finished ones.
-        let is_listed = filter.order != ListOrder::Due || filter.position_in_due_order(&view).is_some();
-        if is_listed {
+        if would_be_listed(&filter, &view) {
             counts.total += 1;
             *counts.health.entry(view.state.health().to_string()).or_default() += 1;
         }
     };
-    let scanned = within(
-        timeout,
-        scan(&api, &filter, read_max.unwrap_or(DEFAULT_READ_MAX), count_task),
-    )
-    .await;
-    let scanned = scanned.ok_or_else(|| timed_out(timeout, "could not count the tasks", "retry"))?;
+    let Some(scanned) = within(timeout, scan(&api, &filter, tasks_to_read_max, count_task)).await else {
+        return Err(timed_out(timeout, "could not count the tasks", "retry"));
+    };
 
     counts.more = scanned.has_more;
-    for (group, failed) in scanned.failed {
+    for (GroupId(group), failed) in scanned.failed {
         let reason = failed_read_error(failed).message;
-        counts.incomplete.push(MissingGroup { group: group.0, reason });
+        counts.incomplete.push(MissingGroup { group, reason });
     }
     Ok(Json(counts))
+}
+
+/// Returns the number of tasks after which the client wants the count to stop.
+fn requested_read_max(query: CountQuery) -> Option<usize> {
+    let limit = query.limit?;
+    usize::try_from(limit.0).ok()
+}
+
+/// Whether a list would show a task that matches its `filter`. A list by due time omits the tasks that have no place in
+/// that order, such as paused or finished ones.
+fn would_be_listed(filter: &Filter, view: &TaskView) -> bool {
+    filter.order != ListOrder::Due || filter.position_in_due_order(view).is_some()
 }

@@ -11,7 +11,8 @@ use crate::http::call::within;
 use crate::v1::tasks::view;
 use xcron_cluster::router::details::NEWEST;
 use xcron_core::form::show;
-use xcron_core::task::{Outcome, TaskView};
+use xcron_core::task::{Outcome, TaskState, TaskView};
+use xcron_types::id::TaskId;
 use xcron_types::tasks::ListDetails;
 use xcron_types::v1::TaskInfo;
 
@@ -28,26 +29,24 @@ pub(super) async fn read_outcomes(
     details: ListDetails,
 ) -> Vec<Option<Vec<Outcome>>> {
     let mut outcomes_by_task = vec![None; views.len()];
-    let Some(wanted_count) = requested_outcomes(details) else {
+    let Some(wanted_count) = requested_outcome_count(details) else {
         return outcomes_by_task;
     };
 
     let mut reads = Vec::new();
     for (index, TaskView { task, state }) in views.into_iter().enumerate() {
-        // The state holds only the latest outcomes. Older ones are in the history pages numbered `first..end`.
-        let has_history_pages = state.pages.first < state.pages.end;
-        if has_history_pages && state.outcomes.len() < wanted_count {
-            reads.push(async move { (index, api.tasks.fires(task.id.clone(), NEWEST, wanted_count).await) });
+        if needs_history(state, wanted_count) {
+            reads.push(async move {
+                let outcomes = read_latest_outcomes(api, &task.id, wanted_count).await;
+                (index, outcomes)
+            });
         }
     }
 
     let reading = async {
-        let mut reads = stream::iter(reads).buffer_unordered(HISTORIES_AT_ONCE);
-        while let Some((index, result)) = reads.next().await {
-            if let Ok(history) = result {
-                let oldest_first = history.fires.iter().rev().map(|fire| fire.outcome);
-                outcomes_by_task[index] = Some(oldest_first.collect());
-            }
+        let mut finished_reads = stream::iter(reads).buffer_unordered(HISTORIES_AT_ONCE);
+        while let Some((index, outcomes)) = finished_reads.next().await {
+            outcomes_by_task[index] = outcomes;
         }
     };
     // A timeout is no error: the histories read so far are kept, and the other entries stay `None`.
@@ -55,35 +54,56 @@ pub(super) async fn read_outcomes(
     outcomes_by_task
 }
 
+/// Whether a task's state has fewer than `wanted_count` outcomes, and its history has more.
+fn needs_history(state: &TaskState, wanted_count: usize) -> bool {
+    // The state holds only the latest outcomes. Older ones are in the history pages numbered `first..end`.
+    let has_history_pages = state.pages.first < state.pages.end;
+    has_history_pages && state.outcomes.len() < wanted_count
+}
+
+/// Reads the outcomes of a task's latest `count` runs, oldest first. Returns `None` if the read fails.
+async fn read_latest_outcomes(api: &ApiState, id: &TaskId, count: usize) -> Option<Vec<Outcome>> {
+    // The history calls runs "fires", and lists them from the newest one backwards.
+    let history = api.tasks.fires(id.clone(), NEWEST, count).await.ok()?;
+    Some(history.fires.iter().rev().map(|run| run.outcome).collect())
+}
+
 /// Builds a task's entry in a list. The entry normally shows the few latest outcomes in the task's state. If given,
-/// `outcomes` from its longer history replace those.
+/// `outcomes_from_history` replace those.
 pub(super) fn list_entry(
     api: &ApiState,
     stored: &TaskView,
-    outcomes: Option<Vec<Outcome>>,
+    outcomes_from_history: Option<Vec<Outcome>>,
     details: ListDetails,
     visibility: UrlVisibility,
 ) -> Result<TaskInfo, ApiError> {
-    let schedule_text_language = details.describe;
-    let mut task = view::detailed_task_info(api, stored, visibility, schedule_text_language)?;
+    // The query parameter `describe=en` asks for a description of the schedule in English.
+    let language = details.describe;
+    let mut entry = view::detailed_task_info(api, stored, visibility, language)?;
 
-    if let Some(outcomes) = outcomes {
-        let key = stored.task.id.key();
-        // The task's state adds what has become of each failure since: whether it is still open, or was resolved.
-        task.outcomes = outcomes
-            .iter()
-            .map(|outcome| show::tracked_outcome(outcome, key, &stored.state).into())
-            .collect();
+    if let Some(outcomes) = outcomes_from_history {
+        replace_outcomes(&mut entry, &outcomes, stored);
     }
 
-    if let Some(wanted_count) = requested_outcomes(details) {
+    if let Some(wanted_count) = requested_outcome_count(details) {
         // The outcomes are sorted oldest first, so this keeps the latest ones.
-        let surplus = task.outcomes.len().saturating_sub(wanted_count);
-        task.outcomes.drain(..surplus);
+        let surplus = entry.outcomes.len().saturating_sub(wanted_count);
+        entry.outcomes.drain(..surplus);
     }
-    Ok(task)
+    Ok(entry)
 }
 
-fn requested_outcomes(details: ListDetails) -> Option<usize> {
+/// Puts `outcomes` into a task's list entry. The task's current state adds what has become of each failure since:
+/// whether it is still open, or was resolved.
+fn replace_outcomes(entry: &mut TaskInfo, outcomes: &[Outcome], TaskView { task, state }: &TaskView) {
+    let task_key = task.id.key();
+    entry.outcomes = outcomes
+        .iter()
+        .map(|outcome| show::tracked_outcome(outcome, task_key, state).into())
+        .collect();
+}
+
+/// The number of outcomes per task that the client asks for.
+fn requested_outcome_count(details: ListDetails) -> Option<usize> {
     details.outcomes?.0.try_into().ok()
 }

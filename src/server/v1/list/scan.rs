@@ -5,7 +5,7 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::ApiState;
 use crate::v1::list::Filter;
-use xcron_cluster::router::{Cursor, Failed, Page};
+use xcron_cluster::router::{Cursor, Failed};
 use xcron_core::task::TaskView;
 use xcron_types::id::GroupId;
 
@@ -25,43 +25,28 @@ pub(super) struct Scanned {
 /// `read_max` of the namespace's tasks have been read, whether they match or not.
 pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut visit: impl FnMut(TaskView)) -> Scanned {
     let read_page = async |from: Cursor| (from.group, filter.read(api, from).await);
-    let start_of_group = |number| Cursor {
-        group: GroupId(number),
-        row: Vec::new(),
-    };
+
+    // Start on the first few groups. The loop starts another one whenever a group is finished.
     let mut unread_groups = (0..api.tasks.group_count()).map(start_of_group);
-    let mut pending_reads: FuturesUnordered<_> = unread_groups
-        .by_ref()
-        .take(GROUPS_AT_ONCE.into())
-        .map(read_page)
-        .collect();
+    let first_groups = unread_groups.by_ref().take(GROUPS_AT_ONCE.into());
+    let mut pending_reads: FuturesUnordered<_> = first_groups.map(read_page).collect();
 
     let mut scanned = Scanned::default();
     let mut tasks_read = 0;
-    while let Some((group, page)) = pending_reads.next().await {
-        let page = match page {
-            Ok(page) => page,
+    while let Some((group, result)) = pending_reads.next().await {
+        let rest_of_group = match result {
+            Ok(page) => {
+                tasks_read += visit_matching_tasks(page.tasks, filter, &mut visit);
+                // After a group's last page, `next` points into the following group. That group is read separately.
+                page.next.filter(|next| next.group == group)
+            }
             Err(failed) => {
                 scanned.failed.push((group, failed));
-                // An empty page has no successor, so the scan moves on to another group.
-                Page::default()
+                None
             }
         };
-        for task in page.tasks {
-            if task.task.id.namespace() == filter.namespace.as_str() {
-                tasks_read += 1;
-            }
-            if filter.matches(&task) {
-                visit(task);
-            }
-        }
-
-        // Continue with the same group, or else start one that has not been read.
-        let next = match page.next {
-            Some(next) if next.group == group => Some(next),
-            _ => unread_groups.next(),
-        };
-        pending_reads.extend(next.map(read_page));
+        let next_read = rest_of_group.or_else(|| unread_groups.next());
+        pending_reads.extend(next_read.map(read_page));
 
         if tasks_read > read_max {
             scanned.has_more = true;
@@ -72,4 +57,27 @@ pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut v
         tokio::task::yield_now().await;
     }
     scanned
+}
+
+fn start_of_group(number: u16) -> Cursor {
+    Cursor {
+        group: GroupId(number),
+        row: Vec::new(),
+    }
+}
+
+/// Calls `visit` with those of a page's `tasks` that match the filter. Returns how many are in the filter's namespace.
+///
+/// A Raft group stores the tasks of all namespaces together, so a page can contain those of others.
+fn visit_matching_tasks(tasks: Vec<TaskView>, filter: &Filter, visit: &mut impl FnMut(TaskView)) -> usize {
+    let mut in_namespace = 0;
+    for view in tasks {
+        if view.task.id.namespace() == filter.namespace.as_str() {
+            in_namespace += 1;
+        }
+        if filter.matches(&view) {
+            visit(view);
+        }
+    }
+    in_namespace
 }

@@ -53,27 +53,15 @@ async fn read_sorted_page<P: Ord>(
     sort_key_of: impl Fn(&TaskView) -> Option<P>,
     to_position: fn(P) -> Position,
 ) -> PageResult {
-    let mut page: BTreeMap<P, TaskView> = BTreeMap::new();
-    let mut page_bytes = 0;
-    // The lowest sort key that did not fit into the page.
-    let mut next_page_start = None;
-
-    let add_to_page = |task: TaskView| {
-        let is_in_range = |sort_key: &P| *sort_key >= from && next_page_start.as_ref().is_none_or(|end| sort_key < end);
-        if let Some(sort_key) = sort_key_of(&task).filter(is_in_range) {
-            page_bytes += task_bytes(&task);
-            page.insert(sort_key, task);
-        }
-
-        // While the page is too large, evict its last task. That task then starts the next page.
-        while (page.len() > page_size || page_bytes > LIST_PAGE_BYTES_MAX)
-            && let Some((sort_key, evicted)) = page.pop_last()
+    let mut page = SortedPage::new(page_size);
+    let offer_to_page = |task: TaskView| {
+        if let Some(sort_key) = sort_key_of(&task)
+            && sort_key >= from
         {
-            page_bytes -= task_bytes(&evicted);
-            next_page_start = Some(sort_key);
+            page.offer(sort_key, task);
         }
     };
-    let mut scanned = scan(api, filter, SORTED_TASKS_MAX, add_to_page).await;
+    let mut scanned = scan(api, filter, SORTED_TASKS_MAX, offer_to_page).await;
 
     // Fail if any group is unreadable, because its tasks could belong on any page.
     if let Some((_, failed)) = scanned.failed.pop() {
@@ -88,10 +76,50 @@ async fn read_sorted_page<P: Ord>(
 
     Ok(StoredPage {
         tasks: page
+            .tasks
             .into_iter()
             .map(|(sort_key, view)| (to_position(sort_key), view))
             .collect(),
-        next: next_page_start.map(to_position),
+        next: page.next_page_start.map(to_position),
         missing: Vec::new(),
     })
+}
+
+/// Keeps the tasks with the lowest sort keys among those that it is offered, as many as fit into one page.
+struct SortedPage<P> {
+    tasks: BTreeMap<P, TaskView>,
+    tasks_max: usize,
+    bytes: usize,
+    /// The lowest sort key that did not fit into the page.
+    next_page_start: Option<P>,
+}
+
+impl<P: Ord> SortedPage<P> {
+    fn new(tasks_max: usize) -> Self {
+        Self {
+            tasks: BTreeMap::new(),
+            tasks_max,
+            bytes: 0,
+            next_page_start: None,
+        }
+    }
+
+    /// Adds a task, unless it belongs on a later page. That can push other tasks off this page.
+    fn offer(&mut self, sort_key: P, task: TaskView) {
+        let is_on_later_page = self.next_page_start.as_ref().is_some_and(|start| sort_key >= *start);
+        if is_on_later_page {
+            return;
+        }
+        self.bytes += task_bytes(&task);
+        self.tasks.insert(sort_key, task);
+
+        // While the page is too large, evict its last task. That task then starts the next page.
+        while self.tasks.len() > self.tasks_max || self.bytes > LIST_PAGE_BYTES_MAX {
+            let Some((evicted_key, evicted)) = self.tasks.pop_last() else {
+                break;
+            };
+            self.bytes -= task_bytes(&evicted);
+            self.next_page_start = Some(evicted_key);
+        }
+    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::ApiState;
 use crate::v1::fires::Wanted;
 use crate::v1::paging::{due_text, read_due};
-use xcron_cluster::router::{DueCursor, FailedFire, Missing};
+use xcron_cluster::router::{DueCursor, FailedFire, Failures, Missing};
 use xcron_core::task::{Outcome, PeriodRun};
 
 /// After this time, a search returns the runs found so far, and the position of the rest.
@@ -13,27 +13,27 @@ pub(super) const SEARCH_TIME: Duration = Duration::from_secs(1);
 
 /// A position in the order of failures.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position {
-    cursor: DueCursor,
-    /// The label of a period, or else empty. Thousands of missed periods can share one `cursor`.
+pub(super) struct FailurePosition {
+    time_and_task: DueCursor,
+    /// The label of a period, or else empty. Thousands of missed periods can share one `time_and_task`.
     period: String,
 }
 
-impl Position {
+impl FailurePosition {
     pub(super) fn first(filter: &Wanted) -> Self {
         Self::at(DueCursor::at(filter.since_ms))
     }
 
-    fn at(cursor: DueCursor) -> Self {
+    fn at(time_and_task: DueCursor) -> Self {
         Self {
-            cursor,
+            time_and_task,
             period: String::new(),
         }
     }
 
     pub(super) fn of(FailedFire { task, outcome, .. }: &FailedFire) -> Self {
         Self {
-            cursor: DueCursor {
+            time_and_task: DueCursor {
                 at_ms: outcome.at_ms,
                 key: task.key(),
             },
@@ -43,7 +43,7 @@ impl Position {
 
     /// The position as page tokens have it. Frozen, because the next request may reach a node of another release.
     pub(super) fn text(&self) -> String {
-        let cursor = due_text(self.cursor);
+        let cursor = due_text(self.time_and_task);
         if self.period.is_empty() {
             cursor
         } else {
@@ -54,21 +54,48 @@ impl Position {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (cursor, period) = text.split_once('~').unwrap_or((text, ""));
         Some(Self {
-            cursor: read_due(cursor)?,
+            time_and_task: read_due(cursor)?,
             period: period.to_owned(),
         })
     }
 }
 
 pub(super) struct FailurePage {
-    pub(super) fires: Vec<FailedFire>,
-    pub(super) next: Option<Position>,
+    pub(super) failures: Vec<FailedFire>,
+    pub(super) next: Option<FailurePosition>,
     pub(super) unreadable_groups: Vec<Missing>,
 }
 
-/// The time that separates past failures from future ones. A test clock stands still, so its current millisecond counts
-/// as past.
-pub(super) fn end_of_past_ms(api: &ApiState) -> u64 {
+impl FailurePage {
+    #[inline]
+    fn starting_at(start: FailurePosition) -> Self {
+        Self {
+            failures: Vec::new(),
+            next: Some(start),
+            unreadable_groups: Vec::new(),
+        }
+    }
+
+    /// Appends about `room` of the failures that one read has `found`, in order, and advances `next` past them.
+    #[inline]
+    fn append(&mut self, found: Failures, room: usize) {
+        let mut failures = found.fires;
+        failures.sort_by_cached_key(FailurePosition::of);
+        let left_over = failures.split_off(count_for_page(&failures, room));
+        self.failures.extend(failures);
+
+        self.next = match left_over.first() {
+            Some(first_left_over) => Some(FailurePosition::of(first_left_over)),
+            // All of them fit, so continue where the read has stopped.
+            None => found.next.map(FailurePosition::at),
+        };
+        self.unreadable_groups = found.missing;
+    }
+}
+
+/// Returns the current time, as the cutoff between past and future failures. A test clock stands still, so its current
+/// millisecond counts as past.
+pub(super) fn now_as_cutoff_ms(api: &ApiState) -> u64 {
     api.clock.wall_ms() + u64::from(api.test_clock.is_some())
 }
 
@@ -77,43 +104,34 @@ pub(super) fn end_of_past_ms(api: &ApiState) -> u64 {
 pub(super) async fn search(
     api: &ApiState,
     filter: &Wanted,
-    start: &Position,
+    start: &FailurePosition,
     before_ms: u64,
     page_size: usize,
     accepts: &(dyn Fn(&Outcome) -> bool + Sync),
 ) -> FailurePage {
     let began = api.clock.monotonic();
-    let mut result = FailurePage {
-        fires: Vec::new(),
-        next: Some(start.clone()),
-        unreadable_groups: Vec::new(),
+    let is_wanted = |failure: &FailedFire| {
+        let is_selected = filter.includes(failure) && !failure.is_redriven && accepts(&failure.outcome);
+        // A read can only start at a time and a task. That task may have failures on the previous page too.
+        is_selected && FailurePosition::of(failure) >= *start
     };
 
-    // Each read returns failures of the whole namespace, so filling a page with matching ones can take several.
-    while let Some(from) = &result.next
-        && result.fires.len() < page_size
-        && result.unreadable_groups.is_empty()
+    // Each read returns failures of the whole namespace, so filling a page with wanted ones can take several.
+    let mut page = FailurePage::starting_at(start.clone());
+    while let Some(from) = &page.next
+        && page.failures.len() < page_size
+        && page.unreadable_groups.is_empty()
         && api.clock.monotonic().saturating_sub(began) < SEARCH_TIME
     {
-        let remaining = page_size - result.fires.len();
-        let page = api
+        let room = page_size - page.failures.len();
+        let reading = api
             .tasks
-            .failures_of(&filter.namespace, from.cursor, before_ms, remaining)
-            .await;
-
-        // One task can have many failures at the same cursor, so the read can return some that lie before `start`.
-        let mut fires = page.fires;
-        fires.retain(|fire| {
-            filter.includes(fire) && !fire.is_redriven && accepts(&fire.outcome) && Position::of(fire) >= *start
-        });
-        fires.sort_by_cached_key(Position::of);
-        let rest = fires.split_off(page_end(&fires, remaining));
-
-        result.fires.extend(fires);
-        result.next = rest.first().map(Position::of).or(page.next.map(Position::at));
-        result.unreadable_groups = page.missing;
+            .failures_of(&filter.namespace, from.time_and_task, before_ms, room);
+        let mut found = reading.await;
+        found.fires.retain(is_wanted);
+        page.append(found, room);
     }
-    result
+    page
 }
 
 /// Returns how many of the sorted `failures` go on a page that has `room` for at least one more.
@@ -121,8 +139,9 @@ pub(super) async fn search(
 /// The result exceeds `room` if that keeps failures with the same position together. The next page starts at a
 /// position, so splitting them would put some of them on both pages.
 #[inline]
-fn page_end(failures: &[FailedFire], room: usize) -> usize {
-    let starts_new_position = |&index: &usize| Position::of(&failures[index]) != Position::of(&failures[index - 1]);
+fn count_for_page(failures: &[FailedFire], room: usize) -> usize {
+    let starts_new_position =
+        |&index: &usize| FailurePosition::of(&failures[index]) != FailurePosition::of(&failures[index - 1]);
     (room..failures.len())
         .find(starts_new_position)
         .unwrap_or(failures.len())

@@ -9,12 +9,12 @@
 use crate::ApiState;
 use crate::v1::fires::Wanted;
 use crate::v1::reads::failed_read_error;
-use crate::v1::redrive::failures::{self, Position, SEARCH_TIME};
+use crate::v1::redrive::failures::{self, FailurePage, FailurePosition, SEARCH_TIME};
 use crate::v1::redrive::writes::RunWrites;
-use xcron_cluster::router::{Consistency, Cursor, FailedFire, Missing};
+use xcron_cluster::router::{Consistency, Cursor, FailedFire, Missing, Page};
 use xcron_core::reason::Reason;
 use xcron_core::secondary_index::Facet;
-use xcron_core::task::{FireKey, LiveFire, Outcome, PeriodRun, Phase, TaskState, TaskView};
+use xcron_core::task::{AttemptRecord, FireKey, LiveFire, Outcome, PeriodRun, Phase, TaskState, TaskView};
 use xcron_types::failures::{OmissionCause, RetriedRun, RetryRunsRequest};
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::json::Timestamp;
@@ -25,9 +25,11 @@ const WRITTEN_PER_PAGE: usize = 250;
 
 /// Where a bulk retry continues.
 #[derive(Clone, PartialEq)]
-pub(super) enum Stage {
-    Failures(Position),
-    Waiting(Cursor),
+pub(super) enum ResumePoint {
+    /// In the first stage, which reads the failed runs.
+    InFailures(FailurePosition),
+    /// In the second stage, which reads the tasks whose runs wait for their next attempt.
+    InWaitingRuns(Cursor),
 }
 
 pub(super) struct BulkRetry<'a> {
@@ -42,7 +44,7 @@ pub(super) struct BulkRetry<'a> {
 #[derive(Default)]
 pub(super) struct CandidatePage {
     pub(super) runs: Vec<Candidate>,
-    pub(super) next: Option<Stage>,
+    pub(super) next: Option<ResumePoint>,
     pub(super) unreadable_groups: Vec<Missing>,
 }
 
@@ -53,7 +55,7 @@ pub(super) struct Candidate {
     /// Why the run must be left as it is. `None` means that it is to be retried.
     pub(super) omission: Option<OmissionCause>,
     /// The start of a page that begins with this run. Several runs of one task may share it.
-    pub(super) resume_at: Stage,
+    pub(super) resume_at: ResumePoint,
     fire: FireKey,
     reason: Reason,
     is_waiting: bool,
@@ -73,11 +75,14 @@ impl Candidate {
 }
 
 impl BulkRetry<'_> {
-    pub(super) async fn read_page(&self, stage: Stage) -> CandidatePage {
+    pub(super) async fn read_page(&self, start: ResumePoint) -> CandidatePage {
         let mut page = CandidatePage::default();
-        page.next = match stage {
-            Stage::Failures(from) => self.read_failures(&from, &mut page).await,
-            Stage::Waiting(from) => self.read_waiting(from, &mut page).await,
+        page.next = match start {
+            ResumePoint::InFailures(from) => self.read_failures(&from, &mut page).await,
+            ResumePoint::InWaitingRuns(from) => {
+                let next_task = self.read_waiting(from, &mut page).await;
+                next_task.map(ResumePoint::InWaitingRuns)
+            }
         };
         page
     }
@@ -95,7 +100,7 @@ impl BulkRetry<'_> {
     }
 
     /// Whether the task remembers the idempotency key with which this bulk retry retries the run.
-    fn has_retried(&self, state: &TaskState, run: FireId) -> bool {
+    fn remembers_retry_key(&self, state: &TaskState, run: FireId) -> bool {
         let key = self.writes.idempotency_key_for(run);
         key.is_some_and(|key| state.answer_to(key).is_some())
     }
@@ -105,13 +110,32 @@ impl BulkRetry<'_> {
     }
 
     /// Adds the unresolved failed runs to the page and, after the last one, the runs that wait for their next attempt.
-    /// Returns the start of the next page.
-    async fn read_failures(&self, from: &Position, page: &mut CandidatePage) -> Option<Stage> {
+    /// Returns where the next page starts, or `None` if there is nothing more.
+    async fn read_failures(&self, from: &FailurePosition, page: &mut CandidatePage) -> Option<ResumePoint> {
+        let found = self.search_failures(from).await;
+        let candidates = found
+            .failures
+            .into_iter()
+            .map(|failure| self.candidate_from_failure(failure));
+        page.runs.extend(candidates);
+        page.unreadable_groups = found.unreadable_groups;
+
+        if let Some(next_failure) = found.next {
+            return Some(ResumePoint::InFailures(next_failure));
+        }
+
+        let first_task = Cursor::default();
+        let next_task = self.read_waiting(first_task, page).await;
+        next_task.map(ResumePoint::InWaitingRuns)
+    }
+
+    /// Finds one page of the unresolved failed runs that match the filter.
+    async fn search_failures(&self, from: &FailurePosition) -> FailurePage {
         // Stop at the end of the requested range. Also leave out runs that have failed since the bulk retry
         // began, because it may have sent them itself.
         let before_ms = self.began_ms.min(self.until_ms());
         let accept_any_outcome = |_: &Outcome| true;
-        let failure_page = failures::search(
+        failures::search(
             self.api,
             self.filter,
             from,
@@ -119,67 +143,77 @@ impl BulkRetry<'_> {
             self.page_size(),
             &accept_any_outcome,
         )
-        .await;
-        page.runs.extend(
-            failure_page
-                .fires
-                .into_iter()
-                .map(|fire| self.candidate_from_failure(fire)),
-        );
-        page.unreadable_groups = failure_page.unreadable_groups;
-
-        match failure_page.next {
-            Some(next) => Some(Stage::Failures(next)),
-            None => self.read_waiting(Cursor::default(), page).await,
-        }
+        .await
     }
 
     /// Adds the runs that wait for their next attempt to the page, until it is full, the time is up or a group cannot
-    /// be read. Returns the start of the next page, or `None` after the last task.
-    async fn read_waiting(&self, mut from: Cursor, page: &mut CandidatePage) -> Option<Stage> {
-        let ApiState { tasks, clock, .. } = self.api;
+    /// be read. Returns the position of the next task to read, or `None` after the last task.
+    async fn read_waiting(&self, mut from: Cursor, page: &mut CandidatePage) -> Option<Cursor> {
+        let clock = &self.api.clock;
         let deadline = clock.monotonic() + SEARCH_TIME;
 
         while page.unreadable_groups.is_empty() && clock.monotonic() < deadline {
-            let group = from.group;
-            // Ask the leader: a replica that is cut off would wrongly report that nothing is waiting.
-            let reading = tasks.page_of(
-                &self.filter.namespace,
-                Some(Facet::Retrying),
-                from.clone(),
-                Consistency::Linearizable,
-            );
-            let task_page = match reading.await {
-                Ok(task_page) => task_page,
-                Err(failed) => {
-                    let reason = failed_read_error(failed).message;
-                    page.unreadable_groups.push(Missing { group, reason });
-                    return Some(Stage::Waiting(from.next_group()));
+            let found = match self.read_tasks_with_waiting_runs(&from).await {
+                Ok(found) => found,
+                Err(unreadable_group) => {
+                    page.unreadable_groups.push(unreadable_group);
+                    return Some(from.next_group());
                 }
             };
 
-            for view in task_page.tasks.iter().filter(|view| self.filter.includes_task(view)) {
-                for live in view.state.retrying() {
-                    page.runs.extend(self.candidate_from_waiting_run(view, live, &from));
-                }
-
-                // Continue after this task.
-                from = Cursor::behind(group, view.task.id.key());
-                if page.runs.len() >= self.page_size() {
-                    return Some(Stage::Waiting(from));
-                }
+            let next_task_if_page_is_full = self.add_waiting_runs(&found.tasks, from, page);
+            if next_task_if_page_is_full.is_some() {
+                return next_task_if_page_is_full;
             }
-            from = task_page.next?;
+
+            let Some(next_task) = found.next else {
+                // All groups have been read to their end.
+                return None;
+            };
+            from = next_task;
 
             // Let other async tasks run, because a read from a group on this node may never yield.
             tokio::task::yield_now().await;
         }
-        Some(Stage::Waiting(from))
+        Some(from)
+    }
+
+    /// Reads the next few tasks of one Raft group that have runs waiting for a retry. The error describes the group.
+    async fn read_tasks_with_waiting_runs(&self, from: &Cursor) -> Result<Page, Missing> {
+        let index = Some(Facet::Retrying);
+        // Ask the leader: a replica that is cut off would wrongly report that nothing is waiting.
+        let consistency = Consistency::Linearizable;
+        let reading = self
+            .api
+            .tasks
+            .page_of(&self.filter.namespace, index, from.clone(), consistency);
+
+        reading.await.map_err(|failed| Missing {
+            group: from.group,
+            reason: failed_read_error(failed).message,
+        })
+    }
+
+    /// Adds the waiting runs of those `tasks` that match the filter to the page. `start` is the position at which the
+    /// tasks were read. If the page becomes full, stops there and returns the position of the next task.
+    fn add_waiting_runs(&self, tasks: &[TaskView], start: Cursor, page: &mut CandidatePage) -> Option<Cursor> {
+        let mut position = start;
+        for view in tasks.iter().filter(|view| self.filter.includes_task(view)) {
+            for run in view.state.retrying() {
+                page.runs.extend(self.candidate_from_waiting_run(view, run, &position));
+            }
+
+            position = Cursor::behind(position.group, view.task.id.key());
+            if page.runs.len() >= self.page_size() {
+                return Some(position);
+            }
+        }
+        None
     }
 
     /// Turns a failed run into a candidate for the bulk retry. Its `omission` is set if it must not be retried.
     fn candidate_from_failure(&self, failed_run: FailedFire) -> Candidate {
-        let resume_at = Stage::Failures(Position::of(&failed_run));
+        let resume_at = ResumePoint::InFailures(FailurePosition::of(&failed_run));
         let FailedFire { task, outcome, .. } = failed_run;
 
         let omission = if outcome.reason == Reason::WaitingForParent {
@@ -206,51 +240,66 @@ impl BulkRetry<'_> {
         }
     }
 
-    /// Turns a run that waits for its next attempt into a candidate for the bulk retry. Its `omission` is set if it
-    /// must not be retried.
+    /// Turns a run that waits for its next attempt into a candidate for the bulk retry. `task_position` is where a page
+    /// would start in order to read its task again.
     ///
-    /// Returns `None` if the run is not waiting, was due too late for the filter, or has been retried since the bulk
-    /// retry began.
+    /// Returns `None` if the run is not waiting, was due too late for the filter, or has been retried already.
     fn candidate_from_waiting_run(
         &self,
         TaskView { task, state }: &TaskView,
-        live: &LiveFire,
-        from: &Cursor,
+        run: &LiveFire,
+        task_position: &Cursor,
     ) -> Option<Candidate> {
-        let Phase::Retrying { reason, .. } = live.phase else {
+        let Phase::Retrying { reason, .. } = run.phase else {
             return None;
         };
-        let id = state.run(live.fire).id(task.id.key());
-        let last_attempt = state.attempts.iter().rfind(|attempt| attempt.fire == live.fire);
 
-        // Detect a repeat both by time and by idempotency key. The time alone is unreliable because nodes' clocks
-        // differ, and the key alone because a task remembers only its latest keys.
-        let last_start_ms = last_attempt.map(|last| last.at_ms.saturating_sub(last.took_ms));
-        let was_attempted = last_start_ms.is_some_and(|start_ms| start_ms >= self.began_ms);
-        let has_key_of_this_retry = self.has_retried(state, id);
-        if was_attempted || has_key_of_this_retry || live.fire.due_ms >= self.until_ms() {
+        // The key identifies the run within its task. The id identifies it to clients.
+        let run_key = run.fire;
+        let run_id = state.run(run_key).id(task.id.key());
+        let last_attempt = state.attempts.iter().rfind(|attempt| attempt.fire == run_key);
+
+        if self.was_retried_already(state, run_id, last_attempt) || run_key.due_ms >= self.until_ms() {
             return None;
         }
 
-        let omission = if last_attempt.is_some_and(|last| last.at_ms < self.filter.since_ms) {
-            Some(OmissionCause::BeforeSince)
-        } else if reason == Reason::HeartbeatLost && !self.includes_runs_in_doubt() {
-            // A job that has gone silent may still have done its work.
-            Some(OmissionCause::InDoubt)
-        } else if state.is_held(live) {
-            Some(OmissionCause::Paused)
-        } else {
-            None
-        };
-
         Some(Candidate {
             task: task.id.clone(),
-            id,
-            omission,
-            resume_at: Stage::Waiting(from.clone()),
-            fire: live.fire,
+            id: run_id,
+            omission: self.cause_to_omit_waiting_run(state, run, reason, last_attempt),
+            resume_at: ResumePoint::InWaitingRuns(task_position.clone()),
+            fire: run_key,
             reason,
             is_waiting: true,
         })
+    }
+
+    /// Whether a run has been retried since the bulk retry began.
+    ///
+    /// This checks both the time and the idempotency key. The time alone is unreliable because nodes' clocks differ,
+    /// and the key alone because a task remembers only its latest keys.
+    fn was_retried_already(&self, state: &TaskState, run_id: FireId, last_attempt: Option<&AttemptRecord>) -> bool {
+        let last_start_ms = last_attempt.map(|last| last.at_ms.saturating_sub(last.took_ms));
+        let was_attempted = last_start_ms.is_some_and(|start_ms| start_ms >= self.began_ms);
+        was_attempted || self.remembers_retry_key(state, run_id)
+    }
+
+    /// Returns why a waiting run must not be retried, if there is a cause. `reason` is why its last attempt failed.
+    fn cause_to_omit_waiting_run(
+        &self,
+        state: &TaskState,
+        run: &LiveFire,
+        reason: Reason,
+        last_attempt: Option<&AttemptRecord>,
+    ) -> Option<OmissionCause> {
+        if last_attempt.is_some_and(|last| last.at_ms < self.filter.since_ms) {
+            return Some(OmissionCause::BeforeSince);
+        }
+        // A job that has gone silent may still have done its work.
+        if reason == Reason::HeartbeatLost && !self.includes_runs_in_doubt() {
+            return Some(OmissionCause::InDoubt);
+        }
+        let is_held_by_paused_task = state.is_held(run);
+        is_held_by_paused_task.then_some(OmissionCause::Paused)
     }
 }

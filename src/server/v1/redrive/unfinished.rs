@@ -9,8 +9,8 @@ use crate::http::{ApiError, Context, IdempotencyKey, Json, Operation, Routes};
 use crate::v1::fires::Wanted;
 use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::incomplete;
-use crate::v1::redrive::failures::{Position, end_of_past_ms};
-use crate::v1::redrive::sweep::{BulkRetry, Candidate, Stage};
+use crate::v1::redrive::failures::{FailurePosition, now_as_cutoff_ms};
+use crate::v1::redrive::sweep::{BulkRetry, Candidate, CandidatePage, ResumePoint};
 use crate::v1::redrive::writes::{AT_ONCE, RunWrites};
 use crate::{ApiState, Shared};
 use xcron_types::failures::{OmittedRun, RetryRunsRequest, RetryRunsResponse};
@@ -40,14 +40,23 @@ struct Progress {
     began_ms: u64,
     /// The idempotency key that all pages share.
     key: u128,
-    stage: Stage,
+    resume_at: ResumePoint,
 }
 
 impl Progress {
+    /// The progress of a bulk retry that begins now, at the oldest failure that `filter` allows.
+    fn begin(api: &ApiState, filter: &Wanted, client_key: Option<u128>) -> Self {
+        Self {
+            began_ms: now_as_cutoff_ms(api),
+            key: client_key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
+            resume_at: ResumePoint::InFailures(FailurePosition::first(filter)),
+        }
+    }
+
     fn text(&self) -> String {
-        let stage = match &self.stage {
-            Stage::Failures(position) => format!("f.{}", position.text()),
-            Stage::Waiting(cursor) => format!("w.{cursor}"),
+        let stage = match &self.resume_at {
+            ResumePoint::InFailures(position) => format!("f.{}", position.text()),
+            ResumePoint::InWaitingRuns(cursor) => format!("w.{cursor}"),
         };
         format!("{}.{:x}.{stage}", self.began_ms, self.key)
     }
@@ -57,15 +66,15 @@ impl Progress {
         let (began_ms, rest) = text.split_once('.')?;
         let (key, stage) = rest.split_once('.')?;
         let stage = match stage.split_once('.')? {
-            ("f", position) => Stage::Failures(Position::parse(position)?),
-            ("w", cursor) => Stage::Waiting(cursor.parse().ok()?),
+            ("f", position) => ResumePoint::InFailures(FailurePosition::parse(position)?),
+            ("w", cursor) => ResumePoint::InWaitingRuns(cursor.parse().ok()?),
             _ => return None,
         };
 
         Some(Self {
             began_ms: began_ms.parse().ok()?,
             key: u128::from_str_radix(key, 16).ok()?,
-            stage,
+            resume_at: stage,
         })
     }
 }
@@ -77,24 +86,20 @@ impl Progress {
 async fn retry(
     State(api): Shared,
     Context { timeout, .. }: Context,
-    IdempotencyKey(key): IdempotencyKey,
+    IdempotencyKey(client_key): IdempotencyKey,
     namespace: Namespace,
     Json(request): Json<RetryRunsRequest>,
 ) -> Result<Json<RetryRunsResponse>, ApiError> {
     let filter = parse_filter(namespace, &request)?;
     let tokens = page_tokens(&api, &filter, &request);
-    let Progress { began_ms, key, stage } = match &request.page_token {
+    let mut progress = match &request.page_token {
         Some(token) => tokens.read(token, Progress::parse)?,
-        None => Progress {
-            began_ms: end_of_past_ms(&api),
-            key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
-            stage: Stage::Failures(Position::first(&filter)),
-        },
+        None => Progress::begin(&api, &filter, client_key),
     };
 
     let writes = RunWrites {
         timeout,
-        key: Some(key),
+        key: Some(progress.key),
         note: None,
     };
     let bulk_retry = BulkRetry {
@@ -102,32 +107,48 @@ async fn retry(
         request: &request,
         filter: &filter,
         writes: &writes,
-        began_ms,
+        began_ms: progress.began_ms,
     };
-    let Some(page) = within(timeout, bulk_retry.read_page(stage)).await else {
+    let Some(page) = within(timeout, bulk_retry.read_page(progress.resume_at)).await else {
         return Err(timed_out(timeout, "could not read the unfinished runs", "retry"));
     };
 
     let mut response = RetryRunsResponse::default();
     response.incomplete = incomplete(&page.unreadable_groups);
 
-    // Retry the runs batch by batch, until the time for this request is up.
-    let deadline = api.clock.monotonic() + WRITE_TIME;
+    let next_page_start = retry_page(&bulk_retry, page, &mut response).await;
+    if let Some(resume_at) = next_page_start {
+        progress.resume_at = resume_at;
+        response.next_page_token = Some(tokens.encrypted_token(&progress.text()));
+    }
+    Ok(Json(response))
+}
+
+/// Retries the runs of `page` batch by batch for up to `WRITE_TIME`, and adds the results to `response`. Returns where
+/// the next page starts, or `None` if the bulk retry is complete.
+async fn retry_page(
+    bulk_retry: &BulkRetry<'_>,
+    page: CandidatePage,
+    response: &mut RetryRunsResponse,
+) -> Option<ResumePoint> {
+    let clock = &bulk_retry.api.clock;
+    let deadline = clock.monotonic() + WRITE_TIME;
+
     let mut remaining_runs = &page.runs[..];
     while !remaining_runs.is_empty() {
         let (batch, later) = remaining_runs.split_at(batch_len(remaining_runs));
-        retry_batch(&bulk_retry, batch, &mut response).await;
+        retry_batch(bulk_retry, batch, response).await;
         remaining_runs = later;
-        if api.clock.monotonic() >= deadline {
+        if clock.monotonic() >= deadline {
             break;
         }
     }
 
-    // If the time ran out, the next page starts at the first run that was not handled.
-    let next = remaining_runs.first().map(|run| run.resume_at.clone()).or(page.next);
-    let progress = next.map(|stage| Progress { began_ms, key, stage });
-    response.next_page_token = progress.map(|progress| tokens.encrypted_token(&progress.text()));
-    Ok(Json(response))
+    match remaining_runs.first() {
+        // The time has run out.
+        Some(first_unhandled) => Some(first_unhandled.resume_at.clone()),
+        None => page.next,
+    }
 }
 
 /// How many of the runs to write together. A batch ends only where the next page could begin.

@@ -40,6 +40,17 @@ pub(super) struct WriteSimulation {
 }
 
 impl WriteSimulation {
+    /// Sets up a write to a task that exists, so that no earlier, deleted task with its id plays a part.
+    #[inline]
+    fn on_existing_task(request: intent::Request, stored: TaskView, directory: Arc<Directory>) -> Self {
+        Self {
+            request,
+            stored_task: Some(stored),
+            deleted_task: None,
+            directory,
+        }
+    }
+
     /// Returns the task as the write would leave it, or `None` if there would be none. This evaluates the task's
     /// schedule, which can be slow.
     fn run(&self) -> Result<Option<TaskView>, Rejection> {
@@ -53,6 +64,21 @@ impl WriteSimulation {
     pub(super) fn run_with_step_limit(&self, verb: &'static str) -> Result<Option<TaskView>, ApiError> {
         let outcome = with_step_limit(COMPLEX_SCHEDULE_ADVICE, || self.run())?;
         outcome.map_err(|rejection| rejection_error(verb, rejection))
+    }
+
+    /// Runs a simulated delete, and reports the periods that it would leave unfinished.
+    #[inline]
+    fn preview_periods_after_delete(&self) -> Result<LedgerPreview, ApiError> {
+        match self.run() {
+            // A deleted task leaves its state behind, which records its periods.
+            Ok(Some(deleted)) => {
+                let write_changed_task = true;
+                Ok(effect::of_write(&deleted, write_changed_task, self.request.received_ms))
+            }
+            // If nothing is left of the task, there are no periods to report.
+            Ok(None) => Ok(LedgerPreview::default()),
+            Err(rejection) => Err(rejection_error("deleted", rejection)),
+        }
     }
 }
 
@@ -83,53 +109,70 @@ pub(super) async fn simulate_write(
     intent: Intent,
     verb: &'static str,
 ) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
-    let stored = match &id {
+    let simulation = prepare_simulation(api, timeout, namespace, id.as_ref(), intent, verb).await?;
+    let before = simulation.stored_task.as_ref().map(|view| view.task.clone());
+    let directory = simulation.directory.clone();
+
+    let result = offload_if_slow(api, namespace, move || simulation.run_with_step_limit(verb)).await?;
+    let mut after = result.ok_or_else(|| rejection_error(verb, Rejection::NotFound))?;
+
+    let has_new_definition = before
+        .as_ref()
+        .is_none_or(|old| old.definition != after.task.definition);
+    if has_new_definition {
+        check_size_quota(api, &after, verb)?;
+    }
+
+    // The simulated task only names its calendar. The response lists its next runs, which needs the calendar's dates.
+    directory.attach_calendar(namespace, &mut after.task.definition.bounds);
+    build_response(api, after, id.as_ref(), before).await
+}
+
+/// Reads everything that the task's leader would need to decide on a write. Also makes the checks that the simulation
+/// cannot, because they need further reads. `verb` is the verb for their error messages.
+async fn prepare_simulation(
+    api: &ApiState,
+    timeout: Option<Duration>,
+    namespace: &str,
+    id: Option<&TaskId>,
+    intent: Intent,
+    verb: &'static str,
+) -> Result<WriteSimulation, ApiError> {
+    let stored_task = match id {
         Some(id) => read_if_exists(api, timeout, id).await?,
         None => None,
     };
+    let is_new_task = stored_task.is_none();
 
     let now_ms = api.clock.wall_ms();
-    let simulated_id = id.clone().unwrap_or_else(|| placeholder_id(namespace, now_ms));
+    let simulated_id = id.cloned().unwrap_or_else(|| placeholder_id(namespace, now_ms));
     let request = simulated_request(api, simulated_id, intent, now_ms);
 
-    if stored.is_none() {
+    if is_new_task {
         check_id_not_reserved(api, timeout, &request, verb).await?;
     }
     check_parent_tasks(api, timeout, &request, verb).await?;
 
     // The simulation reads only calendars from the cluster's directory, so an empty one often suffices.
-    let directory = if may_need_calendar(&request.intent, stored.as_ref()) {
-        directory::fresh(api, timeout).await?
+    let directory = if may_need_calendar(&request.intent, stored_task.as_ref()) {
+        directory::load_directory(api, timeout).await?
     } else {
         Arc::default()
     };
 
     // A new task with a `period` inherits the finished periods of a deleted task with the same id.
-    let is_new_with_period = stored.is_none() && request.intent.period().is_some();
-    let deleted_task = match &id {
-        Some(id) if is_new_with_period => read_deleted_with_ledger(api, timeout, id).await?,
+    let may_inherit_periods = is_new_task && request.intent.period().is_some();
+    let deleted_task = match id {
+        Some(id) if may_inherit_periods => read_deleted_with_ledger(api, timeout, id).await?,
         _ => None,
     };
 
-    let old_task = stored.as_ref().map(|view| view.task.clone());
-    let simulation = WriteSimulation {
+    Ok(WriteSimulation {
         request,
-        stored_task: stored,
+        stored_task,
         deleted_task,
-        directory: directory.clone(),
-    };
-    let simulated = offload_if_slow(api, namespace, move || simulation.run_with_step_limit(verb)).await?;
-    let mut view = simulated.ok_or_else(|| rejection_error(verb, Rejection::NotFound))?;
-
-    let is_new_definition = old_task
-        .as_ref()
-        .is_none_or(|old| old.definition != view.task.definition);
-    if is_new_definition {
-        check_size_quota(api, &view, verb)?;
-    }
-
-    directory.attach_calendar(namespace, &mut view.task.definition.bounds);
-    build_response(api, view, id.as_ref(), old_task).await
+        directory,
+    })
 }
 
 /// Reads the state of the deleted task with this id, if it has left a ledger of its periods.
@@ -158,8 +201,10 @@ fn restart_without_revive(intent: &Intent) -> Option<&Definition> {
     }
 }
 
-/// Fails if a `PUT` with `restart=true` but without `revive=true` uses the id of a recently deleted task. Any other
-/// write passes. `verb` is the verb for the error message.
+/// Fails if a write that restarts a timer uses the id of a recently deleted task. `verb` is the verb for the error.
+///
+/// After a delete, the task's id stays reserved for a while. A `PUT` with `restart=true` may reuse it only if it also
+/// has `revive=true`. Other writes are not checked here.
 async fn check_id_not_reserved(
     api: &ApiState,
     timeout: Option<Duration>,
@@ -170,19 +215,22 @@ async fn check_id_not_reserved(
         return Ok(());
     };
 
-    // A read cannot distinguish a deleted id from an unused one, but the rejection of a write can. This write changes
+    // A read cannot distinguish a reserved id from an unused one, but the rejection of a write can. This write changes
     // nothing, because it requires revision 0, which no task has.
     let probe = intent::Request {
         intent: Intent::Put(definition.clone(), Condition::Revision(0)),
         ..request.clone()
     };
+    let Some(reply) = within(timeout, api.tasks.write(probe)).await else {
+        return Err(failed_read_error(Failed::Unknown));
+    };
 
-    match within(timeout, api.tasks.write(probe)).await {
-        Some(Err(Failed::Rejected(reserved @ Rejection::Reserved { .. }))) => Err(rejection_error(verb, reserved)),
-        // The probe is expected to be rejected. Any other reason means that the id is not reserved.
-        Some(Ok(_) | Err(Failed::Rejected(_))) => Ok(()),
-        Some(Err(failed)) => Err(failed_read_error(failed)),
-        None => Err(failed_read_error(Failed::Unknown)),
+    match reply {
+        Err(Failed::Rejected(reserved @ Rejection::Reserved { .. })) => Err(rejection_error(verb, reserved)),
+        // Any other decision of the leader means that the id is not reserved.
+        Ok(_) | Err(Failed::Rejected(_)) => Ok(()),
+        // The leader could not be asked.
+        Err(failed) => Err(failed_read_error(failed)),
     }
 }
 
@@ -246,25 +294,13 @@ pub(super) async fn simulate_delete(
     condition: Condition,
 ) -> Result<LedgerPreview, ApiError> {
     let stored = read_task(api, timeout, id.clone()).await?;
-    let directory = directory::fresh(api, timeout).await?;
+    let directory = directory::load_directory(api, timeout).await?;
 
-    let now_ms = api.clock.wall_ms();
-    let simulation = WriteSimulation {
-        request: simulated_request(api, id.clone(), Intent::Delete(condition), now_ms),
-        stored_task: Some(stored),
-        deleted_task: None,
-        directory,
-    };
+    let request = simulated_request(api, id.clone(), Intent::Delete(condition), api.clock.wall_ms());
+    let simulation = WriteSimulation::on_existing_task(request, stored, directory);
 
-    let preview_periods = move || {
-        let outcome = simulation.run();
-        let Some(deleted) = outcome.map_err(|rejection| rejection_error("deleted", rejection))? else {
-            return Ok(LedgerPreview::default());
-        };
-        let write_changed_task = true;
-        Ok(effect::of_write(&deleted, write_changed_task, now_ms))
-    };
-    offload_if_slow(api, id.namespace(), preview_periods).await
+    // Finding the periods evaluates the task's schedule, which can be slow.
+    offload_if_slow(api, id.namespace(), move || simulation.preview_periods_after_delete()).await
 }
 
 /// Computes a write's effect on the task's periods with [`effect::of_write`], under the usual limits for schedule

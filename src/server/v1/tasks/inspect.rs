@@ -42,7 +42,7 @@ pub(super) async fn request(
 
     let mut view = read_task(&api, timeout, id.clone()).await?;
     // Placeholders can count business days, so they need the dates of the task's calendar.
-    directory::fresh(&api, timeout)
+    directory::load_directory(&api, timeout)
         .await?
         .attach_calendar(id.namespace(), &mut view.task.definition.bounds);
 

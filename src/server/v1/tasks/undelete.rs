@@ -18,7 +18,7 @@ use xcron_cluster::router::Failed;
 use xcron_core::directory::Directory;
 use xcron_core::features::undelete::{check as check_eligibility, was_deleted_in_bulk};
 use xcron_core::form::read;
-use xcron_core::intent::Intent;
+use xcron_core::intent::{self, Intent};
 use xcron_core::task::{Definition, Life, TaskState};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::imports::{UndeleteQuery, UndeleteResult, Undeleted};
@@ -55,34 +55,28 @@ pub(super) async fn undelete(
     let namespace = Namespace::parse(id.namespace()).unwrap_or_default();
     let now_ms = api.clock.wall_ms();
     let (body_id, definition) = read::new_task(&body.bytes, &namespace, now_ms)?;
+    // The body can be large, so free it before waiting for the reads and the write.
     drop(body);
     validate_request(&id, body_id.as_ref(), query.revision)?;
 
     let stored = read_state_and_delete_time(&api, timeout, &id).await?;
-    // An `Err` is the reason to leave the task alone.
-    let eligibility = check_eligibility(&query, &definition, stored.state.as_ref(), stored.deleted_ms);
-    let mut response = stored.response(eligibility.err().unwrap_or(UndeleteResult::Revived));
-    let Ok(delete_to_undo) = eligibility else {
-        return Ok(Json(response));
+    let delete_to_undo = match check_eligibility(&query, &definition, stored.state.as_ref(), stored.deleted_ms) {
+        Ok(delete_to_undo) => delete_to_undo,
+        Err(reason_to_leave_alone) => return Ok(Json(stored.response(reason_to_leave_alone))),
     };
 
     api.jobs.require_public_url_for_job(&definition)?;
-    let existing_task = None;
-    sizes.check(&api, timeout, existing_task, &definition.callback).await?;
+    let task_to_replace = None;
+    sizes
+        .check(&api, timeout, task_to_replace, &definition.callback)
+        .await?;
 
-    // Simulate the write first, because only that shows the state in which the task comes back.
     let directory = read_directory_if_needed(&api, timeout, &definition).await?;
     let intent = Intent::Undelete(definition, delete_to_undo);
-    let simulation = WriteSimulation {
-        request: simulated_request(&api, id.clone(), intent.clone(), now_ms),
-        stored_task: None,
-        deleted_task: stored.state,
-        directory,
-    };
-    let simulate = move || simulation.run_with_step_limit("revived");
-    if let Some(revived) = offload_if_slow(&api, id.namespace(), simulate).await? {
-        add_revived_state(&mut response, &revived.state);
-    }
+
+    // The real write does not return the state in which the task comes back, so the response comes from a simulation.
+    let request = simulated_request(&api, id.clone(), intent.clone(), now_ms);
+    let response = simulate_undelete(&api, id.namespace(), request, stored, directory).await?;
 
     if mode.dry_run != Some(true) {
         let idempotency_key = None;
@@ -90,6 +84,30 @@ pub(super) async fn undelete(
         Box::pin(write(&api, timeout, idempotency_key, id, intent, &wording)).await?;
     }
     Ok(Json(response))
+}
+
+/// Simulates the `request` that revives a deleted task, and returns the response that describes the revived task.
+async fn simulate_undelete(
+    api: &ApiState,
+    namespace: &str,
+    request: intent::Request,
+    stored: StoredState,
+    directory: Arc<Directory>,
+) -> Result<Undeleted, ApiError> {
+    let mut response = stored.response(UndeleteResult::Revived);
+
+    let simulation = WriteSimulation {
+        request,
+        stored_task: None,
+        deleted_task: stored.state,
+        directory,
+    };
+    let verb_in_errors = "revived";
+    let simulate = move || simulation.run_with_step_limit(verb_in_errors);
+    if let Some(revived) = offload_if_slow(api, namespace, simulate).await? {
+        add_revived_state(&mut response, &revived.state);
+    }
+    Ok(response)
 }
 
 /// Checks that the body does not name another task, and that the exported task's `revision` is plausible.
@@ -114,7 +132,7 @@ async fn read_directory_if_needed(
     if definition.bounds.calendar.is_none() {
         return Ok(Arc::default());
     }
-    directory::fresh(api, timeout).await
+    directory::load_directory(api, timeout).await
 }
 
 /// Adds the revived task's next due time, its pause, and its number of runs in doubt to the response.
