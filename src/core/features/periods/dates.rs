@@ -204,7 +204,7 @@ impl<'t> Dates<'t> {
 
     /// Like [`Self::latest_due_ms`], but returns `None` if that due time is not after the task's creation, unless the
     /// task's period ledger already has a past (it has advanced, was imported, or comes from a deleted task).
-    pub(super) fn latest_due_ms_in_lifetime(&self, ledger: &PeriodLedger, at_ms: u64) -> Option<u64> {
+    pub(super) fn latest_due_ms_since_ledger_began(&self, ledger: &PeriodLedger, at_ms: u64) -> Option<u64> {
         let is_continued = ledger.next > ledger.first || ledger.is_from_earlier_task() || ledger.is_imported;
         self.latest_due_ms(at_ms)
             .filter(|due_ms| is_continued || *due_ms > self.created_ms)
@@ -217,7 +217,7 @@ impl<'t> Dates<'t> {
         state: &TaskState,
         now_ms: u64,
     ) -> std::ops::Range<u32> {
-        let end = match self.latest_due_ms_in_lifetime(ledger, now_ms) {
+        let end = match self.latest_due_ms_since_ledger_began(ledger, now_ms) {
             Some(due_ms) if state.next_due_ms.is_some() => self.period_at(due_ms) + 1,
             _ => 0,
         };

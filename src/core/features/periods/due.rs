@@ -4,14 +4,14 @@ use crate::apply::View;
 use crate::auxiliary::AuxRow;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{PeriodLedger, Ranges, RestoredLedgers};
-use crate::features::periods::review::{apply_reactivation, pending_review};
+use crate::features::periods::review::{pending_review, update_reused_ledger};
 use crate::op::period::{Change, ConsumedDueTimes, DuePeriods, PeriodOp, Review, ScheduleAdvance};
 use crate::op::{Op, Stamp};
 use crate::spent::skip_spent_due_times;
 use crate::task::{FireKey, Task, TaskState, Trigger};
-use xcron_schedule::Timetable;
+use xcron_schedule::{Missed, Timetable};
 
-pub(super) fn op(task: &Task, ledger: &PeriodLedger, stamp: Stamp, change: Change) -> Op<'static> {
+pub(super) fn period_op(task: &Task, ledger: &PeriodLedger, stamp: Stamp, change: Change) -> Op<'static> {
     Op::Period(Box::new(PeriodOp {
         key: task.id.key(),
         seen: (task.revision, ledger.version),
@@ -33,24 +33,50 @@ impl RestoredLedgers {
     }
 }
 
-/// Returns the operation that brings the task's ledger (its record of which periods are done) up to date with an event
-/// such as a restore, an import, an edit or a calendar change. `None` if the ledger is up to date.
+/// Returns the operation that brings the task's ledger (its record of which periods are done) up to date after a
+/// restore, an import, an edit or a calendar change. `None` if there is nothing to update.
 ///
 /// `restored` describes the cluster's latest restore from a backup.
 pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
+    pending_ledger_update(task, state, restored, now_ms)
+}
+
+/// Returns the operation that brings the task's ledger (its record of which periods are done) up to date. `None` if the
+/// task has no `period`, or there is nothing to update.
+///
+/// `restored` describes the cluster's latest restore from a backup.
+fn pending_ledger_update(
+    task: &Task,
+    state: &TaskState,
+    restored: RestoredLedgers,
+    now_ms: u64,
+) -> Option<Op<'static>> {
     let ledger = state.ledger.as_deref()?;
-    let dates = Dates::of(task)?;
+    let period_dates = Dates::of(task)?;
 
     let is_newly_restored = ledger.handled_restore_epoch < restored.epoch;
-    let change = if ledger.is_imported || is_newly_restored {
-        change_after_restore(&dates, ledger, state, restored, now_ms)
-    } else if let Some(review) = pending_review(&dates, ledger, state, now_ms) {
-        Change::Review(review)
+    let needed_change = if ledger.is_imported || is_newly_restored {
+        Some(change_after_restore(&period_dates, ledger, state, restored, now_ms))
     } else {
-        change_for_late_workdays_or_job_deadline(&dates, ledger, now_ms)?
+        change_after_edit_or_deadline(&period_dates, ledger, state, now_ms)
     };
 
-    Some(leader_op(task, ledger, now_ms, change))
+    needed_change.map(|change| leader_op(task, ledger, now_ms, change))
+}
+
+/// Returns the change, if any, that a ledger needs because its task or calendar was edited, or because its schedule or
+/// a job's deadline has run out.
+fn change_after_edit_or_deadline(
+    dates: &Dates<'_>,
+    ledger: &PeriodLedger,
+    state: &TaskState,
+    now_ms: u64,
+) -> Option<Change> {
+    // A review is a set of ledger changes that the leader computes in one go. It covers all but two cases.
+    match pending_review(dates, ledger, state, now_ms) {
+        Some(review) => Some(Change::Review(review)),
+        None => change_for_late_workdays_or_job_deadline(dates, ledger, now_ms),
+    }
 }
 
 /// Returns the change for the two kinds of maintenance that [`pending_review`] leaves out, if either is needed:
@@ -73,13 +99,14 @@ fn change_for_late_workdays_or_job_deadline(dates: &Dates<'_>, ledger: &PeriodLe
 
 /// Builds a ledger operation that the leader proposes by itself, without a client's request.
 pub(super) fn leader_op(task: &Task, ledger: &PeriodLedger, at_ms: u64, change: Change) -> Op<'static> {
-    op(task, ledger, Stamp { request: 0, at_ms }, change)
+    period_op(task, ledger, Stamp { request: 0, at_ms }, change)
 }
 
-/// Returns the next change for a ledger that was restored from a backup, or imported.
+/// Returns the next change for a ledger (a task's record of which periods are done) that was restored from a backup, or
+/// imported.
 ///
-/// The old cluster may have run the periods that have come due since the ledger was saved. They are therefore put *in
-/// doubt*, which means that they run only if a client names them.
+/// For example, if Monday's backup is restored on Thursday, the old cluster may have run the days in between. Those are
+/// put *in doubt*, which means that they run only if a client asks for them.
 fn change_after_restore(
     dates: &Dates<'_>,
     ledger: &PeriodLedger,
@@ -88,19 +115,27 @@ fn change_after_restore(
     now_ms: u64,
 ) -> Change {
     let old_cluster_ran_until_ms = old_cluster_horizon_ms(ledger, state, restored, now_ms);
-    let last_doubtful_due_ms = dates.latest_due_ms_in_lifetime(ledger, old_cluster_ran_until_ms);
+    let last_doubtful_due_ms = dates.latest_due_ms_since_ledger_began(ledger, old_cluster_ran_until_ms);
 
-    // If the task has just resumed an old ledger, commit the effects of that first, so that the periods which its
-    // `period.first` skips are not put in doubt. The leader then calls this function again.
-    let mut scratch_ledger = ledger.clone();
-    let reactivation = apply_reactivation(dates, &mut scratch_ledger, now_ms);
-    let has_changes = reactivation != Review::default();
-    if has_changes {
-        return Change::Review(reactivation);
+    // A task that was just re-created may have asked to skip some periods. Record that first, so that they are not put
+    // in doubt. The leader then calls this function again.
+    if let Some(change) = change_for_recreated_task(dates, ledger, now_ms) {
+        return change;
     }
 
-    let unlimited_catch_up = usize::MAX;
-    Change::PutInDoubt(dates.due_periods(ledger, last_doubtful_due_ms, unlimited_catch_up))
+    let no_limit = usize::MAX;
+    let due_since_backup = dates.due_periods(ledger, last_doubtful_due_ms, no_limit);
+    Change::PutInDoubt(due_since_backup)
+}
+
+/// Returns the change, if any, that an old ledger needs because its task was just re-created or got its `period` back.
+fn change_for_recreated_task(dates: &Dates<'_>, ledger: &PeriodLedger, now_ms: u64) -> Option<Change> {
+    // Update a copy, only to learn what would change.
+    let mut copy = ledger.clone();
+    let changes = update_reused_ledger(dates, &mut copy, now_ms);
+
+    let has_changes = changes != Review::default();
+    has_changes.then_some(Change::Review(changes))
 }
 
 /// The latest due time whose period the old cluster may have run, before the ledger was restored or imported here.
@@ -121,25 +156,26 @@ fn old_cluster_horizon_ms(ledger: &PeriodLedger, state: &TaskState, restored: Re
 /// Returns the operation that *opens* the task's due periods: it adds them to the task's ledger, so that each gets a
 /// run. `None` if there is nothing to do.
 ///
-/// If the ledger needs maintenance first, returns that operation instead. `restored` describes the cluster's latest
-/// restore from a backup.
+/// If the ledger is out of date, returns the operation that updates it instead. `restored` describes the cluster's
+/// latest restore from a backup.
 pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
-    if let Some(maintenance) = review(task, state, restored, now_ms) {
-        return Some(maintenance);
+    if let Some(update) = pending_ledger_update(task, state, restored, now_ms) {
+        return Some(update);
     }
     if state.pause.is_some() {
         return None;
     }
 
     let ledger = state.ledger.as_deref()?;
-    let dates = Dates::of(task)?;
+    let period_dates = Dates::of(task)?;
 
-    // A due time that was set aside earlier comes before the schedule's next one.
+    // If the task was paused or edited just as a due time came, that due time was queued for later. It is older than
+    // the schedule's next one, so handle it first.
     if let Some(due_ms) = queued_due_ms(state, now_ms) {
-        let change = open_queued_due(&dates, ledger, due_ms);
+        let change = open_queued_due(&period_dates, ledger, due_ms);
         return Some(leader_op(task, ledger, now_ms, change));
     }
-    open_next_due(task, &dates, ledger, state, now_ms)
+    advance_schedule_and_open_periods(task, &period_dates, ledger, state, now_ms)
 }
 
 /// Returns a past due time whose periods are still to be opened, although the schedule has moved on.
@@ -167,39 +203,80 @@ fn open_queued_due(dates: &Dates<'_>, ledger: &PeriodLedger, due_ms: u64) -> Cha
 
 /// Returns the operation that moves the schedule past all due times up to `now_ms`, and adds their periods to the
 /// ledger so that they get runs. `None` if the next due time has not come.
-fn open_next_due(
+fn advance_schedule_and_open_periods(
     task: &Task,
     dates: &Dates<'_>,
     ledger: &PeriodLedger,
     state: &TaskState,
     now_ms: u64,
 ) -> Option<Op<'static>> {
-    let due_ms = state.next_due_ms?;
     let timetable = dates.timetable.as_ref()?;
-    if state.next_start_ms().is_some_and(|start_ms| start_ms > now_ms) {
-        return None;
+    let passed = PassedDueTimes::find(timetable, state, now_ms)?;
+
+    let due_periods = periods_due_by(dates, ledger, passed.latest_ms);
+    let next_due_ms = due_time_after(timetable, state, passed.latest_ms, &due_periods);
+    let change = encode_change(ledger, due_periods, passed.consume_and_advance_to(next_due_ms));
+
+    // Date the operation at the planned start rather than now, so that a late start is reported as late.
+    Some(leader_op(task, ledger, passed.planned_start_ms(), change))
+}
+
+/// The due times of a task that have come, but whose periods have no runs yet. Normally there is one. After an outage
+/// there may be several.
+struct PassedDueTimes {
+    count: u64,
+    /// The first due time. If a client has moved that run, this is its new time.
+    first_ms: u64,
+    /// The latest due time. If a client has brought that run forward, this is its original time.
+    latest_ms: u64,
+    /// How long after each due time the task starts.
+    jitter_ms: u64,
+}
+
+impl PassedDueTimes {
+    /// Finds the due times from the task's next one up to `now_ms`. `None` if the next one has not come.
+    fn find(timetable: &Timetable, state: &TaskState, now_ms: u64) -> Option<Self> {
+        let first_ms = state.next_due_ms?;
+        if state.next_start_ms().is_some_and(|start_ms| start_ms > now_ms) {
+            return None;
+        }
+
+        // A run that a client has brought forward, say from 09:00 to 08:00, still stands for the due time 09:00.
+        let count_from_ms = first_ms.max(state.moved_from_ms);
+
+        // With 30 seconds of jitter, for example, a due time counts as passed only 30 seconds later.
+        let jitter_ms = state.delay_ms;
+        let count_until_ms = (now_ms - jitter_ms).max(count_from_ms);
+
+        let Missed {
+            latest_ms,
+            skipped: earlier_count,
+        } = timetable.missed(count_from_ms, count_until_ms);
+        Some(Self {
+            count: earlier_count + 1,
+            first_ms,
+            latest_ms,
+            jitter_ms,
+        })
     }
 
-    // If a client has brought this run forward, its original due time still decides which periods are due.
-    let original_due_ms = due_ms.max(state.moved_from_ms);
-    let jitter_ms = state.delay_ms;
-    let now_without_jitter_ms = (now_ms - jitter_ms).max(original_due_ms);
+    /// Describes, for a ledger operation, that these due times are used up and the schedule continues at `next_due_ms`.
+    fn consume_and_advance_to(&self, next_due_ms: Option<u64>) -> ConsumedDueTimes {
+        ConsumedDueTimes {
+            due_ms: self.first_ms,
+            schedule_advance: Some(ScheduleAdvance {
+                passed_count: self.count,
+                next_due_ms,
+            }),
+        }
+    }
 
-    // Normally one due time has passed. After an outage, `passed.skipped` earlier ones have passed too.
-    let passed = timetable.missed(original_due_ms, now_without_jitter_ms);
-    let due_periods = periods_due_by(dates, ledger, passed.latest_ms);
-    let consumed = ConsumedDueTimes {
-        due_ms,
-        schedule_advance: Some(ScheduleAdvance {
-            passed_count: passed.skipped + 1,
-            next_due_ms: due_time_after(timetable, state, passed.latest_ms, &due_periods),
-        }),
-    };
-
-    // Date the operation at the due time rather than now, so that a late start is reported as late.
-    let latest_due_ms = if passed.skipped == 0 { due_ms } else { passed.latest_ms };
-    let change = encode_change(ledger, due_periods, consumed);
-    Some(leader_op(task, ledger, latest_due_ms + jitter_ms, change))
+    /// When the run for the latest of these due times was meant to start.
+    fn planned_start_ms(&self) -> u64 {
+        // A single run may have been moved by a client, and only `first_ms` has its new time.
+        let due_ms = if self.count == 1 { self.first_ms } else { self.latest_ms };
+        due_ms + self.jitter_ms
+    }
 }
 
 /// The periods that are due by `due_ms`. Those beyond the task's `catch_up` limit are listed as missed.
@@ -234,41 +311,51 @@ fn encode_change(ledger: &PeriodLedger, mut due_periods: DuePeriods, due_times: 
 
 /// Returns the operation, if any, that must be committed before the task is deleted or loses its `period`.
 ///
-/// The operation records the periods that have come due without getting a run. The task's ledger is kept afterwards,
-/// but has no schedule from which to work them out.
+/// The task's ledger (its record of which periods are done) is kept afterwards, but its schedule is not. So this is the
+/// last chance to record the periods that have come due without getting a run.
 pub(crate) fn before_retiring(
     task: &Task,
     state: &TaskState,
     latest_restore: RestoredLedgers,
     at_ms: u64,
 ) -> Option<Op<'static>> {
-    // First bring the ledger up to date with any restore, edit or calendar change. The leader calls this function again
-    // once that is applied.
-    if let Some(maintenance) = review(task, state, latest_restore, at_ms) {
-        return Some(maintenance);
+    // An outdated ledger must be updated first. The leader then calls this function again.
+    if let Some(update) = pending_ledger_update(task, state, latest_restore, at_ms) {
+        return Some(update);
     }
 
     let ledger = state.ledger.as_deref()?;
     if state.is_schedule_over() {
         return None;
     }
-    let dates = Dates::of(task)?;
+    let period_dates = Dates::of(task)?;
 
-    // A paused task keeps the periods as waiting, since the pause stops them from starting. Any other task would start
-    // them at once, so it gets no runs, and all are recorded as missed.
-    let runs_max = if state.pause.is_some() {
+    let unrecorded = periods_to_record_without_starting(&period_dates, ledger, state, at_ms)?;
+    Some(leader_op(task, ledger, at_ms, Change::record_periods(unrecorded)))
+}
+
+/// The periods that have come due by `at_ms` without getting a run, in a form that the ledger can record without
+/// starting any. `None` if there are none.
+fn periods_to_record_without_starting(
+    dates: &Dates<'_>,
+    ledger: &PeriodLedger,
+    state: &TaskState,
+    at_ms: u64,
+) -> Option<DuePeriods> {
+    // Up to `waiting_max` periods are recorded as waiting for their run, and the rest as missed.
+    let waiting_max = if state.pause.is_some() {
+        // The pause keeps waiting periods from starting, so the task's usual limit applies.
         dates.rule.catch_up.into()
     } else {
+        // A waiting period would start at once.
         0
     };
-    let latest_due_ms = dates.latest_due_ms_in_lifetime(ledger, at_ms);
-    let due_periods = dates.due_periods(ledger, latest_due_ms, runs_max);
+    let latest_due_ms = dates.latest_due_ms_since_ledger_began(ledger, at_ms);
+    let due_periods = dates.due_periods(ledger, latest_due_ms, waiting_max);
 
+    // The ledger's position in the schedule moves only if a period has come due.
     let has_any_come_due = due_periods.new_position.is_some();
-    if !has_any_come_due {
-        return None;
-    }
-    Some(leader_op(task, ledger, at_ms, Change::record_periods(due_periods)))
+    has_any_come_due.then_some(due_periods)
 }
 
 /// The time at which the period of `fire` came due. The fire's own due time is later if the period had to wait. `None`

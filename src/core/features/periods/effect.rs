@@ -3,7 +3,7 @@
 use crate::features::periods::dates::{Dates, PERIODS_SEARCHED};
 use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage};
 use crate::features::periods::notes::join_labels;
-use crate::features::periods::review::apply_reactivation;
+use crate::features::periods::review::update_reused_ledger;
 use crate::op::period::DuePeriods;
 use crate::task::{Life, Task, TaskState, TaskView};
 use xcron_schedule::steps;
@@ -14,36 +14,56 @@ use xcron_types::limits::SCHEDULE_STEPS_MAX;
 const LEDGER_IS_KEPT: &str = "The ledger is kept. If `period` returns, closed periods stay closed, and those that the \
     task runs until then are in doubt.";
 
-/// Lists the periods that will run, be missed or be skipped after a write, with explanatory notes. `is_changed` is
+/// Previews which periods will run, be missed or be skipped after a write, with explanatory notes. `is_changed` is
 /// false if the write left the task unchanged.
 ///
 /// If the task names a calendar, the caller must first load its dates into the definition's `attached` field.
 pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u64) -> LedgerPreview {
     let mut preview = LedgerPreview::default();
-    let Some(mut ledger) = state.any_ledger().cloned() else {
+
+    // A task keeps its ledger (its record of which periods are done) even if it is deleted or loses its `period`.
+    let Some(current_or_kept_ledger) = state.any_ledger().cloned() else {
         return preview;
     };
 
-    let is_deleted = state.life == Life::Deleted;
-    let adds_or_removes_period = is_changed && has_latest_write_added_or_removed_period(&ledger, state);
-
-    let mut description = match Dates::of(task) {
-        Some(dates) if !is_deleted => {
-            // Anticipate on this copy what the leader does when a task resumes an old ledger.
-            apply_reactivation(&dates, &mut ledger, now_ms);
-            describe_ledger_in_use(task, state, dates, &ledger, adds_or_removes_period, now_ms)
-        }
-        // The task is deleted or has no `period`, but its ledger is kept.
-        _ => describe_retired_ledger(&ledger, adds_or_removes_period && !is_deleted),
-    };
-
+    let mut description = describe_ledger(task, state, current_or_kept_ledger, is_changed, now_ms);
     if is_changed {
-        let list_notes = notes_on_period_lists(&description.effect, task.id.id(), description.has_backlog);
+        let list_notes = notes_on_period_lists(&description.periods, task.id.id(), description.has_backlog);
         description.notes.extend(list_notes);
     }
-    preview.periods = Some(description.effect);
+
+    preview.periods = Some(description.periods);
     preview.notes = description.notes;
     preview
+}
+
+/// Describes what will become of a task's periods after a write. `ledger` is a scratch copy of the task's ledger, and
+/// `is_changed` is false if the write left the task unchanged.
+fn describe_ledger(
+    task: &Task,
+    state: &TaskState,
+    mut ledger: PeriodLedger,
+    is_changed: bool,
+    now_ms: u64,
+) -> LedgerDescription {
+    let period_dates = Dates::of(task);
+    if state.life == Life::Deleted {
+        return describe_retired_ledger(&ledger);
+    }
+
+    let adds_or_removes_period = is_changed && has_latest_write_added_or_removed_period(&ledger, state);
+    let Some(period_dates) = period_dates else {
+        // The task has no `period`. If this write has removed it, explain that the ledger stays.
+        let mut description = describe_retired_ledger(&ledger);
+        if adds_or_removes_period {
+            description.notes.push(LEDGER_IS_KEPT.to_owned());
+        }
+        return description;
+    };
+
+    // If the task has just taken over an old ledger, the leader is about to update that. Do the same to the copy.
+    update_reused_ledger(&period_dates, &mut ledger, now_ms);
+    describe_ledger_in_use(task, state, period_dates, &ledger, adds_or_removes_period, now_ms)
 }
 
 fn has_latest_write_added_or_removed_period(ledger: &PeriodLedger, state: &TaskState) -> bool {
@@ -53,14 +73,40 @@ fn has_latest_write_added_or_removed_period(ledger: &PeriodLedger, state: &TaskS
 
 /// What will become of a task's periods, as lists of labels and as notes for the client.
 struct LedgerDescription {
-    effect: LedgerEffect,
+    periods: LedgerEffect,
     notes: Vec<String>,
     /// Whether more than the usual next period will run.
     has_backlog: bool,
 }
 
-/// Describes which periods a task with `period` will run, miss or skip. `is_period_new` says that the write has just
-/// given the task its `period`.
+impl LedgerDescription {
+    /// Lists the next period, and the past periods that will run, will be missed or may be done already (are in doubt).
+    fn of_pending_periods(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Self {
+        let mut periods = LedgerEffect::default();
+        periods.next = next_to_open(dates, ledger);
+
+        let forecast = forecast_runs(dates, ledger, state, now_ms);
+        periods.would_run = forecast.would_run;
+        periods.missed = forecast.missed;
+        periods.in_doubt = labels_in_doubt(ledger);
+
+        Self {
+            periods,
+            notes: Vec::new(),
+            has_backlog: forecast.has_backlog,
+        }
+    }
+
+    /// Adds the last period that the task will run, and the later `end_at` with which it would run the next one too.
+    fn add_last_period(&mut self, task: &Task, last: LastPeriod) {
+        self.notes.push(last_period_note(task, &last));
+        self.periods.end_at_for_next = last.later_end.map(|later_end| later_end.end_at);
+        self.periods.last = Some(last.label);
+    }
+}
+
+/// Describes which periods a task will run, miss or skip. `is_period_new` says that the write has just given the task
+/// its `period` setting.
 fn describe_ledger_in_use(
     task: &Task,
     state: &TaskState,
@@ -69,49 +115,34 @@ fn describe_ledger_in_use(
     is_period_new: bool,
     now_ms: u64,
 ) -> LedgerDescription {
-    let mut effect = LedgerEffect::default();
-    effect.next = next_to_open(&dates, ledger);
-    let forecast = forecast_runs(&dates, ledger, state, now_ms);
-    effect.would_run = forecast.would_run;
-    effect.missed = forecast.missed;
-    effect.in_doubt = labels_in_doubt(ledger);
+    let mut description = LedgerDescription::of_pending_periods(&dates, ledger, state, now_ms);
 
-    let mut notes = Vec::new();
+    // If the same task id has had a `period` before, the task continues the old ledger, perhaps from a later period.
     if is_period_new {
-        effect.skipped = labels_skipped(ledger);
-        notes.extend(reused_ledger_note(ledger, &effect.next));
+        description.periods.skipped = labels_skipped(ledger);
+        let reuse_note = reused_ledger_note(ledger, &description.periods.next);
+        description.notes.extend(reuse_note);
     }
-    notes.extend(note_if_requested_start_is_ignored(&dates, ledger, task.id.id()));
+
+    let start_note = note_if_requested_start_is_ignored(&dates, ledger, task.id.id());
+    description.notes.extend(start_note);
 
     if let Some(last) = find_last_period(task, dates, ledger) {
-        notes.push(last_period_note(task, &last));
-        effect.end_at_for_next = last.extension.map(|extension| extension.end_at);
-        effect.last = Some(last.label);
+        description.add_last_period(task, last);
     }
-
-    LedgerDescription {
-        effect,
-        notes,
-        has_backlog: forecast.has_backlog,
-    }
+    description
 }
 
 /// Describes the unfinished periods of a task that is deleted or has no `period`. Nothing will run them.
-/// `is_period_removed` says that the write has just removed `period` from a task that still exists.
-fn describe_retired_ledger(ledger: &PeriodLedger, is_period_removed: bool) -> LedgerDescription {
-    let mut effect = LedgerEffect::default();
+fn describe_retired_ledger(ledger: &PeriodLedger) -> LedgerDescription {
+    let mut periods = LedgerEffect::default();
     let unfinished = ledger.unclosed().into_iter();
-    effect.left_behind = unfinished.map(|index| ledger.unit.label(index)).collect();
-    effect.next = ledger.unit.label(ledger.next);
-
-    let mut notes = Vec::new();
-    if is_period_removed {
-        notes.push(LEDGER_IS_KEPT.to_owned());
-    }
+    periods.left_behind = unfinished.map(|index| ledger.unit.label(index)).collect();
+    periods.next = ledger.unit.label(ledger.next);
 
     LedgerDescription {
-        effect,
-        notes,
+        periods,
+        notes: Vec::new(),
         has_backlog: false,
     }
 }
@@ -131,7 +162,8 @@ struct RunForecast {
     has_backlog: bool,
 }
 
-/// Predicts which past periods (days, weeks or months) will run or be missed by the task's next due time.
+/// Predicts which past periods (days, weeks or months) will run or be missed by the task's next due time, and
+/// whether they are a backlog: more work than the task's usual next period.
 fn forecast_runs(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> RunForecast {
     let upcoming = periods_of_next_due_time(dates, ledger, state, now_ms);
     let latest_due_period = dates.latest_due_ms(now_ms).map(|due_ms| dates.period_at(due_ms));
@@ -149,16 +181,15 @@ fn forecast_runs(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, no
     let will_start_several = upcoming.entries.len() > 1;
     let waiting = ledger.entries.values().filter(|entry| is_unattempted(entry, state));
     for entry in waiting.chain(&upcoming.entries) {
-        // A period can end before it is due. For example, Monday's may be processed on Tuesday at 03:00.
         let is_already_due = latest_due_period.is_some_and(|latest| entry.run.index <= latest);
-        let has_ended = entry.end_ms() <= now_ms;
-        if is_already_due || has_ended {
+        if is_already_due {
             forecast.would_run.push(entry.run.label());
-        }
-
-        // A single period that has ended and awaits its due time is normal, and so is no backlog.
-        if is_already_due || (has_ended && will_start_several) {
             forecast.has_backlog = true;
+        } else if entry.end_ms() <= now_ms {
+            // The period is over but not due yet, like Monday's before its run on Tuesday at 03:00. That is normal, so
+            // it is a backlog only if that due time starts several periods.
+            forecast.would_run.push(entry.run.label());
+            forecast.has_backlog |= will_start_several;
         }
     }
 
@@ -248,24 +279,19 @@ fn notes_on_period_lists(effect: &LedgerEffect, id: &str, has_backlog: bool) -> 
     notes
 }
 
-/// Returns a note if `period.first` has no effect because the ledger already began with a different period.
+/// Returns a note if the task's `period.first` has no effect, because its ledger already began with a different period.
 fn note_if_requested_start_is_ignored(dates: &Dates<'_>, ledger: &PeriodLedger, id: &str) -> Option<String> {
     let requested_first = dates.rule.first?;
-    let is_working_period = |index| dates.is_in_calendar(index);
-    let is_unfinished = |index| !ledger.is_closed(index) && dates.has_or_needs_run(ledger, index);
 
-    // At most one of these ranges has periods, depending on which start is earlier.
-    let mut requested_but_not_in_ledger = requested_first..ledger.first;
-    let mut in_ledger_but_not_requested = ledger.first..requested_first;
-
-    let remedy = if requested_but_not_in_ledger.any(is_working_period) {
+    // The messages call a period "closed" if it is done, and "owed" if it is not.
+    let remedy = if would_add_earlier_periods(dates, ledger, requested_first) {
         format!(
             "Earlier periods count as closed: run one with 'xcron task run {id} --period LABEL --again --note TEXT'"
         )
-    } else if in_ledger_but_not_requested.any(is_unfinished) {
+    } else if would_skip_unfinished_periods(dates, ledger, requested_first) {
         format!("Its periods are still owed: close one with 'xcron task resolve {id} --period LABEL --note TEXT'")
     } else {
-        // The two starts differ only by days off or finished periods, if at all.
+        // The requested start would make no difference anyway.
         return None;
     };
 
@@ -276,52 +302,87 @@ fn note_if_requested_start_is_ignored(dates: &Dates<'_>, ledger: &PeriodLedger, 
     ))
 }
 
+/// Whether starting with the period `requested_first` would add periods before the ledger's first one. Days off do not
+/// count.
+fn would_add_earlier_periods(dates: &Dates<'_>, ledger: &PeriodLedger, requested_first: u32) -> bool {
+    (requested_first..ledger.first).any(|index| dates.is_in_calendar(index))
+}
+
+/// Whether starting with the period `requested_first` would skip periods of the ledger that are not done yet.
+fn would_skip_unfinished_periods(dates: &Dates<'_>, ledger: &PeriodLedger, requested_first: u32) -> bool {
+    (ledger.first..requested_first).any(|index| {
+        let is_done = ledger.is_closed(index);
+        // A day off is never marked as done, but needs no run either.
+        !is_done && dates.has_or_needs_run(ledger, index)
+    })
+}
+
 /// The last period that a schedule with an end will run, and what it takes to run the next one too.
 struct LastPeriod {
     label: String,
     next_label: String,
     /// `None` if no later `end_at` would help, because the schedule itself has no due time for the next period.
-    extension: Option<Extension>,
+    later_end: Option<LaterEnd>,
 }
 
 /// A later `end_at` with which a task would run one more period.
-struct Extension {
+struct LaterEnd {
     end_at: Timestamp,
-    /// Whether that period is over before the current `end_at`, and so counts as missed without the extension.
-    prevents_missed_period: bool,
+    /// Whether that period is over before the current `end_at`, and so counts as missed if that is kept.
+    is_missed_otherwise: bool,
 }
 
-/// Finds the last period that the task's schedule will run. `None` if the schedule has no end in sight.
-fn find_last_period(task: &Task, mut dates: Dates<'_>, ledger: &PeriodLedger) -> Option<LastPeriod> {
-    const TEN_YEARS_MS: u64 = 10 * 366 * 86_400_000;
-    const MARGIN_MS: u64 = 1_000;
-
-    // Even without `end_at`, a cron expression that names a year runs out, so look ten years ahead.
-    let bounds = &task.definition.bounds;
-    let schedule_end_ms = bounds.end_ms.unwrap_or(task.created_ms + TEN_YEARS_MS);
-    let last_due_ms = final_due_ms_within_search_budget(&dates, schedule_end_ms)?;
-
+/// Finds the last period that the task's schedule will run, and what it takes to run the next one too. `None` if the
+/// schedule has no end in sight.
+fn find_last_period(task: &Task, dates: Dates<'_>, ledger: &PeriodLedger) -> Option<LastPeriod> {
+    let last_due_ms = final_due_ms_within_search_budget(&dates, latest_possible_end_ms(task))?;
     let last = dates.period_at(last_due_ms);
-    let next = (last + 1..last + PERIODS_SEARCHED).find(|index| dates.is_in_calendar(*index))?;
 
-    // Remove the end from this copy of the schedule, to find out when the next period would be due.
-    dates.timetable.as_mut()?.end_ms = u64::MAX;
-    let extension = dates.scheduled_due_ms(next).map(|next_due_ms| Extension {
-        end_at: Timestamp::from_millis(next_due_ms + bounds.jitter_ms + MARGIN_MS),
-        prevents_missed_period: dates.end_ms(next) <= schedule_end_ms,
-    });
+    // The next period may come after some days off.
+    let next = (last + 1..last + PERIODS_SEARCHED).find(|index| dates.is_in_calendar(*index))?;
 
     Some(LastPeriod {
         label: ledger.unit.label(last),
         next_label: ledger.unit.label(next),
-        extension,
+        later_end: later_end_to_include(task, dates, next),
+    })
+}
+
+/// The time up to which to search for the end of the task's schedule: its `end_at`, or else ten years after its
+/// creation. Even without `end_at`, a cron expression that names a year runs out.
+fn latest_possible_end_ms(task: &Task) -> u64 {
+    const TEN_YEARS_MS: u64 = 10 * 366 * 86_400_000;
+
+    task.definition.bounds.end_ms.unwrap_or(task.created_ms + TEN_YEARS_MS)
+}
+
+/// Computes an `end_at` with which the task would still run the period `index`. `None` if the schedule has no due time
+/// for that period, however late it ends.
+fn later_end_to_include(task: &Task, mut dates: Dates<'_>, index: u32) -> Option<LaterEnd> {
+    const ONE_SECOND_MS: u64 = 1_000;
+
+    // Remove the end from this copy of the schedule, to find out when the period would be due.
+    let timetable = dates.timetable.as_mut()?;
+    timetable.end_ms = u64::MAX;
+    let due_ms = dates.scheduled_due_ms(index)?;
+
+    // Suggest an end just after the run's latest possible start.
+    let latest_start_ms = due_ms + task.definition.bounds.jitter_ms;
+    let end_at = Timestamp::from_millis(latest_start_ms + ONE_SECOND_MS);
+
+    // A period that is over before the schedule ends needs a run, and so counts as missed if it gets none.
+    let period_end_ms = dates.end_ms(index);
+    let is_missed_otherwise = period_end_ms <= latest_possible_end_ms(task);
+    Some(LaterEnd {
+        end_at,
+        is_missed_otherwise,
     })
 }
 
 /// Returns a note that names the last period that will run, and says how to include one more.
 fn last_period_note(task: &Task, last: &LastPeriod) -> String {
     let LastPeriod { label, next_label, .. } = last;
-    let Some(extension) = &last.extension else {
+    let Some(later_end) = &last.later_end else {
         return format!("The last period that will run is {label}. To include {next_label}, extend the schedule.");
     };
 
@@ -332,11 +393,10 @@ fn last_period_note(task: &Task, last: &LastPeriod) -> String {
         ""
     };
 
-    let later_end = extension.end_at;
-    let mut note = format!(
-        "The last period that will run is {label}{caveat}. To include {next_label}, set `end_at` to {later_end}."
-    );
-    if extension.prevents_missed_period {
+    let end_at = later_end.end_at;
+    let mut note =
+        format!("The last period that will run is {label}{caveat}. To include {next_label}, set `end_at` to {end_at}.");
+    if later_end.is_missed_otherwise {
         note.push_str(" Otherwise it becomes missed, because it lies before `end_at`.");
     }
     note

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::features::periods::apply::new_round;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::holidays::{CalendarHistory, FORMER_HOLIDAYS_MAX, former_holidays};
-use crate::features::periods::ledger::{Entry, Mark, PeriodLedger, Stage, failure_without_attempt};
+use crate::features::periods::ledger::{Entry, LedgerMetadata, Mark, PeriodLedger, Stage, failure_without_attempt};
 use crate::features::periods::packed::PackedLedger;
 use crate::features::periods::rule::{InitialLedger, PeriodRule};
 use crate::form::range::{duration_within, integer_within};
@@ -26,6 +26,14 @@ const DEFAULT_ALERT_AFTER_MS: u64 = 60 * 60 * 1_000;
 /// Maximum number of periods in an imported ledger: a century of days.
 const EXPORTED_MAX: usize = 36_600;
 const YEAR_MS: u64 = 366 * 86_400_000;
+
+// The letters that stand for a period's state in an export.
+const NOT_STARTED: char = '-';
+const SUCCEEDED: char = 's';
+const RESOLVED: char = 'r';
+const MISSED: char = 'm';
+const UNFINISHED: char = 'u';
+const UNFINISHED_RERUN: char = 'a';
 
 /// Validates a request's `period`, `needs` and `ledger`, and converts them to their stored form. `None` if the request
 /// has none of them.
@@ -192,31 +200,49 @@ pub fn retired_calendar_key(state: &TaskState) -> Option<String> {
     Some(format!("{}/{name}", state.extract.id.as_ref()?.namespace()))
 }
 
-/// Converts the period ledger that a task has left behind, when it was deleted or lost its `period`, to its API form.
-/// `None` if the task has no ledger, or still uses it.
+/// Converts the ledger (the record of which periods are done) that a task has left behind, when it was deleted or lost
+/// its `period`, to its API form. `None` if the task has no ledger, or still uses it.
+///
+/// `calendar` is the task's calendar, if its periods were business days.
 pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<RetiredLedger> {
+    let ledger = ledger_left_behind(state)?;
+    // The task's definition may be gone, but `extract` keeps a copy of some of its fields.
+    let task_id = state.extract.id.as_ref()?;
+
+    let mut export = to_export_without_definition(ledger, calendar);
+    // Runs made since the task lost its `period` may have done work that the ledger does not show.
+    export.ran_without_period = runs_without_period(ledger, state);
+
+    let content = LedgerContent::new(api_unit(ledger.unit), export);
+    let unfinished_count = ledger.unclosed().len() as u64;
+    Some(RetiredLedger::new(task_id, unfinished_count, content))
+}
+
+/// The ledger of a task that was deleted or has lost its `period`. `None` for any other task.
+fn ledger_left_behind(state: &TaskState) -> Option<&PeriodLedger> {
     let is_in_use = state.ledger.is_some() && state.life != Life::Deleted;
     if is_in_use {
         return None;
     }
-    let ledger = state.any_ledger()?;
-    let task_id = state.extract.id.as_ref()?;
 
-    // The definition may be gone, so the time zone comes from the ledger.
+    // Such a ledger is normally in `state.retired_ledger`, but one in the format of release 0.3.0 stays in
+    // `state.ledger`.
+    state.any_ledger()
+}
+
+/// Converts a ledger to the export format when its task's definition may be gone. `calendar` is the task's calendar, if
+/// its periods were business days.
+fn to_export_without_definition(ledger: &PeriodLedger, calendar: Option<&Calendar>) -> ExportedLedger {
     let clock = stored_clock(ledger);
+
+    // The export lists the dates that were holidays at the time, so it needs the calendar's earlier versions.
     let calendar_history = calendar.zip(clock.as_ref()).map(|(calendar, clock)| CalendarHistory {
         calendar,
         clock,
-        // Without a task's creation time, all earlier versions of the calendar count.
+        // Without a task's creation time, all earlier versions count.
         created_ms: 0,
     });
-
-    let mut content = LedgerContent::new(api_unit(ledger.unit), to_export(ledger, calendar_history));
-    // Runs made since the task lost its `period` may have done work that the ledger does not show.
-    content.ledger.ran_without_period = runs_without_period(ledger, state);
-
-    let unfinished_count = ledger.unclosed().len() as u64;
-    Some(RetiredLedger::new(task_id, unfinished_count, content))
+    to_export(ledger, calendar_history)
 }
 
 /// A clock in the time zone that the ledger has stored. Only a ledger of business days stores one.
@@ -225,17 +251,19 @@ fn stored_clock(ledger: &PeriodLedger) -> Option<LocalClock> {
     LocalClock::new(timezone).ok()
 }
 
-/// Lists the time ranges in which a task that currently has no `period` ran without one. Each range has the due times
-/// of its first and last run.
+/// Lists when a task has run since its `period` setting was removed. Each time range has the due times of its first and
+/// last run.
 fn runs_without_period(ledger: &PeriodLedger, state: &TaskState) -> Vec<[Timestamp; 2]> {
     let mut ranges = Vec::new();
+
+    // The ledger has recorded the runs that have finished.
     if let Some(metadata) = &ledger.metadata {
         for &(first_ms, last_ms) in &metadata.runs_without_period_ms {
             ranges.push([Timestamp::from_millis(first_ms), Timestamp::from_millis(last_ms)]);
         }
     }
 
-    // Include unfinished runs that have had an attempt, because they may also have done a period's work.
+    // An unfinished run that has had an attempt may have done its work too. It gets a range of its own.
     for live in &state.live {
         // A call to `on_result` only reports another run's outcome.
         let is_result_notification = live.fire.trigger == Trigger::Result;
@@ -248,28 +276,41 @@ fn runs_without_period(ledger: &PeriodLedger, state: &TaskState) -> Vec<[Timesta
     ranges
 }
 
-/// Validates a ledger that is imported without a task definition, and converts it to its stored form.
+/// Validates a ledger (a task's record of which periods are done) that is imported without its task's definition, and
+/// converts it to its stored form.
 pub fn read_ledger(given: &LedgerContent, now_ms: u64) -> Result<Box<PackedLedger>, Invalid> {
     let unit = stored_unit(given.unit);
     let mut ledger = parse_export(unit, &given.ledger, now_ms)?;
     let metadata = ledger.metadata.get_or_insert_default();
 
-    // In these time ranges the task ran without a `period`, so it may have done work that the ledger does not show.
-    for [first, last] in &given.ledger.ran_without_period {
+    // If the task kept running after its `period` setting was removed, it may have done work that the ledger lacks.
+    import_runs_without_period(metadata, &given.ledger.ran_without_period, now_ms)?;
+
+    // These dates were holidays at the time, so they need no run even though the calendar no longer lists them.
+    metadata.former_holidays = parse_former_holidays(unit, &given.ledger.former_holidays)?;
+
+    Ok(Box::new(PackedLedger::of(&ledger)))
+}
+
+/// Validates the time `ranges` in which an exported task ran without its `period` setting, and adds them to `metadata`.
+fn import_runs_without_period(
+    metadata: &mut LedgerMetadata,
+    ranges: &[[Timestamp; 2]],
+    now_ms: u64,
+) -> Result<(), Invalid> {
+    for [first, last] in ranges {
         if first > last {
             return Err(must_be(
                 "ledger.ran_without_period",
                 "pairs of an earlier and a later time",
             ));
         }
+
         // No run can have happened in the future.
         let range_ms = (first.as_millis().min(now_ms), last.as_millis().min(now_ms));
         metadata.add_runs_without_period(range_ms);
     }
-
-    metadata.former_holidays = parse_former_holidays(unit, &given.ledger.former_holidays)?;
-
-    Ok(Box::new(PackedLedger::of(&ledger)))
+    Ok(())
 }
 
 /// Validates the dates that need no run because they were holidays at the time, although the calendar no longer lists
@@ -287,62 +328,82 @@ fn parse_former_holidays(unit: Unit, labels: &[String]) -> Result<Vec<u32>, Inva
     Ok(sorted_dates.into_iter().collect())
 }
 
-/// Converts a ledger to the export format, with one letter for the state of each period.
+/// Converts a ledger (a task's record of which periods are done) to the export format.
 ///
-/// `calendar_history` has the earlier versions of the task's calendar, if its periods are business days. They show the
-/// *former holidays*: dates that need no run, although today's calendar makes them business days.
+/// `calendar_history` has the earlier versions of the task's calendar, if its periods are business days.
 fn to_export(ledger: &PeriodLedger, calendar_history: Option<CalendarHistory<'_>>) -> ExportedLedger {
-    const NOT_STARTED: char = '-';
-
     let mut export = ExportedLedger::default();
     export.first = ledger.unit.label(ledger.first);
+
+    // `next` is the first period that the schedule has not reached, and `end` is when the period before it ends.
     export.next = ledger.unit.label(ledger.next);
-    export.former_holidays = former_holidays(ledger, calendar_history);
-    if ledger.end_ms != 0 {
+    let is_end_known = ledger.end_ms != 0;
+    if is_end_known {
         export.end = Some(Timestamp::from_millis(ledger.end_ms));
     }
 
+    // The calendar may have dropped past holidays since. List them, so that the importing cluster does not run them.
+    export.former_holidays = former_holidays(ledger, calendar_history);
+
+    export.states = state_letters(ledger);
+    export
+}
+
+/// One letter for the state of each period, from the ledger's first period to the last one that it has recorded. For
+/// example, `ssm` means that two periods have succeeded and the third was missed.
+fn state_letters(ledger: &PeriodLedger) -> String {
     let letters: String = ledger
         .recorded_indexes()
         .map(|index| state_letter(ledger, index))
         .collect();
-    export.states = letters.trim_end_matches(NOT_STARTED).into();
-    export
+    letters.trim_end_matches(NOT_STARTED).into()
 }
 
-/// The letter for a period's state in an export: unfinished, unfinished again, succeeded, resolved or missed.
+/// The letter for a period's state in an export.
 fn state_letter(ledger: &PeriodLedger, index: u32) -> char {
     match (ledger.entries.get(&index), ledger.mark(index)) {
-        (Some(entry), _) if entry.run.round == 0 => 'u',
-        (Some(_), _) => 'a',
-        (None, Mark::Opened) => 's',
-        (None, Mark::Resolved) => 'r',
-        (None, Mark::Missed) => 'm',
-        (None, Mark::Unopened) => '-',
+        (Some(entry), _) if entry.run.round == 0 => UNFINISHED,
+        (Some(_), _) => UNFINISHED_RERUN,
+        (None, Mark::Opened) => SUCCEEDED,
+        (None, Mark::Resolved) => RESOLVED,
+        (None, Mark::Missed) => MISSED,
+        (None, Mark::Unopened) => NOT_STARTED,
     }
 }
 
 /// Validates an exported ledger (a task's record of which periods are done), and converts it to its stored form.
 fn parse_export(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<PeriodLedger>, Invalid> {
-    let first = parse_label(unit, "ledger.first", &given.first)?;
-    let mut ledger = Box::new(PeriodLedger::new(unit, first));
-    ledger.next = parse_label(unit, "ledger.next", &given.next)?;
-    // The end of the period before `next`, or 0 if unknown.
-    ledger.end_ms = given.end.map_or(0, Timestamp::as_millis);
-    ledger.is_imported = true;
-    ledger.started_early_due_ms = due_ms_of_run_started_early(given, now_ms).unwrap_or(0);
+    let mut ledger = parse_schedule_position(unit, given, now_ms)?;
 
-    if !are_states_valid(&ledger, &given.states) {
+    // `states` has one letter per period. For example, `ssm` means that two have succeeded and the third was missed.
+    if !covers_reached_periods(&ledger, &given.states) || !is_within_size_limits(&given.states) {
         return Err(must_be(
             "ledger.states",
             "as an export has written it, with a letter for each period before `next`",
         ));
     }
 
-    for (index, letter) in (first..).zip(given.states.chars()) {
+    for (index, letter) in (ledger.first..).zip(given.states.chars()) {
         import_period(&mut ledger, index, letter, now_ms)?;
     }
 
+    Ok(ledger)
+}
+
+/// Creates an imported ledger that has no periods yet, but knows where the exported schedule began and how far it got.
+fn parse_schedule_position(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<PeriodLedger>, Invalid> {
+    const NOT_SET: u64 = 0;
+
+    let first = parse_label(unit, "ledger.first", &given.first)?;
+    let mut ledger = Box::new(PeriodLedger::new(unit, first));
+    ledger.is_imported = true;
+
+    // `next` is the first period that the schedule has not reached, and `end` is when the period before it ends.
+    ledger.next = parse_label(unit, "ledger.next", &given.next)?;
+    ledger.end_ms = given.end.map_or(NOT_SET, Timestamp::as_millis);
+
+    // If a client had brought the next run forward, the old cluster may have made it although it is not due yet.
+    ledger.started_early_due_ms = due_ms_of_run_started_early(given, now_ms).unwrap_or(NOT_SET);
     Ok(ledger)
 }
 
@@ -358,72 +419,72 @@ fn due_ms_of_run_started_early(export: &ExportedLedger, now_ms: u64) -> Option<u
     Some(moved_from.as_millis().min(now_ms + YEAR_MS))
 }
 
-/// Records the period `index` in the state that its `letter` in an export stands for: not started (`-`), succeeded
-/// (`s`), resolved (`r`), missed (`m`), unfinished (`u`), or run again and unfinished (`a`).
+/// Records the period `index` in the state that its `letter` in an export stands for.
 fn import_period(ledger: &mut PeriodLedger, index: u32, letter: char, now_ms: u64) -> Result<(), Invalid> {
-    const FIRST_ROUND: u32 = 0;
-
     match letter {
-        '-' => {}
-        // The ledger stores a success as an opened period that has no unfinished run.
-        's' => ledger.set(index, Mark::Opened),
-        'r' => ledger.set(index, Mark::Resolved),
-        'm' => {
+        NOT_STARTED => {}
+        SUCCEEDED => {
+            ledger.mark_succeeded(index);
+        }
+        RESOLVED => ledger.set(index, Mark::Resolved),
+        MISSED => {
             ledger.set(index, Mark::Missed);
             ledger.missed_ms = now_ms;
         }
-        'u' => insert_in_doubt(ledger, index, FIRST_ROUND, now_ms),
-        'a' => insert_in_doubt(ledger, index, round_of_imported_rerun(now_ms), now_ms),
+        UNFINISHED => {
+            let run = ledger.first_run(index);
+            import_unfinished_run(ledger, run, now_ms);
+        }
+        UNFINISHED_RERUN => {
+            let run = rerun_with_new_id(ledger, index, now_ms);
+            import_unfinished_run(ledger, run, now_ms);
+        }
         _ => return Err(must_be("ledger.states", "made of s, r, m, u, a and -")),
     }
 
     Ok(())
 }
 
-/// Returns a round number for a period that was being run again at the export. The number gives the rerun a
-/// `webhook-id` that differs from that of the period's first run.
-fn round_of_imported_rerun(now_ms: u64) -> u32 {
-    // The number is a hash of three values, of which an import knows only the time.
+/// Builds the run for the period `index`, which was being run again at the export. Its `webhook-id` differs from that
+/// of the period's first run.
+fn rerun_with_new_id(ledger: &PeriodLedger, index: u32, now_ms: u64) -> PeriodRun {
+    // The `round` tells a period's reruns apart. It is a hash of three values, of which an import knows only the time.
     let leader_generation = 0;
     let ledger_version = 0;
-    new_round([leader_generation, ledger_version, now_ms])
+    PeriodRun {
+        round: new_round([leader_generation, ledger_version, now_ms]),
+        ..ledger.first_run(index)
+    }
 }
 
-/// Whether `states`, which has one letter per period from the ledger's first one, covers every period that the schedule
-/// has reached and stays within the size limits.
-///
-/// `-` is a period that has had no run, `u` an unfinished first run, and `a` an unfinished rerun.
-fn are_states_valid(ledger: &PeriodLedger, states: &str) -> bool {
+/// Whether `states`, which has one letter per period from the ledger's first one, accounts for every period that the
+/// schedule has reached.
+fn covers_reached_periods(ledger: &PeriodLedger, states: &str) -> bool {
     // `ledger.next` is the first period that the schedule has not reached.
     let Some(reached_count) = ledger.next.checked_sub(ledger.first) else {
         return false;
     };
-    let Some(reached) = states.get(..reached_count as usize) else {
+    let Some(reached_states) = states.get(..reached_count as usize) else {
         return false;
     };
 
-    // The schedule passes a period without a run only if it is a day off, which only business days have.
-    if ledger.unit != Unit::BusinessDay && reached.contains('-') {
-        return false;
-    }
+    // A task that runs on business days leaves out weekends and holidays. Any other task leaves out nothing.
+    let may_have_gaps = ledger.unit == Unit::BusinessDay;
+    may_have_gaps || !reached_states.contains(NOT_STARTED)
+}
 
-    let unfinished = states.matches(['u', 'a']);
+/// Whether `states`, which has one letter per period, has neither too many periods nor too many unfinished ones.
+fn is_within_size_limits(states: &str) -> bool {
+    let unfinished = states.matches([UNFINISHED, UNFINISHED_RERUN]);
     states.len() <= EXPORTED_MAX && unfinished.count() <= PERIODS_UNFINISHED_MAX
 }
 
-/// Adds a period that was unfinished at the export. The old cluster may have run it since, so it is stored as a failure
-/// with the reason `Restored`, which a person must check.
-///
-/// `round` is 0 for the period's first run, and otherwise identifies a deliberate rerun.
-fn insert_in_doubt(ledger: &mut PeriodLedger, index: u32, round: u32, now_ms: u64) {
-    let run = PeriodRun {
-        round,
-        ..ledger.first_run(index)
-    };
-
+/// Adds the period of a `run` that was unfinished at the export. The old cluster may have completed it since, so it is
+/// stored as a failure with the reason `Restored`, which a person must check.
+fn import_unfinished_run(ledger: &mut PeriodLedger, run: PeriodRun, now_ms: u64) {
     ledger.insert(Entry {
         run,
-        from: ledger.unit.first_day(index),
+        from: ledger.unit.first_day(run.index),
         // An export has no start and end times, so they are computed when the period is run.
         span_ms: (0, 0),
         due_ms: now_ms,

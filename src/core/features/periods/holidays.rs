@@ -43,8 +43,13 @@ impl CalendarHistory<'_> {
             return true;
         }
 
-        // If the schedule has passed the date without giving it a run, it was a day off then.
-        !ledger.has_schedule_reached(index) && self.was_business_day_at_the_time(ledger, index)
+        // The schedule has passed this date without giving it a run, so it must have been a day off then.
+        if ledger.has_schedule_reached(index) {
+            return false;
+        }
+
+        // The date may be past even so, as during a pause. Only the calendar's history shows what it was then.
+        self.was_business_day_at_the_time(ledger, index)
     }
 
     /// Whether the date `index` was a business day in the calendar version that was in force at the end of that date.

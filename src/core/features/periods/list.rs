@@ -11,7 +11,7 @@ use crate::task::{FireKey, LiveFire, StartedBy, TaskState, TaskView};
 use xcron_schedule::Day;
 use xcron_schedule::period::Unit;
 use xcron_types::id::TaskKey;
-use xcron_types::json::{Timestamp, malformed};
+use xcron_types::json::{Bounded, Timestamp, malformed};
 use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, PeriodStatus, PeriodWait};
 
 const DEFAULT_PAGE_SIZE: usize = 50;
@@ -27,10 +27,10 @@ pub fn list_periods(
     let ledger = state.ledger.as_deref().ok_or_else(no_period)?;
     let dates = Dates::of(task).ok_or_else(no_period)?;
 
-    // The ledger may lag behind the schedule, so also list the periods that it does not record yet.
+    // The ledger may lag behind the schedule. During a pause, for example, periods come due but get no run yet.
     let due_without_run = dates.due_without_run(ledger, state, now_ms);
-    let mut missed_but_unrecorded: Vec<u32> = dates.workdays_added_too_late(ledger).collect();
-    missed_but_unrecorded.extend(dates.periods_cut_off_by_end(ledger, state, now_ms));
+    // It may also lack periods that the schedule will never run. Those are listed as missed.
+    let missed_but_unrecorded = periods_that_will_never_run(&dates, ledger, state, now_ms);
 
     let listing = Listing {
         key: task.id.key(),
@@ -45,6 +45,16 @@ pub fn list_periods(
     listing.page(query)
 }
 
+/// The periods that need a run but will never get one from the schedule, and that the ledger has yet to mark as missed.
+fn periods_that_will_never_run(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Vec<u32> {
+    // For example, last Saturday, if it was made a workday after the schedule had passed it.
+    let mut periods: Vec<u32> = dates.workdays_added_too_late(ledger).collect();
+
+    // For example, 31 December, if it would be processed on 1 January but the schedule has ended at midnight.
+    periods.extend(dates.periods_cut_off_by_end(ledger, state, now_ms));
+    periods
+}
+
 /// Returns one page of the periods that a task has left behind when it was deleted or lost its `period`, newest first.
 /// `read_details` reads the times and note of a finished period from storage, given the key of their row.
 pub fn list_retired(
@@ -52,20 +62,11 @@ pub fn list_retired(
     query: &PeriodQuery,
     read_details: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
 ) -> Result<PeriodList, Rejection> {
+    // Such a ledger is normally in `state.retired_ledger`, but one in the format of release 0.3.0 stays in
+    // `state.ledger`.
     let ledger = state.any_ledger().ok_or(Rejection::NotFound)?;
 
-    // Without a schedule, no period comes due, so neither dates nor the current time matter.
-    let listing = Listing {
-        key,
-        state,
-        ledger,
-        dates: None,
-        due_without_run: 0..0,
-        missed_but_unrecorded: Vec::new(),
-        now_ms: 0,
-        read_details,
-    };
-    listing.page(query)
+    Listing::without_schedule(key, state, ledger, read_details).page(query)
 }
 
 /// A task's periods at one moment, including those that its ledger does not record yet.
@@ -84,17 +85,34 @@ struct Listing<'a> {
     read_details: &'a dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
 }
 
-impl Listing<'_> {
+impl<'a> Listing<'a> {
+    /// A listing of only the periods that `ledger` has recorded, for a task that no longer has a schedule for them.
+    fn without_schedule(
+        key: TaskKey,
+        state: &'a TaskState,
+        ledger: &'a PeriodLedger,
+        read_details: &'a dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
+    ) -> Self {
+        Self {
+            key,
+            state,
+            ledger,
+            read_details,
+            // These fields serve to find periods that have come due since the ledger's last change. There are none.
+            dates: None,
+            due_without_run: 0..0,
+            missed_but_unrecorded: Vec::new(),
+            now_ms: 0,
+        }
+    }
+
     /// The page of periods that `query` asks for, newest first.
     fn page(&self, query: &PeriodQuery) -> Result<PeriodList, Rejection> {
+        // Periods are numbered in date order, and `unit` converts such an index to a label, such as `2027-03-02`.
         let unit = self.ledger.unit;
 
-        // The API limits the size to 1,000, so the conversion cannot fail.
-        let page_size = query
-            .page_size
-            .map_or(DEFAULT_PAGE_SIZE, |size| size.0.try_into().unwrap_or(0));
-        // The token names the newest period of the page.
-        let newest = match &query.page_token {
+        // The page token names the newest period of the page.
+        let newest_index = match &query.page_token {
             Some(token) => parse_page_token(unit, token)?,
             None => u32::MAX,
         };
@@ -103,20 +121,24 @@ impl Listing<'_> {
         list.first = unit.label(self.ledger.first);
         list.open = self.count_open_failures();
 
-        for index in self.indexes().rev().filter(|index| *index <= newest) {
-            let Some(state) = self.state_of(index) else { continue };
-            if !query.state.is_empty() && !query.state.contains(&state) {
-                continue;
-            }
-
-            if list.periods.len() == page_size {
-                list.next_page_token = Some(unit.label(index));
-                break;
-            }
+        let mut matching = self
+            .periods_back_from(newest_index)
+            .filter(|(_, state)| query.state.is_empty() || query.state.contains(state));
+        for (index, state) in matching.by_ref().take(page_size(query)) {
             list.periods.push(self.status(index, state));
         }
 
+        list.next_page_token = matching.next().map(|(index, _)| unit.label(index));
         Ok(list)
+    }
+
+    /// The index and state of each period from `newest_index` backwards. Leaves out days off and periods that are not
+    /// due yet, because those have no state.
+    fn periods_back_from(&self, newest_index: u32) -> impl Iterator<Item = (u32, PeriodState)> {
+        self.indexes()
+            .rev()
+            .filter(move |index| *index <= newest_index)
+            .filter_map(move |index| self.state_of(index).map(|state| (index, state)))
     }
 
     /// The number of failed and missed periods. Includes those that the ledger has yet to mark as missed, as just after
@@ -238,6 +260,15 @@ impl Listing<'_> {
         // The rows of closed periods form a ring buffer, so this one may hold another period.
         let stored = (self.read_details)(&ClosedPeriod::row(self.key, index));
         stored.filter(|closed| closed.run.index == index)
+    }
+}
+
+/// The maximum number of periods on the page that `query` asks for.
+fn page_size(query: &PeriodQuery) -> usize {
+    match query.page_size {
+        // The API limits the size to 1,000, so the conversion cannot fail.
+        Some(Bounded(size)) => size.try_into().unwrap_or(0),
+        None => DEFAULT_PAGE_SIZE,
     }
 }
 

@@ -51,8 +51,7 @@ impl Question {
         })
     }
 
-    /// The parent task's oldest period within the dates `from..to` that needs a run, and has neither succeeded nor been
-    /// resolved.
+    /// The parent task's oldest period within the dates `from..to` whose work is still to be done.
     fn oldest_unfinished_period(&self, dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
         let last_day = Day(self.to.0 - 1);
         let first = ledger.unit.index(self.from).max(ledger.first);
@@ -60,12 +59,14 @@ impl Question {
         let schedule_end = dates.first_period_after_end(ledger, state).unwrap_or(u32::MAX);
 
         (first..=last).find(|index| {
+            // The ledger records a period once it gets a run, is missed, or is marked as resolved by a person.
             if ledger.is_recorded(*index) {
-                !ledger.is_closed(*index)
-            } else {
-                // A period without a run needs one, unless it lies beyond the parent's schedule or is a day off.
-                *index < schedule_end && dates.must_process(ledger, *index)
+                let has_succeeded_or_is_resolved = ledger.is_closed(*index);
+                return !has_succeeded_or_is_resolved;
             }
+
+            // Any other period is still to be run, unless it lies beyond the parent's schedule or is a day off.
+            *index < schedule_end && dates.must_process(ledger, *index)
         })
     }
 }
@@ -96,40 +97,41 @@ pub struct Judged {
     pub alert_ms: Option<u64>,
 }
 
+impl Judged {
+    /// Asks the caller to check the child again no later than `at_ms`.
+    fn check_again_by(&mut self, at_ms: u64) {
+        if self.alert_ms.is_none_or(|earliest_ms| at_ms < earliest_ms) {
+            self.alert_ms = Some(at_ms);
+        }
+    }
+}
+
 /// Works out which waiting periods of a task are still blocked by its parents (the tasks in its `needs`).
 ///
 /// `answers` has the parents' responses so far. If any are lacking, the result lists the questions to send, and the
 /// caller calls again with their answers. Otherwise the result has the operation that stores any changes.
 pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u64) -> Judged {
+    let mut next_steps = Judged::default();
     let Some((ledger, rule)) = state.ledger.as_deref().zip(task.definition.period.as_deref()) else {
-        return Judged::default();
+        return next_steps;
     };
+
     let parents = parents_of(task, &rule.needs);
-    let mut checker = ParentChecker {
+    let checker = ParentChecker {
         parents: &parents,
         answers,
         alert_after_ms: rule.alert_after_ms,
         now_ms,
-        result: Judged::default(),
     };
 
-    let mut changed_statuses = Vec::new();
-    for entry in ledger.unmet() {
-        let next_period_start = ledger.unit.first_day(entry.run.index + 1);
-        let status = checker.check_period(entry, next_period_start);
-
-        let is_unchanged = matches!(&entry.stage, Stage::Waiting(stored) if *stored == status);
-        if !is_unchanged {
-            changed_statuses.push((entry.run.index, status));
-        }
-    }
+    // This also adds to `next_steps` the questions to send, and when to check again.
+    let changed_statuses = checker.check_waiting_periods(ledger, &mut next_steps);
 
     // A parent that has not responded yet may still block a period, so store nothing until all have.
-    let mut result = checker.result;
-    if !changed_statuses.is_empty() && result.unanswered.is_empty() {
-        result.op = Some(leader_op(task, ledger, now_ms, Change::Parents(changed_statuses)));
+    if !changed_statuses.is_empty() && next_steps.unanswered.is_empty() {
+        next_steps.op = Some(leader_op(task, ledger, now_ms, Change::Parents(changed_statuses)));
     }
-    result
+    next_steps
 }
 
 /// A task that is listed in another task's `needs`.
@@ -156,50 +158,81 @@ struct Blocker<'a> {
     parent_period: &'a Unmet,
 }
 
-impl Blocker<'_> {
-    /// Whether `status` says that the child has already waited too long for this same period of this same parent.
-    fn is_overdue_in(self, status: &ParentStatus) -> bool {
-        match status {
-            ParentStatus::Unmet {
-                task,
-                unmet,
-                is_overdue,
-            } => *is_overdue && task == self.parent && unmet.period == self.parent_period.period,
-            _ => false,
-        }
-    }
+/// Returns the stored status of the child's period `entry`, if that says that the period has already waited too long
+/// for this same `blocker`.
+fn stored_status_if_overdue_for<'e>(entry: &'e Entry, blocker: Blocker<'_>) -> Option<&'e ParentStatus> {
+    let Stage::Waiting(status) = &entry.stage else {
+        return None;
+    };
+    let ParentStatus::Unmet {
+        task: awaited_parent,
+        unmet: awaited,
+        is_overdue: true,
+    } = status
+    else {
+        return None;
+    };
+
+    let is_same_blocker = awaited_parent == blocker.parent && awaited.period == blocker.parent_period.period;
+    is_same_blocker.then_some(status)
 }
 
-/// Checks the waiting periods of one child task against its parents' responses, and collects in `result` what the
-/// caller must ask or watch next.
+/// What a parent task has responded when asked whether it has finished a range of dates.
+enum ParentProgress<'a> {
+    NotAnsweredYet,
+    Finished,
+    /// The parent's oldest unfinished period in the range.
+    Unfinished(&'a Unmet),
+}
+
+/// Checks the waiting periods of one child task against its parents' responses.
 struct ParentChecker<'a> {
     parents: &'a [Parent<'a>],
     answers: &'a ParentAnswers,
     /// How long a period may wait for a parent before it is overdue.
     alert_after_ms: u64,
     now_ms: u64,
-    result: Judged,
 }
 
 impl<'a> ParentChecker<'a> {
+    /// Checks each period that waits for the parent tasks, and returns the index and new status of those whose status
+    /// has changed. Adds to `next_steps` the questions to send, and when to check again.
+    fn check_waiting_periods(&self, ledger: &PeriodLedger, next_steps: &mut Judged) -> Vec<(u32, ParentStatus)> {
+        let waiting_for_parents = ledger.unmet();
+
+        let mut changed_statuses = Vec::new();
+        for entry in waiting_for_parents {
+            let next_period_start = ledger.unit.first_day(entry.run.index + 1);
+            let status = self.check_period(entry, next_period_start, next_steps);
+
+            let is_unchanged = matches!(&entry.stage, Stage::Waiting(stored) if *stored == status);
+            if !is_unchanged {
+                changed_statuses.push((entry.run.index, status));
+            }
+        }
+        changed_statuses
+    }
+
     /// Returns whether the parents let the child's period `entry` start. `end` is the day after that period.
-    fn check_period(&mut self, entry: &Entry, end: Day) -> ParentStatus {
-        let Some(blocker) = self.ask_parents(entry.from, end) else {
+    ///
+    /// Adds to `next_steps` the questions to send, and when to check again.
+    fn check_period(&self, entry: &Entry, end: Day, next_steps: &mut Judged) -> ParentStatus {
+        let Some(blocker) = self.find_earliest_blocker(entry.from, end, next_steps) else {
             return ParentStatus::Met;
         };
 
-        // An overdue wait stays overdue, even if an edit has given the parent's period a later due time.
-        if let Stage::Waiting(stored) = &entry.stage
-            && blocker.is_overdue_in(stored)
-        {
-            return stored.clone();
+        // An overdue wait stays overdue, even if an edit has since given the parent's period a later due time.
+        if let Some(overdue_status) = stored_status_if_overdue_for(entry, blocker) {
+            return overdue_status.clone();
         }
 
-        let waiting_since_ms = blocker.parent_period.due_ms.max(entry.due_ms).max(entry.not_before_ms);
+        // The wait begins once both the parent's period and the child's could have started.
+        let child_ready_ms = entry.due_ms.max(entry.not_before_ms);
+        let waiting_since_ms = blocker.parent_period.due_ms.max(child_ready_ms);
         let overdue_ms = waiting_since_ms + self.alert_after_ms;
         let is_overdue = overdue_ms <= self.now_ms;
         if !is_overdue {
-            self.check_again_by(overdue_ms);
+            next_steps.check_again_by(overdue_ms);
         }
 
         ParentStatus::Unmet {
@@ -209,42 +242,46 @@ impl<'a> ParentChecker<'a> {
         }
     }
 
-    /// Looks up whether each parent has finished the dates `from..to`, and returns the unfinished period that was due
-    /// first. Records in `result` the questions that still need an answer, and those whose answer blocks the child.
-    fn ask_parents(&mut self, from: Day, to: Day) -> Option<Blocker<'a>> {
+    /// Of the parents' periods within the dates `from..to` that are known to be unfinished, returns the one that was
+    /// due first.
+    ///
+    /// Adds to `next_steps` the questions that have no answer yet, and those whose answer blocks the child.
+    fn find_earliest_blocker(&self, from: Day, to: Day, next_steps: &mut Judged) -> Option<Blocker<'a>> {
         let mut earliest: Option<Blocker<'a>> = None;
 
         for parent in self.parents {
+            // A question asks one parent whether it has finished these dates.
             let question = Question {
                 parent: parent.key,
                 from,
                 to,
             };
-            let Some(answer) = self.answers.get(&question) else {
-                self.result.unanswered.insert(question);
-                continue;
-            };
-            let Some(parent_period) = answer else {
-                // This parent has finished all its periods for these dates.
-                continue;
-            };
 
-            self.result.blocked_by.insert(question);
-            if earliest.is_none_or(|other| parent_period.due_ms < other.parent_period.due_ms) {
-                earliest = Some(Blocker {
-                    parent: parent.name,
-                    parent_period,
-                });
+            match self.look_up_answer(&question) {
+                ParentProgress::Finished => {}
+                ParentProgress::NotAnsweredYet => {
+                    next_steps.unanswered.insert(question);
+                }
+                ParentProgress::Unfinished(parent_period) => {
+                    next_steps.blocked_by.insert(question);
+                    if earliest.is_none_or(|other| parent_period.due_ms < other.parent_period.due_ms) {
+                        earliest = Some(Blocker {
+                            parent: parent.name,
+                            parent_period,
+                        });
+                    }
+                }
             }
         }
 
         earliest
     }
 
-    /// Asks the caller to check the child again no later than `at_ms`.
-    fn check_again_by(&mut self, at_ms: u64) {
-        if self.result.alert_ms.is_none_or(|earliest_ms| at_ms < earliest_ms) {
-            self.result.alert_ms = Some(at_ms);
+    fn look_up_answer(&self, question: &Question) -> ParentProgress<'a> {
+        match self.answers.get(question) {
+            None => ParentProgress::NotAnsweredYet,
+            Some(None) => ParentProgress::Finished,
+            Some(Some(parent_period)) => ParentProgress::Unfinished(parent_period),
         }
     }
 }
@@ -282,32 +319,21 @@ impl Ancestors {
         self.paths.front()?.last()
     }
 
-    /// Advances the search of a task's ancestors by one step. `parents` is the `needs` list of the ancestor that
-    /// [`Self::wanted`] named, or `None` if that task does not exist or has no `period`.
+    /// Continues the breadth-first search of a task's ancestors with what the caller has read about one of them.
+    ///
+    /// The caller first asks [`Self::wanted`] which ancestor to read. It then passes that ancestor's `needs` list as
+    /// `parents`, or `None` if the ancestor does not exist or has no `period`.
     ///
     /// Fails on a cycle, an unknown direct parent or too many ancestors.
     pub fn found(&mut self, parents: Option<Vec<String>>) -> Result<(), String> {
-        // This is the chain of `needs` that leads from the child to the ancestor, without the child.
-        let path = self.paths.pop_front().unwrap_or_default();
-        if path.last() == Some(&self.child) {
-            let chain = path.join(", which needs ");
-            return Err(format!("`needs.tasks` makes a cycle: {} needs {chain}", self.child));
-        }
+        // `wanted` has named the ancestor at the front of the queue. If the task needs A, which needs B, the path to B
+        // is `[A, B]`.
+        let path_to_ancestor = self.paths.pop_front().unwrap_or_default();
+        self.reject_cycle(&path_to_ancestor)?;
 
-        if parents.is_none()
-            && let [direct_parent] = &path[..]
-        {
-            return Err(format!(
-                "`needs.tasks`: this namespace has no task {direct_parent:?} with `period`; create that first"
-            ));
-        }
-
-        for parent in parents.unwrap_or_default() {
-            let is_new = self.seen.insert(parent.clone());
-            if is_new {
-                let path_to_parent = [&path[..], &[parent]].concat();
-                self.paths.push_back(path_to_parent);
-            }
+        match parents {
+            Some(parents) => self.queue_unseen_parents(&path_to_ancestor, parents),
+            None => reject_missing_direct_parent(&path_to_ancestor)?,
         }
 
         if self.seen.len() > ANCESTORS_MAX {
@@ -315,4 +341,35 @@ impl Ancestors {
         }
         Ok(())
     }
+
+    /// Fails if the chain of `needs` in `path` has led back to the task from which the search began.
+    fn reject_cycle(&self, path: &[String]) -> Result<(), String> {
+        if path.last() == Some(&self.child) {
+            let chain = path.join(", which needs ");
+            return Err(format!("`needs.tasks` makes a cycle: {} needs {chain}", self.child));
+        }
+        Ok(())
+    }
+
+    /// Queues the `parents` of the ancestor at the end of `path` to be read, except those that the search has met
+    /// before.
+    fn queue_unseen_parents(&mut self, path: &[String], parents: Vec<String>) {
+        for parent in parents {
+            let is_new = self.seen.insert(parent.clone());
+            if is_new {
+                let path_to_parent = [path, &[parent]].concat();
+                self.paths.push_back(path_to_parent);
+            }
+        }
+    }
+}
+
+/// Fails if the missing task at the end of `path` is a direct parent. A more distant ancestor may be missing.
+fn reject_missing_direct_parent(path: &[String]) -> Result<(), String> {
+    if let [direct_parent] = path {
+        return Err(format!(
+            "`needs.tasks`: this namespace has no task {direct_parent:?} with `period`; create that first"
+        ));
+    }
+    Ok(())
 }

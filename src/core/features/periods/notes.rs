@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::features::periods::ledger::{Mark, PeriodLedger};
-use crate::task::{Definition, TaskView};
+use crate::task::{Definition, Task, TaskState, TaskView};
 use crate::template::{uses_due_date, uses_last_success};
 use xcron_schedule::period::Unit;
 use xcron_schedule::{BusinessDays, Day, DayChoice, LocalClock, Shift};
@@ -14,6 +14,7 @@ pub const ADVICE: &str = "With `period`, each date runs exactly once.";
 /// A calendar change to a date within this many past days gets a warning, because it may affect business-day offsets.
 const RECENT_DAYS: i64 = 14;
 const DATES_NAMED: usize = 12;
+const PERIOD_IS_MISSED: &str = "its due time has passed, so the period is missed until you run or resolve it.";
 
 /// Joins labels with commas for a message. A long list is shortened to its first labels, its last label and the total.
 pub(crate) fn join_labels(labels: &[String]) -> String {
@@ -87,21 +88,7 @@ pub fn of_calendar(
     new: &BusinessDays,
     now_ms: u64,
 ) -> Vec<String> {
-    let today = clock_of(&task.definition).map(|clock| clock.day(now_ms));
-    let has_been_due = state.dues_past > 0;
-
-    let dates_by_effect = if let Some(ledger) = &state.ledger
-        && ledger.unit == Unit::BusinessDay
-    {
-        effects_on_periods(ledger, today, old, new)
-    } else if let Some(today) = today
-        && sends_formatted_due_date(&task.definition)
-        && has_been_due
-    {
-        effects_on_formatted_dates(today, old, new)
-    } else {
-        return Vec::new();
-    };
+    let dates_by_effect = effects_on_past_dates(task, state, old, new, now_ms);
 
     dates_by_effect
         .iter()
@@ -109,26 +96,64 @@ pub fn of_calendar(
         .collect()
 }
 
+/// Describes what changing the calendar from `old` to `new` does to the dates that the task has processed or passed.
+fn effects_on_past_dates(
+    task: &Task,
+    state: &TaskState,
+    old: &BusinessDays,
+    new: &BusinessDays,
+    now_ms: u64,
+) -> DatesByEffect {
+    let today = local_date(&task.definition, now_ms);
+
+    // A task whose periods are business days has a ledger, which shows exactly which dates are affected.
+    if let Some(ledger) = &state.ledger
+        && ledger.unit == Unit::BusinessDay
+    {
+        return effects_on_periods(ledger, today, old, new);
+    }
+
+    // Another task may take the date to process from its run's due time. If the calendar moves or removes a run, that
+    // task repeats or drops a date.
+    let has_been_due = state.dues_past > 0;
+    if let Some(today) = today
+        && sends_formatted_due_date(&task.definition)
+        && has_been_due
+    {
+        return effects_on_formatted_dates(today, old, new);
+    }
+
+    DatesByEffect::new()
+}
+
+/// The date at `at_ms` in the task's time zone. `None` if that time zone is unknown.
+fn local_date(task: &Definition, at_ms: u64) -> Option<Day> {
+    clock_of(task).map(|clock| clock.day(at_ms))
+}
+
 /// Descriptions of what a calendar change does, each with the dates to which it applies.
 type DatesByEffect = BTreeMap<String, Vec<String>>;
 
-/// Describes what changing the calendar from `old` to `new` does to the past periods of a business-day task.
+/// Describes what changing the calendar from `old` to `new` does to the past periods of a task that has one period per
+/// business day. `today` is `None` if the task's time zone is unknown.
 fn effects_on_periods(
     ledger: &PeriodLedger,
     today: Option<Day>,
     old: &BusinessDays,
     new: &BusinessDays,
 ) -> DatesByEffect {
-    // A date is past if it is before today, or if the schedule has reached it.
-    let today_index = today.map_or(0, |today| ledger.unit.index(today));
-    let past_periods = ledger.first..ledger.next.max(today_index);
+    // A period is past if the schedule has reached it, or if it is before today.
+    let first_unreached = ledger.next;
+    let end_of_past = match today {
+        Some(today) => first_unreached.max(ledger.unit.index(today)),
+        None => first_unreached,
+    };
 
     let mut dates_by_effect = DatesByEffect::new();
-    for index in past_periods {
-        let day = Day(index.into());
-        if old.has(day) != new.has(day)
-            && let Some(effect) = effect_on_period(ledger, index, new)
-        {
+    for index in ledger.first..end_of_past {
+        let day = ledger.unit.first_day(index);
+        let has_changed = old.has(day) != new.has(day);
+        if has_changed && let Some(effect) = effect_on_period(ledger, index, new) {
             dates_by_effect.entry(effect).or_default().push(day.to_string());
         }
     }
@@ -163,32 +188,35 @@ fn effect_on_period(ledger: &PeriodLedger, index: u32, new: &BusinessDays) -> Op
     }
 }
 
-/// Describes the effect of turning the past day off `index` into a business day of the calendar `new`. `None` if its
-/// period has had a run, was resolved, or will still get a run from the schedule.
+/// Describes the effect on the past period `index`, a day off that the calendar `new` turns into a business day. `None`
+/// if the user has nothing to do.
 fn effect_of_new_business_day(ledger: &PeriodLedger, index: u32, new: &BusinessDays) -> Option<String> {
-    let is_recorded = ledger.is_recorded(index);
+    let day = ledger.unit.first_day(index);
 
-    // Calendars often lose their past holidays when a new year is imported. A past day off therefore needs a run only
-    // if it is explicitly listed in `workdays`.
-    if !is_recorded && !new.workdays.contains(&Day(index.into())) {
-        let effect =
-            "this was a day off when it passed, so it is not owed. To run it anyway, use 'xcron task run --period'.";
-        return Some(effect.to_owned());
+    match ledger.mark(index) {
+        // The period has had a run, or a person has marked it as done.
+        Mark::Opened | Mark::Resolved => None,
+        // The date is no explicit workday. It has merely been dropped from the holidays, as often happens when a new
+        // year is imported.
+        Mark::Unopened if !new.workdays.contains(&day) => {
+            let effect = "this was a day off when it passed, so it is not owed. To run it anyway, use 'xcron task run --period'.";
+            Some(effect.to_owned())
+        }
+        // The schedule is behind, as during a pause, and has yet to get to this date.
+        _ if !ledger.has_schedule_reached(index) => None,
+        Mark::Missed => Some(PERIOD_IS_MISSED.to_owned()),
+        Mark::Unopened => Some(effect_of_workday_added_too_late(ledger, index)),
     }
+}
 
-    let still_needs_run = !is_recorded || ledger.mark(index) == Mark::Missed;
-    let is_missed = still_needs_run && ledger.has_schedule_reached(index);
-    if !is_missed {
-        return None;
-    }
-
-    let effect = "its due time has passed, so the period is missed until you run or resolve it.";
+/// Describes the effect on the period `index`, a day off that became a workday after the schedule had passed it.
+fn effect_of_workday_added_too_late(ledger: &PeriodLedger, index: u32) -> String {
     // A business day's period includes the days off before it, so Monday's run may have done Sunday's work.
     match ledger.business_day_covering(index) {
-        Some(later) if !is_recorded => {
+        Some(later) => {
             let label = ledger.unit.label(later);
-            Some(format!("{effect} Period {label} has already covered its hours."))
+            format!("{PERIOD_IS_MISSED} Period {label} has already covered its hours.")
         }
-        _ => Some(effect.to_owned()),
+        None => PERIOD_IS_MISSED.to_owned(),
     }
 }

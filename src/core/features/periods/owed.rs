@@ -4,31 +4,35 @@ use crate::features::overdue::item::{Cause, UnfinishedWork};
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{Entry, ParentStatus, PeriodLedger, Stage, failure_without_attempt};
 use crate::reason::Reason;
-use crate::task::{Outcome, StartedBy, Task, TaskState};
+use crate::task::{FireKey, Outcome, StartedBy, Task, TaskState};
 
 /// The periods whose due time has come, and that have neither succeeded nor been marked as resolved. `task` is `None`
 /// for a deleted task.
 pub(crate) fn unfinished_periods(task: Option<&Task>, state: &TaskState, now_ms: u64) -> Vec<UnfinishedWork> {
-    let Some(ledger) = state.any_ledger() else {
+    // A task keeps its ledger (its record of which periods are done) even if it is deleted or loses its `period`.
+    let current_or_kept_ledger = state.any_ledger();
+    let Some(ledger) = current_or_kept_ledger else {
         return Vec::new();
     };
     let dates = task.and_then(Dates::of);
-    let due_times = DueTimes::new(dates.as_ref(), task.map_or(0, |task| task.created_ms));
+    let due_times = DueTimes::new(dates.as_ref(), task, state);
 
     let mut unfinished = Vec::new();
     // An imported ledger may lack runs that the old cluster has made, so a period without a run proves nothing.
     if let Some(dates) = &dates
         && !ledger.is_imported
     {
-        add_late_workdays(&mut unfinished, dates, ledger, now_ms);
+        add_days_off_turned_into_workdays(&mut unfinished, dates, ledger, now_ms);
         add_periods_without_run(&mut unfinished, dates, ledger, state, &due_times, now_ms);
     }
     add_periods_with_run(&mut unfinished, ledger, state, &due_times);
     add_missed_periods(&mut unfinished, ledger, &due_times);
 
-    let is_task_or_period_removed = task.is_none() || state.ledger.is_none();
-    if is_task_or_period_removed {
-        blame_removal(&mut unfinished);
+    // Without a task or its `period`, nothing will run these periods, whatever else has held them up.
+    let is_deleted = task.is_none();
+    let has_lost_period = state.ledger.is_none();
+    if is_deleted || has_lost_period {
+        set_cause_to_removed(&mut unfinished);
     }
 
     // Each trigger holds its period's index, so this puts the oldest first.
@@ -47,7 +51,7 @@ fn add_missed_periods(unfinished: &mut Vec<UnfinishedWork>, ledger: &PeriodLedge
 
 /// Gives the removal of the task or of its `period` as the cause of all `unfinished` periods, because none of them can
 /// start any more. A failed period keeps its outcome.
-fn blame_removal(unfinished: &mut [UnfinishedWork]) {
+fn set_cause_to_removed(unfinished: &mut [UnfinishedWork]) {
     for item in unfinished {
         item.cause = match item.cause {
             Cause::Failed(outcome) => Cause::TaskOrPeriodRemoved(Some(outcome)),
@@ -61,14 +65,19 @@ struct DueTimes<'a> {
     dates: Option<&'a Dates<'a>>,
     created_ms: u64,
     period_at_creation: u32,
+    /// How long after each due time the task starts.
+    jitter_ms: u64,
 }
 
 impl<'a> DueTimes<'a> {
-    fn new(dates: Option<&'a Dates<'a>>, created_ms: u64) -> Self {
+    /// `task` is `None` for a deleted task. `dates` is also `None` for a task that has lost its `period`.
+    fn new(dates: Option<&'a Dates<'a>>, task: Option<&Task>, state: &TaskState) -> Self {
+        let created_ms = task.map_or(0, |task| task.created_ms);
         Self {
             dates,
             created_ms,
             period_at_creation: dates.map_or(0, |dates| dates.period_at(created_ms)),
+            jitter_ms: state.delay_ms,
         }
     }
 
@@ -85,9 +94,22 @@ impl<'a> DueTimes<'a> {
     }
 
     /// When the period of `entry` could first have started. Retries do not move this time.
-    fn earliest_start_ms(&self, entry: &Entry, jitter_ms: u64) -> u64 {
+    fn earliest_start_ms(&self, entry: &Entry) -> u64 {
         let scheduled_ms = self.scheduled_ms_unless_before_creation(entry.run.index);
-        (entry.due_ms_before_retries(scheduled_ms) + jitter_ms).max(entry.not_before_ms)
+        (entry.due_ms_before_retries(scheduled_ms) + self.jitter_ms).max(entry.not_before_ms)
+    }
+
+    /// When the period `index`, which came due at `due_ms` but has no run yet, could first have started.
+    fn earliest_start_without_run_ms(&self, dates: &Dates<'_>, index: u32, due_ms: u64) -> u64 {
+        let start_ms = due_ms + self.jitter_ms;
+
+        // A run that processes a past period, such as yesterday, cannot start before that period is over.
+        let processes_past_period = dates.rule.periods_back != 0;
+        if processes_past_period {
+            start_ms.max(dates.end_ms(index))
+        } else {
+            start_ms
+        }
     }
 
     /// When the missed period `index` came due. That was at the latest at `marked_missed_ms`, when the ledger last
@@ -123,36 +145,55 @@ fn add_periods_with_run(
     state: &TaskState,
     due_times: &DueTimes<'_>,
 ) {
-    let jitter_ms = state.delay_ms;
     let stuck_period = find_stuck_period(ledger, state);
     let has_parents = due_times.dates.is_some_and(|dates| !dates.rule.needs.is_empty());
 
+    // The ledger has an entry for exactly these periods.
     for entry in ledger.entries.values() {
-        let originally_due_ms = due_times.earliest_start_ms(entry, jitter_ms);
-
-        // A period that is merely queued reports the other period that holds it up, if there is one.
-        let mut cause = cause_of(entry, state);
-        if cause == Cause::Queued
-            && let Some(stuck) = &stuck_period
-            && stuck.index != entry.run.index
-        {
-            cause = stuck.cause_for_others.clone();
-        }
-        let mut item = UnfinishedWork::new(entry.fire(), originally_due_ms, cause);
+        let run_key = entry.fire();
+        let earliest_start_ms = due_times.earliest_start_ms(entry);
+        let cause = cause_to_report(entry, state, stuck_period.as_ref());
+        let mut item = UnfinishedWork::new(run_key, earliest_start_ms, cause);
 
         // Time spent waiting for parent tasks does not count towards the default overdue deadline.
-        if has_parents && entry.run.by == StartedBy::Schedule && entry.failure().is_none() {
-            // A period's run is created once the parents are done, and gets that moment as its own due time.
-            let parents_done_ms = entry.fire().due_ms;
-            item.excused_until_ms = parents_done_ms;
+        if has_parents && let Some(wait_end_ms) = end_of_wait_for_parents_ms(entry) {
+            item.excused_until_ms = wait_end_ms;
         }
         unfinished.push(item);
     }
 }
 
+/// Why the period of `entry` is unfinished. One that is merely queued reports the `stuck_period` that holds it up, if
+/// there is one.
+fn cause_to_report(entry: &Entry, state: &TaskState, stuck_period: Option<&StuckPeriod>) -> Cause {
+    let own_cause = cause_of(entry, state);
+
+    match stuck_period {
+        Some(stuck) if own_cause == Cause::Queued && stuck.index != entry.run.index => stuck.cause_for_others.clone(),
+        _ => own_cause,
+    }
+}
+
+/// When the period of `entry` stopped waiting for its parent tasks, or its due time if it has no run yet. `None` if it
+/// has failed or a client has started it, because the wait then excuses nothing.
+fn end_of_wait_for_parents_ms(entry: &Entry) -> Option<u64> {
+    if entry.run.by != StartedBy::Schedule || entry.failure().is_some() {
+        return None;
+    }
+
+    // A period's run is created once the parents are done, and gets that moment as its own due time.
+    let run_key = entry.fire();
+    Some(run_key.due_ms)
+}
+
 /// Appends the past days off that have since become workdays to `unfinished`. They count as missed, because the
 /// schedule will not return to them.
-fn add_late_workdays(unfinished: &mut Vec<UnfinishedWork>, dates: &Dates<'_>, ledger: &PeriodLedger, now_ms: u64) {
+fn add_days_off_turned_into_workdays(
+    unfinished: &mut Vec<UnfinishedWork>,
+    dates: &Dates<'_>,
+    ledger: &PeriodLedger,
+    now_ms: u64,
+) {
     for index in dates.workdays_added_too_late(ledger) {
         let missed = failure_without_attempt(ledger.first_run(index), Reason::Missed, now_ms);
         let due_ms = dates.end_ms(index);
@@ -174,28 +215,30 @@ fn add_periods_without_run(
         return;
     }
 
+    // Periods from before a new task's creation count as due only from its first due time.
     let new_task_first_due_ms = first_due_ms_if_new(dates, ledger, due_times.created_ms);
 
-    // If a client has postponed the due time, the wait is deliberate and is excused until then.
+    // If a client has postponed the run, the wait is deliberate and is excused until then.
     let excused_until_ms = rescheduled_due_ms(state).unwrap_or(0);
-    let jitter_ms = state.delay_ms;
 
     // The range also includes days off, and periods that a client has run or resolved early.
     for index in past_due_range.filter(|index| dates.needs_first_run(ledger, *index)) {
-        let due_ms = due_times.of_period_without_run(dates, index, new_task_first_due_ms);
-
-        // A run that processes a past period, such as yesterday, cannot start before that period is over.
-        let processes_past_period = dates.rule.periods_back != 0;
-        let not_before_ms = if processes_past_period { dates.end_ms(index) } else { 0 };
-
-        let no_run_number = 0;
+        let came_due_ms = due_times.of_period_without_run(dates, index, new_task_first_due_ms);
         unfinished.push(UnfinishedWork {
-            fire: ledger.first_run(index).fire(due_ms, no_run_number),
-            due_ms: not_before_ms.max(due_ms + jitter_ms),
+            fire: placeholder_run_key(ledger, index, came_due_ms),
+            // Lateness counts from when the run could have started, which includes the task's jitter.
+            due_ms: due_times.earliest_start_without_run_ms(dates, index, came_due_ms),
             excused_until_ms,
             cause: why_no_run_was_created(state, now_ms),
         });
     }
+}
+
+/// A key that stands for the first run of the period `index`, which came due at `due_ms` but has no run yet.
+fn placeholder_run_key(ledger: &PeriodLedger, index: u32, due_ms: u64) -> FireKey {
+    // A run gets its number only when it is created.
+    let no_run_number = 0;
+    ledger.first_run(index).fire(due_ms, no_run_number)
 }
 
 /// The task's first due time, provided that its ledger is new: no due time has advanced it, and no earlier task has
@@ -256,22 +299,36 @@ struct StuckPeriod {
     cause_for_others: Cause,
 }
 
-/// Returns the period that blocks all others: that of a job whose heartbeats have stopped or, with `in_order`, the
-/// oldest unfinished one. `None` if there is no such period, or it is merely queued or running.
+/// Finds a period that makes no progress and keeps all other periods of its task from starting.
 fn find_stuck_period(ledger: &PeriodLedger, state: &TaskState) -> Option<StuckPeriod> {
-    let index = match ledger.silent_job {
-        Some(job) => job.period_index,
-        None if ledger.in_order => ledger.oldest_unclosed()?,
-        None => return None,
-    };
+    let index = period_that_others_wait_for(ledger)?;
+    let own_cause = ledger.entries.get(&index).map(|entry| cause_of(entry, state));
 
-    let cause_for_others = match ledger.entries.get(&index).map(|entry| cause_of(entry, state)) {
+    let cause_for_others = match own_cause {
+        // The period is making progress, so it is not stuck.
         Some(Cause::Queued | Cause::Running) => return None,
-        Some(parent @ Cause::Parent { .. }) => parent,
-        _ => Cause::EarlierPeriod(ledger.unit.label(index)),
+        // The period waits for a parent task (one listed in `needs`), so that task is what holds up the others too.
+        Some(wait_for_parent @ Cause::Parent { .. }) => wait_for_parent,
+        // The period has failed, is being retried or is paused. Or it was missed, and so has no entry.
+        Some(_) | None => Cause::EarlierPeriod(ledger.unit.label(index)),
     };
     Some(StuckPeriod {
         index,
         cause_for_others,
     })
+}
+
+/// The index of the period, if any, that all other periods of the task must wait for.
+fn period_that_others_wait_for(ledger: &PeriodLedger) -> Option<u32> {
+    // A job whose heartbeats have stopped may still be working.
+    if let Some(job) = ledger.silent_job {
+        return Some(job.period_index);
+    }
+
+    // With `in_order`, no period may overtake the oldest unfinished one.
+    if ledger.in_order {
+        ledger.oldest_unclosed()
+    } else {
+        None
+    }
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::features::periods::dates::Dates;
-use crate::features::periods::due::op;
+use crate::features::periods::due::period_op;
 use crate::features::periods::ledger::{Entry, Mark, ParentStatus, PeriodLedger, Stage};
 use crate::intent::{Intent, Rejection};
 use crate::op::ledger::Action;
 use crate::op::period::Change;
 use crate::op::{Op, Stamp};
-use crate::task::{LiveFire, StartedBy, Task, TaskState};
+use crate::task::{FireKey, LiveFire, StartedBy, Task, TaskState};
 use xcron_schedule::Day;
 use xcron_types::id::{FireId, TaskKey};
 use xcron_types::json::malformed;
@@ -26,24 +26,26 @@ struct RequestContext<'a> {
     state: &'a TaskState,
     now_ms: u64,
     /// Attempts due up to this time may have been sent without being recorded. See [`TaskState::may_be_in_flight`].
-    unrecorded_to_ms: u64,
+    in_flight_until_ms: u64,
 }
 
 /// Returns the operation for a client's request to run, retry, backfill or resolve periods. `None` if a backfill finds
 /// no period to run.
 ///
-/// `stamp` has the request's time and idempotency key. The leader sends an attempt before it records it, so attempts
-/// due up to `unrecorded_to_ms` may be in flight, and their periods count as running.
+/// `stamp` has the request's time and idempotency key.
+///
+/// Runs that were due by `in_flight_until_ms` count as running, because the leader may have sent them without
+/// recording that yet.
 pub(crate) fn decide(
     intent: &Intent,
     task: &Task,
     state: &TaskState,
     stamp: Stamp,
-    unrecorded_to_ms: u64,
+    in_flight_until_ms: u64,
 ) -> Result<Option<Op<'static>>, Rejection> {
     let key = task.id.key();
     let context = RequestContext {
-        unrecorded_to_ms,
+        in_flight_until_ms,
         ..RequestContext::new(task, state, stamp.at_ms)?
     };
 
@@ -54,14 +56,15 @@ pub(crate) fn decide(
         return retry_now(key, state, run, stamp).map(Some);
     }
 
-    let change = context.change_for(intent, key, retrying_run)?;
+    let change = context.ledger_change_for(intent, key, retrying_run)?;
     if let Change::Start(entries) = &change {
         check_unfinished_period_limit(context.ledger, entries)?;
-        if entries.is_empty() {
+        let has_nothing_to_run = entries.is_empty();
+        if has_nothing_to_run {
             return Ok(None);
         }
     }
-    Ok(Some(op(task, context.ledger, stamp, change)))
+    Ok(Some(period_op(task, context.ledger, stamp, change)))
 }
 
 /// Fails if starting `entries` would give the task too many unfinished periods.
@@ -77,6 +80,20 @@ fn check_unfinished_period_limit(ledger: &PeriodLedger, entries: &[Entry]) -> Re
         )));
     }
     Ok(())
+}
+
+/// Returns a period's `existing` entry, set back to waiting. Its run keeps its identity, so that the receiver sees the
+/// same `webhook-id` again. `fresh` is a newly computed, waiting entry for the same period.
+fn requeued(existing: &Entry, mut fresh: Entry) -> Entry {
+    // An imported entry lacks the period's times, so use the fresh one and carry over only the run's identity.
+    if !existing.has_start_and_end() {
+        fresh.run = existing.run;
+        return fresh;
+    }
+
+    let mut entry = existing.clone();
+    entry.stage = fresh.stage;
+    entry
 }
 
 /// Applies the options of a client's request to the `entry` of the period that it runs.
@@ -128,15 +145,25 @@ impl<'a> RequestContext<'a> {
             dates,
             state,
             now_ms,
-            unrecorded_to_ms: u64::MAX,
+            in_flight_until_ms: u64::MAX,
         })
     }
 
     /// Translates a client's request into a change of the ledger of the task `key`. `retrying_run` is the run that the
     /// request names, if that is waiting for a retry.
-    fn change_for(&self, intent: &Intent, key: TaskKey, retrying_run: Option<&LiveFire>) -> Result<Change, Rejection> {
+    fn ledger_change_for(
+        &self,
+        intent: &Intent,
+        key: TaskKey,
+        retrying_run: Option<&LiveFire>,
+    ) -> Result<Change, Rejection> {
         match intent {
-            Intent::RunPeriod(request) => Ok(Change::Start(vec![self.entry_for_request(request)?])),
+            Intent::ResolvePeriod(label, note) => self.resolve(self.parse_label(label)?, note),
+            Intent::Resolve(run_id, note) => {
+                let index = self.failed_or_retrying_period(key, run_id, retrying_run)?;
+                self.resolve(index, note)
+            }
+            // A redrive is a client's retry of a failed run.
             Intent::Redrive(run_id) => {
                 let index = self.failed_or_retrying_period(key, run_id, retrying_run)?;
                 Ok(Change::Start(vec![self.entry_for_run(index, StartedBy::Redrive)]))
@@ -146,13 +173,9 @@ impl<'a> RequestContext<'a> {
                 let entries = periods.map(|index| self.entry_for_run(index, StartedBy::Backfill));
                 Ok(Change::Start(entries.collect()))
             }
-            Intent::Resolve(run_id, note) => {
-                let index = self.failed_or_retrying_period(key, run_id, retrying_run)?;
-                self.resolve(index, note)
-            }
-            Intent::ResolvePeriod(label, note) => self.resolve(self.parse_label(label)?, note),
-            // Only `Intent::Run` remains. It is the same as a `RunPeriod` that names no period.
-            _ => Ok(Change::Start(vec![self.entry_for_request(&RunPeriod::default())?])),
+            Intent::RunPeriod(request) => self.start_one_period(request),
+            // A plain "run now" names no period and has no options, so it runs the oldest failed or missed period.
+            _ => self.start_one_period(&RunPeriod::default()),
         }
     }
 
@@ -184,20 +207,31 @@ impl<'a> RequestContext<'a> {
         retrying_run: Option<&LiveFire>,
     ) -> Result<u32, Rejection> {
         // Clients see a period that has waited too long for a parent task among the failures, but it has not failed.
-        let mut waiting_for_parent = self.ledger.overdue();
-        if waiting_for_parent.any(|waiting| waiting.run().id(key) == *run_id) {
+        if self.has_waited_too_long_for_parent(key, run_id) {
             return Err(Rejection::PeriodConflict(
                 "the period is waiting for a parent: retry or resolve that, and it starts by itself".to_owned(),
             ));
         }
 
-        let mut failures = self.ledger.open();
-        let fire = match failures.find(|failure| failure.run().id(key) == *run_id) {
-            Some(failure) => failure.fire,
-            None => retrying_run.ok_or(Rejection::NotFailed)?.fire,
-        };
-        let period = fire.trigger.period().ok_or(Rejection::NotFailed)?;
+        let failed_run_key = self.find_failed_or_missed_run(key, run_id);
+        let retrying_run_key = retrying_run.map(|run| run.fire);
+        let run_key = failed_run_key.or(retrying_run_key).ok_or(Rejection::NotFailed)?;
+
+        let period = run_key.trigger.period().ok_or(Rejection::NotFailed)?;
         Ok(period.index)
+    }
+
+    /// Whether `run_id` names a period of the task `key` that has waited too long for a parent task.
+    fn has_waited_too_long_for_parent(&self, key: TaskKey, run_id: &FireId) -> bool {
+        let mut overdue_waits = self.ledger.overdue();
+        overdue_waits.any(|waiting| waiting.run().id(key) == *run_id)
+    }
+
+    /// The key of the run `run_id`, if it belongs to a failed or missed period of the task `key`.
+    fn find_failed_or_missed_run(&self, key: TaskKey, run_id: &FireId) -> Option<FireKey> {
+        let mut open_failures = self.ledger.open();
+        let failure = open_failures.find(|failure| failure.run().id(key) == *run_id)?;
+        Some(failure.fire)
     }
 
     /// The run that `intent` refers to, if that run is waiting for a retry. A request that names no period gets such a
@@ -213,26 +247,31 @@ impl<'a> RequestContext<'a> {
         })
     }
 
-    /// Whether the schedule has yet to make the period `index` due. False for a period that is due already,
-    /// for a day off, and for a period that the end of the schedule has left without a run.
-    fn is_due_later(&self, index: u32) -> bool {
-        let Self {
-            ledger,
-            dates,
-            state,
-            now_ms,
-            ..
-        } = self;
-
-        let has_come_due =
-            ledger.has_schedule_reached(index) || dates.due_without_run(ledger, state, *now_ms).contains(&index);
-        let is_day_off = || !dates.must_process(ledger, index);
-        if has_come_due || is_day_off() {
+    /// Whether the schedule will run the period `index` at a future due time.
+    fn will_come_due(&self, index: u32) -> bool {
+        if self.has_come_due(index) {
             return false;
         }
 
-        let mut cut_off_by_schedule_end = dates.periods_cut_off_by_end(ledger, state, *now_ms);
-        !cut_off_by_schedule_end.any(|cut_off| cut_off == index)
+        let is_day_off = !self.dates.must_process(self.ledger, index);
+        !is_day_off && !self.has_schedule_ended_before_due(index)
+    }
+
+    /// Whether the due time of the period `index` has passed.
+    fn has_come_due(&self, index: u32) -> bool {
+        if self.ledger.has_schedule_reached(index) {
+            return true;
+        }
+
+        // The ledger may lag behind the clock. During a pause, for example, due times pass without being recorded.
+        let unrecorded = self.dates.due_without_run(self.ledger, self.state, self.now_ms);
+        unrecorded.contains(&index)
+    }
+
+    /// Whether the period `index` needs a run, but the schedule has ended before its due time.
+    fn has_schedule_ended_before_due(&self, index: u32) -> bool {
+        let mut cut_off_periods = self.dates.periods_cut_off_by_end(self.ledger, self.state, self.now_ms);
+        cut_off_periods.any(|cut_off| cut_off == index)
     }
 
     /// The failed and missed periods that a request may run without naming them. Excludes periods in doubt, whose work
@@ -252,24 +291,14 @@ impl<'a> RequestContext<'a> {
         })
     }
 
-    /// Builds the ledger entry with which the period `index` waits to be run at a client's request.
-    ///
-    /// A period that is waiting or has failed has an entry already. It keeps its start and end times, and also the
-    /// identity of its run, so that the receiver sees the same `webhook-id` again.
+    /// Builds the ledger entry that queues the period `index` for a run which a client has asked for.
     fn entry_for_run(&self, index: u32, started_by: StartedBy) -> Entry {
         let fresh = self.dates.new_entry(self.ledger, index, self.now_ms);
 
+        // A period that is waiting or has failed has an entry already.
         let mut entry = match self.ledger.entries.get(&index) {
+            Some(existing) => requeued(existing, fresh),
             None => fresh,
-            // An imported entry has no start and end times to keep.
-            Some(imported) if !imported.has_start_and_end() => Entry {
-                run: imported.run,
-                ..fresh
-            },
-            Some(old) => Entry {
-                stage: fresh.stage,
-                ..old.clone()
-            },
         };
 
         entry.run.by = started_by;
@@ -280,38 +309,49 @@ impl<'a> RequestContext<'a> {
     fn may_be_running(&self, index: u32) -> bool {
         self.state.live.iter().any(|live| {
             live.fire.trigger.period().is_some_and(|run| run.index == index)
-                && self.state.may_be_in_flight(live, self.now_ms, self.unrecorded_to_ms)
+                && self.state.may_be_in_flight(live, self.now_ms, self.in_flight_until_ms)
         })
     }
 
-    /// Builds the entry for a client's request to run one period, or says why that period cannot run.
-    fn entry_for_request(&self, request: &RunPeriod) -> Result<Entry, Rejection> {
+    /// Returns the change that starts the period which a client's `request` asks for, or says why that period cannot
+    /// run.
+    fn start_one_period(&self, request: &RunPeriod) -> Result<Change, Rejection> {
         let index = match &request.period {
             Some(label) => self.parse_label(label)?,
             None => self.oldest_runnable_failure()?,
         };
 
-        // Only waiting, running and failed periods have an entry.
-        let started_by = match self.ledger.entries.get(&index) {
-            Some(existing) if existing.failure().is_some() => StartedBy::Redrive,
-            Some(_) => {
-                self.check_can_start_waiting_period(index, request)?;
-                StartedBy::Manual
-            }
-            None => {
-                self.check_can_start_new_run(index, request)?;
-                StartedBy::Manual
-            }
+        let started_by = if self.has_failed(index) {
+            // A failed period may always be retried. The API calls that a redrive.
+            StartedBy::Redrive
+        } else {
+            self.check_can_start(index, request)?;
+            StartedBy::Manual
         };
 
         let mut entry = self.entry_for_run(index, started_by);
         apply_run_options(&mut entry, request);
-        Ok(entry)
+        Ok(Change::Start(vec![entry]))
+    }
+
+    fn has_failed(&self, index: u32) -> bool {
+        let entry = self.ledger.entries.get(&index);
+        entry.is_some_and(|entry| entry.failure().is_some())
+    }
+
+    /// Checks a request to run the period `index`, which has not failed.
+    fn check_can_start(&self, index: u32, request: &RunPeriod) -> Result<(), Rejection> {
+        let is_waiting_or_running = self.ledger.entries.contains_key(&index);
+        if is_waiting_or_running {
+            self.check_can_start_waiting_or_running_period(index, request)
+        } else {
+            self.check_can_start_new_run(index, request)
+        }
     }
 
     /// Checks a request to run the period `index`, which is waiting or running already. Only a waiting period can be
     /// started, and only if the request overrides a reason for waiting.
-    fn check_can_start_waiting_period(&self, index: u32, request: &RunPeriod) -> Result<(), Rejection> {
+    fn check_can_start_waiting_or_running_period(&self, index: u32, request: &RunPeriod) -> Result<(), Rejection> {
         if self.may_be_running(index) {
             return Err(self.refusal(index, "is running"));
         }
@@ -333,7 +373,7 @@ impl<'a> RequestContext<'a> {
         }
 
         let is_early = request.early == Some(true);
-        if !self.ledger.is_recorded(index) && !is_early && self.is_due_later(index) {
+        if !self.ledger.is_recorded(index) && !is_early && self.will_come_due(index) {
             return Err(self.refusal(index, "is not due yet: pass `early` to run it now instead"));
         }
         Ok(())
@@ -384,12 +424,19 @@ impl<'a> RequestContext<'a> {
                 "period {label} is running: cancel its run first"
             )));
         }
-        if !self.ledger.is_recorded(index) && self.dates.end_ms(index) > self.now_ms {
+        if self.is_neither_due_nor_over(index) {
             return Err(Rejection::PeriodConflict(format!(
                 "period {label} has not ended, and is not due yet"
             )));
         }
 
         Ok(Change::Resolve(index, note.to_owned()))
+    }
+
+    /// Whether the period `index` still lies ahead: it has not been made due, and its time is not over.
+    fn is_neither_due_nor_over(&self, index: u32) -> bool {
+        // The ledger records a period as soon as the schedule or a client makes it due.
+        let was_made_due = self.ledger.is_recorded(index);
+        !was_made_due && self.dates.end_ms(index) > self.now_ms
     }
 }

@@ -14,7 +14,7 @@ use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 /// changes made. Does nothing if the leader has handled that already.
 ///
 /// The caller passes a copy of the ledger. The stored one changes only when the returned [`Review`] is committed.
-pub(super) fn apply_reactivation(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
+pub(super) fn update_reused_ledger(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
     let mut review = Review::default();
 
     let metadata = match &ledger.metadata {
@@ -86,7 +86,7 @@ pub(super) fn pending_review(
 
     // Each step changes a copy of the ledger, so that later steps see its result.
     let mut ledger = ledger.clone();
-    let mut review = apply_reactivation(dates, &mut ledger, now_ms);
+    let mut review = update_reused_ledger(dates, &mut ledger, now_ms);
     for index in late_workdays {
         add_late_workday(&mut review, dates, &mut ledger, index, now_ms);
     }
@@ -146,7 +146,7 @@ fn catch_up_due_ms(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, 
         0 => now_ms,
         original_ms => now_ms.min(original_ms - 1),
     };
-    dates.latest_due_ms_in_lifetime(ledger, until_ms)
+    dates.latest_due_ms_since_ledger_began(ledger, until_ms)
 }
 
 /// Marks the period `index` as failed without an attempt, and returns its entry.

@@ -1,7 +1,7 @@
 //! The bytes of ledgers, their operations and their ids, which later releases must keep. `tests/it/periods.rs` has their behaviour.
 
 use crate::features::periods::dates::Dates;
-use crate::features::periods::due::op;
+use crate::features::periods::due::period_op;
 use crate::features::periods::ledger::{ClosedPeriod, Mark, ParentStatus, PeriodLedger, RestoredLedgers, Stage, Unmet};
 use crate::form::read;
 use crate::op::Stamp;
@@ -54,7 +54,7 @@ fn stored_bytes_and_ids_are_frozen() {
             }),
         }),
     );
-    let op = op(&task, &ledger, Stamp { request: 0, at_ms: 4 }, change);
+    let op = period_op(&task, &ledger, Stamp { request: 0, at_ms: 4 }, change);
     let all = [
         id,
         hex(&task.definition.period),

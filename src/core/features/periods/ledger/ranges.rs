@@ -60,29 +60,23 @@ impl Ranges {
             .collect()
     }
 
-    /// Removes the backlog from the last range, and returns it still encoded, as steps with their repeat counts. The
-    /// backlog is the periods that only wait for earlier ones to start. It is empty if every entry must be decoded.
+    /// Removes the backlog, and returns it still encoded. The backlog is the tail of a queue of periods that only wait
+    /// for earlier ones to start. It is empty if there is no such queue.
     ///
-    /// The range keeps two entries: the first, which is free to start, and the second, from which the backlog is later
-    /// decoded. For example, of 730 waiting days, 728 are split off.
+    /// For example, of 730 waiting days, the first two stay and 728 are returned. The first is the next to start, and
+    /// the second is the base from which the backlog is decoded later.
     fn split_off_backlog(&mut self) -> Vec<(Step, u16)> {
-        let Some((first_entry, steps)) = self.0.last_mut() else {
+        // A range is one whole entry, followed by steps. Each step encodes one more entry.
+        let Self(ranges) = self;
+        let Some((first_entry, steps)) = ranges.last_mut() else {
             return Vec::new();
         };
-        if !starts_in_order(first_entry, steps) {
-            return Vec::new();
+
+        if starts_in_order(first_entry, steps) {
+            split_after_one_step(steps)
+        } else {
+            Vec::new()
         }
-
-        // Keep one repetition of the first step, which yields the second entry.
-        let Some((first_step, repeats)) = steps.first_mut() else {
-            return Vec::new();
-        };
-        *repeats -= 1;
-        let kept_steps = vec![(*first_step, 1)];
-
-        let mut backlog = std::mem::replace(steps, kept_steps);
-        backlog.retain(|(_, repeats)| *repeats > 0);
-        backlog
     }
 
     pub(crate) fn unpack(&self) -> Vec<Entry> {
@@ -100,6 +94,20 @@ impl Ranges {
     }
 }
 
+/// Shortens a list of steps with repeat counts to a single step, and returns the rest.
+///
+/// For example, `[(a, 5), (b, 2)]` becomes `[(a, 1)]`, and the result is `[(a, 4), (b, 2)]`.
+fn split_after_one_step(steps: &mut Vec<(Step, u16)>) -> Vec<(Step, u16)> {
+    let Some(&(first_step, first_count)) = steps.first() else {
+        return Vec::new();
+    };
+
+    let mut rest = std::mem::replace(steps, vec![(first_step, 1)]);
+    rest[0] = (first_step, first_count - 1);
+    rest.retain(|(_, count)| *count > 0);
+    rest
+}
+
 /// Whether no period of a range can become ready to start before an earlier one. Only then may the later periods stay
 /// encoded, because the search for the next period to start sees decoded entries only.
 fn starts_in_order(first_entry: &Entry, steps: &[(Step, u16)]) -> bool {
@@ -108,6 +116,19 @@ fn starts_in_order(first_entry: &Entry, steps: &[(Step, u16)]) -> bool {
 
     // A period may have to wait for its own end, so the ends must be in order too.
     are_parents_done && steps.iter().all(|(step, _)| step.never_ends_before_previous())
+}
+
+/// Makes the period of `entry` begin where that of `previous` ends, and last for `length_ms`.
+///
+/// This leaves no gap for days off. For example, if Monday follows Friday, Monday's period begins on Saturday.
+fn place_directly_after(entry: &mut Entry, previous: &Entry, length_ms: i64) {
+    // The entry stores its beginning both as a date and as a time.
+    let day_after_previous = previous.run.unit.first_day(previous.run.index + 1);
+    entry.from = day_after_previous;
+
+    let start_ms = previous.end_ms();
+    let end_ms = start_ms.wrapping_add_signed(length_ms);
+    entry.span_ms = (start_ms, end_ms);
 }
 
 /// If `entry` was copied from `previous` and so still waits for the parent task's period of the previous date, makes it
@@ -142,24 +163,20 @@ impl Step {
         self.extra_ms >= -DAY_MS
     }
 
-    /// Decodes the ledger entry that follows `previous`. This step is the difference between the two.
+    /// Decodes the ledger entry that follows `previous`: a copy of it, with all dates and times moved on by this step.
     fn next_entry(self, previous: &Entry) -> Entry {
-        // A period starts where the previous one ends, even across days off: Monday's business day begins on Saturday.
-        let first_day = previous.run.unit.first_day(previous.run.index + 1);
-        let start_ms = previous.end_ms();
-        let end_ms = start_ms.wrapping_add_signed(self.period_length_ms());
-
         let mut entry = previous.clone();
         entry.run.index += self.periods;
-        entry.from = first_day;
-        entry.span_ms = (start_ms, end_ms);
+        place_directly_after(&mut entry, previous, self.period_length_ms());
 
+        // If `previous` may not start until its period is over, neither may this entry. 0 means no such restriction.
         let waits_for_period_end = previous.not_before_ms != 0;
         if waits_for_period_end {
-            entry.not_before_ms = end_ms;
+            entry.not_before_ms = entry.end_ms();
         }
-        advance_awaited_parent_period(&mut entry, previous);
 
+        // If `previous` waits for another task to finish 2 March, for example, this entry waits for its 3 March.
+        advance_awaited_parent_period(&mut entry, previous);
         entry
     }
 
