@@ -25,11 +25,11 @@ use xcron_types::calendars::RunChangeKind;
 /// How many days to search beyond the calendar's last listed date. Every combination of date and weekday recurs within
 /// this span.
 const SEARCH_DAYS: i64 = 41 * 366;
-/// The most days without a run that are skipped as one interval.
+/// The most days without a run that are skipped as one segment.
 const LOOKAHEAD_DAYS: i64 = MOVE_DAYS_MAX;
-/// The cost of examining one time interval, in steps (the units of the budget that limits a due-time search).
+/// The cost of examining one time segment, in steps (the units of the budget that limits a due-time search).
 /// `DAY_LOOKUP_COST` is the cost of one day under one calendar version.
-const INTERVAL_COST: u64 = 40;
+const SEGMENT_COST: u64 = 40;
 const DAY_LOOKUP_COST: u64 = 4;
 
 /// Selects the business day on which a run is due. This type is stored on disk, so add variants only at the end.
@@ -71,7 +71,7 @@ fn nth_business_day_of_month(date: Day, nth: i8, calendar: CalendarVersion<'_>) 
 pub struct Business {
     expressions: Vec<Expression>,
     excluded: Vec<Excluded>,
-    choice: DayChoice,
+    business_day_rule: DayChoice,
     pub calendar: Arc<Calendar>,
     /// When the task was created. Calendar versions that were replaced before then are ignored.
     pub created_ms: u64,
@@ -91,7 +91,7 @@ pub type DateChange = (Day, RunChangeKind, Option<u64>, Option<u64>);
 
 /// Works out on which days the runs of one cron expression are due, by replaying the edits of the calendar.
 struct RunDayResolver<'b> {
-    choice: DayChoice,
+    business_day_rule: DayChoice,
     calendar: &'b Calendar,
     cron: &'b Cron,
     /// The index of the oldest relevant calendar version.
@@ -106,11 +106,37 @@ struct EditTime {
     second_of_day: i64,
 }
 
-/// A time interval, with both ends exclusive, in which a schedule without a calendar gives the same due times.
-struct PlainInterval {
+impl EditTime {
+    fn is_at_or_after(&self, day: Day, second_of_day: i64) -> bool {
+        (self.day, self.second_of_day) >= (day, second_of_day)
+    }
+}
+
+/// A stretch of time in which the calendar allows a fixed set of cron expressions. Both ends are exclusive.
+struct Segment {
+    /// The allowed expressions, which need no calendar within this segment.
     schedule: Mixed,
     after_ms: u64,
     end_ms: u64,
+}
+
+impl Segment {
+    /// Creates the segment that begins with the Unix second `first_second`, and ends before `end_ms`.
+    fn new(schedule: Mixed, first_second: i64, end_ms: u64) -> Self {
+        // `after_ms` is exclusive, so it must lie just before the first second.
+        let after_ms = in_ms(first_second) - 1;
+        Self {
+            schedule,
+            after_ms,
+            end_ms,
+        }
+    }
+
+    /// Counts the due times in this segment, and finds the latest.
+    fn count_due_times(&self) -> Missed {
+        let last_included_ms = self.end_ms - 1;
+        self.schedule.missed(self.after_ms, last_included_ms)
+    }
 }
 
 /// Whether the calendar lets a cron expression run at some moment.
@@ -121,22 +147,26 @@ struct Permission {
 }
 
 impl Business {
-    /// Restricts a schedule to the business days of `calendar`. `choice` selects the business day for each run, such as
-    /// the next one after a holiday. Calendar edits from before the task's creation (`created_ms`) are not replayed.
+    /// Restricts a schedule to the business days of `calendar`. `business_day_rule` selects the day for each run, such
+    /// as the next business day after a holiday.
+    ///
+    /// `created_ms` is when the task was created. Versions of the calendar that were replaced before then never apply
+    /// to it.
     ///
     /// `schedule` may mix cron expressions, intervals, one-off times and exclusions. Intervals and one-off times are
     /// dropped, because they do not select dates.
     pub fn new(
         schedule: Mixed,
-        choice: DayChoice,
+        business_day_rule: DayChoice,
         calendar: Arc<Calendar>,
         created_ms: u64,
     ) -> Result<Self, CronError> {
         let mut expressions = Vec::new();
         for series in schedule.series {
             if let Series::Cron(cron) = series {
-                // A run that moves to another date keeps its time of day.
-                let times_of_day = cron.on_every_date()?;
+                // A run may move to a date that `cron` does not match, so keep a copy that ignores dates.
+                // For `0 9 1 * *`, that is `0 9 * * *`.
+                let times_of_day = cron.with_times_of_day_only()?;
                 expressions.push(Expression { cron, times_of_day });
             }
         }
@@ -144,7 +174,7 @@ impl Business {
         Ok(Self {
             expressions,
             excluded: schedule.excluded,
-            choice,
+            business_day_rule,
             calendar,
             created_ms,
         })
@@ -153,7 +183,7 @@ impl Business {
     /// Returns this schedule as if the calendar's current version had always applied. `None` if doing so cannot add
     /// runs, because the calendar has no earlier version, or runs on holidays are moved rather than dropped.
     pub fn in_hindsight(&self) -> Option<Self> {
-        (self.choice == DayChoice::Same && !self.calendar.earlier.is_empty()).then(|| Self {
+        (self.business_day_rule == DayChoice::Same && !self.calendar.earlier.is_empty()).then(|| Self {
             created_ms: u64::MAX,
             ..self.clone()
         })
@@ -167,60 +197,58 @@ impl Business {
     /// its work budget (see `steps.rs`).
     pub(super) fn next_between(&self, after_ms: u64, end_ms: u64) -> Option<u64> {
         let last_day = Day::at(after_ms).0.max(self.calendar.days.last_listed()) + SEARCH_DAYS;
-        let mut intervals = self.plain_intervals(after_ms, end_ms.min(in_ms(last_day * DAY)));
-        intervals.find_map(|interval| interval.schedule.next_between(interval.after_ms, interval.end_ms))
+        let mut segments = self.segments_between(after_ms, end_ms.min(in_ms(last_day * DAY)));
+        segments.find_map(|segment| segment.schedule.next_between(segment.after_ms, segment.end_ms))
     }
 
-    /// Counts the due times after `due_ms`, up to and including `now_ms`, and finds the latest. If there are none,
-    /// the latest is `due_ms` itself.
+    /// Counts the due times after `due_ms`, up to and including `now_ms`. The result has their number in `skipped`, and
+    /// the latest in `latest_ms`. If there are none, `latest_ms` is `due_ms` itself.
     pub(super) fn missed(&self, due_ms: u64, now_ms: u64) -> Missed {
         let mut total = Missed {
             latest_ms: due_ms,
             skipped: 0,
         };
+        let exclusive_end_ms = now_ms.saturating_add(1);
 
-        // The calendar lets different cron expressions run on different days, so count each interval separately.
-        for interval in self.plain_intervals(due_ms, now_ms.saturating_add(1)) {
-            let last_ms = interval.end_ms - 1;
-            let missed = interval.schedule.missed(interval.after_ms, last_ms);
-            if missed.skipped > 0 {
-                total.latest_ms = missed.latest_ms;
-                total.skipped += missed.skipped;
+        // Holidays cut the time into segments, each of which has an ordinary schedule that needs no calendar.
+        for segment in self.segments_between(due_ms, exclusive_end_ms) {
+            let in_segment = segment.count_due_times();
+            if in_segment.skipped > 0 {
+                total.latest_ms = in_segment.latest_ms;
+                total.skipped += in_segment.skipped;
             }
         }
 
         total
     }
 
-    /// Splits the time between `after_ms` and `end_ms` into intervals, in each of which the calendar allows a fixed set
-    /// of cron expressions. Each interval can then be searched without the calendar.
+    /// Splits the time between `after_ms` and `end_ms`, both exclusive, into segments in which the calendar allows a
+    /// fixed set of cron expressions. Each segment can then be searched without the calendar.
     ///
-    /// Omits intervals in which nothing may run, such as holidays. Ends early if the search budget is used up.
-    fn plain_intervals(&self, after_ms: u64, end_ms: u64) -> impl Iterator<Item = PlainInterval> {
-        let mut next_second = (after_ms / 1_000).cast_signed() + 1;
+    /// Omits segments in which nothing may run, such as holidays.
+    fn segments_between(&self, after_ms: u64, end_ms: u64) -> impl Iterator<Item = Segment> {
+        let mut next_second = first_whole_second_after(after_ms);
 
-        let intervals = std::iter::from_fn(move || {
-            let start_second = next_second;
-            if start_second > LAST_SECOND || in_ms(start_second) >= end_ms {
+        let segments = std::iter::from_fn(move || {
+            let first_second = next_second;
+            if first_second > LAST_SECOND || in_ms(first_second) >= end_ms {
                 return None;
             }
-            steps::try_charge_search_budget(INTERVAL_COST)?;
 
-            let (schedule, end_second) = self.plain_schedule_at(start_second);
+            // The caller can limit the work that searches do on this thread. End early once that budget is used up.
+            steps::try_charge_search_budget(SEGMENT_COST)?;
+
+            let (schedule, end_second) = self.allowed_schedule_at(first_second);
             next_second = end_second;
-            Some(PlainInterval {
-                schedule,
-                after_ms: in_ms(start_second) - 1,
-                end_ms: in_ms(end_second).min(end_ms),
-            })
+            Some(Segment::new(schedule, first_second, in_ms(end_second).min(end_ms)))
         });
 
-        intervals.filter(|interval| !interval.schedule.series.is_empty())
+        segments.filter(|segment| !segment.schedule.series.is_empty())
     }
 
     /// Builds a schedule from the cron expressions that the calendar allows at the Unix second `start`. On a holiday,
     /// for example, it is empty. Also returns the second at which the set of allowed expressions may next change.
-    fn plain_schedule_at(&self, start: i64) -> (Mixed, i64) {
+    fn allowed_schedule_at(&self, start: i64) -> (Mixed, i64) {
         let mut series = Vec::new();
         let mut end = LAST_SECOND + 1;
 
@@ -247,48 +275,51 @@ impl Business {
     fn permission_at(&self, expression: &Expression, unix_second: i64) -> Permission {
         let Expression { cron, times_of_day } = expression;
 
+        // The calendar works in local time.
         let offset_span = cron.zone.offset_span_at(unix_second);
-        let local_second = unix_second + offset_span.offset;
-        let (day, second_of_day) = day_and_second(local_second);
-        let previous_day = day.plus_days(-1);
-        let resolver = self.resolver_from(cron, previous_day);
+        let (day, second_of_day) = day_and_second(unix_second + offset_span.offset);
 
-        // If the clocks jump from 23:00 to midnight, a run for 23:30 is due at midnight, but belongs to the day before.
-        if second_of_day == 0 && times_of_day.is_due_only_for_skipped_time(&offset_span, unix_second) {
-            return Permission {
-                is_allowed: resolver.allows_run_at(previous_day, DAY - 1),
-                valid_until: unix_second + 1,
-            };
+        // Cover the previous day too, because a run can be left over from it: if the clocks jump from 23:00 to
+        // midnight, the run for 23:30 is made at midnight.
+        let previous_day = day.plus_days(-1);
+        let resolver = self.resolver_for_days_from(cron, previous_day);
+        let is_left_over_run =
+            second_of_day == 0 && times_of_day.is_due_only_for_skipped_time(&offset_span, unix_second);
+        if is_left_over_run {
+            return resolver.permission_for_left_over_run(previous_day, unix_second);
         }
 
         let is_allowed = resolver.allows_run_at(day, second_of_day);
+        let seconds_until_change = resolver.next_possible_change(day, second_of_day, is_allowed) - second_of_day;
 
-        // The result holds until the calendar may decide differently, or until the zone's UTC offset changes.
-        let midnight = unix_second - second_of_day;
-        let until = midnight + resolver.next_possible_change(day, second_of_day, is_allowed);
+        // A clock change shifts the local time, so it ends the result's validity too.
+        let next_clock_change = offset_span.end;
         Permission {
             is_allowed,
-            valid_until: until.min(offset_span.end),
+            valid_until: (unix_second + seconds_until_change).min(next_clock_change),
         }
     }
 
-    /// Creates a resolver that finds the day on which each run of `cron` is due, for the days from `from` on.
+    /// Creates a resolver that finds the day on which each run of `cron` is due, for the days from `first_day` on.
     ///
     /// A calendar edit never changes past runs, so the resolver needs the local time of each relevant edit.
-    fn resolver_from<'b>(&'b self, cron: &'b Cron, from: Day) -> RunDayResolver<'b> {
-        let oldest_version = self.oldest_relevant_version(from);
-        let edits = self.calendar.earlier[oldest_version..]
-            .iter()
-            .map(|replaced| cron.local_day_and_second(replaced.until_ms))
-            .map(|(day, second_of_day)| EditTime { day, second_of_day })
-            .collect();
+    fn resolver_for_days_from<'b>(&'b self, cron: &'b Cron, first_day: Day) -> RunDayResolver<'b> {
+        // Each edit has replaced one version of the calendar. The calendar lists those versions, oldest first.
+        let oldest_version = self.oldest_relevant_version(first_day);
+        let replaced_versions = &self.calendar.earlier[oldest_version..];
+
+        let edits = replaced_versions.iter().map(|version| {
+            let edited_at_ms = version.until_ms;
+            let (day, second_of_day) = cron.local_day_and_second(edited_at_ms);
+            EditTime { day, second_of_day }
+        });
 
         RunDayResolver {
-            choice: self.choice,
+            business_day_rule: self.business_day_rule,
             calendar: &self.calendar,
             cron,
             oldest_version,
-            edits,
+            edits: edits.collect(),
         }
     }
 
@@ -306,7 +337,8 @@ impl Business {
 
     /// The day on which the run of `cron` with this original date and time of day is due, if it happens at all.
     fn due_day(&self, cron: &Cron, date: Day, second_of_day: i64) -> Option<Day> {
-        self.resolver_from(cron, date).due_day_after_edits(date, second_of_day)
+        self.resolver_for_days_from(cron, date)
+            .due_day_after_edits(date, second_of_day)
     }
 
     /// Like [`Self::moved_to_ms`], but returns `due_ms` itself if a calendar change removed the run or moved it to an
@@ -320,7 +352,7 @@ impl Business {
     pub fn moved_to_ms(&self, due_ms: u64) -> Option<u64> {
         let moved = |Expression { cron, .. }: &Expression| {
             let (day, second) = cron.local_day_and_second(due_ms);
-            let resolver = self.resolver_from(cron, day);
+            let resolver = self.resolver_for_days_from(cron, day);
             let latest = resolver
                 .dates_that_may_move_to(day)
                 .filter_map(|date| resolver.due_day_after_edits(date, second))
@@ -330,28 +362,32 @@ impl Business {
         self.expressions.iter().filter_map(moved).max()
     }
 
-    /// The date that the run due at `due_ms` had before the calendar moved it to a business day. If the runs of several
-    /// dates were moved to that time, returns the latest date.
+    /// The date that the run due at `due_ms` had before the calendar moved it to a business day. For example, a run on
+    /// Monday may be Sunday's. If the runs of several dates were moved to that time, returns the latest date.
     ///
     /// `None` unless this schedule moves runs to the next or previous business day.
     pub fn unmoved_date(&self, due_ms: u64) -> Option<Day> {
-        if !matches!(self.choice, DayChoice::Next | DayChoice::Previous) {
+        if !matches!(self.business_day_rule, DayChoice::Next | DayChoice::Previous) {
             return None;
         }
 
-        let mut latest = None;
-        for Expression { cron, .. } in &self.expressions {
-            // Find the dates whose run ends up on this day. The time of day matters, because a calendar edit moves only
-            // the runs that are still ahead.
-            let (day, second) = cron.local_day_and_second(due_ms);
-            let resolver = self.resolver_from(cron, day);
-            let original_dates = resolver
-                .dates_that_may_move_to(day)
-                .filter(|date| resolver.due_day_after_edits(*date, second) == Some(day));
-            latest = latest.max(original_dates.max());
-        }
+        self.expressions
+            .iter()
+            .filter_map(|expression| self.latest_date_whose_run_is_due_at(&expression.cron, due_ms))
+            .max()
+    }
 
-        latest
+    /// The latest date on which `cron` has a run that the calendar makes due at `due_ms`.
+    fn latest_date_whose_run_is_due_at(&self, cron: &Cron, due_ms: u64) -> Option<Day> {
+        let (due_day, second_of_day) = cron.local_day_and_second(due_ms);
+        let resolver = self.resolver_for_days_from(cron, due_day);
+
+        // A move cannot be reversed directly. Instead, take each date whose run might have moved here, and check where
+        // that run really is due.
+        resolver
+            .dates_that_may_move_to(due_day)
+            .filter(|date| resolver.due_day_after_edits(*date, second_of_day) == Some(due_day))
+            .max()
     }
 
     /// If a cron expression matches `at_ms`, returns that local date and the day on which the calendar makes the run
@@ -386,22 +422,28 @@ impl RunDayResolver<'_> {
         (self.oldest_version..=self.oldest_version + self.edits.len()).map(|index| self.calendar.version_at(index))
     }
 
-    /// The day on which the run with this original date and time of day is due, after all calendar changes. `None` if
-    /// the calendar allows no day for the run, so that it does not happen.
+    /// Each edit of the calendar, oldest first, with the version that it has produced.
+    fn edits_and_new_versions(&self) -> impl Iterator<Item = (&EditTime, CalendarVersion<'_>)> {
+        let versions_after_oldest = self.versions().skip(1);
+        self.edits.iter().zip(versions_after_oldest)
+    }
+
+    /// The day on which the run with this original date and time of day is due, after all calendar edits. `None` if the
+    /// calendar allows no day for the run, so that it does not happen.
     fn due_day_after_edits(&self, date: Day, second_of_day: i64) -> Option<Day> {
+        // Count this work towards the limit that keeps a search from taking too long.
         let version_count = 1 + self.edits.len() as u64;
         steps::charge_search_budget(DAY_LOOKUP_COST * version_count);
 
-        // Each version of the calendar selects a day by the schedule's rule, such as "the next business day".
-        let mut selected_days = self
-            .versions()
-            .map(|version| self.choice.business_day_for(date, version));
+        // Start with the day that the rule, such as "the next business day", selects in the oldest calendar version.
+        let oldest_version = self.calendar.version_at(self.oldest_version);
+        let mut due = self.business_day_rule.business_day_for(date, oldest_version);
 
-        // Start with the day that the oldest version selects, and replay each later edit.
-        let mut due = selected_days.next()?;
-        for (edit, new_due) in self.edits.iter().zip(selected_days) {
-            // An edit neither moves a run that has already happened, nor moves a run into the past.
-            let has_passed = |day: Day| (day, second_of_day) <= (edit.day, edit.second_of_day);
+        for (edit, new_version) in self.edits_and_new_versions() {
+            let new_due = self.business_day_rule.business_day_for(date, new_version);
+
+            // Follow the edit, unless the run had already happened by then, or would be moved into the past.
+            let has_passed = |day: Day| edit.is_at_or_after(day, second_of_day);
             if !due.is_some_and(has_passed) && !new_due.is_some_and(has_passed) {
                 due = new_due;
             }
@@ -414,24 +456,42 @@ impl RunDayResolver<'_> {
     ///
     /// For example, if runs move to the next business day, a Monday gets those of Monday, Sunday and Saturday.
     fn dates_that_may_move_to(&self, day: Day) -> impl Iterator<Item = Day> {
-        // Search against the direction in which runs move. Without a direction, `first` is the only candidate.
-        let (first, direction) = match self.choice {
-            DayChoice::Same => (day, None),
-            DayChoice::Next => (day, Some(BACKWARDS)),
-            DayChoice::Previous => (day, Some(FORWARDS)),
+        let first_candidate = match self.business_day_rule {
+            DayChoice::Same | DayChoice::Next | DayChoice::Previous => day,
             // A run on the nth business day of a month has the first of that month as its original date.
-            DayChoice::Nth(_) => (first_of_month(day), None),
+            DayChoice::Nth(_) => first_of_month(day),
         };
 
-        let candidates = successors(Some(first), move |date| {
-            steps::charge_search_budget(DAY_LOOKUP_COST);
-
-            let next = date.plus_days(direction?);
-            let is_within_reach = next.days_since(day).abs() <= MOVE_DAYS_MAX;
-            (is_within_reach && self.is_day_off_in_some_version(next)).then_some(next)
+        let candidates = successors(Some(first_candidate), move |date| {
+            self.next_day_off_away_from(day, *date)
         });
-
         candidates.filter(|&Day(date)| self.cron.pattern.has_day(date))
+    }
+
+    /// The date that is one day further from `target` than `date`, if it is a day off whose runs may move to `target`.
+    fn next_day_off_away_from(&self, target: Day, date: Day) -> Option<Day> {
+        // Count this work towards the limit that keeps a search from taking too long.
+        steps::charge_search_budget(DAY_LOOKUP_COST);
+
+        let neighbour = match self.business_day_rule {
+            // Runs that move to the next business day come from earlier dates, and the other way round.
+            DayChoice::Next => date.plus_days(-1),
+            DayChoice::Previous => date.plus_days(1),
+            DayChoice::Same | DayChoice::Nth(_) => return None,
+        };
+
+        let is_within_reach = neighbour.days_since(target).abs() <= MOVE_DAYS_MAX;
+        (is_within_reach && self.is_day_off_in_some_version(neighbour)).then_some(neighbour)
+    }
+
+    /// Whether the calendar allows a run of `previous_day` that a clock change has delayed until midnight, which is the
+    /// Unix second `midnight`. The result holds only for that second.
+    fn permission_for_left_over_run(&self, previous_day: Day, midnight: i64) -> Permission {
+        let last_second_of_day = DAY - 1;
+        Permission {
+            is_allowed: self.allows_run_at(previous_day, last_second_of_day),
+            valid_until: midnight + 1,
+        }
     }
 
     fn is_day_off_in_some_version(&self, day: Day) -> bool {
@@ -476,11 +536,11 @@ impl RunDayResolver<'_> {
 
 impl Cron {
     /// A copy of this expression that keeps the times of day but matches every date.
-    fn on_every_date(&self) -> Result<Self, CronError> {
+    fn with_times_of_day_only(&self) -> Result<Self, CronError> {
         let wildcard = |field: Field| Parsed {
             bits: field.full(),
-            // No special sign, such as `L` for the last day.
-            sign: None,
+            // No special syntax, such as `L` for the last day.
+            special_day: None,
             starred: true,
         };
         let fields = Fields {
@@ -512,6 +572,11 @@ impl Cron {
 
 fn day_and_second(second: i64) -> (Day, i64) {
     (Day(second.div_euclid(DAY)), second.rem_euclid(DAY))
+}
+
+/// The first whole Unix second after `at_ms`. Due times are whole seconds.
+fn first_whole_second_after(at_ms: u64) -> i64 {
+    (at_ms / 1_000).cast_signed() + 1
 }
 
 fn in_ms(second: i64) -> u64 {

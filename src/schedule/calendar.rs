@@ -39,8 +39,8 @@ const EARLIER_VERSIONS_KEPT: usize = 2 * CALENDAR_VERSIONS_MAX;
 /// The number of days in a bit mask of days.
 const MASK_DAYS: i64 = 64;
 
-/// The [`Earlier::last_day`] of a version that affects no run: a day in 1970.
-const AFFECTS_NO_RUN: i64 = 0;
+/// The [`Earlier::last_day`] of a version that affects no due time: a day in 1970.
+const AFFECTS_NO_DUE_TIME: i64 = 0;
 
 /// A date, as the number of days since 1970-01-01.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -186,35 +186,41 @@ impl BusinessDays {
         let Day(today) = today;
         let first_day = today - MOVE_DAYS_MAX;
         let last_day = self.last_listed().max(new.last_listed()).max(today) + MOVE_DAYS_MAX;
+        let changed_days = (first_day..=last_day).filter(|day| self.has(Day(*day)) != new.has(Day(*day)));
 
         let mut affected = BTreeSet::new();
-        let mut segment = Vec::new();
-        let mut segment_has_change = false;
+        let mut added_until = i64::MIN;
+        for day in changed_days {
+            // A schedule such as "the third business day of each month" lists its run under the 1st of the month. That
+            // run may move too.
+            affected.insert(first_of_month(Day(day)));
 
-        for day in (first_day..=last_day).map(Day) {
-            segment.push(day);
-
-            let was_business_day = self.has(day);
-            let is_business_day = new.has(day);
-            if was_business_day != is_business_day {
-                segment_has_change = true;
-                // The month's nth business day may change too. Runs on that day are listed under the 1st of the month.
-                affected.insert(first_of_month(day));
-            }
-
-            // No run moves across a day that is a business day in both versions. Such days cut the calendar into
-            // segments, and a change affects all days of its segment.
-            let ends_segment = (was_business_day && is_business_day) || day == Day(last_day);
-            if ends_segment {
-                if segment_has_change {
-                    affected.extend(segment.iter().copied());
-                }
-                segment.clear();
-                segment_has_change = false;
+            // Changed days that are close together share their adjacent days, so add those only once.
+            if day > added_until {
+                let adjacent = self.days_adjacent_to_change(new, day, first_day..=last_day);
+                added_until = *adjacent.end();
+                affected.extend(adjacent.map(Day));
             }
         }
 
         affected
+    }
+
+    /// The changed `day`, the days off on both sides of it, and the business day that follows them, all within
+    /// `limits`. A day off in either this calendar or `new` counts.
+    ///
+    /// For example, if Monday becomes a holiday, these are Saturday to Tuesday.
+    fn days_adjacent_to_change(&self, new: &Self, day: i64, limits: RangeInclusive<i64>) -> RangeInclusive<i64> {
+        let (first_day, last_day) = limits.into_inner();
+
+        // No run moves across a day that is a business day in both calendars.
+        let is_business_day_in_both = |other: &i64| self.has(Day(*other)) && new.has(Day(*other));
+        let previous_business_day = (first_day..day).rfind(is_business_day_in_both);
+        let next_business_day = (day..last_day).find(is_business_day_in_both);
+
+        let start = previous_business_day.map_or(first_day, |previous| previous + 1);
+        let end = next_business_day.unwrap_or(last_day);
+        start..=end
     }
 }
 
@@ -260,7 +266,7 @@ impl Calendar {
     /// Fails if changing the calendar to `days` would evict an earlier version that is still needed.
     pub fn check_room(&self, days: &BusinessDays, at_ms: u64) -> Result<(), TooManyVersions> {
         let recent = self.earlier.iter().filter(|earlier| earlier.is_recent(at_ms)).count();
-        let is_full = recent >= CALENDAR_VERSIONS_MAX && self.snapshot_if_affected_by(days, at_ms).is_some();
+        let is_full = recent >= CALENDAR_VERSIONS_MAX && self.snapshot_if_nearby_days_change(days, at_ms).is_some();
         if is_full { Err(TooManyVersions) } else { Ok(()) }
     }
 
@@ -272,11 +278,17 @@ impl Calendar {
         // Versions are looked up by time, so each must start after the previous one, even if the clock has gone back.
         let since_ms = at_ms.max(self.since_ms + 1);
 
-        // Keep the recently replaced versions, and add the one that is being replaced now.
+        // Keep the versions that were replaced recently.
         let recent = self.earlier.iter().filter(|earlier| earlier.is_recent(since_ms));
         let mut earlier: Vec<Earlier> = recent.cloned().collect();
-        earlier.extend(self.snapshot_if_affected_by(&days, since_ms));
 
+        // Also remember the version that is being replaced now, unless the edit changes only dates that are too far
+        // away to matter to recent runs.
+        if let Some(replaced) = self.snapshot_if_nearby_days_change(&days, since_ms) {
+            earlier.push(replaced);
+        }
+
+        // Drop the oldest versions if there are too many.
         let excess = earlier.len().saturating_sub(EARLIER_VERSIONS_KEPT);
         earlier.drain(..excess);
 
@@ -292,31 +304,35 @@ impl Calendar {
     /// runs from before the edit keep their due times and the dates in their callbacks.
     ///
     /// `None` if no copy is needed, because the edit changes only distant dates.
-    fn snapshot_if_affected_by(&self, new: &BusinessDays, edit_ms: u64) -> Option<Earlier> {
+    fn snapshot_if_nearby_days_change(&self, new: &BusinessDays, edit_ms: u64) -> Option<Earlier> {
         let Day(edit_day) = Day::at(edit_ms);
 
-        // A due time depends on the nearby days to which a run can move. A date in a callback, such as "ten business
-        // days ago", can depend on days that are further away.
-        let days_for_due_times = self.days_that_runs_can_move_within(new, edit_day);
-        let days_for_callbacks = edit_day - RECENT_DAYS..=edit_day + RECENT_DAYS;
-        let last_day_for_due_times = *days_for_due_times.end();
-
-        let changes_due_times = self.days.differs_within(new, days_for_due_times);
-        if !changes_due_times && !self.days.differs_within(new, days_for_callbacks) {
-            return None;
+        // A change to the nearest days can move runs, so searches for due times need the copy until the last of them.
+        let nearest_days = self.days_that_runs_can_move_within(new, edit_day);
+        let last_affected_day = *nearest_days.end();
+        if self.days.differs_within(new, nearest_days) {
+            return Some(self.snapshot(edit_ms, last_affected_day));
         }
 
-        // Searches for due times consult the copy only up to this day.
-        let last_day = if changes_due_times {
-            last_day_for_due_times
-        } else {
-            AFFECTS_NO_RUN
-        };
-        Some(Earlier {
+        // A change that is further away moves no recent run. But it can alter a date in a callback, such as "ten
+        // business days ago", so only callbacks need the copy.
+        let days_that_callbacks_use = edit_day - RECENT_DAYS..=edit_day + RECENT_DAYS;
+        if self.days.differs_within(new, days_that_callbacks_use) {
+            return Some(self.snapshot(edit_ms, AFFECTS_NO_DUE_TIME));
+        }
+
+        None
+    }
+
+    /// Copies the business days around `edit_ms`, when an edit replaces them. Searches for due times consult the copy
+    /// only up to `last_affected_day`.
+    fn snapshot(&self, edit_ms: u64, last_affected_day: i64) -> Earlier {
+        let Day(edit_day) = Day::at(edit_ms);
+        Earlier {
             until_ms: edit_ms,
-            last_day,
+            last_day: last_affected_day,
             days: self.business_day_bitmap_around(edit_day),
-        })
+        }
     }
 
     /// The days within which the runs around `today` can move, under either the current business days or `new`.
@@ -377,6 +393,12 @@ pub struct CalendarVersion<'c> {
     earlier: Option<&'c Earlier>,
 }
 
+/// A move through the calendar, measured both in all days and in business days.
+struct Hop {
+    days: i64,
+    business_days: i64,
+}
+
 impl CalendarVersion<'_> {
     pub fn has(self, day: Day) -> bool {
         let kept = self.earlier.and_then(|earlier| {
@@ -401,51 +423,78 @@ impl CalendarVersion<'_> {
         let direction = count.signum();
         let mut remaining = count.abs();
 
-        // Each iteration crosses one gap of days off, which may be empty, and lands on the business day after it.
         while remaining > 0 {
-            let gap_start = day.plus_days(direction);
-            let gap_days = self.consecutive_days_off(gap_start, direction, MOVE_DAYS_MAX + remaining);
-
-            // In an overlong gap, the first days count as business days, and the result may be one of them.
-            let counted_gap_days = (gap_days - MOVE_DAYS_MAX).max(0);
-            if counted_gap_days >= remaining {
-                return day.plus_days(direction * remaining);
-            }
-
-            day = day.plus_days(direction * (gap_days + 1));
-            remaining -= counted_gap_days + 1;
+            let hop = self.hop_to_next_business_day(day, direction, remaining);
+            day = day.plus_days(direction * hop.days);
+            remaining -= hop.business_days;
         }
 
         day
     }
 
+    /// Measures the move from `day` to the next business day, going [`FORWARDS`] or [`BACKWARDS`]. For example, Friday
+    /// to Monday is 3 days and 1 business day. The move covers at most `business_days_max` business days.
+    fn hop_to_next_business_day(self, day: Day, direction: i64, business_days_max: i64) -> Hop {
+        let search_limit = MOVE_DAYS_MAX + business_days_max;
+        let days_off = self.consecutive_days_off(day.plus_days(direction), direction, search_limit);
+        let days_to_business_day = days_off + 1;
+        if days_off <= MOVE_DAYS_MAX {
+            return Hop {
+                days: days_to_business_day,
+                business_days: 1,
+            };
+        }
+
+        // Only 366 days off may be skipped. Of 370, for example, the first 4 therefore count as business days.
+        let counted_days_off = days_off - MOVE_DAYS_MAX;
+        if counted_days_off >= business_days_max {
+            // The move ends on one of those first days.
+            return Hop {
+                days: business_days_max,
+                business_days: business_days_max,
+            };
+        }
+        Hop {
+            days: days_to_business_day,
+            business_days: counted_days_off + 1,
+        }
+    }
+
     /// Counts the consecutive days off from `from` on, going [`FORWARDS`] or [`BACKWARDS`]. May stop early once the
     /// count reaches `limit`.
     fn consecutive_days_off(self, from: Day, direction: i64, limit: i64) -> i64 {
-        if self.has(from) {
+        let is_business_day = self.has(from);
+        if is_business_day {
             return 0;
         }
 
-        // Examine 64 days at a time, as a mask in which a day off is a 0 and the earliest day is the lowest bit.
+        // For speed, examine a batch of `MASK_DAYS` (64) days at a time.
         let mut days_off = 0;
         while days_off < limit {
-            let zeros = if direction > 0 {
-                let first_in_mask = from.plus_days(days_off);
-                self.business_day_mask(first_in_mask).trailing_zeros()
-            } else {
-                let last_in_mask = from.plus_days(-days_off);
-                let first_in_mask = last_in_mask.plus_days(1 - MASK_DAYS);
-                self.business_day_mask(first_in_mask).leading_zeros()
-            };
-            days_off += i64::from(zeros);
+            let batch_start = from.plus_days(direction * days_off);
+            let days_off_in_batch = self.consecutive_days_off_in_batch(batch_start, direction);
+            days_off += days_off_in_batch;
 
-            let has_found_business_day = zeros < u64::BITS;
+            let has_found_business_day = days_off_in_batch < MASK_DAYS;
             if has_found_business_day {
                 break;
             }
         }
 
         days_off
+    }
+
+    /// Counts the consecutive days off from `from` on, going [`FORWARDS`] or [`BACKWARDS`], up to `MASK_DAYS` (64).
+    fn consecutive_days_off_in_batch(self, from: Day, direction: i64) -> i64 {
+        // In a mask of 64 days, a day off is a 0, and the earliest day is the lowest bit.
+        let zeros = if direction == FORWARDS {
+            self.business_day_mask(from).trailing_zeros()
+        } else {
+            // Begin the mask 63 days earlier, so that `from` is its highest bit.
+            let earliest = from.plus_days(-(MASK_DAYS - 1));
+            self.business_day_mask(earliest).leading_zeros()
+        };
+        i64::from(zeros)
     }
 
     /// Like [`BusinessDays::business_day_mask`], for this version.

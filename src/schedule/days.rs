@@ -75,18 +75,17 @@ impl Cron {
         let weekdays = self.fields.day_of_week;
 
         // Special syntax, such as `L` for the last day, matches different days in each month.
-        let has_special_syntax = dates.sign.is_some() || weekdays.sign.is_some();
+        let has_special_syntax = dates.special_day.is_some() || weekdays.special_day.is_some();
         if has_special_syntax {
             return self.test_each_day_of(month);
         }
 
-        // In the day-of-month field, the first of the month is bit 1.
-        let by_date = dates.bits >> 1;
+        let by_date = days_with_dates(dates.bits);
         let by_weekday = days_with_weekdays(weekdays.bits, Day(month.first_day));
 
         let days = match self.fields.day_rule() {
-            DayRule::Both => by_date & by_weekday,
-            DayRule::Either => by_date | by_weekday,
+            DayRule::BothFields => by_date & by_weekday,
+            DayRule::EitherField => by_date | by_weekday,
         };
         let whole_month = (1 << month.days) - 1;
         days & whole_month
@@ -99,6 +98,11 @@ impl Cron {
         let matching = (0..month.days).filter(|day| self.pattern.has_day(month.first_day + day));
         matching.fold(0, |days, day| days | 1 << day)
     }
+}
+
+/// Converts the mask of a day-of-month field, in which bit n is the nth of the month, so that bit 0 is the first.
+fn days_with_dates(dates: Bits) -> Bits {
+    dates >> 1
 }
 
 /// A bit mask of the days in the five weeks from `first` on that fall on one of `weekdays`. Bit 0 is Sunday in

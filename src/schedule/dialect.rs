@@ -3,7 +3,7 @@
 
 use crate::error::{CronError, Field};
 use crate::field::is_step_on_single;
-use crate::line::{self, DayRule, Line, argument_of, split_timezone};
+use crate::line::{self, DayRule, Fields, Line, argument_of, split_timezone};
 use crate::{Cron, LocalClock, Seed, Series};
 use xcron_types::instant::{Written, read_duration, read_instant};
 use xcron_types::language::Language;
@@ -59,38 +59,78 @@ fn meaning(expression: &str, dialect: Dialect) -> Option<String> {
     Some(cron.phrase_without_zone())
 }
 
-/// Returns warnings for a valid expression that is often misunderstood, or that other schedulers read differently.
-pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) -> Vec<String> {
-    let text = plain(expression);
-    let (_, text) = split_timezone(text.trim_ascii());
-    let fields: Vec<&str> = text.split_ascii_whitespace().collect();
-    let mut notes = Vec::new();
-
-    if dialect == Dialect::Quartz
-        && let Some(item) = step_after_name(&fields)
-    {
-        let note = language.t("The step in {} applies here, but Quartz ignores a step after a name. To keep Quartz's runs, remove the step.");
-        notes.push(note.with(item).into());
-    }
-
-    if let Some(item) = item_with_oversized_step(text, dialect) {
-        let note = language.t("The step in {} is longer than its field, so only the first value matches. For a fixed interval, use `every`.");
-        notes.push(note.with(item).into());
-    }
-
-    // A shorthand such as `@daily` has no fields to misread.
-    if dialect == Dialect::Linux && fields.len() >= 5 {
-        notes.extend(random_range_warning(&fields, language));
-        notes.extend(kubernetes_warning(expression, &fields, language));
-        notes.extend(spring_warning(expression, &fields, language));
-    }
-    notes
+/// The text of a cron expression, in the forms that the warnings need.
+struct ExpressionText<'t> {
+    /// The expression as the user wrote it, for the parser.
+    original: &'t str,
+    /// The normalised expression without a prefix such as `CRON_TZ=UTC`.
+    without_timezone: &'t str,
+    /// `without_timezone`, split at spaces.
+    fields: Vec<&'t str>,
 }
 
-/// Warns of a range such as `MON~FRI` in the last three `fields`, which select the date. It picks one value at random,
+impl<'t> ExpressionText<'t> {
+    /// `normalised` is `original` with its full-width characters and Unicode spaces replaced by ASCII.
+    fn new(original: &'t str, normalised: &'t str) -> Self {
+        let (_timezone, without_timezone) = split_timezone(normalised.trim_ascii());
+        Self {
+            original,
+            without_timezone,
+            fields: without_timezone.split_ascii_whitespace().collect(),
+        }
+    }
+
+    /// The parsed fields of the expression in `dialect`. `None` if it is invalid there.
+    fn parse_as(&self, dialect: Dialect) -> Option<Fields> {
+        let parsed = line::parse(self.original, dialect, Seed::default()).ok()?;
+        Some(parsed.fields)
+    }
+}
+
+/// Returns warnings for a valid expression that is often misunderstood, or that other schedulers read differently.
+pub fn other_meanings(expression: &str, dialect: Dialect, language: Language) -> Vec<String> {
+    // Replace the full-width characters and Unicode spaces that input methods insert.
+    let normalised = plain(expression);
+    let text = ExpressionText::new(expression, &normalised);
+
+    let mut warnings = Vec::new();
+    if dialect == Dialect::Quartz {
+        warnings.extend(quartz_warning(&text, language));
+    }
+    warnings.extend(oversized_step_warning(&text, dialect, language));
+
+    // A shorthand such as `@daily` has no fields to misread.
+    let is_shorthand = text.fields.len() < 5;
+    if dialect == Dialect::Linux && !is_shorthand {
+        warnings.extend(random_range_warning(&text, language));
+        warnings.extend(kubernetes_warning(&text, language));
+        warnings.extend(spring_warning(&text, language));
+    }
+    warnings
+}
+
+/// Warns of a step after a name, such as `MON/2`, which Quartz ignores.
+fn quartz_warning(text: &ExpressionText<'_>, language: Language) -> Option<String> {
+    let item = step_after_name(&text.fields)?;
+    let note = language.t(
+        "The step in {} applies here, but Quartz ignores a step after a name. To keep Quartz's runs, remove the step.",
+    );
+    Some(note.with(item).into())
+}
+
+/// Warns of a step that is longer than its field, such as `*/90` for the minutes.
+fn oversized_step_warning(text: &ExpressionText<'_>, dialect: Dialect, language: Language) -> Option<String> {
+    let item = item_with_oversized_step(text.without_timezone, dialect)?;
+    let note = language.t(
+        "The step in {} is longer than its field, so only the first value matches. For a fixed interval, use `every`.",
+    );
+    Some(note.with(item).into())
+}
+
+/// Warns of a range such as `MON~FRI` in the last three fields, which select the date. It picks one value at random,
 /// but is easily mistaken for `MON-FRI`.
-fn random_range_warning(fields: &[&str], language: Language) -> Option<String> {
-    let date_fields = &fields[fields.len() - 3..];
+fn random_range_warning(text: &ExpressionText<'_>, language: Language) -> Option<String> {
+    let date_fields = &text.fields[text.fields.len() - 3..];
     let item = *date_fields.iter().find(|item| item.len() > 1 && item.contains('~'))?;
 
     let note = language.t("{} picks one value for this task. For all of them, write {}.");
@@ -106,50 +146,71 @@ fn step_after_name<'t>(fields: &[&'t str]) -> Option<&'t str> {
         .find(|item| item.contains('/') && item.get(..3).is_some_and(is_name))
 }
 
-/// Warns if Kubernetes combines the two day fields of a five-field expression differently from Linux cron.
-fn kubernetes_warning(expression: &str, fields: &[&str], language: Language) -> Option<String> {
-    let [_, _, dates, _, weekdays] = *fields else {
+/// Warns if Kubernetes and Linux cron disagree on whether a day must match both day fields of a five-field expression,
+/// or only one of them.
+///
+/// For example, `0 0 */2 * MON` runs on odd dates that are Mondays in Linux cron, but on all odd dates and all Mondays
+/// in Kubernetes.
+fn kubernetes_warning(text: &ExpressionText<'_>, language: Language) -> Option<String> {
+    let [_, _, dates, _, weekdays] = text.fields[..] else {
         return None;
     };
+
+    // If one day field is a plain `*`, both schedulers go by the other field alone.
     if dates == "*" || weekdays == "*" {
         return None;
     }
 
-    // Linux cron requires both day fields to match if either begins with a star, as `*/2` does. Kubernetes requires
-    // that if either lists an item that matches every day, as `1,*` does. Otherwise one matching field is enough.
-    let linux = line::parse(expression, Dialect::Linux, Seed::default()).ok()?.fields;
-    let mut items = dates.split(',').chain(weekdays.split(','));
-    let kubernetes_needs_both = items.any(|item| matches!(item, "*" | "?" | "*/1"));
+    let linux_rule = text.parse_as(Dialect::Linux)?.day_rule();
+    let kubernetes_rule = kubernetes_day_rule(dates, weekdays);
+    if linux_rule == kubernetes_rule {
+        return None;
+    }
 
-    let warning = match (linux.day_rule(), kubernetes_needs_both) {
-        (DayRule::Both, false) => language.t("The task runs only on days that match both day fields, as in Linux cron. Kubernetes runs this line on days that match either: for that, write a range such as 1-31/2 instead of */2."),
-        (DayRule::Either, true) => language.t("The task runs on days that match either day field, as in Linux cron. Kubernetes runs this line only on days that match both: for that, replace the list that contains * with a single *."),
-        _ => return None,
+    let warning = match linux_rule {
+        DayRule::BothFields => language.t("The task runs only on days that match both day fields, as in Linux cron. Kubernetes runs this line on days that match either: for that, write a range such as 1-31/2 instead of */2."),
+        DayRule::EitherField => language.t("The task runs on days that match either day field, as in Linux cron. Kubernetes runs this line only on days that match both: for that, replace the list that contains * with a single *."),
     };
     Some(warning.into())
 }
 
+/// How Kubernetes combines the two day fields. A day must match both only if one of them lists an item that stands for
+/// every day, as `1,*` does.
+fn kubernetes_day_rule(dates: &str, weekdays: &str) -> DayRule {
+    let mut items = dates.split(',').chain(weekdays.split(','));
+    if items.any(|item| matches!(item, "*" | "?" | "*/1")) {
+        DayRule::BothFields
+    } else {
+        DayRule::EitherField
+    }
+}
+
 /// Warns if Spring runs a six-field expression on other days than the Linux dialect does.
-fn spring_warning(expression: &str, fields: &[&str], language: Language) -> Option<String> {
+fn spring_warning(text: &ExpressionText<'_>, language: Language) -> Option<String> {
     // Spring expressions have six fields, and the dialects differ only if the day of the week is restricted.
-    let [_, _, _, _, _, weekdays] = *fields else {
+    let [_, _, _, _, _, weekdays] = text.fields[..] else {
         return None;
     };
     if weekdays == "*" {
         return None;
     }
 
-    let linux = line::parse(expression, Dialect::Linux, Seed::default()).ok()?.fields;
-    let spring = line::parse(expression, Dialect::Spring, Seed::default()).ok()?.fields;
+    let linux = text.parse_as(Dialect::Linux)?;
+    let spring = text.parse_as(Dialect::Spring)?;
 
-    let warning = if linux.day_rule() == DayRule::Either {
-        language.t("It runs on days that match either day field. In Spring both must match: for that, set `dialect` to `spring`.")
-    } else if linux.day_of_week.bits != spring.day_of_week.bits {
-        language.t("The step in the day of the week counts from Sunday. In Spring it counts from Monday: for that, set `dialect` to `spring`.")
-    } else {
-        return None;
-    };
-    Some(warning.into())
+    // Given both a date and a weekday, such as `13` and `FRI`, Linux cron runs on either. Spring requires both.
+    if linux.day_rule() == DayRule::EitherField {
+        let warning = language.t("It runs on days that match either day field. In Spring both must match: for that, set `dialect` to `spring`.");
+        return Some(warning.into());
+    }
+
+    // The dialects select different weekdays only for a step such as `*/2`, because their weeks start on different
+    // days.
+    if linux.day_of_week.bits != spring.day_of_week.bits {
+        let warning = language.t("The step in the day of the week counts from Sunday. In Spring it counts from Monday: for that, set `dialect` to `spring`.");
+        return Some(warning.into());
+    }
+    None
 }
 
 /// Finds the first item of a valid cron expression whose step exceeds the number of values in its field, such as `*/90`

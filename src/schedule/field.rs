@@ -11,7 +11,7 @@ pub(super) type Bits = u64;
 
 /// An extension to crontab that selects one day of a month. Weekdays count from Sunday = 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sign {
+pub(super) enum SpecialDay {
     /// `L`, `L-n`: the last day of the month, or `before` days before it.
     LastDay { before: u8 },
     /// `LW`: the last day of the month that is Monday to Friday.
@@ -27,10 +27,10 @@ pub(super) enum Sign {
 /// The content of one field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Parsed {
-    /// The selected numbers; empty if `sign` is set. Sunday is always 0, never 7.
+    /// The selected numbers; empty if `special_day` is set. Sunday is always 0, never 7.
     pub(super) bits: Bits,
-    /// Set if the field contains an extension sign instead of numbers.
-    pub(super) sign: Option<Sign>,
+    /// Set if the field contains special syntax, such as `L` for the last day, instead of numbers.
+    pub(super) special_day: Option<SpecialDay>,
     /// Whether the text of the field begins with `*`. Several rules of vixie cron depend on it.
     pub(super) starred: bool,
 }
@@ -89,10 +89,10 @@ impl Field {
         }
         // `0/5` is an interval like `*/5` when clocks change, but for the day fields it is a range.
         let starred = text.starts_with('*') || (!is_day && text.split(',').any(is_step_on_single));
-        if let Some(sign) = self.sign(text, dialect)? {
+        if let Some(special_day) = self.special_day(text, dialect)? {
             return Ok(Parsed {
                 bits: 0,
-                sign: Some(sign),
+                special_day: Some(special_day),
                 starred,
             });
         }
@@ -108,7 +108,7 @@ impl Field {
         }
         Ok(Parsed {
             bits,
-            sign: None,
+            special_day: None,
             starred,
         })
     }
@@ -219,10 +219,10 @@ impl Field {
         ))
     }
 
-    /// Reads an extension sign; `None` if the text contains none.
-    fn sign(self, text: &str, dialect: Dialect) -> Result<Option<Sign>, CronError> {
+    /// Reads special syntax, such as `L` for the last day; `None` if the text contains none.
+    fn special_day(self, text: &str, dialect: Dialect) -> Result<Option<SpecialDay>, CronError> {
         let found = match self {
-            Self::DayOfMonth if text.contains(['L', 'l', 'W', 'w']) => self.sign_of_month(text)?,
+            Self::DayOfMonth if text.contains(['L', 'l', 'W', 'w']) => self.special_day_of_month(text)?,
             Self::DayOfWeek if text.contains('#') => self.nth(text, dialect)?,
             Self::DayOfWeek => self.last_weekday(text, dialect)?,
             _ => return Ok(None),
@@ -238,17 +238,17 @@ impl Field {
         Ok(found)
     }
 
-    fn sign_of_month(self, text: &str) -> Result<Option<Sign>, CronError> {
+    fn special_day_of_month(self, text: &str) -> Result<Option<SpecialDay>, CronError> {
         let upper = text.to_ascii_uppercase();
         if upper == "L" {
-            return Ok(Some(Sign::LastDay { before: 0 }));
+            return Ok(Some(SpecialDay::LastDay { before: 0 }));
         }
         if upper == "LW" {
-            return Ok(Some(Sign::LastWorkday));
+            return Ok(Some(SpecialDay::LastWorkday));
         }
         if let Some(before) = upper.strip_prefix("L-").and_then(number) {
             return match u8::try_from(before) {
-                Ok(before @ 1..=30) => Ok(Some(Sign::LastDay { before })),
+                Ok(before @ 1..=30) => Ok(Some(SpecialDay::LastDay { before })),
                 _ => Err(self.refuse(text, Problem::OutOfRange)),
             };
         }
@@ -257,12 +257,12 @@ impl Field {
             if day > EVERY_MONTH_MAX {
                 return Err(self.refuse(text, Problem::NearestTooLate));
             }
-            return Ok(Some(Sign::NearestWorkday { day }));
+            return Ok(Some(SpecialDay::NearestWorkday { day }));
         }
         Ok(None)
     }
 
-    fn nth(self, text: &str, dialect: Dialect) -> Result<Option<Sign>, CronError> {
+    fn nth(self, text: &str, dialect: Dialect) -> Result<Option<SpecialDay>, CronError> {
         if text.contains(',') {
             return Err(self.refuse(text, Problem::SignInList));
         }
@@ -271,13 +271,13 @@ impl Field {
         };
         let weekday = self.value(text, weekday, dialect)? % 7;
         match number(nth).map(u8::try_from) {
-            Some(Ok(nth @ 1..=5)) => Ok(Some(Sign::Nth { weekday, nth })),
+            Some(Ok(nth @ 1..=5)) => Ok(Some(SpecialDay::Nth { weekday, nth })),
             Some(_) => Err(self.refuse(text, Problem::OutOfRange)),
             None => Err(self.refuse(text, Problem::BadSign)),
         }
     }
 
-    fn last_weekday(self, text: &str, dialect: Dialect) -> Result<Option<Sign>, CronError> {
+    fn last_weekday(self, text: &str, dialect: Dialect) -> Result<Option<SpecialDay>, CronError> {
         let is_last = |item: &str| item.ends_with(['L', 'l']);
         if !text.split(',').any(is_last) {
             return Ok(None);
@@ -289,7 +289,7 @@ impl Field {
         if weekday.is_empty() || weekday.contains(['-', '/', '*']) {
             return Err(self.refuse(text, Problem::BadSign));
         }
-        Ok(Some(Sign::LastWeekday {
+        Ok(Some(SpecialDay::LastWeekday {
             weekday: self.value(text, weekday, dialect)? % 7,
         }))
     }

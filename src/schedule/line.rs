@@ -39,17 +39,17 @@ pub(super) struct Fields {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DayRule {
     /// A day must match both fields, because one of them begins with `*`.
-    Both,
+    BothFields,
     /// A day must match one of the fields.
-    Either,
+    EitherField,
 }
 
 impl Fields {
     pub(super) fn day_rule(&self) -> DayRule {
         if self.day_of_month.starred || self.day_of_week.starred {
-            DayRule::Both
+            DayRule::BothFields
         } else {
-            DayRule::Either
+            DayRule::EitherField
         }
     }
 

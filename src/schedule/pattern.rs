@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::calendar::Day;
 use crate::error::{CronError, Field};
-use crate::field::{Bits, Parsed, Sign};
+use crate::field::{Bits, Parsed, SpecialDay};
 use crate::line::{DayRule, Fields};
 use crate::times::{DAY, Times};
 use crate::years::Years;
@@ -40,9 +40,9 @@ impl Pattern {
         let day_of_week = day_text(fields.day_of_week, Field::DayOfWeek);
         let restricted = day_of_month != "*" && day_of_week != "*";
         let (days, and_days) = match fields.day_rule() {
-            DayRule::Both if restricted => (evaluator(&day_of_month, "*")?, Some(evaluator("*", &day_of_week)?)),
-            DayRule::Either if !restricted => (evaluator("*", "*")?, None),
-            DayRule::Both | DayRule::Either => (evaluator(&day_of_month, &day_of_week)?, None),
+            DayRule::BothFields if restricted => (evaluator(&day_of_month, "*")?, Some(evaluator("*", &day_of_week)?)),
+            DayRule::EitherField if !restricted => (evaluator("*", "*")?, None),
+            DayRule::BothFields | DayRule::EitherField => (evaluator(&day_of_month, &day_of_week)?, None),
         };
         Ok(Self {
             times: Times {
@@ -155,14 +155,14 @@ fn list(bits: Bits, field: Field) -> String {
 
 /// A day field in saffron's syntax, which counts weekdays from Sunday = 1.
 fn day_text(parsed: Parsed, field: Field) -> String {
-    match parsed.sign {
+    match parsed.special_day {
         None => list(parsed.bits, field),
-        Some(Sign::LastDay { before: 0 }) => "L".to_owned(),
-        Some(Sign::LastDay { before }) => format!("L-{before}"),
-        Some(Sign::LastWorkday) => "LW".to_owned(),
-        Some(Sign::NearestWorkday { day }) => format!("{day}W"),
-        Some(Sign::Nth { weekday, nth }) => format!("{}#{nth}", weekday + 1),
-        Some(Sign::LastWeekday { weekday }) => format!("{}L", weekday + 1),
+        Some(SpecialDay::LastDay { before: 0 }) => "L".to_owned(),
+        Some(SpecialDay::LastDay { before }) => format!("L-{before}"),
+        Some(SpecialDay::LastWorkday) => "LW".to_owned(),
+        Some(SpecialDay::NearestWorkday { day }) => format!("{day}W"),
+        Some(SpecialDay::Nth { weekday, nth }) => format!("{}#{nth}", weekday + 1),
+        Some(SpecialDay::LastWeekday { weekday }) => format!("{}L", weekday + 1),
     }
 }
 

@@ -6,6 +6,8 @@
 //! Units that the same shapes cover in the same way have the same content, so only the first of them is searched.
 //! Seconds are counted from the start of the window.
 
+use std::ops::Range;
+
 use crate::field::Bits;
 use crate::steps;
 use crate::times::{DAY, HOUR, MINUTE};
@@ -32,7 +34,7 @@ const ALL_UNITS: [Bits; LEVELS] = [
 enum Shape {
     /// Every combination of the days, hours, minutes and seconds in `bits`. All masks after the index
     /// `finest_restricted_level` are full.
-    Fields {
+    Cron {
         bits: [Bits; LEVELS],
         finest_restricted_level: usize,
     },
@@ -89,26 +91,64 @@ impl Grid {
         }
     }
 
-    /// A bit mask of the units that contain one of the seconds `phase + n * interval`.
+    /// A mask with the bits of all units set, such as the 24 hours of a day.
+    fn all_units(self) -> Bits {
+        ALL_UNITS[self.level]
+    }
+
+    /// Whether the grid divides a minute into seconds, which cannot be divided further.
+    fn has_seconds_as_units(self) -> bool {
+        self.level == SECONDS_LEVEL
+    }
+
+    /// Finds the units of this grid that contain one of the seconds `phase + n * interval`.
+    ///
+    /// A grid divides a span of time into equal units, such as a day into 24 hours, and the result has a bit for each.
+    /// For example, "every 10 hours from 02:00" sets bits 2, 12 and 22 of that day.
     fn units_touched_by_interval(self, interval: i64, phase: i64) -> Bits {
-        let all_units = ALL_UNITS[self.level];
+        // An interval that is no longer than a unit cannot skip one.
         if interval <= self.unit_seconds() {
-            return all_units;
+            return self.all_units();
         }
 
+        // The first occurrence, in seconds from the start of the grid.
         let first_offset = (phase - self.start).rem_euclid(interval);
-        if self.level == SECONDS_LEVEL {
+        if self.has_seconds_as_units() {
             // Fast path: each bit is one second, so the bits are evenly spaced.
-            return every_nth_bit_from(first_offset, interval) & all_units;
+            return every_nth_bit_from(first_offset, interval) & self.all_units();
         }
 
         let mut touched = 0;
         let mut offset = first_offset;
         while offset < self.total_seconds() {
-            touched |= 1 << (offset / self.unit_seconds());
+            let unit = offset / self.unit_seconds();
+            touched |= 1 << unit;
             offset += interval;
         }
         touched
+    }
+
+    /// Finds the units of this grid that a cron expression touches, and those that it covers completely. For example,
+    /// `* * 9 * * *` covers hour 9 of a day, but `0 0 9 * * *` only touches it.
+    ///
+    /// `bits` has the masks of the matching days, hours, minutes and seconds, and a level is an index into it. All
+    /// masks after `finest_restricted_level` are full.
+    fn coverage_by_cron(self, bits: &[Bits; LEVELS], finest_restricted_level: usize) -> Coverage {
+        let touched = bits[self.level];
+
+        // A higher level has smaller units.
+        let restricts_smaller_units = finest_restricted_level > self.level;
+        let covered = if restricts_smaller_units { 0 } else { touched };
+        Coverage { touched, covered }
+    }
+
+    /// Finds the units of this grid that the seconds `phase + n * interval` touch.
+    fn coverage_by_interval(self, interval: i64, phase: i64) -> Coverage {
+        Coverage {
+            touched: self.units_touched_by_interval(interval, phase),
+            // The search reads `covered` only for times that a schedule excludes, and those are never an interval.
+            covered: 0,
+        }
     }
 
     /// Finds the units that the seconds `from..end` touch, and those that they cover completely. For example, the span
@@ -130,26 +170,15 @@ impl Grid {
 
 impl Shape {
     /// Finds the units of `grid`, such as the hours of one day, that this set of seconds touches, and those that it
-    /// covers completely.
+    /// covers completely. For example, the span from 01:30 to 03:00 touches hours 1 and 2, and covers hour 2.
     fn coverage_of(&self, grid: Grid) -> Coverage {
-        match *self {
-            Self::Fields {
+        match self {
+            Self::Cron {
                 bits,
                 finest_restricted_level,
-            } => {
-                let touched = bits[grid.level];
-
-                // A cron expression covers a matching hour, for example, only if it matches every minute and second.
-                let matches_all_smaller_units = grid.level >= finest_restricted_level;
-                let covered = if matches_all_smaller_units { touched } else { 0 };
-                Coverage { touched, covered }
-            }
-            Self::Every { interval, phase, .. } => Coverage {
-                touched: grid.units_touched_by_interval(interval, phase),
-                // This matters only for exclusions, and an exclusion is never an interval.
-                covered: 0,
-            },
-            Self::Span { from, end } => grid.coverage_by_span(from, end),
+            } => grid.coverage_by_cron(bits, *finest_restricted_level),
+            Self::Every { interval, phase, .. } => grid.coverage_by_interval(*interval, *phase),
+            Self::Span { from, end } => grid.coverage_by_span(*from, *end),
         }
     }
 
@@ -157,7 +186,7 @@ impl Shape {
     /// shape must have a second in `unit`.
     fn units_with_same_seconds(&self, grid: Grid, unit: i64) -> Bits {
         match self {
-            Self::Fields { bits, .. } => bits[grid.level],
+            Self::Cron { bits, .. } => bits[grid.level],
             Self::Every { periods, .. } => every_nth_bit_from(unit, periods[grid.level]),
             Self::Span { .. } => 1 << unit,
         }
@@ -195,8 +224,25 @@ pub(super) struct Shapes {
 struct Search<'s> {
     shapes: &'s [(Shape, Role)],
     wanted: Wanted,
-    /// One frame for each recursive call. A frame lists the shapes that have a second in that call's grid.
+    /// One [`Frame`] for each grid that is being searched, from the window down to the current one.
     stack: Vec<ActiveShape>,
+}
+
+/// The part `start..end` of [`Search::stack`], which lists the shapes that have a second in one grid.
+#[derive(Clone, Copy)]
+struct Frame {
+    start: usize,
+    end: usize,
+}
+
+impl Frame {
+    fn positions(self) -> Range<usize> {
+        self.start..self.end
+    }
+
+    fn shape_count(self) -> u64 {
+        (self.end - self.start) as u64
+    }
 }
 
 /// A shape that has a second in the grid being searched.
@@ -214,6 +260,10 @@ impl ActiveShape {
             index,
             touched_units: 0,
         }
+    }
+
+    fn has_second_in(self, unit: i64) -> bool {
+        self.touched_units >> unit & 1 == 1
     }
 }
 
@@ -240,7 +290,8 @@ impl Shapes {
         self.add_shifted(role, bits, SECONDS_LEVEL, ahead);
     }
 
-    /// Adds the times of a cron expression, moved earlier by `amount`. This converts them to another time zone.
+    /// Adds the times of a cron expression, moved earlier by `amount`. This converts them to another time zone. `role`
+    /// says whether they are due times or exclusions.
     ///
     /// `bits` holds the masks of the matching days, hours, minutes and seconds, and `level` is an index into it.
     /// `amount` is in the units of that mask, and is never negative.
@@ -248,9 +299,13 @@ impl Shapes {
     /// This works like long subtraction: each call subtracts from one mask, and passes the rest on to the next larger
     /// unit. For example, subtracting 30 minutes from 09:10 borrows an hour, but subtracting them from 09:40 does not.
     fn add_shifted(&mut self, role: Role, mut bits: [Bits; LEVELS], level: usize, amount: i64) {
-        // The recursion ends when only whole days, or nothing, remain to be subtracted.
-        if level == DAYS_LEVEL || amount == 0 {
-            bits[DAYS_LEVEL] = (bits[DAYS_LEVEL] >> amount) & ALL_UNITS[DAYS_LEVEL];
+        if amount == 0 {
+            self.add_unshifted(role, bits);
+            return;
+        }
+        if level == DAYS_LEVEL {
+            // There is no larger unit to borrow from, so days that move before the first one are dropped.
+            bits[DAYS_LEVEL] >>= amount;
             self.add_unshifted(role, bits);
             return;
         }
@@ -258,10 +313,7 @@ impl Shapes {
         // For example, 90 minutes are 30 at this level and 1 at the level of hours.
         let amount_here = amount % UNIT_COUNT[level];
         let amount_above = amount / UNIT_COUNT[level];
-
-        // Bit n stands for the value n, so a right shift subtracts. Values that would become negative wrap around.
-        let not_wrapped = bits[level] >> amount_here;
-        let wrapped = (bits[level] << (UNIT_COUNT[level] - amount_here)) & ALL_UNITS[level];
+        let Differences { not_wrapped, wrapped } = subtract_from_each(bits[level], amount_here, level);
 
         // Only the wrapped values borrow from the larger unit, so the two groups continue separately.
         for (values, borrow) in [(not_wrapped, 0), (wrapped, 1)] {
@@ -273,7 +325,9 @@ impl Shapes {
     }
 
     /// Adds every combination of the days, hours, minutes and seconds in `bits`, if there is any.
-    fn add_unshifted(&mut self, role: Role, bits: [Bits; LEVELS]) {
+    fn add_unshifted(&mut self, role: Role, mut bits: [Bits; LEVELS]) {
+        // Drop the day that lies beyond the window.
+        bits[DAYS_LEVEL] &= ALL_UNITS[DAYS_LEVEL];
         if bits.contains(&0) {
             return;
         }
@@ -281,7 +335,7 @@ impl Shapes {
         // The masks go from days to seconds. Above the last mask that has a gap, a unit is never selected as a whole.
         let is_restricted = |level: &usize| bits[*level] != ALL_UNITS[*level];
         let finest_restricted_level = (1..LEVELS).rfind(is_restricted).unwrap_or(0);
-        let shape = Shape::Fields {
+        let shape = Shape::Cron {
             bits,
             finest_restricted_level,
         };
@@ -295,92 +349,128 @@ impl Shapes {
             wanted,
             stack: (0..self.entries.len()).map(ActiveShape::new).collect(),
         };
-        search.due_seconds_in(Grid::DAYS_OF_WINDOW, 0)
+        let all_shapes = Frame {
+            start: 0,
+            end: self.entries.len(),
+        };
+        search.due_seconds_in(Grid::DAYS_OF_WINDOW, all_shapes)
     }
 }
 
 impl Search<'_> {
     /// Counts the due seconds in `grid`, such as the hours of one day, and finds the first and the last, relative to
-    /// the grid's start. `self.stack[frame_start..]` lists the due and excluded sets of seconds that overlap the grid.
+    /// the grid's start. `frame` lists the shapes (due or excluded sets of seconds) that overlap the grid.
     ///
-    /// `None` if nothing is due. If the search budget runs out, the result may be wrong, and [`steps::within`] discards
-    /// it.
-    fn due_seconds_in(&mut self, grid: Grid, frame_start: usize) -> Option<DueSummary> {
-        let frame_end = self.stack.len();
-        let shape_count = (frame_end - frame_start) as u64;
-        steps::try_charge_search_budget(shape_count)?;
+    /// `None` if nothing is due.
+    fn due_seconds_in(&mut self, grid: Grid, frame: Frame) -> Option<DueSummary> {
+        // Give up at the search's work limit. The result is then wrong, but `steps::within`, which set the limit,
+        // discards it.
+        steps::try_charge_search_budget(frame.shape_count())?;
 
-        let mut candidate_units = self.mark_touched_units(grid, frame_start);
-        if grid.level == SECONDS_LEVEL {
-            return DueSummary::of_seconds(candidate_units);
+        let candidate_units = self.find_candidate_units(grid, frame);
+        if grid.has_seconds_as_units() {
+            // A second cannot be partly due or partly excluded, so each candidate is due.
+            DueSummary::of_seconds(candidate_units)
+        } else {
+            self.due_seconds_in_units(candidate_units, grid, frame)
         }
+    }
 
+    /// Like [`Self::due_seconds_in`], but searches only the units in the bit mask `remaining_units`, such as hours 9 to
+    /// 17 of a day.
+    fn due_seconds_in_units(&mut self, mut remaining_units: Bits, grid: Grid, frame: Frame) -> Option<DueSummary> {
         let mut total: Option<DueSummary> = None;
-        while candidate_units != 0 {
-            steps::try_charge_search_budget(shape_count)?;
 
-            // Search inside the earliest candidate.
-            let unit = i64::from(candidate_units.trailing_zeros());
-            let identical_units = candidate_units & self.push_frame_for_unit(grid, frame_start, unit);
-            let due_in_unit = self.due_seconds_in(grid.subdivide(unit), frame_end);
-            self.stack.truncate(frame_end);
+        while remaining_units != 0 {
+            steps::try_charge_search_budget(frame.shape_count())?;
 
-            // The result also holds for all units with identical content, so they need no search of their own.
-            candidate_units &= !identical_units;
-            if let Some(due_in_unit) = due_in_unit {
-                let due = DueSummary::repeated_in_units(identical_units, grid.unit_seconds(), due_in_unit)?;
-                total = Some(total.map_or(due, |total| total.merged_with(due)));
+            // Search only the earliest unit. Its result also holds for all units with identical content.
+            let unit = i64::from(remaining_units.trailing_zeros());
+            let identical_units = remaining_units & self.units_identical_to(unit, grid, frame);
+            remaining_units &= !identical_units;
+            let Some(due_in_each) = self.due_seconds_in_one_unit(unit, grid, frame) else {
+                continue;
+            };
 
-                if self.wanted == Wanted::First {
-                    break;
-                }
+            let due = DueSummary::repeated_in_units(identical_units, grid.unit_seconds(), due_in_each)?;
+            if self.wanted == Wanted::First {
+                return Some(due);
             }
+            total = Some(total.map_or(due, |total| total.merged_with(due)));
         }
 
         total
     }
 
-    /// Prepares to search inside one `unit` of `grid`, such as hour 9 of a day. Of the shapes (sets of seconds) in
-    /// `self.stack[frame_start..]`, pushes again those that have a second in that unit.
+    /// Searches one `unit` of `grid` by dividing it further, such as hour 9 into its minutes. The result is relative to
+    /// the unit's start.
+    fn due_seconds_in_one_unit(&mut self, unit: i64, grid: Grid, frame: Frame) -> Option<DueSummary> {
+        // Only the shapes that have a second in this unit matter to the inner search.
+        let inner_frame = self.push_shapes_present_in(unit, frame);
+        let due = self.due_seconds_in(grid.subdivide(unit), inner_frame);
+
+        // Pop the inner frame again.
+        self.stack.truncate(inner_frame.start);
+        due
+    }
+
+    /// Returns a bit mask of the units of `grid` that have the same due seconds as `unit`, judging by the shapes (sets
+    /// of seconds) in `frame`. Ignore the bits below `unit`.
     ///
-    /// Returns a bit mask of the units whose content is identical to that of `unit`, so that the caller can reuse its
-    /// result. For "every 15 minutes from 9:00 to 11:45", these are hours 9, 10 and 11. Ignore the bits below `unit`.
-    fn push_frame_for_unit(&mut self, grid: Grid, frame_start: usize, unit: i64) -> Bits {
-        let frame_end = self.stack.len();
+    /// For example, for "every 15 minutes from 9:00 to 11:45", hours 9, 10 and 11 of a day are identical.
+    fn units_identical_to(&self, unit: i64, grid: Grid, frame: Frame) -> Bits {
+        // Start with all units, and let each shape rule out those in which it looks different.
         let mut identical_units = Bits::MAX;
 
-        for position in frame_start..frame_end {
-            let ActiveShape { index, touched_units } = self.stack[position];
-            let touches_unit = touched_units >> unit & 1 == 1;
-            if touches_unit {
-                let (shape, _role) = &self.shapes[index];
+        for active in &self.stack[frame.positions()] {
+            if active.has_second_in(unit) {
+                let (shape, _role) = &self.shapes[active.index];
                 identical_units &= shape.units_with_same_seconds(grid, unit);
-                self.stack.push(ActiveShape::new(index));
             } else {
-                // The shape is absent from `unit`, so any unit in which it is present differs.
-                identical_units &= !touched_units;
+                // The shape is absent from `unit`, so it must be absent from an identical unit too.
+                identical_units &= !active.touched_units;
             }
         }
 
         identical_units
     }
 
-    /// Records for each shape (set of seconds) in `self.stack[frame_start..]` in which units of `grid`, such as the
-    /// hours of one day, it has a second.
+    /// Pushes a new frame onto the stack, with those shapes of `frame` that have a second in `unit`, and returns it.
+    fn push_shapes_present_in(&mut self, unit: i64, frame: Frame) -> Frame {
+        let start = self.stack.len();
+        for position in frame.positions() {
+            let active = self.stack[position];
+            if active.has_second_in(unit) {
+                self.stack.push(ActiveShape::new(active.index));
+            }
+        }
+
+        Frame {
+            start,
+            end: self.stack.len(),
+        }
+    }
+
+    /// Returns a bit mask of the units of `grid`, such as the hours of one day, that may contain a due second. `frame`
+    /// lists the shapes (due or excluded sets of seconds) that overlap the grid.
     ///
-    /// Returns a bit mask of the units that are worth searching: some second is due, and no exclusion covers the unit.
-    fn mark_touched_units(&mut self, grid: Grid, frame_start: usize) -> Bits {
+    /// For example, with "every minute" due and 09:30 to 12:00 excluded, these are all hours except 10 and 11.
+    fn find_candidate_units(&mut self, grid: Grid, frame: Frame) -> Bits {
         let mut partly_due = 0;
         let mut fully_excluded = 0;
 
-        for active in &mut self.stack[frame_start..] {
+        for active in &mut self.stack[frame.positions()] {
             let (shape, role) = &self.shapes[active.index];
             let coverage = shape.coverage_of(grid);
-            active.touched_units = coverage.touched;
             match role {
+                // One due second is enough to make a unit a candidate.
                 Role::Due => partly_due |= coverage.touched,
+                // An exclusion rules out a unit only if it includes every second of it.
                 Role::Excluded => fully_excluded |= coverage.covered,
             }
+
+            // Save where the shape has seconds, because the search of each candidate needs that again.
+            active.touched_units = coverage.touched;
         }
 
         partly_due & !fully_excluded
@@ -415,6 +505,24 @@ impl DueSummary {
             last: self.last.max(other.last),
         }
     }
+}
+
+/// The results of subtracting one amount from each of a set of hours, minutes or seconds, as bit masks.
+struct Differences {
+    not_wrapped: Bits,
+    /// The results that would have been negative, and have wrapped around.
+    wrapped: Bits,
+}
+
+/// Subtracts `amount` from each of the hours, minutes or seconds in the mask `values`. `level` says which of these they
+/// are. For example, subtracting 30 turns minute 40 into 10, and wraps minute 15 around to 45.
+fn subtract_from_each(values: Bits, amount: i64, level: usize) -> Differences {
+    // Bit n stands for the value n, so a right shift subtracts and a left shift adds.
+    let not_wrapped = values >> amount;
+
+    // Wrapping around adds a full turn: 15 - 30 + 60 is 45. The mask drops the values that did not need that.
+    let wrapped = (values << (UNIT_COUNT[level] - amount)) & ALL_UNITS[level];
+    Differences { not_wrapped, wrapped }
 }
 
 /// A mask of the lowest `end` bits. `end` must be at most 63.

@@ -25,27 +25,27 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Creates an empty search window for the Unix seconds `from..end`, shortened to at most `WINDOW_DAYS` days.
+    /// Creates a search window for the Unix seconds `from..end`, shortened to at most `WINDOW_DAYS` days. The caller
+    /// then adds the due times and exclusions to search.
     ///
     /// The window's days begin at midnight in the time zone of `zone_source`, or else in UTC. Cron expressions in that
     /// zone then need no conversion.
     pub(super) fn new(from: i64, end: i64, zone_source: Option<&Cron>) -> Self {
+        // Count this work towards the limit that keeps a search from taking too long.
         steps::charge_search_budget(WINDOW_STEPS);
 
         let utc_offset = zone_source.map_or(0, |cron| cron.zone.offset(from));
         let first_day = (from + utc_offset).div_euclid(DAY);
         let first_midnight = first_day * DAY - utc_offset;
 
-        // Date fields are matched month by month. Add a margin, because another time zone may be on another date.
-        let margin_days = OFFSETS_APART_MAX / DAY;
-        let overlapping_months = months(first_day - margin_days, first_day + WINDOW_DAYS + margin_days);
-
+        let no_due_times_or_exclusions = Shapes::default();
         Self {
             origin: first_midnight,
             from,
             end: end.min(first_midnight + WINDOW_DAYS * DAY).min(LAST_SECOND + 1),
-            months: overlapping_months,
-            shapes: Shapes::default(),
+            // The date fields of cron expressions are matched month by month.
+            months: months_overlapping_window(first_day),
+            shapes: no_due_times_or_exclusions,
         }
     }
 
@@ -57,7 +57,7 @@ impl Window {
                 let interval = second(*interval_ms).max(1);
                 self.shapes.add_every(interval, second(*anchor_ms) - origin);
             }
-            Series::Once { at_ms } => self.add_span(Role::Due, second(*at_ms), second(*at_ms) + 1),
+            Series::Once { at_ms } => self.add_due_second(second(*at_ms)),
         }
     }
 
@@ -91,22 +91,28 @@ impl Window {
     /// Shortens the window so that it has no clock change, such as the start of daylight saving time, after its first
     /// second. The next window continues from there.
     fn add_due_times(&mut self, cron: &Cron) {
-        let from = self.from;
-        let offset_span = self.truncate_at_next_clock_change(cron);
+        let first_second = self.from;
+
+        // Once the window is shortened, the expression's time zone has one UTC offset throughout it.
+        let utc_offset = self.truncate_at_next_clock_change(cron);
 
         // If the clocks have just jumped from 02:00 to 03:00, a run for 02:30 is due at once.
-        if cron.is_due_for_skipped_time(&offset_span, from) {
-            self.add_span(Role::Due, from, from + 1);
+        if cron.is_due_for_skipped_time(&utc_offset, first_second) {
+            self.add_due_second(first_second);
         }
 
         // If the clocks have gone back from 03:00 to 02:00, a run for 02:30 must not happen again. Add nothing, and
         // end the window where the repeated hour ends.
-        if let Some(repetition_end) = end_of_repeated_local_time(cron, from) {
+        if let Some(repetition_end) = end_of_repeated_local_time(cron, first_second) {
             self.end = self.end.min(repetition_end);
             return;
         }
 
-        self.add_matching_seconds(Role::Due, cron, offset_span);
+        self.add_matching_seconds(Role::Due, cron, utc_offset);
+    }
+
+    fn add_due_second(&mut self, unix_second: i64) {
+        self.add_span(Role::Due, unix_second, unix_second + 1);
     }
 
     /// Ends the window no later than the next clock change in the time zone of `cron`. Returns the zone's UTC offset
@@ -133,6 +139,13 @@ impl Window {
         let end = end.min(self.end);
         self.shapes.add_span(role, from - self.origin, end - self.origin);
     }
+}
+
+/// The calendar months that overlap the window which begins on `first_day`, in any time zone.
+fn months_overlapping_window(first_day: i64) -> Vec<Month> {
+    // Another time zone may be on another date, so add the largest difference between two zones at both ends.
+    let margin_days = OFFSETS_APART_MAX / DAY;
+    months(first_day - margin_days, first_day + WINDOW_DAYS + margin_days)
 }
 
 /// If `cron` has fixed times of day, and the clocks show the local time of `second` for the second time, returns the

@@ -6,7 +6,7 @@ mod chinese;
 
 use crate::Cron;
 use crate::error::Field;
-use crate::field::{Bits, Parsed, Sign};
+use crate::field::{Bits, Parsed, SpecialDay};
 use crate::line::{DayRule, Fields};
 use xcron_types::language::Language;
 
@@ -159,17 +159,17 @@ fn days(fields: &Fields) -> Option<String> {
     let any_date = is_full(fields.day_of_month, Field::DayOfMonth);
     let any_weekday = is_full(fields.day_of_week, Field::DayOfWeek);
     let days = match (fields.day_rule(), any_date, any_weekday) {
-        (_, true, true) | (DayRule::Either, true, _) | (DayRule::Either, _, true) => return None,
-        (DayRule::Both, true, false) => on_weekday(fields.day_of_week),
-        (DayRule::Both, false, true) => on_date(fields.day_of_month),
-        (DayRule::Both, false, false) => {
+        (_, true, true) | (DayRule::EitherField, true, _) | (DayRule::EitherField, _, true) => return None,
+        (DayRule::BothFields, true, false) => on_weekday(fields.day_of_week),
+        (DayRule::BothFields, false, true) => on_date(fields.day_of_month),
+        (DayRule::BothFields, false, false) => {
             format!(
                 "{} if that is {}",
                 on_date(fields.day_of_month),
                 is_weekday(fields.day_of_week)
             )
         }
-        (DayRule::Either, false, false) => {
+        (DayRule::EitherField, false, false) => {
             format!(
                 "{} and {}",
                 on_date(fields.day_of_month),
@@ -181,16 +181,16 @@ fn days(fields: &Fields) -> Option<String> {
 }
 
 fn is_full(parsed: Parsed, field: Field) -> bool {
-    parsed.sign.is_none() && parsed.bits == field.full()
+    parsed.special_day.is_none() && parsed.bits == field.full()
 }
 
 fn on_date(parsed: Parsed) -> String {
-    match parsed.sign {
-        Some(Sign::LastDay { before: 0 }) => "on the last day of the month".to_owned(),
-        Some(Sign::LastDay { before: 1 }) => "on the day before the last day of the month".to_owned(),
-        Some(Sign::LastDay { before }) => format!("{before} days before the last day of the month"),
-        Some(Sign::LastWorkday) => "on the last weekday of the month".to_owned(),
-        Some(Sign::NearestWorkday { day }) => {
+    match parsed.special_day {
+        Some(SpecialDay::LastDay { before: 0 }) => "on the last day of the month".to_owned(),
+        Some(SpecialDay::LastDay { before: 1 }) => "on the day before the last day of the month".to_owned(),
+        Some(SpecialDay::LastDay { before }) => format!("{before} days before the last day of the month"),
+        Some(SpecialDay::LastWorkday) => "on the last weekday of the month".to_owned(),
+        Some(SpecialDay::NearestWorkday { day }) => {
             format!("on the weekday nearest the {} of the month", ordinal(day.into()))
         }
         _ => {
@@ -200,7 +200,7 @@ fn on_date(parsed: Parsed) -> String {
 }
 
 fn on_weekday(parsed: Parsed) -> String {
-    if parsed.sign.is_some() {
+    if parsed.special_day.is_some() {
         return format!("on {}", is_weekday(parsed));
     }
     let names = spans(monday_first(parsed.bits), |day| WEEKDAYS[day].to_owned());
@@ -208,9 +208,9 @@ fn on_weekday(parsed: Parsed) -> String {
 }
 
 fn is_weekday(parsed: Parsed) -> String {
-    match parsed.sign {
-        Some(Sign::Nth { weekday, nth }) => format!("the {} {} of the month", ordinal(nth.into()), name(weekday)),
-        Some(Sign::LastWeekday { weekday }) => format!("the last {} of the month", name(weekday)),
+    match parsed.special_day {
+        Some(SpecialDay::Nth { weekday, nth }) => format!("the {} {} of the month", ordinal(nth.into()), name(weekday)),
+        Some(SpecialDay::LastWeekday { weekday }) => format!("the last {} of the month", name(weekday)),
         _ => {
             let names = numbers(monday_first(parsed.bits))
                 .map(|day| WEEKDAYS[day].to_owned())

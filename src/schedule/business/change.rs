@@ -10,7 +10,7 @@ impl Business {
     /// Describes what a calendar edit does to the runs that `expression` originally has on `date`. `new` is this
     /// schedule with the edited calendar. Only due times between `after_ms` and `end_ms` count.
     ///
-    /// `None` if there are no such runs, if they are unaffected, or if the search budget is used up.
+    /// `None` if there are no such runs, if they are unaffected, or if the search has reached its work limit.
     pub(super) fn change_of(
         &self,
         new: &Self,
@@ -22,26 +22,33 @@ impl Business {
         steps::try_charge_search_budget(DAY_LOOKUP_COST)?;
 
         let Expression { cron, times_of_day } = expression;
-        let last_run_second = cron.pattern.times().last_before(DAY)?;
-        if !self.has_runs_before_moving(cron, date) {
+        if !self.is_original_date_of_runs(cron, date) {
             return None;
         }
 
-        // All runs of the date are reported as one change. Follow the last run to its due day, because earlier ones
-        // may have passed and cannot move. Then report the first due time on that day.
+        // All runs of the date are reported as one change, by the first due time on the day where they end up.
         let first_due_on = |day| self.first_due_on(times_of_day, day, after_ms, end_ms);
-        let old_due_ms = self.due_day(cron, date, last_run_second).and_then(first_due_on);
-        let new_due_ms = new.due_day(cron, date, last_run_second).and_then(first_due_on);
+        let old_due_ms = self.day_where_runs_end_up(cron, date).and_then(first_due_on);
+        let new_due_ms = new.day_where_runs_end_up(cron, date).and_then(first_due_on);
 
         let kind = match (old_due_ms, new_due_ms) {
-            (None, None) => return None,
             (None, Some(_)) => RunChangeKind::Added,
             (Some(_), None) => RunChangeKind::Removed,
-            _ if old_due_ms != new_due_ms => RunChangeKind::Moved,
-            _ if self.is_move_blocked(&new.calendar, date, first_due_on) => RunChangeKind::Kept,
+            (Some(old_ms), Some(new_ms)) if old_ms != new_ms => RunChangeKind::Moved,
+            // The edit would move the runs into the past, for example, so they keep their time. The user should know.
+            (Some(_), Some(_)) if self.is_move_blocked(&new.calendar, date, first_due_on) => RunChangeKind::Kept,
             _ => return None,
         };
         Some((date, kind, old_due_ms, new_due_ms))
+    }
+
+    /// The day to which the calendar moves the runs that `cron` has on `date`. `None` if they do not happen.
+    ///
+    /// An edit at noon moves only the afternoon's runs, because the morning's have passed. So this follows the date's
+    /// last run, which moves if any does.
+    fn day_where_runs_end_up(&self, cron: &Cron, date: Day) -> Option<Day> {
+        let last_run_second_of_day = cron.pattern.times().last_before(DAY)?;
+        self.due_day(cron, date, last_run_second_of_day)
     }
 
     /// Whether the `edited` calendar selects another day for the runs of `date`, but they cannot move there, for
@@ -54,13 +61,13 @@ impl Business {
 
     /// The business day that the newest version of `calendar` selects for the runs of `date`, even if it has passed.
     fn preferred_day(&self, date: Day, calendar: &Calendar) -> Option<Day> {
-        self.choice.business_day_for(date, calendar.as_of(u64::MAX))
+        self.business_day_rule.business_day_for(date, calendar.as_of(u64::MAX))
     }
 
     /// Whether `cron` has runs on `date` before the calendar moves them. A run on the nth business day of a month has
     /// the first of that month as its original date.
-    fn has_runs_before_moving(&self, cron: &Cron, date: Day) -> bool {
-        if matches!(self.choice, DayChoice::Nth(_)) && date != first_of_month(date) {
+    fn is_original_date_of_runs(&self, cron: &Cron, date: Day) -> bool {
+        if matches!(self.business_day_rule, DayChoice::Nth(_)) && date != first_of_month(date) {
             return false;
         }
         cron.pattern.has_day(date.0)

@@ -1,7 +1,7 @@
 //! Describes a cron expression in Chinese, from the month down to the second.
 
 use crate::error::Field;
-use crate::field::{Bits, Parsed, Sign};
+use crate::field::{Bits, Parsed, SpecialDay};
 use crate::line::{DayRule, Fields};
 use crate::words::{FULL_MINUTE, TIMES_NAMED_MAX, clock, even_step, is_full, monday_first, numbers, runs};
 
@@ -54,29 +54,29 @@ fn days(fields: &Fields) -> String {
         is_full(fields.day_of_week, Field::DayOfWeek),
     );
     match (fields.day_rule(), is_any) {
-        (DayRule::Both, (true, false)) => weekday,
-        (DayRule::Both, (false, true)) => date,
-        (DayRule::Both, (false, false)) => format!("{date}，且仅限{weekday}"),
-        (DayRule::Either, (false, false)) => format!("{date}以及{weekday}"),
+        (DayRule::BothFields, (true, false)) => weekday,
+        (DayRule::BothFields, (false, true)) => date,
+        (DayRule::BothFields, (false, false)) => format!("{date}，且仅限{weekday}"),
+        (DayRule::EitherField, (false, false)) => format!("{date}以及{weekday}"),
         _ => DAILY.to_owned(),
     }
 }
 
 fn date(parsed: Parsed) -> String {
-    match parsed.sign {
-        Some(Sign::LastDay { before: 0 }) => "每月最后一天".to_owned(),
-        Some(Sign::LastDay { before }) => format!("每月倒数第 {} 天", before + 1),
-        Some(Sign::LastWorkday) => "每月最后一个工作日（周一至周五）".to_owned(),
-        Some(Sign::NearestWorkday { day }) => format!("每月离 {day} 日最近的工作日（周一至周五）"),
+    match parsed.special_day {
+        Some(SpecialDay::LastDay { before: 0 }) => "每月最后一天".to_owned(),
+        Some(SpecialDay::LastDay { before }) => format!("每月倒数第 {} 天", before + 1),
+        Some(SpecialDay::LastWorkday) => "每月最后一个工作日（周一至周五）".to_owned(),
+        Some(SpecialDay::NearestWorkday { day }) => format!("每月离 {day} 日最近的工作日（周一至周五）"),
         _ => format!("每月 {} 日", listed(parsed.bits)),
     }
 }
 
 fn weekday(parsed: Parsed) -> String {
     let name = |from_sunday: u8| WEEKDAYS[(usize::from(from_sunday) + 6) % 7];
-    match parsed.sign {
-        Some(Sign::Nth { weekday, nth }) => format!("每月第 {nth} 个{}", name(weekday)),
-        Some(Sign::LastWeekday { weekday }) => format!("每月最后一个{}", name(weekday)),
+    match parsed.special_day {
+        Some(SpecialDay::Nth { weekday, nth }) => format!("每月第 {nth} 个{}", name(weekday)),
+        Some(SpecialDay::LastWeekday { weekday }) => format!("每月最后一个{}", name(weekday)),
         _ => format!(
             "每{}",
             spans(monday_first(parsed.bits), "至", |day| WEEKDAYS[day].to_owned())

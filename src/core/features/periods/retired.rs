@@ -62,7 +62,10 @@ impl TaskState {
     }
 
     /// Cancels the unfinished runs of the task's periods, and marks each of those periods as failed in `ledger`, so
-    /// that it is not forgotten. If a receiver may be working on a run, its period is also marked as in doubt.
+    /// that it is not forgotten.
+    ///
+    /// If a receiver may be working on a run, its period is also put *in doubt*: its work may be done, so it is retried
+    /// only if a client names it.
     fn cancel_period_runs(&mut self, ledger: &mut PeriodLedger, at_ms: u64, reason: Reason, metrics: &mut Tally) {
         let possibly_at_receiver = self.runs_possibly_at_receiver(at_ms);
 
@@ -72,13 +75,9 @@ impl TaskState {
         cancel_runs(self, is_period_run, (at_ms, reason), metrics);
 
         for outcome in &mut self.outcomes[first_cancelled..] {
-            // No worker has reported this doubt, but the flag has the effect that is needed.
+            // This flag puts a failure in doubt. Normally a job sets it, to report that its work may be done.
             outcome.has_reported_doubt = possibly_at_receiver.contains(&outcome.fire);
-
-            let mut entries = ledger.entries.values_mut();
-            if let Some(entry) = entries.find(|entry| entry.stage == Stage::Live(outcome.fire)) {
-                entry.stage = Stage::Failed(*outcome);
-            }
+            mark_running_period_failed(ledger, outcome);
         }
     }
 
@@ -102,6 +101,21 @@ impl TaskState {
             .collect()
     }
 
+    /// Records that the receiver has reported a failure for the period `index` of the task's retired ledger.
+    fn confirm_retired_period_failed(&mut self, index: u32, at_ms: u64) {
+        let Some(ledger) = &mut self.retired_ledger else {
+            return;
+        };
+
+        // Retiring the ledger has cancelled each running period and marked it as failed. A period that is only waiting
+        // has no failure to confirm.
+        if let Some(entry) = ledger.entries.get_mut(&index)
+            && let Stage::Failed(outcome) = &mut entry.stage
+        {
+            confirm_failure(outcome, at_ms);
+        }
+    }
+
     /// The retired ledger's entry for the period of `fire`. `None` if the period is closed, or `fire` belongs to
     /// another round (a different deliberate rerun) of that period.
     fn retired_entry(&self, fire: FireKey) -> Option<&Entry> {
@@ -116,7 +130,7 @@ impl TaskState {
 
 impl<V: View> Batch<'_, V> {
     /// Records the effects of `op` in a retired period ledger: one that was kept when its task was deleted or lost its
-    /// `period`. The outcomes that `op` has added to the task begin at the index `first_new_outcome`.
+    /// `period` setting. The outcomes that `op` has added to the task begin at the index `first_new_outcome`.
     pub(crate) fn update_retired_ledger(
         &mut self,
         key: TaskKey,
@@ -130,12 +144,11 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         };
 
-        // If the task gets its `period` back, these due times show which periods may be done already.
+        // A task that has lost its `period` setting keeps running. If it gets the setting back, the due times of these
+        // runs show which periods may be done already.
         for outcome in state.outcomes.iter().skip(first_new_outcome) {
             if may_have_run_without_period(outcome) {
-                let due_ms = outcome.fire.due_ms;
-                let metadata = ledger.metadata.get_or_insert_default();
-                metadata.add_runs_without_period((due_ms, due_ms));
+                remember_due_time(ledger, outcome.fire.due_ms);
             }
         }
 
@@ -143,40 +156,40 @@ impl<V: View> Batch<'_, V> {
         if let Op::Attempted(attempt, _) = op
             && attempt.result == AttemptResult::Delivered
         {
+            let attempted_run_key = attempt.of.fire;
             let has_succeeded = true;
-            self.record_retired(key, attempt.of.fire, has_succeeded, attempt.at_ms)?;
+            self.record_retired(key, attempted_run_key, has_succeeded, attempt.at_ms)?;
         }
         Ok(())
     }
 
-    /// Records the result of a period's run that arrives after the task was deleted or lost its `period`. Returns
-    /// false, and changes nothing, if the ledger has no unfinished period for that run.
+    /// Records the result of a period's run that arrives after the task was deleted or lost its `period`.
+    ///
+    /// Returns whether the run belongs to an unfinished period in the ledger that the task has left behind. If not,
+    /// nothing changes.
     pub(crate) fn record_retired(
         &mut self,
         key: TaskKey,
-        fire: FireKey,
+        run_key: FireKey,
         has_succeeded: bool,
         at_ms: u64,
     ) -> Result<bool, V::Error> {
         let Some(state) = self.state_mut(key) else {
             return Ok(false);
         };
-        let Some(index) = state.retired_entry(fire).map(|entry| entry.run.index) else {
+        let Some(unfinished_period) = state.retired_entry(run_key) else {
             return Ok(false);
         };
+        let index = unfinished_period.run.index;
 
         if has_succeeded {
+            // Mark the period as done. Only a period that a person resolves has a note.
             let resolution_note = None;
-            return self.close_retired(key, index, resolution_note, at_ms);
+            self.close_retired(key, index, resolution_note, at_ms)
+        } else {
+            state.confirm_retired_period_failed(index, at_ms);
+            Ok(true)
         }
-
-        if let Some(ledger) = &mut state.retired_ledger
-            && let Some(entry) = ledger.entries.get_mut(&index)
-            && let Stage::Failed(outcome) = &mut entry.stage
-        {
-            confirm_failure(outcome, at_ms);
-        }
-        Ok(true)
     }
 
     /// Marks a period as done (closed) after its task was deleted or lost its `period`. With a `resolution_note`, a
@@ -232,6 +245,22 @@ impl<V: View> Batch<'_, V> {
         self.drop_ledger(key, &ledger)?;
         Ok(true)
     }
+}
+
+/// Marks the period whose current run has ended with `outcome` as failed, if the ledger has such a period.
+fn mark_running_period_failed(ledger: &mut PeriodLedger, outcome: &Outcome) {
+    let mut entries = ledger.entries.values_mut();
+    if let Some(entry) = entries.find(|entry| entry.stage == Stage::Live(outcome.fire)) {
+        entry.stage = Stage::Failed(*outcome);
+    }
+}
+
+/// Records in a retired ledger that its task has made a run, due at `due_ms`, without its `period` setting.
+fn remember_due_time(ledger: &mut PeriodLedger, due_ms: u64) {
+    // The ledger stores such runs as time ranges, from the first due time to the last, and merges neighbouring ones.
+    let range_of_one_run = (due_ms, due_ms);
+    let metadata = ledger.metadata.get_or_insert_default();
+    metadata.add_runs_without_period(range_of_one_run);
 }
 
 /// Turns the `outcome` of a run that was cancelled while the receiver might still have completed it into a certain

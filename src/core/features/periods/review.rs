@@ -10,28 +10,14 @@ use crate::reason::Reason;
 use crate::task::{Outcome, TaskState};
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
-/// Updates `ledger` for a task that resumes it after being re-created or getting its `period` back, and returns the
-/// changes made. Does nothing if the leader has handled that already.
+/// Updates an old `ledger` whose task was just re-created or got its `period` back, and returns a list of the changes
+/// made. Does nothing if the leader has handled that already.
 ///
-/// The caller passes a copy of the ledger. The stored one changes only when the returned [`Review`] is committed.
+/// The caller passes a copy of the ledger. The stored one changes only when the returned list is committed.
 pub(super) fn update_reused_ledger(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
-    let mut review = Review::default();
-
-    let metadata = match &ledger.metadata {
-        Some(metadata) if metadata.review_requested_ms.is_some() => metadata.clone(),
-        _ => return review,
-    };
-
-    review.skipped = resolve_skipped_periods(dates, ledger, metadata.skipped_periods);
-
-    // Runs that the task made without `period` may have done the work of some periods.
-    for (first_due_ms, last_due_ms) in metadata.runs_without_period_ms {
-        for index in dates.periods_processed_between(first_due_ms, last_due_ms) {
-            put_in_doubt_unless_done(&mut review, dates, ledger, index, now_ms);
-        }
-    }
-
-    review
+    let mut editor = LedgerEditor::new(dates, ledger, now_ms);
+    editor.update_if_reused();
+    editor.changes
 }
 
 /// Marks the periods that the task's new `period.first` skips as resolved, and returns them. Leaves out days off, and
@@ -47,62 +33,168 @@ fn resolve_skipped_periods(dates: &Dates<'_>, ledger: &mut PeriodLedger, skipped
     resolved
 }
 
-/// Marks the period `index` as possibly done (in doubt), in both `ledger` and `review`. Does nothing for a period that
-/// is known to be done, or for a day off.
-fn put_in_doubt_unless_done(
-    review: &mut Review,
-    dates: &Dates<'_>,
-    ledger: &mut PeriodLedger,
-    index: u32,
-    now_ms: u64,
-) {
-    // The caller passes ascending ranges of periods, which can overlap.
-    let is_already_listed = review.in_doubt.last().is_some_and(|last| last.run.index >= index);
-    if is_already_listed || ledger.is_closed(index) || !dates.has_or_needs_run(ledger, index) {
-        return;
-    }
-
-    let note = "The task ran without `period` when this was due, so check whether the work is done.";
-    match mark_failed_or_missed(dates, ledger, index, Reason::Unknown, note.to_owned(), now_ms) {
-        Some(failed) => review.in_doubt.push(failed),
-        None => review.due_periods.missed.push(index),
-    }
-}
-
-/// Computes the changes that a task's period ledger needs after an edit, a resume, a calendar change or the end of the
-/// schedule. Returns `None` if none of these is pending, or if the ledger is still in the format of release 0.3.0.
+/// Computes the list of changes (the *review*) that a task's period ledger needs after an edit, a resume, a calendar
+/// change or the end of the schedule. `None` if none of these is pending.
 pub(super) fn pending_review(
     dates: &Dates<'_>,
     ledger: &PeriodLedger,
     state: &TaskState,
     now_ms: u64,
 ) -> Option<Review> {
-    let is_requested = ledger.metadata.as_ref()?.review_requested_ms.is_some();
-    let late_workdays: Vec<u32> = dates.workdays_added_too_late(ledger).collect();
+    // A ledger that is still in the format of release 0.3.0 has no metadata, and gets no reviews.
+    let metadata = ledger.metadata.as_ref()?;
+
+    let was_edited_or_resumed = metadata.review_requested_ms.is_some();
+    let days_off_turned_into_workdays: Vec<u32> = dates.workdays_added_too_late(ledger).collect();
     let has_schedule_ended = state.ledger_end_ms().is_some_and(|end_ms| end_ms <= now_ms);
-    if !is_requested && !has_schedule_ended && late_workdays.is_empty() {
+    if !was_edited_or_resumed && !has_schedule_ended && days_off_turned_into_workdays.is_empty() {
         return None;
     }
 
-    // Each step changes a copy of the ledger, so that later steps see its result.
-    let mut ledger = ledger.clone();
-    let mut review = update_reused_ledger(dates, &mut ledger, now_ms);
-    for index in late_workdays {
-        add_late_workday(&mut review, dates, &mut ledger, index, now_ms);
+    // Edit a copy. The stored ledger changes only when the list of changes is committed.
+    let mut copy = ledger.clone();
+    let mut editor = LedgerEditor::new(dates, &mut copy, now_ms);
+    editor.update_if_reused();
+    for index in days_off_turned_into_workdays {
+        editor.mark_new_workday_missed(index);
     }
-
-    // Combine the periods of past due times with those that the steps above have marked as missed.
-    let mut due_periods = periods_to_catch_up(dates, &ledger, state, now_ms);
-    due_periods.missed.append(&mut review.due_periods.missed);
+    editor.add_periods_of_past_due_times(state);
     if has_schedule_ended {
-        due_periods
-            .missed
-            .extend(dates.periods_cut_off_by_end(&ledger, state, now_ms));
+        editor.record_end_of_schedule(state);
     }
 
-    review.due_periods = due_periods;
-    review.has_ended = has_schedule_ended;
-    Some(review)
+    Some(editor.changes)
+}
+
+/// Builds a list of changes to a task's period ledger. It works on a copy of the ledger, so that later steps see the
+/// results of earlier ones.
+struct LedgerEditor<'a> {
+    dates: &'a Dates<'a>,
+    ledger: &'a mut PeriodLedger,
+    changes: Review,
+    now_ms: u64,
+}
+
+impl<'a> LedgerEditor<'a> {
+    fn new(dates: &'a Dates<'a>, ledger: &'a mut PeriodLedger, now_ms: u64) -> Self {
+        Self {
+            dates,
+            ledger,
+            changes: Review::default(),
+            now_ms,
+        }
+    }
+
+    /// Updates an old ledger whose task was just re-created or got its `period` setting back. Does nothing if the
+    /// leader has handled that already.
+    fn update_if_reused(&mut self) {
+        // The write that took the ledger back into use has left a request for this update in the metadata.
+        let request = match &self.ledger.metadata {
+            Some(metadata) if metadata.review_requested_ms.is_some() => metadata.clone(),
+            _ => return,
+        };
+
+        // The new definition may start with a later period than the one at which the old ledger stopped.
+        self.changes.skipped = resolve_skipped_periods(self.dates, self.ledger, request.skipped_periods);
+
+        // The task may have kept running while it had no `period` setting, and so have done some periods' work.
+        let time_ranges_of_runs = request.runs_without_period_ms;
+        for (first_due_ms, last_due_ms) in time_ranges_of_runs {
+            for index in self.dates.periods_processed_between(first_due_ms, last_due_ms) {
+                self.put_in_doubt_unless_done(index);
+            }
+        }
+    }
+
+    /// Marks the period `index` as possibly done (in doubt), so that it runs only if a client names it. Does nothing
+    /// for a period that is known to be done, or for a day off.
+    fn put_in_doubt_unless_done(&mut self, index: u32) {
+        // The caller passes ascending ranges of periods, which can overlap.
+        let is_already_listed = self.changes.in_doubt.last().is_some_and(|last| last.run.index >= index);
+        if is_already_listed || self.ledger.is_closed(index) || !self.dates.has_or_needs_run(self.ledger, index) {
+            return;
+        }
+
+        if self.has_room_for_entry(index) {
+            let note = "The task ran without `period` when this was due, so check whether the work is done.";
+            let entry = self.insert_failed_entry(index, Reason::Unknown, note.to_owned());
+            self.changes.in_doubt.push(entry);
+        } else {
+            // The ledger is full. Record the period as missed instead, which takes no entry.
+            self.mark_missed_without_entry(index);
+        }
+    }
+
+    /// Marks the period `index`, a past day off that has since become a workday, as missed.
+    ///
+    /// A business day's period includes the days off before it, so Monday's run may have done Saturday's work already.
+    /// The period gets a note that says so. If there is no such run, this function leaves the period to
+    /// [`Self::add_periods_of_past_due_times`].
+    fn mark_new_workday_missed(&mut self, index: u32) {
+        // An earlier step may have dealt with the period already.
+        if self.ledger.is_recorded(index) {
+            return;
+        }
+        let Some(next_business_day) = self.ledger.business_day_covering(index) else {
+            return;
+        };
+
+        if self.has_room_for_entry(index) {
+            let label = self.ledger.unit.label(next_business_day);
+            let note = format!("Period {label} has already covered the hours of this date.");
+            let entry = self.insert_failed_entry(index, Reason::Missed, note);
+            self.changes.late_workdays.push(entry);
+        } else {
+            // The ledger is full, so do without the note, which needs an entry.
+            self.mark_missed_without_entry(index);
+        }
+    }
+
+    /// Adds the periods that start or are missed because their due times have passed, as during a pause.
+    fn add_periods_of_past_due_times(&mut self, state: &TaskState) {
+        let mut due_periods = periods_to_catch_up(self.dates, self.ledger, state, self.now_ms);
+
+        // Keep the periods that earlier steps have marked as missed.
+        due_periods.missed.append(&mut self.changes.due_periods.missed);
+        self.changes.due_periods = due_periods;
+    }
+
+    /// Records that the schedule has ended, and lists the periods that it can no longer run as missed.
+    fn record_end_of_schedule(&mut self, state: &TaskState) {
+        let cut_off = self.dates.periods_cut_off_by_end(self.ledger, state, self.now_ms);
+        self.changes.due_periods.missed.extend(cut_off);
+        self.changes.has_ended = true;
+    }
+
+    /// Whether the period `index` has an entry in the ledger already, or can get one within the limit.
+    fn has_room_for_entry(&self, index: u32) -> bool {
+        let entries = &self.ledger.entries;
+        entries.contains_key(&index) || entries.len() < PERIODS_UNFINISHED_MAX
+    }
+
+    fn mark_missed_without_entry(&mut self, index: u32) {
+        self.ledger.set(index, Mark::Missed);
+        self.changes.due_periods.missed.push(index);
+    }
+
+    /// Stores the period `index` in the ledger as failed without an attempt, and returns a copy of its entry.
+    fn insert_failed_entry(&mut self, index: u32, reason: Reason, note: String) -> Entry {
+        let mut entry = match self.ledger.entries.get(&index) {
+            Some(existing) => existing.clone(),
+            None => self.dates.new_entry(self.ledger, index, self.now_ms),
+        };
+        entry.note = note;
+
+        // If the work may be done already, the period must not be retried until someone has checked.
+        let may_be_done = reason == Reason::Unknown;
+        entry.stage = Stage::Failed(Outcome {
+            has_reported_doubt: may_be_done,
+            ..failure_without_attempt(entry.run, reason, self.now_ms)
+        });
+
+        self.ledger.insert(entry.clone());
+        entry
+    }
 }
 
 /// The periods that a review starts or misses. After a resume or a schedule change, those of past due times start at
@@ -114,24 +206,6 @@ fn periods_to_catch_up(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskSta
     };
 
     dates.due_periods(ledger, due_ms, dates.rule.catch_up.into())
-}
-
-/// Records a past day off that has become a workday as missed, with a note that names the period which covered its
-/// hours. Does nothing if no period did.
-fn add_late_workday(review: &mut Review, dates: &Dates<'_>, ledger: &mut PeriodLedger, index: u32, now_ms: u64) {
-    if ledger.is_recorded(index) {
-        return;
-    }
-    let Some(covering) = ledger.business_day_covering(index) else {
-        return;
-    };
-
-    let label = ledger.unit.label(covering);
-    let note = format!("Period {label} has already covered the hours of this date.");
-    match mark_failed_or_missed(dates, ledger, index, Reason::Missed, note, now_ms) {
-        Some(entry) => review.late_workdays.push(entry),
-        None => review.due_periods.missed.push(index),
-    }
 }
 
 /// The latest past due time whose periods a review should open after a resume or a schedule change.
@@ -147,36 +221,4 @@ fn catch_up_due_ms(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, 
         original_ms => now_ms.min(original_ms - 1),
     };
     dates.latest_due_ms_since_ledger_began(ledger, until_ms)
-}
-
-/// Marks the period `index` as failed without an attempt, and returns its entry.
-///
-/// A failed period needs an entry in the ledger, but a missed one does not. If the ledger is full, the period is
-/// therefore marked as missed, and the result is `None`.
-fn mark_failed_or_missed(
-    dates: &Dates<'_>,
-    ledger: &mut PeriodLedger,
-    index: u32,
-    reason: Reason,
-    note: String,
-    now_ms: u64,
-) -> Option<Entry> {
-    let existing = ledger.entries.get(&index).cloned();
-    if existing.is_none() && ledger.entries.len() >= PERIODS_UNFINISHED_MAX {
-        ledger.set(index, Mark::Missed);
-        return None;
-    }
-
-    let mut entry = existing.unwrap_or_else(|| dates.new_entry(ledger, index, now_ms));
-    entry.note = note;
-
-    // If the work may be done already, the period must not be retried until someone has checked.
-    let may_be_done = reason == Reason::Unknown;
-    entry.stage = Stage::Failed(Outcome {
-        has_reported_doubt: may_be_done,
-        ..failure_without_attempt(entry.run, reason, now_ms)
-    });
-
-    ledger.insert(entry.clone());
-    Some(entry)
 }
