@@ -102,33 +102,38 @@ pub async fn supervise(
 }
 
 /// Runs `work` until `own_leadership` of the group ends, and then returns the group's id. If `work` fails or panics,
-/// that is reported to `failure`, which stops the node.
+/// that is reported to `failure_reporter`, which stops the node.
 async fn run_while_leading(
     name: &'static str,
     group: Group,
     own_leadership: Leadership,
     work: LeaderLoop,
-    failure: Failure,
+    failure_reporter: Failure,
 ) -> GroupId {
-    let _panic_reporter = failure.on_panic(name);
-    let mut current_leadership = group.leadership();
+    let _panic_guard = failure_reporter.on_panic(name);
 
-    let leadership_ended = async {
-        let changed = current_leadership.wait_for(|current| *current != Some(own_leadership));
-        let is_channel_closed = changed.await.is_err();
-        if is_channel_closed {
-            // No change can be announced any more, so let `work` continue.
-            std::future::pending::<()>().await;
-        }
+    let work_result: Result<Infallible, StoreError> = tokio::select! {
+        biased;
+        () = wait_until_leadership_ends(&group, own_leadership) => return group.id(),
+        result = work => result,
     };
 
-    tokio::select! {
-        biased;
-        () = leadership_ended => return group.id(),
-        // `work` is an endless loop, so it can only end with an error.
-        Err(error) = work => failure.report(error.to_string()),
-    }
+    // `work` is an endless loop, so it can only have ended with an error.
+    let Err(error) = work_result;
+    failure_reporter.report(error.to_string());
 
     // The node is stopping. Never return, because the supervisor would then start the loop again.
     std::future::pending().await
+}
+
+/// Completes when this node's `own_leadership` of the group has ended.
+async fn wait_until_leadership_ends(group: &Group, own_leadership: Leadership) {
+    let mut current_leadership = group.leadership();
+    let changed = current_leadership.wait_for(|current| *current != Some(own_leadership));
+
+    // A closed channel can announce no change any more, so the leadership is never seen to end.
+    let is_channel_closed = changed.await.is_err();
+    if is_channel_closed {
+        std::future::pending::<()>().await;
+    }
 }

@@ -59,8 +59,10 @@ impl Searches {
 
     /// Runs `work(a, b)`, a search for a schedule's due times, to completion however long it takes.
     ///
-    /// The search is first tried on this thread, with a small budget of steps. If that runs out, it starts again on the
-    /// blocking thread. The inputs are passed separately from `work`, so that they are cloned only in that case.
+    /// A short search runs on the calling thread. A long one moves to the node's one search thread, on which
+    /// namespaces take turns. `namespace` is the one whose turn this search uses.
+    ///
+    /// The inputs are passed separately from `work`, so that they are cloned only for a long search.
     pub async fn patiently<A, B, T>(
         &self,
         namespace: &str,
@@ -72,11 +74,13 @@ impl Searches {
         B: Clone + Send + 'static,
         T: Send + 'static,
     {
+        // Try with a small budget of search steps first. The result is `None` if the search exceeds it.
         if let Some(result) = steps::quickly(|| work(a, b)) {
             return result;
         }
 
-        // Box this rare path, so that the caller's future stays small.
+        // Queue for the search thread, and start again there without a budget.
+        // This rare path is boxed, so that the caller's future stays small.
         Box::pin(async move {
             let a = a.clone();
             let b = b.clone();

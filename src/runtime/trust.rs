@@ -53,6 +53,28 @@ impl Trust {
             configured: given,
         })
     }
+
+    /// Verifies a CA certificate that a server presents as its own. Accepts it only if it is in the configured file,
+    /// and is issued for `server_name`.
+    ///
+    /// This does not check the validity dates. Call it only after the platform's verifier has rejected the certificate
+    /// for being a CA. That verifier checks the dates first, so it would have reported wrong dates instead.
+    fn verify_configured_ca(
+        &self,
+        presented: &CertificateDer<'_>,
+        server_name: &ServerName<'_>,
+    ) -> Result<ServerCertVerified, Error> {
+        let is_configured = self
+            .configured
+            .iter()
+            .any(|certificate| certificate.as_ref() == presented.as_ref());
+        if !is_configured {
+            return Err(CertificateError::UnknownIssuer.into());
+        }
+
+        verify_server_name(&ParsedCertificate::try_from(presented)?, server_name)?;
+        Ok(ServerCertVerified::assertion())
+    }
 }
 
 /// Whether a server's certificate was rejected for being a CA certificate. The verifier checks the validity dates
@@ -76,22 +98,12 @@ impl ServerCertVerifier for Trust {
         let verdict = self
             .platform
             .verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
-        if !verdict.as_ref().is_err_and(is_ca_used_by_server) {
-            return verdict;
-        }
 
-        // The server presents a CA certificate as its own. Accept that only for a certificate in the configured file.
-        let is_configured = self
-            .configured
-            .iter()
-            .any(|certificate| certificate.as_ref() == end_entity.as_ref());
-        if !is_configured {
-            return Err(CertificateError::UnknownIssuer.into());
+        match verdict {
+            // The platform never accepts a CA certificate as a server's own, so check that case separately.
+            Err(error) if is_ca_used_by_server(&error) => self.verify_configured_ca(end_entity, server_name),
+            any_other_verdict => any_other_verdict,
         }
-
-        // The platform has already checked the validity dates, so only the host name is left to check.
-        verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
-        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

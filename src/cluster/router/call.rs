@@ -19,7 +19,7 @@ use crate::raft::Groups;
 use crate::router::refusal::Refusal;
 use crate::router::replica::OLDER_RELEASE;
 use crate::router::rpc::{GroupRequest, Outgoing, Route};
-use crate::router::wire::{self, Codec, WithVerdicts};
+use crate::router::wire::{self, Codec, WriteReplyCodec};
 use crate::router::{CallResult, Failed, LeaderHints, Missing, NotDone, Replicas};
 use xcron_core::intent::{Rejection, Request, Written};
 use xcron_core::release::Feature;
@@ -223,6 +223,16 @@ impl Router {
         self.0.replicas.groups()
     }
 
+    /// Returns the ids of all Raft groups that hold tasks.
+    pub(super) fn task_group_ids(&self) -> impl Iterator<Item = GroupId> + use<> {
+        self.groups().count().iter()
+    }
+
+    /// Returns the number of Raft groups that hold tasks.
+    pub(super) fn task_group_count(&self) -> usize {
+        self.0.replicas.count()
+    }
+
     pub(super) fn group_of(&self, id: &TaskId) -> GroupId {
         self.groups().group_of(id.key())
     }
@@ -235,7 +245,7 @@ impl Router {
                 return self.0.replicas.write(request).await;
             }
             let response = self.send(node, wire::tagged(wire::WRITE, request), deadline).await?;
-            WithVerdicts.decode(&response).ok_or_else(wire::unreadable)
+            WriteReplyCodec.decode(&response).ok_or_else(wire::unreadable)
         };
         self.search(self.group_of(&request.id), true, attempt).await
     }

@@ -6,8 +6,8 @@ use crate::peer::BoxFuture;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use crate::router::rpc::{Handler, undecodable};
-use crate::router::wire::{self, Codec, WithVerdicts};
-use crate::router::{alerts, backups, calendars, details, directory, flows, jobs, reads, runs};
+use crate::router::wire::{self, Codec, WriteReplyCodec};
+use crate::router::{BackupCursor, alerts, backups, calendars, details, directory, flows, jobs, reads, runs};
 use xcron_core::intent::Request;
 
 pub(super) const FEATURES: &[&[Handler]] = &[
@@ -37,24 +37,20 @@ impl Replicas {
     /// crates do not compile it again.
     pub(super) fn serve<'a>(&'a self, message: &'a [u8]) -> BoxFuture<'a, Result<Bytes, Refusal>> {
         Box::pin(async move {
-            // For each deleted task, this codec also encodes whether its callback had been sent.
-            let write_reply_codec = WithVerdicts;
-
-            // These four requests do their own routing, so they are not in the table of handlers.
-            if let Some(request) = wire::WRITE.decode(message) {
+            // These four requests name no Raft group, so they are not in the table of handlers.
+            if let Some(request) = decode_if_tagged::<Request>(&wire::WRITE, message) {
                 let written = self.write(&request).await?;
-                return Ok(write_reply_codec.encode(&written));
+                return Ok(WriteReplyCodec.encode(&written));
             }
-            if let Some(batch) = Codec::<Vec<Request>>::decode(&wire::BATCH, message) {
-                let results = self.write_all(&Vec::from_iter(&batch)).await;
-                return Ok(write_reply_codec.encode(&results));
+            if let Some(requests) = decode_if_tagged::<Vec<Request>>(&wire::BATCH, message) {
+                let results = self.write_all(&Vec::from_iter(&requests)).await;
+                return Ok(WriteReplyCodec.encode(&results));
             }
-            if let Some(namespaces) = Codec::<Vec<String>>::decode(&wire::USAGE, message) {
-                // Report how much of each namespace's quota is used on this node.
-                let usage_on_this_node = self.quotas().own(self.groups(), &namespaces);
-                return Ok(wire::USAGES.encode(&usage_on_this_node));
+            if let Some(namespaces) = decode_if_tagged::<Vec<String>>(&wire::QUOTA_USAGE_REQUEST, message) {
+                let usage = self.quotas().usage_on_this_node(self.groups(), &namespaces);
+                return Ok(wire::QUOTA_USAGE_REPLY.encode(&usage));
             }
-            if let Some(cursor) = wire::BACKUP_NEXT.decode(message) {
+            if let Some(cursor) = decode_if_tagged::<BackupCursor>(&wire::BACKUP_NEXT, message) {
                 let page = self.0.backups.next(self.groups(), &cursor).await?;
                 return Ok(wire::BACKUP_PAGE.encode(&page));
             }
@@ -64,6 +60,11 @@ impl Replicas {
             handle(self, message).await
         })
     }
+}
+
+/// Decodes `message` as a `T`. Returns `None` if it does not start with `tag`, or is malformed.
+fn decode_if_tagged<T>(tag: &impl Codec<T>, message: &[u8]) -> Option<T> {
+    tag.decode(message)
 }
 
 fn handler(message: &[u8]) -> Option<&'static Handler> {

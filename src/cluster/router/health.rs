@@ -14,9 +14,9 @@ use crate::router::call::Router;
 use crate::router::refusal::Refusal;
 use crate::router::replica::{Replicas, fail_if_frozen};
 use crate::router::rpc::{Route, requests};
-use crate::router::survey::{IndexPosition, SurveyedTask, Surveys, WorkIndex};
+use crate::router::survey::{IndexPosition, SurveyedTask, Surveys, WorkCandidate, WorkIndex};
 use crate::router::{CallResult, Tasks};
-use xcron_core::features::overdue::assess::OverdueContext;
+use xcron_core::features::overdue::assess::{Assessment, OverdueContext};
 use xcron_core::features::overdue::expired::ExpiredFailures;
 use xcron_core::features::overdue::findings::WorkSummary;
 use xcron_core::op::Op;
@@ -33,6 +33,7 @@ use xcron_types::id::{DEFAULT, GroupId, Namespace, TaskId, TaskKey};
 const DIRECT_READ_TASKS_MAX: usize = 2_048;
 /// Maximum number of namespaces per group that are checked for a missing alert rule.
 const NAMESPACES_MAX: usize = 128;
+const INDEX_OF_TASKS_WITH_PERIOD: WorkIndex = WorkIndex::Facet(Facet::Label(WITH_PERIOD));
 const PARENTS_AT_ONCE: usize = 16;
 /// How long the health report waits for the groups. Groups that have not responded are reported as unknown.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -88,6 +89,43 @@ impl Router {
         &self.0.replicas.2
     }
 
+    /// Asks every group for its overdue and failed work, and merges the reports that arrive within `DEADLINE`.
+    async fn gather_group_reports(&self, only_namespace: Option<&str>) -> WorkReport {
+        let group_count = self.task_group_count();
+        let requests = self
+            .task_group_ids()
+            .map(|group| ReadWork(group, only_namespace.map(str::to_owned)));
+
+        let mut merged = MergedReports::default();
+        let requests_at_once = group_count;
+        let gathering = self.scatter(requests, requests_at_once, |_, json: String| {
+            if let Ok(group_report) = serde_json::from_str::<WorkReport>(&json) {
+                merged.add(group_report);
+            }
+        });
+        // A timeout is no error: the groups that have not responded count as unknown.
+        drop(tokio::time::timeout(DEADLINE, gathering).await);
+
+        WorkReport {
+            findings: merged.summary.findings(only_namespace),
+            namespaces: merged.namespaces,
+            unknown_groups: group_count - merged.complete_reports,
+            parents: merged.parents,
+        }
+    }
+
+    /// Checks the parent tasks in `report.parents`, and adds a finding for each task that waits for a parent that is
+    /// gone. The groups cannot check this themselves, because a parent may be in another group.
+    async fn add_findings_of_gone_parents(&self, report: &mut WorkReport) {
+        let parents = std::mem::take(&mut report.parents);
+        if let Ok(Ok(findings)) = tokio::time::timeout(DEADLINE, self.find_gone_parents(parents)).await {
+            report.findings.extend(findings);
+        } else {
+            // The group of some parent has failed or has not responded in time, so at least one group is unknown.
+            report.unknown_groups = report.unknown_groups.max(1);
+        }
+    }
+
     /// Returns the findings whose parent task no longer exists, or has lost its `period`. A parent is a task that
     /// another task waits for.
     ///
@@ -117,54 +155,38 @@ fn is_live_with_period(state: &TaskState) -> bool {
     state.life != Life::Deleted && state.ledger.is_some()
 }
 
-/// Merges one group's report into the cluster's. The findings go to `summary`, which adds them up across groups.
-fn merge_group_report(group_report: WorkReport, cluster_report: &mut WorkReport, summary: &mut WorkSummary) {
-    // The cluster's report counts every group as unknown until it has sent a complete report.
-    let is_complete = group_report.unknown_groups == 0;
-    if is_complete {
-        cluster_report.unknown_groups -= 1;
-    }
+/// The reports of several groups, merged into one.
+#[derive(Default)]
+struct MergedReports {
+    /// Adds up the findings across groups.
+    summary: WorkSummary,
+    namespaces: BTreeSet<String>,
+    parents: Vec<(String, HealthFinding)>,
+    complete_reports: usize,
+}
 
-    cluster_report.namespaces.extend(group_report.namespaces);
-    cluster_report.parents.extend(group_report.parents);
-    for finding in group_report.findings {
-        summary.add(finding);
+impl MergedReports {
+    fn add(&mut self, group_report: WorkReport) {
+        // A group reports itself as unknown until it has finished its first background scan.
+        let is_complete = group_report.unknown_groups == 0;
+        if is_complete {
+            self.complete_reports += 1;
+        }
+
+        self.namespaces.extend(group_report.namespaces);
+        self.parents.extend(group_report.parents);
+        for finding in group_report.findings {
+            self.summary.add(finding);
+        }
     }
 }
 
 impl HealthCalls for Router {
-    /// Asks every group for its overdue and failed work, and merges the reports that arrive within `DEADLINE`.
+    /// Collects the overdue and failed work of the whole cluster, of `only_namespace` or of all namespaces.
     fn work<'a>(&'a self, only_namespace: Option<&'a str>) -> BoxFuture<'a, WorkReport> {
         Box::pin(async move {
-            let group_count = usize::from(self.groups().count().get());
-            let group_ids = self.groups().count().iter();
-
-            // Every group counts as unknown until it has sent a complete report.
-            let mut report = WorkReport {
-                unknown_groups: group_count,
-                ..WorkReport::default()
-            };
-            let mut summary = WorkSummary::default();
-
-            let requests = group_ids.map(|group| ReadWork(group, only_namespace.map(str::to_owned)));
-            let requests_at_once = group_count;
-            let gathering = self.scatter(requests, requests_at_once, |_, json: String| {
-                if let Ok(group_report) = serde_json::from_str::<WorkReport>(&json) {
-                    merge_group_report(group_report, &mut report, &mut summary);
-                }
-            });
-            // A timeout is no error: the groups that have not responded remain unknown.
-            drop(tokio::time::timeout(DEADLINE, gathering).await);
-            report.findings = summary.findings(only_namespace);
-
-            // Report the tasks that wait for a parent task that is gone. The groups cannot check this themselves,
-            // because the parent may be in another group.
-            let parents = std::mem::take(&mut report.parents);
-            match tokio::time::timeout(DEADLINE, self.find_gone_parents(parents)).await {
-                Ok(Ok(findings)) => report.findings.extend(findings),
-                // The parents could not be checked, so mark the report as incomplete.
-                _ => report.unknown_groups = report.unknown_groups.max(1),
-            }
+            let mut report = self.gather_group_reports(only_namespace).await;
+            self.add_findings_of_gone_parents(&mut report).await;
             report
         })
     }
@@ -186,166 +208,217 @@ impl HealthCalls for Router {
     }
 }
 
-/// The findings about one group, while they are gathered from its indexes and from the background scans.
-#[derive(Default)]
-struct GroupWork<'a> {
+/// Builds the report on one group's overdue and failed work.
+///
+/// The group has several indexes of tasks with unfinished work. A short index is read directly. For a long one, the
+/// report uses the results of the leader's background scans.
+struct GroupReportBuilder<'a> {
+    group: &'a Group,
     /// The only namespace to report, if any.
     only_namespace: Option<&'a str>,
-    /// The findings from the indexes that were short enough to read now.
+    background_scans: &'a Surveys,
+    context: &'a OverdueContext,
+    /// Maximum number of tasks to read from one index, or to reread for one list of findings.
+    tasks_max: usize,
+    gathered: GatheredFindings,
+}
+
+#[derive(Default)]
+struct GatheredFindings {
+    /// The findings that go into the report.
     summary: WorkSummary,
-    /// The findings from the last finished scans of the longer indexes.
-    background_findings: Vec<HealthFinding>,
-    /// Findings that `summary` or `background_findings` may already count.
+    /// The findings from the last finished scans of the long indexes, which are not in `summary` yet.
+    from_background_scans: Vec<HealthFinding>,
+    /// Findings that `summary` or `from_background_scans` may already count.
     possible_duplicates: Vec<HealthFinding>,
     /// The id of each task that another one waits for, with the finding to report if it is gone.
-    findings_if_parent_is_gone: Vec<(String, HealthFinding)>,
+    parents_to_check: Vec<(String, HealthFinding)>,
     /// Whether a long index has no finished scan yet, so that the totals are unknown.
     awaits_first_scan: bool,
 }
 
-impl GroupWork<'_> {
-    fn add_background_scans(&mut self, surveys: &Surveys, group: GroupId, index: WorkIndex) {
-        match surveys.findings(group, self.only_namespace, |survey| survey.complete.get(&index)) {
-            Some(findings) => self.background_findings.extend(findings),
-            None => self.awaits_first_scan = true,
+impl GroupReportBuilder<'_> {
+    /// Gathers the group's findings from all sources, and returns its report.
+    async fn build(mut self) -> Result<WorkReport, StoreError> {
+        for index in WorkIndex::ALL {
+            self.add_index(index).await?;
+        }
+        self.add_spot_check_findings();
+
+        // Merge the possible duplicates last, so that they can be compared with all other findings.
+        self.merge_background_findings().await?;
+        self.merge_possible_duplicates().await?;
+        add_expired_failures(self.group.store(), self.only_namespace, &mut self.gathered.summary).await?;
+
+        // The last step reads the store without yielding, so let other async tasks run first.
+        tokio::task::yield_now().await;
+        self.into_report()
+    }
+
+    fn into_report(self) -> Result<WorkReport, StoreError> {
+        let gathered = self.gathered;
+        Ok(WorkReport {
+            findings: gathered.summary.findings(self.only_namespace),
+            namespaces: namespaces_with_pending_tasks(self.group.store(), self.only_namespace)?,
+            // This group counts as unknown until the background scan that it needs has finished once.
+            unknown_groups: usize::from(gathered.awaits_first_scan),
+            parents: gathered.parents_to_check,
+        })
+    }
+
+    /// Reads up to `self.tasks_max` tasks from one of the group's indexes of unfinished work, and adds their findings.
+    /// If the index is longer, also adds the findings of the leader's background scan, which reads all of it.
+    async fn add_index(&mut self, index: WorkIndex) -> Result<(), StoreError> {
+        let store = self.group.store();
+        let now_ms = self.context.now_ms;
+
+        // The index of due times is read only up to the present. Include the present itself, because a retry that is
+        // due right now may be its task's only entry.
+        let (entries, next_page) = index.read(store, &IndexPosition::default(), now_ms + 1, self.tasks_max)?;
+        let needs_background_scan = next_page.is_some();
+        if needs_background_scan {
+            self.add_background_scans(index);
         }
 
-        if let Some(findings) = surveys.findings(group, self.only_namespace, |survey| survey.partial.get(&index)) {
-            self.possible_duplicates.extend(findings);
+        for entry in entries {
+            if let Some(task) = SurveyedTask::read(store, entry.key, now_ms).await? {
+                // The task may already be counted by the background scan, or at another of its index entries.
+                let may_be_duplicate = needs_background_scan || has_earlier_index_entry(&task, index, entry);
+                self.add_task(&task, index, may_be_duplicate);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the findings of the leader's last finished scan of `index`, and of its scan in progress.
+    fn add_background_scans(&mut self, index: WorkIndex) {
+        let scans = self.background_scans;
+        let group = self.group.id();
+
+        match scans.findings(group, self.only_namespace, |survey| survey.complete.get(&index)) {
+            Some(findings) => self.gathered.from_background_scans.extend(findings),
+            None => self.gathered.awaits_first_scan = true,
+        }
+
+        // The scan in progress covers the same tasks again.
+        if let Some(findings) = scans.findings(group, self.only_namespace, |survey| survey.partial.get(&index)) {
+            self.gathered.possible_duplicates.extend(findings);
         }
     }
 
     /// Adds the findings about a task that was found in `index`, such as its overdue or failed runs.
     ///
-    /// `may_be_duplicate` means that another index entry or a background scan may report the same task. The findings
-    /// then go to `possible_duplicates` instead of `summary`, so that they are not counted twice.
-    fn add_task(&mut self, task: &SurveyedTask, index: WorkIndex, context: &OverdueContext, may_be_duplicate: bool) {
+    /// `may_be_duplicate` means that the task may also be counted elsewhere. Its findings are then set aside, to be
+    /// merged later without counting them twice.
+    fn add_task(&mut self, task: &SurveyedTask, index: WorkIndex, may_be_duplicate: bool) {
         if self.only_namespace.is_some() && task.namespace() != self.only_namespace {
             return;
         }
 
-        let assessment = task.assess(context);
-        // Only a task with a `period` can wait for parent tasks. Those may be in other groups, so the node that merges
-        // the groups' reports checks whether they still exist.
-        let is_index_of_period_tasks = index == WorkIndex::Facet(Facet::Label(WITH_PERIOD));
-        if is_index_of_period_tasks {
-            self.findings_if_parent_is_gone
-                .extend(assessment.findings_if_parents_are_gone());
+        let assessment = task.assess(self.context);
+        // Only a task with a `period` can wait for parent tasks.
+        if index == INDEX_OF_TASKS_WITH_PERIOD {
+            self.note_parents_to_check(&assessment);
         }
 
         for finding in assessment.findings() {
             if may_be_duplicate {
-                self.possible_duplicates.push(finding);
+                self.gathered.possible_duplicates.push(finding);
             } else {
-                self.summary.add(finding);
+                self.gathered.summary.add(finding);
             }
         }
+    }
+
+    /// Notes the parent tasks that the assessed task waits for, each with the finding to report if it is gone. A parent
+    /// may be in another group, so only the node that merges the groups' reports can check that.
+    fn note_parents_to_check(&mut self, assessment: &Assessment<'_>) {
+        let parents_with_findings = assessment.findings_if_parents_are_gone();
+        self.gathered.parents_to_check.extend(parents_with_findings);
     }
 
     /// Adds the findings of the leader's spot checks of single tasks in this minute and the previous one, ahead of the
     /// other possible duplicates.
-    fn add_spot_check_findings(&mut self, surveys: &Surveys, group: GroupId) {
+    fn add_spot_check_findings(&mut self) {
+        let scans = self.background_scans;
+        let group = self.group.id();
+
         for minute in 0..2 {
-            if let Some(mut findings) =
-                surveys.findings(group, self.only_namespace, |survey| survey.sighted.get(minute))
+            if let Some(mut findings) = scans.findings(group, self.only_namespace, |survey| survey.sighted.get(minute))
             {
                 findings.retain(|finding| finding.task.is_some());
-                self.possible_duplicates.splice(0..0, findings);
+                self.gathered.possible_duplicates.splice(0..0, findings);
             }
         }
     }
 
-    /// Reads up to `tasks_max` tasks from one of the group's indexes of unfinished work, and adds their findings.
-    ///
-    /// If the index has more tasks, also adds the findings of the leader's `background_scans`, which read all of it.
-    async fn add_index(
-        &mut self,
-        group: &Group,
-        index: WorkIndex,
-        background_scans: &Surveys,
-        context: &OverdueContext,
-        tasks_max: usize,
-    ) -> Result<(), StoreError> {
-        let store = group.store();
-        // The index of due times is read only up to the present. Include the present itself, because a retry that is
-        // due right now may be its task's only entry.
-        let due_before_ms = context.now_ms + 1;
-        let (candidates, next_page) = index.read(store, &IndexPosition::default(), due_before_ms, tasks_max)?;
-        let is_whole_index = next_page.is_none();
-        if !is_whole_index {
-            self.add_background_scans(background_scans, group.id(), index);
-        }
-
-        for candidate in candidates {
-            if let Some(task) = SurveyedTask::read(store, candidate.key, context.now_ms).await? {
-                // A task may have several index entries, of which only the first counts.
-                let may_be_duplicate = !is_whole_index || !index.counts(candidate, &task);
-                self.add_task(&task, index, context, may_be_duplicate);
-            }
+    /// Moves the findings of the leader's finished background scans into the report's summary.
+    async fn merge_background_findings(&mut self) -> Result<(), StoreError> {
+        let findings = std::mem::take(&mut self.gathered.from_background_scans);
+        for finding in self.refresh(findings).await? {
+            self.gathered.summary.add(finding);
         }
         Ok(())
     }
 
-    /// Moves `background_findings` and `possible_duplicates` into `summary`.
-    ///
-    /// Both lists can come from earlier scans and be out of date, so up to `tasks_max` tasks of each are reread first.
-    async fn merge_rechecked_findings(
-        &mut self,
-        store: &GroupStore,
-        context: &OverdueContext,
-        tasks_max: usize,
-    ) -> Result<(), StoreError> {
-        let background_findings = std::mem::take(&mut self.background_findings);
-        for finding in recheck_findings(store, context, background_findings, tasks_max).await? {
-            self.summary.add(finding);
-        }
-
-        let possible_duplicates = std::mem::take(&mut self.possible_duplicates);
-        for finding in recheck_findings(store, context, possible_duplicates, tasks_max).await? {
-            // Unlike `add`, `add_sighting` does not count the task's runs again if the summary already includes them.
-            self.summary.add_sighting(finding);
+    /// Moves the findings that may already be counted into the report's summary, without counting any run twice.
+    async fn merge_possible_duplicates(&mut self) -> Result<(), StoreError> {
+        let findings = std::mem::take(&mut self.gathered.possible_duplicates);
+        for finding in self.refresh(findings).await? {
+            add_unless_counted(&mut self.gathered.summary, finding);
         }
         Ok(())
     }
+
+    /// Updates findings that may be out of date by rereading up to `self.tasks_max` of their tasks. The findings of the
+    /// other tasks are returned as they are.
+    async fn refresh(&self, findings: Vec<HealthFinding>) -> Result<Vec<HealthFinding>, StoreError> {
+        recheck_findings(self.group.store(), self.context, findings, self.tasks_max).await
+    }
+}
+
+/// Whether `task` has another index entry that comes before its `entry` in `index`. A task is counted only at its first
+/// entry.
+fn has_earlier_index_entry(task: &SurveyedTask, index: WorkIndex, entry: WorkCandidate) -> bool {
+    let is_first_entry = index.counts(entry, task);
+    !is_first_entry
+}
+
+/// Lists the finding's task in `summary`, without counting its runs again if the summary already includes them.
+fn add_unless_counted(summary: &mut WorkSummary, finding: HealthFinding) {
+    summary.add_sighting(finding);
 }
 
 impl Replicas {
     /// Reports the overdue and failed work in one group, of `only_namespace` or of all namespaces.
-    ///
-    /// To bound its cost, this reads only a limited number of tasks from each index. The rest is known from `surveys`,
-    /// the results of the leader's background scans.
     async fn work(&self, group: &Group, only_namespace: Option<&str>) -> Result<WorkReport, Refusal> {
-        let Self(parts, _, surveys) = self;
-        let store = group.store();
-        let group_count = self.count();
-        let tasks_max = DIRECT_READ_TASKS_MAX.div_ceil(group_count);
+        let background_scans = self.background_scans();
 
         // Health reports read one group at a time, and the namespaces take turns.
-        let _permit = surveys.readers.acquire(only_namespace.unwrap_or_default(), 1).await;
-        // There is no context until this node has loaded the cluster's settings.
-        let context = surveys.overdue_context(parts.clock.wall_ms()).ok_or(Refusal::Unknown)?;
+        let _turn = background_scans
+            .readers
+            .acquire(only_namespace.unwrap_or_default(), 1)
+            .await;
+        // Whether a task is overdue depends on the cluster's settings, so fail until this node has loaded them.
+        let context = background_scans
+            .overdue_context(self.0.clock.wall_ms())
+            .ok_or(Refusal::Unknown)?;
 
-        let mut work = GroupWork {
+        let builder = GroupReportBuilder {
+            group,
             only_namespace,
-            ..GroupWork::default()
+            background_scans,
+            context: &context,
+            tasks_max: self.direct_read_limit_per_group(),
+            gathered: GatheredFindings::default(),
         };
-        for index in WorkIndex::ALL {
-            work.add_index(group, index, surveys, &context, tasks_max).await?;
-        }
-        work.add_spot_check_findings(surveys, group.id());
-        work.merge_rechecked_findings(store, &context, tasks_max).await?;
-        add_expired_failures(store, only_namespace, &mut work.summary).await?;
+        Ok(builder.build().await?)
+    }
 
-        // Listing the namespaces below reads the store without yielding, so let other async tasks run first.
-        tokio::task::yield_now().await;
-        Ok(WorkReport {
-            findings: work.summary.findings(only_namespace),
-            namespaces: namespaces_with_pending_tasks(store, only_namespace)?,
-            // The group counts as unknown while the background scan that it needs has not finished once.
-            unknown_groups: usize::from(work.awaits_first_scan),
-            // Parent tasks may be in other groups, so the caller checks them, and reports the findings of missing ones.
-            parents: work.findings_if_parent_is_gone,
-        })
+    /// Returns one group's share of `DIRECT_READ_TASKS_MAX`, which limits the cost of a health report.
+    fn direct_read_limit_per_group(&self) -> usize {
+        let groups_in_cluster = self.count();
+        DIRECT_READ_TASKS_MAX.div_ceil(groups_in_cluster)
     }
 
     /// Marks the namespace's failures of expired tasks in one Raft group as resolved, and returns their number. The
@@ -447,7 +520,8 @@ fn namespaces_with_pending_tasks(
 ///
 /// The index has sorted entries of the form `namespace/id`, so reading one entry per namespace is enough.
 fn list_namespaces(store: &GroupStore) -> Result<Vec<String>, StoreError> {
-    // The index stores the default namespace with an empty name, so the scan would not find its real name.
+    // The default namespace's entries have the form `/id`, so the loop below lists it as "". That extra name is
+    // harmless, because no task is counted under it. The real name has to be added here.
     let mut names = vec![DEFAULT.to_owned()];
     let mut from = Vec::new();
 

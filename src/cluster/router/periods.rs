@@ -17,7 +17,7 @@ use xcron_core::features::calendars::{CalendarCopy, CalendarId};
 use xcron_core::features::periods::form::{retired_calendar_key, show_retired};
 use xcron_core::features::periods::ledger::Unmet;
 use xcron_core::features::periods::list::{list_periods, list_retired};
-use xcron_core::features::periods::needs::{Ancestors, Question, sibling};
+use xcron_core::features::periods::needs::{Ancestors, Question, sibling as id_in_namespace_of};
 use xcron_core::intent::{Intent, Rejection, Request};
 use xcron_core::release::Feature;
 use xcron_core::secondary_index::{self, Facet};
@@ -156,6 +156,18 @@ fn parents_set_by(request: &Request) -> Option<Vec<String>> {
     }
 }
 
+/// Returns a cache with the parents that `writes` give their tasks, so that these take the place of the stored ones.
+fn parents_defined_by(writes: &[Request]) -> ParentCache {
+    let mut cache = ParentCache::new();
+    for write in writes {
+        if let Some(parents) = parents_set_by(write) {
+            // `None` would stand for a task that cannot be a parent, because it is missing or has no `period`.
+            cache.insert(write.id.key(), Some(parents));
+        }
+    }
+    cache
+}
+
 /// Whether a write names parent tasks that must be validated. Imports are exempt, because an export may list a child
 /// before its parent.
 pub(super) fn must_check_parents(request: &Request) -> bool {
@@ -197,8 +209,8 @@ impl Router {
             .any(|group| group.store().has_started_ledgers())
     }
 
-    /// Lists a page of the ledgers that tasks left behind when they were deleted or lost their `period`. Also returns
-    /// the cursor of the next page. Without a `namespace`, lists those of all namespaces.
+    /// Lists a page of up to `limit` ledgers that tasks left behind when they were deleted or lost their `period`. Also
+    /// returns the cursor of the next page. Without a `namespace`, lists those of all namespaces.
     pub(super) async fn retired_ledgers(
         &self,
         namespace: Option<Namespace>,
@@ -209,32 +221,47 @@ impl Router {
             return Ok((Vec::new(), None));
         }
 
-        let index_label = secondary_index::retired_ledgers(namespace.as_ref().map(Namespace::as_str));
-        // Stop asking for more at this size, because ledgers can be large.
-        let sufficient_size = limit.min(LEDGERS_PER_PAGE);
-        let mut ledgers = Vec::new();
-
-        // Read the groups one after the other, until the page is full.
-        while cursor.group.0 < self.groups().count().get() {
-            if ledgers.len() >= sufficient_size {
-                return Ok((ledgers, Some(cursor)));
+        // The cursor moves through the groups one after the other.
+        let mut page = Vec::new();
+        while usize::from(cursor.group.0) < self.task_group_count() {
+            // Ledgers can be large, so a page may end before it reaches the client's limit.
+            let is_page_large_enough = page.len() >= LEDGERS_PER_PAGE;
+            if page.len() >= limit || is_page_large_enough {
+                return Ok((page, Some(cursor)));
             }
 
-            let room_left = limit - ledgers.len();
-            let request = ListRetired(cursor.group, index_label, cursor.row.clone(), room_left);
-            let (json, next_row) = self.call(request).await?;
-            let received: Vec<RetiredLedger> = serde_json::from_str(&json).map_err(|_| Failed::Unknown)?;
-            ledgers.extend(received);
-
-            cursor = match next_row {
-                Some(row) => Cursor {
-                    group: cursor.group,
-                    row,
-                },
-                None => cursor.next_group(),
-            };
+            let room_left = limit - page.len();
+            let (ledgers, next_cursor) = self
+                .fetch_retired_ledgers(namespace.as_ref(), &cursor, room_left)
+                .await?;
+            page.extend(ledgers);
+            cursor = next_cursor;
         }
-        Ok((ledgers, None))
+        Ok((page, None))
+    }
+
+    /// Fetches up to `limit` retired ledgers from the group at `cursor`. Also returns the cursor after them, which is
+    /// in the next group if this one has no more.
+    async fn fetch_retired_ledgers(
+        &self,
+        namespace: Option<&Namespace>,
+        cursor: &Cursor,
+        limit: usize,
+    ) -> CallResult<(Vec<RetiredLedger>, Cursor)> {
+        // Tasks with a retired ledger have a hidden label, so that the index of labels can find them.
+        let hidden_label = secondary_index::retired_ledgers(namespace.map(Namespace::as_str));
+        let request = ListRetired(cursor.group, hidden_label, cursor.row.clone(), limit);
+        let (json, next_row) = self.call(request).await?;
+        let ledgers: Vec<RetiredLedger> = serde_json::from_str(&json).map_err(|_| Failed::Unknown)?;
+
+        let next_cursor = match next_row {
+            Some(row) => Cursor {
+                group: cursor.group,
+                row,
+            },
+            None => cursor.next_group(),
+        };
+        Ok((ledgers, next_cursor))
     }
 
     pub(super) async fn periods(&self, id: TaskId, query: PeriodQuery) -> CallResult<PeriodList> {
@@ -249,21 +276,16 @@ impl Router {
         Box::pin(async { self.call(AskParent(question)).await.ok() })
     }
 
-    /// Validates the parent tasks of each write, and returns one result per write. A parent may be another write of the
-    /// same batch. Each ancestor is read only once.
-    pub(super) async fn check_all_needs(&self, requests: &[Request]) -> Vec<CallResult<()>> {
-        // Fill the cache from the batch first, so that the new definitions take the place of the stored ones.
-        let mut cache = ParentCache::new();
-        for request in requests {
-            if let Some(parents) = parents_set_by(request) {
-                cache.insert(request.id.key(), Some(parents));
-            }
-        }
+    /// Validates the parent tasks that each of `writes` names, and returns one result per write. A parent may be
+    /// created by another write of the same batch.
+    pub(super) async fn check_parents_of_all(&self, writes: &[Request]) -> Vec<CallResult<()>> {
+        // All checks share one cache, so that no ancestor is read twice.
+        let mut known_parents = parents_defined_by(writes);
 
         let mut results = Vec::new();
-        for request in requests {
-            let result = if must_check_parents(request) {
-                self.check_parents(request, &mut cache).await
+        for write in writes {
+            let result = if must_check_parents(write) {
+                self.check_parents(write, &mut known_parents).await
             } else {
                 Ok(())
             };
@@ -273,20 +295,20 @@ impl Router {
     }
 
     /// Rejects a write if the parent tasks that it adds are missing, form a cycle, or have too many ancestors.
-    async fn check_parents(&self, request: &Request, cache: &mut ParentCache) -> CallResult<()> {
+    async fn check_parents(&self, write: &Request, cache: &mut ParentCache) -> CallResult<()> {
         // Check only newly added parents, so that a task whose parent was deleted can still be edited.
-        let added_parents = self.parents_added_by(request).await?;
+        let added_parents = self.parents_added_by(write).await?;
 
-        // `Ancestors` does no I/O: it names the task that it wants next, and this loop looks up that task's parents.
-        let mut ancestors = Ancestors::new(request.id.id(), added_parents.into_iter());
-        while let Some(name) = ancestors.wanted() {
-            // An ancestor is always in the namespace of the written task.
-            let Some(ancestor) = sibling(&request.id, name) else {
+        // The search does no I/O: it names the ancestor that it wants next, and this loop looks up that task's parents.
+        let mut search = Ancestors::new(write.id.id(), added_parents.into_iter());
+        while let Some(name) = search.wanted() {
+            let Some(ancestor) = id_in_namespace_of(&write.id, name) else {
+                // The name is not a valid id. That does not happen, because the API validates every parent's name.
                 break;
             };
 
             let parents = self.cached_parents_of(ancestor, cache).await?;
-            if let Err(reason) = ancestors.found(parents) {
+            if let Err(reason) = search.found(parents) {
                 return Err(Failed::Rejected(Rejection::BadNeeds(reason)));
             }
         }

@@ -182,7 +182,7 @@ impl Quotas {
     }
 
     /// What this node has of each namespace.
-    pub(super) fn own(&self, groups: &Groups, names: &[String]) -> Vec<Usage> {
+    pub(super) fn usage_on_this_node(&self, groups: &Groups, names: &[String]) -> Vec<Usage> {
         let counted = |name: &String| {
             let accounts = self.accounts.lock();
             let account = accounts.by_name.get(name)?;

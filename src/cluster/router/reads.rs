@@ -5,7 +5,7 @@ use crate::router::fires::{Fires, read_fires};
 use crate::router::pages::{Rows, read_tasks};
 use crate::router::read::look_up;
 use crate::router::rpc::{Route, requests};
-use crate::router::selection::{PageOf, PlacesOf};
+use crate::router::selection::{TaskPageQuery, TimelineQuery};
 use crate::router::wire::SentTask;
 use crate::router::{DueCursor, forecast};
 use xcron_core::forecast::Forecast;
@@ -57,7 +57,7 @@ requests! { |replicas, group|
         to: (Route::Newest, id),
         serve: Rows::with_ids(group, start, from)?,
     }
-    ReadPageOf(asked: PageOf) -> Rows {
+    ListNamespaceTasks(asked: TaskPageQuery) -> Rows {
         wire: ([23], [2], Feature::NamespaceLists),
         to: (if asked.is_linearizable { Route::Linearizable } else { Route::Newest }, asked.group),
         serve: asked.read(group.store()).await?,
@@ -72,7 +72,7 @@ requests! { |replicas, group|
         to: (Route::Newest, id),
         serve: Dues::of_failures(group.store(), *from, *before_ms, LIST_TASKS_MAX.min(*limit))?,
     }
-    ReadPlacesOf(asked: PlacesOf) -> Dues {
+    ListNamespaceTimeline(asked: TimelineQuery) -> Dues {
         wire: ([24], [4], Feature::NamespaceLists),
         to: (Route::Newest, asked.group),
         serve: asked.read(group.store()).await?,

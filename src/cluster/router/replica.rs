@@ -11,6 +11,7 @@ use crate::router::flows::FlowLedgers;
 use crate::router::quotas::Quotas;
 use crate::router::read::READS_MAX;
 use crate::router::refusal::Refusal;
+use crate::router::replica::lifecycle::SharedDeadline;
 use crate::router::survey::Surveys;
 use crate::router::turns::EditQueues;
 use xcron_core::apply::View;
@@ -95,6 +96,11 @@ impl Replicas {
         &self.1
     }
 
+    /// Returns the results of the leaders' background scans for overdue work.
+    pub(super) fn background_scans(&self) -> &Surveys {
+        &self.2
+    }
+
     /// How many groups the cluster has, besides the directory.
     pub fn count(&self) -> usize {
         usize::from(self.groups().count().get())
@@ -120,7 +126,8 @@ impl Replicas {
         let key = request.id.key();
         let group = self.led(self.0.groups.group_of(key))?;
         fail_if_frozen(&group)?;
-        let (mut is_settled, mut waits_until) = (false, None);
+        let mut is_settled = false;
+        let mut fence_deadline = SharedDeadline::default();
         // On a full disk, or in a full namespace, nothing new is proposed, but a repeated create is still a success: it is read.
         let may_skip_read = matches!(request.intent, Intent::Create(_))
             && self.0.space.takes_more()
@@ -138,7 +145,8 @@ impl Replicas {
                 if let Some(start) = self.0.hints.start_op(&group).map(Box::new) {
                     Box::pin(self.propose(&group, &start)).await?;
                 }
-                let mut fences = Box::pin(self.set_fences(&group, &[(key, request)], |_| true, &mut waits_until)).await;
+                let mut fences =
+                    Box::pin(self.set_fences(&group, &[(key, request)], |_| true, &mut fence_deadline)).await;
                 let decided = self.decide(&group, request, fences.sends(0)).await?;
                 // A delete that is refused must not hold up the fire while it waits for the barrier.
                 let bar = fences.take(0).filter(|_| matches!(decided, Ok(Decision::Propose(..))));

@@ -95,15 +95,15 @@ pub struct FoundRuns {
 
 impl FoundRuns {
     /// Moves `next` back to `position` if that is earlier, because runs from there on may be missing.
-    pub(super) fn cap_next_cursor(&mut self, position: Option<Vec<u8>>) {
+    pub(super) fn end_no_later_than(&mut self, position: Option<Vec<u8>>) {
         self.next = self.next.take().into_iter().chain(position).min();
     }
 
     /// Sorts the runs and keeps at most `limit`. Also drops the runs at or after `next`, so that the page has no gaps.
-    pub(super) fn trim_and_set_cursor(&mut self, limit: usize) {
+    pub(super) fn sort_and_trim(&mut self, limit: usize) {
         self.runs
             .sort_unstable_by(|one, other| one.position.cmp(&other.position));
-        self.cap_next_cursor(self.runs.get(limit).map(|run| run.position.clone()));
+        self.end_no_later_than(self.runs.get(limit).map(|run| run.position.clone()));
         if let Some(next) = &self.next {
             self.runs.retain(|run| run.position < *next);
         }

@@ -15,6 +15,9 @@ pub(super) struct ScanPage<Row, Position = Vec<u8>> {
     pub(super) next: Option<Position>,
 }
 
+/// The position at which a scan of auxiliary rows starts with the first row. The empty key sorts before all others.
+pub(super) const START: Vec<u8> = Vec::new();
+
 /// A row of a secondary index: its position in the index, and the task that it lists.
 type IndexRow = (Vec<u8>, TaskKey);
 /// A position in an index that is sorted by time and then by task.
@@ -45,6 +48,20 @@ pub(super) fn facet_index(
         return Ok(None);
     };
     Ok(Some(ScanPage::new(scanned, limit, |(position, _)| position)))
+}
+
+/// Like [`facet_index`], but returns only the keys of the tasks.
+pub(super) fn tasks_with_facet(
+    store: &GroupStore,
+    facet: Facet,
+    from: &[u8],
+    limit: usize,
+) -> Result<Option<ScanPage<TaskKey>>, StoreError> {
+    let page = facet_index(store, facet, from, limit)?;
+    Ok(page.map(|page| ScanPage {
+        rows: page.rows.into_iter().map(|(_, task)| task).collect(),
+        next: page.next,
+    }))
 }
 
 /// Reads a page of the group's timers that are due before `before_ms`, earliest first.

@@ -32,7 +32,7 @@ const STATES_PER_YIELD: usize = 128;
 
 /// Asks one group for a page of a namespace's tasks, in storage order. Sent between nodes, so the format is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct PageOf {
+pub(super) struct TaskPageQuery {
     pub(super) group: GroupId,
     pub(super) namespace: String,
     /// If set, only tasks with this secondary index entry, such as a label, are listed.
@@ -44,7 +44,7 @@ pub(super) struct PageOf {
 /// Asks one group for the next due times or the failure times of a namespace's tasks, in time order. Sent between
 /// nodes, so the format is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct PlacesOf {
+pub(super) struct TimelineQuery {
     pub(super) group: GroupId,
     pub(super) namespace: String,
     pub(super) timeline: Timeline,
@@ -126,9 +126,9 @@ fn has_few_tasks(store: &GroupStore, namespace: &str) -> Result<bool, StoreError
 }
 
 /// The tasks that match a request, and the position at which the scan continues.
-type MatchingRows = ScanPage<TaskRow>;
+type MatchingTasks = ScanPage<TaskRow>;
 
-impl PageOf {
+impl TaskPageQuery {
     /// Reads a page of the namespace's tasks from whichever index is cheapest. An empty page with a cursor means that
     /// the scan has reached its limit without a match.
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Rows, Refusal> {
@@ -139,14 +139,10 @@ impl PageOf {
         }
 
         let mut from = self.from.clone();
-        for rows_max in SCAN_SIZES {
-            let matching = match namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
-                Some(all_keys) => self.read_small_namespace(store, all_keys, &from).await?,
-                // The namespace has more than `rows_max` tasks, so a scan is likely to meet some.
-                None => self.scan_for_matches(store, &from, rows_max).await?,
-            };
+        for row_budget in SCAN_SIZES {
+            let matching = self.find_matches(store, &from, row_budget).await?;
 
-            // Go on with a larger scan only if this one found nothing, and rows remain.
+            // Go on with a larger budget only if this one found nothing, and rows remain.
             match matching.next {
                 Some(next) if matching.rows.is_empty() => from = next,
                 next => return Rows::of_states(store, matching.rows, next),
@@ -155,13 +151,28 @@ impl PageOf {
         Rows::of_states(store, Vec::new(), Some(from))
     }
 
+    /// Finds matching tasks from the position `from` on, reading about `row_budget` tasks at most.
+    async fn find_matches(
+        &self,
+        store: &GroupStore,
+        from: &[u8],
+        row_budget: usize,
+    ) -> Result<MatchingTasks, StoreError> {
+        match namespace_keys_if_at_most(store, &self.namespace, row_budget)? {
+            // The budget is enough to read the whole namespace.
+            Some(all_keys) => self.read_small_namespace(store, all_keys, from).await,
+            // It is not, so spend it on a partial scan.
+            None => self.scan_for_matches(store, from, row_budget).await,
+        }
+    }
+
     /// Reads a page of matching tasks, starting at `from`. `keys` are all tasks that the namespace has in the group.
     async fn read_small_namespace(
         &self,
         store: &GroupStore,
         mut keys: Vec<TaskKey>,
         from: &[u8],
-    ) -> Result<MatchingRows, StoreError> {
+    ) -> Result<MatchingTasks, StoreError> {
         // Pages and cursors follow the order of the storage keys.
         keys.retain(|key| key::task(*key).as_slice() >= from);
         keys.sort_by_cached_key(|key| key::task(*key));
@@ -186,29 +197,42 @@ impl PageOf {
         is_in(state, &self.namespace) && (self.facet).is_none_or(|facet| facets_of(state).any(|own| own == facet))
     }
 
-    /// Scans up to `rows_max` rows for matching tasks, using the first of these that exists:
-    ///
-    /// 1. the index of the property that the request filters by, such as a label;
-    /// 2. the index of the namespace's tasks;
-    /// 3. the table of all task states.
+    /// Scans up to `rows_max` rows for tasks that match the query. Uses an index if there is one, and otherwise scans
+    /// the group's tasks of all namespaces.
     async fn scan_for_matches(
         &self,
         store: &GroupStore,
         from: &[u8],
         rows_max: usize,
-    ) -> Result<MatchingRows, StoreError> {
-        let usable_indexes = [self.facet, facet_of(&self.namespace)];
-        for facet in usable_indexes.into_iter().flatten() {
-            // The store keeps no index for a property that very many tasks have.
-            if let Some(indexed) = scan::facet_index(store, facet, from, rows_max)? {
-                let keys = indexed.rows.into_iter().map(|(_, key)| key).collect();
-                return self.read_matching(store, keys, indexed.next).await;
-            }
+    ) -> Result<MatchingTasks, StoreError> {
+        if let Some(candidates) = self.scan_best_index(store, from, rows_max)? {
+            return self.read_matching(store, candidates.rows, candidates.next).await;
         }
 
-        let (mut states, next) = store.states_bounded(from, rows_max)?;
-        states.retain(|(_, _, state)| self.matches_filter(state));
-        Ok(ScanPage { rows: states, next })
+        let (mut tasks, next) = store.states_bounded(from, rows_max)?;
+        tasks.retain(|(_, _, state)| self.matches_filter(state));
+        Ok(MatchingTasks { rows: tasks, next })
+    }
+
+    /// Reads up to `rows_max` task keys from the index of the property that the query filters by, such as a label.
+    /// Falls back to the index of the namespace's tasks. Returns `None` if neither index exists.
+    fn scan_best_index(
+        &self,
+        store: &GroupStore,
+        from: &[u8],
+        rows_max: usize,
+    ) -> Result<Option<ScanPage<TaskKey>>, StoreError> {
+        let filter_index = self.facet;
+        let namespace_index = facet_of(&self.namespace);
+
+        for index in [filter_index, namespace_index].into_iter().flatten() {
+            // This is `None` if so many tasks have the property that the store no longer indexes it.
+            let task_keys = scan::tasks_with_facet(store, index, from, rows_max)?;
+            if task_keys.is_some() {
+                return Ok(task_keys);
+            }
+        }
+        Ok(None)
     }
 
     /// Reads the tasks in `keys`, and returns those that match, up to a full page. The next page begins at the first
@@ -218,13 +242,13 @@ impl PageOf {
         store: &GroupStore,
         keys: Vec<TaskKey>,
         after_keys: Option<Vec<u8>>,
-    ) -> Result<MatchingRows, StoreError> {
+    ) -> Result<MatchingTasks, StoreError> {
         let mut matches = Vec::new();
         let mut reader = YieldingReader::new(store);
         for key in keys {
             if matches.len() == PAGE_ROWS_MAX {
                 let next = Some(key::task(key).to_vec());
-                return Ok(ScanPage { rows: matches, next });
+                return Ok(MatchingTasks { rows: matches, next });
             }
             if let Some(state) = reader.state(key).await?
                 && self.matches_filter(&state)
@@ -233,65 +257,120 @@ impl PageOf {
                 matches.push((storage_key, key, state));
             }
         }
-        Ok(ScanPage {
+        Ok(MatchingTasks {
             rows: matches,
             next: after_keys,
         })
     }
 }
 
+/// A due time or failure time, with the key of its task. Entries are sorted, so one also serves as a cursor.
+type TimelineEntry = DueCursor;
+/// A page of due times or failure times.
+type TimelinePage = Dues;
+
+/// The result of one try to fill a [`TimelinePage`].
+enum Filling {
+    /// The page is full, or no entries are left. `next_page` is where the next page begins, if there is one.
+    Finished { next_page: Option<TimelineEntry> },
+    /// The try has reached its limit of rows at this position, and the page has room for more.
+    StoppedAt(TimelineEntry),
+}
+
 /// Builds a page of due times or failure times. `next` is where the next page begins, if there is one.
-fn page(entries: Vec<DueCursor>, next: Option<DueCursor>) -> Dues {
-    Dues {
+fn page(entries: Vec<TimelineEntry>, next: Option<TimelineEntry>) -> TimelinePage {
+    TimelinePage {
         dues: entries,
         known_to: next,
     }
 }
 
-impl PlacesOf {
+impl TimelineQuery {
     /// Reads a page of the namespace's next due times or failure times, in time order.
     ///
-    /// The index of these times is shared by all namespaces, so a small namespace is cheaper to read task by task. Its
-    /// size is not known in advance, so this tries both ways with growing limits.
-    pub(super) async fn read(&self, store: &GroupStore) -> Result<Dues, Refusal> {
-        if self.can_rule_out_failures(store)? {
-            return Ok(Dues::default());
+    /// The work needed is not known in advance, so this makes up to three tries with growing limits. Each try continues
+    /// where the previous one has stopped.
+    pub(super) async fn read(&self, store: &GroupStore) -> Result<TimelinePage, Refusal> {
+        if self.asks_for_failures_and_group_has_none(store)? {
+            return Ok(TimelinePage::default());
         }
 
-        // Start with a scan of just one page, which is enough if the namespace owns nearly all tasks.
-        let limit = self.limit.min(LIST_TASKS_MAX);
-        let [medium_scan, large_scan] = SCAN_SIZES;
-        let small_scan = medium_scan.min(limit + 1);
-
-        let mut from = self.from;
         let mut entries = Vec::new();
-        for rows_max in [small_scan, medium_scan, large_scan] {
-            // If the namespace has no more tasks than the scan would read, read those tasks instead.
-            if let Some(keys) = namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
-                entries.extend(self.times_of_tasks(store, keys, from).await?);
-                let next = entries.get(limit).copied();
-                entries.truncate(limit);
-                return Ok(page(entries, next));
-            }
-
-            let scanned = self.scan_all_namespaces(store, from, rows_max)?;
-            let first_left_over = self.add_own_entries(store, scanned.rows, &mut entries, limit).await?;
-            if first_left_over.is_some() {
-                return Ok(page(entries, first_left_over));
-            }
-
-            match scanned.next {
-                Some(next) => from = next,
-                None => return Ok(page(entries, None)),
+        let mut from = self.from;
+        for rows_max in self.growing_row_limits() {
+            match self.fill_page(store, &mut entries, from, rows_max).await? {
+                Filling::Finished { next_page } => return Ok(page(entries, next_page)),
+                Filling::StoppedAt(position) => from = position,
             }
         }
 
+        // Even the largest limit was not enough to fill the page, so return a short one.
         Ok(page(entries, Some(from)))
+    }
+
+    fn page_size(&self) -> usize {
+        self.limit.min(LIST_TASKS_MAX)
+    }
+
+    /// Returns how many rows each try to fill a page may read. The first reads just one page, which is enough if the
+    /// namespace owns nearly all tasks.
+    fn growing_row_limits(&self) -> [usize; 3] {
+        let [medium, large] = SCAN_SIZES;
+        let small = medium.min(self.page_size() + 1);
+        [small, medium, large]
+    }
+
+    /// Appends the namespace's entries from `from` on to `entries`, reading about `rows_max` rows at most.
+    ///
+    /// If the namespace has no more tasks than that, reading them all is sure to finish the page. Otherwise this scans
+    /// the index of times, which all namespaces share.
+    async fn fill_page(
+        &self,
+        store: &GroupStore,
+        entries: &mut Vec<TimelineEntry>,
+        from: TimelineEntry,
+        rows_max: usize,
+    ) -> Result<Filling, StoreError> {
+        match namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
+            Some(all_tasks) => {
+                entries.extend(self.entries_of_tasks(store, all_tasks, from).await?);
+                let next_page = entries.get(self.page_size()).copied();
+                entries.truncate(self.page_size());
+                Ok(Filling::Finished { next_page })
+            }
+            None => self.fill_page_from_shared_index(store, entries, from, rows_max).await,
+        }
+    }
+
+    /// Scans up to `rows_max` rows of the index that all namespaces share, and appends this namespace's to `entries`.
+    async fn fill_page_from_shared_index(
+        &self,
+        store: &GroupStore,
+        entries: &mut Vec<TimelineEntry>,
+        from: TimelineEntry,
+        rows_max: usize,
+    ) -> Result<Filling, StoreError> {
+        let scanned = self.scan_all_namespaces(store, from, rows_max)?;
+        let first_left_over = self
+            .add_own_entries(store, scanned.rows, entries, self.page_size())
+            .await?;
+
+        let is_page_full = first_left_over.is_some();
+        if is_page_full {
+            return Ok(Filling::Finished {
+                next_page: first_left_over,
+            });
+        }
+        Ok(match scanned.next {
+            Some(position) => Filling::StoppedAt(position),
+            // The index has ended.
+            None => Filling::Finished { next_page: None },
+        })
     }
 
     /// Whether failures are requested, and a quick look shows that the group has none in the requested range. Most
     /// groups have none.
-    fn can_rule_out_failures(&self, store: &GroupStore) -> Result<bool, StoreError> {
+    fn asks_for_failures_and_group_has_none(&self, store: &GroupStore) -> Result<bool, StoreError> {
         // For a namespace with few tasks the look saves nothing, because reading those tasks is cheap.
         if self.timeline != Timeline::Failures || has_few_tasks(store, &self.namespace)? {
             return Ok(false);
@@ -306,10 +385,10 @@ impl PlacesOf {
     async fn add_own_entries(
         &self,
         store: &GroupStore,
-        candidates: Vec<DueCursor>,
-        entries: &mut Vec<DueCursor>,
+        candidates: Vec<TimelineEntry>,
+        entries: &mut Vec<TimelineEntry>,
         limit: usize,
-    ) -> Result<Option<DueCursor>, StoreError> {
+    ) -> Result<Option<TimelineEntry>, StoreError> {
         let mut reader = YieldingReader::new(store);
         for candidate in candidates {
             let state = reader.state(candidate.key).await?;
@@ -324,42 +403,51 @@ impl PlacesOf {
         Ok(None)
     }
 
-    /// Reads the given tasks, and returns the times of their next runs or of their failures, as `self.timeline`
-    /// selects. The result is sorted, and covers the range from `from` up to `self.before_ms`.
-    async fn times_of_tasks(
+    /// Reads the given tasks, and returns their entries in the requested timeline: the times of their next runs, or of
+    /// their failures. The result is sorted, and covers the range from `from` up to `self.before_ms`.
+    async fn entries_of_tasks(
         &self,
         store: &GroupStore,
-        keys: Vec<TaskKey>,
-        from: DueCursor,
-    ) -> Result<Vec<DueCursor>, StoreError> {
-        let mut positions = Vec::new();
+        tasks: Vec<TaskKey>,
+        from: TimelineEntry,
+    ) -> Result<Vec<TimelineEntry>, StoreError> {
+        let mut entries = Vec::new();
         let mut reader = YieldingReader::new(store);
-        for key in keys {
-            let state = reader.state(key).await?;
-            let Some(state) = state.filter(|state| is_in(state, &self.namespace)) else {
-                continue;
-            };
-
-            let position = |at_ms| DueCursor { at_ms, key };
-            match self.timeline {
-                Timeline::Dues => {
-                    // A task also has other kinds of timers, such as those of retries.
-                    let timers = timers_of(&state).into_iter();
-                    let run_starts = timers.filter(|(_, entry)| entry.kind == TimerKind::Fire);
-                    positions.extend(run_starts.map(|(at_ms, _)| position(at_ms)));
-                }
-                Timeline::Failures => positions.extend(state.listed_failures().map(|outcome| position(outcome.at_ms))),
+        for task in tasks {
+            if let Some(state) = reader.state(task).await?
+                && is_in(&state, &self.namespace)
+            {
+                self.append_entries_of(task, &state, &mut entries);
             }
         }
 
-        positions.retain(|position| *position >= from && position.at_ms < self.before_ms);
-        positions.sort_unstable();
-        positions.dedup();
-        Ok(positions)
+        entries.retain(|entry| *entry >= from && entry.at_ms < self.before_ms);
+        entries.sort_unstable();
+        entries.dedup();
+        Ok(entries)
+    }
+
+    /// Appends the times of one task's next runs, or of its failures, to `entries`.
+    fn append_entries_of(&self, task: TaskKey, state: &TaskState, entries: &mut Vec<TimelineEntry>) {
+        let entry_at = |at_ms| TimelineEntry { at_ms, key: task };
+        match self.timeline {
+            Timeline::Dues => {
+                // A task also has other kinds of timers, such as those of retries.
+                let timers = timers_of(state).into_iter();
+                let run_starts = timers.filter(|(_, timer)| timer.kind == TimerKind::Fire);
+                entries.extend(run_starts.map(|(at_ms, _)| entry_at(at_ms)));
+            }
+            Timeline::Failures => entries.extend(state.listed_failures().map(|failure| entry_at(failure.at_ms))),
+        }
     }
 
     /// Scans up to `rows_max` rows of the index that `self.timeline` selects. The index covers all namespaces.
-    fn scan_all_namespaces(&self, store: &GroupStore, from: DueCursor, rows_max: usize) -> Result<Times, StoreError> {
+    fn scan_all_namespaces(
+        &self,
+        store: &GroupStore,
+        from: TimelineEntry,
+        rows_max: usize,
+    ) -> Result<ScannedEntries, StoreError> {
         match self.timeline {
             Timeline::Dues => scan_run_starts(store, from, self.before_ms, rows_max),
             Timeline::Failures => scan_failures(store, from, self.before_ms, rows_max),
@@ -367,37 +455,52 @@ impl PlacesOf {
     }
 }
 
-/// A page of times, each with its task.
-type Times = ScanPage<DueCursor, DueCursor>;
+/// The entries that one scan of an index has found, and the entry at which the next scan begins.
+type ScannedEntries = ScanPage<TimelineEntry, TimelineEntry>;
 
 /// Scans up to `rows_max` of the group's timers, and returns those that start a new run. Other timers, such as those of
 /// retries, are left out.
-fn scan_run_starts(store: &GroupStore, from: DueCursor, before_ms: u64, rows_max: usize) -> Result<Times, StoreError> {
+fn scan_run_starts(
+    store: &GroupStore,
+    from: TimelineEntry,
+    before_ms: u64,
+    rows_max: usize,
+) -> Result<ScannedEntries, StoreError> {
     // The index has no timer before its low-water mark, so skip that part.
-    let from = from.max(DueCursor::at(store.low_water_ms()));
-    let timers = scan::due_index(store, (from.at_ms, from.key), before_ms, rows_max)?;
+    let from = from.max(TimelineEntry::at(store.low_water_ms()));
+    let timers = scan::due_index(store, index_key_of(from), before_ms, rows_max)?;
 
     let mut run_starts = Vec::new();
     for (at_ms, key, timer) in timers.rows {
         if timer.kind == TimerKind::Fire {
-            run_starts.push(DueCursor { at_ms, key });
+            run_starts.push(TimelineEntry { at_ms, key });
         }
     }
-    Ok(ScanPage {
+    Ok(ScannedEntries {
         rows: run_starts,
-        next: timers.next.map(to_cursor),
+        next: timers.next.map(entry_of_index_key),
     })
 }
 
 /// Scans up to `rows_max` of the times at which the group's runs have failed.
-fn scan_failures(store: &GroupStore, from: DueCursor, before_ms: u64, rows_max: usize) -> Result<Times, StoreError> {
-    let failures = scan::failure_index(store, (from.at_ms, from.key), before_ms, rows_max)?;
-    Ok(ScanPage {
-        rows: failures.rows.into_iter().map(to_cursor).collect(),
-        next: failures.next.map(to_cursor),
+fn scan_failures(
+    store: &GroupStore,
+    from: TimelineEntry,
+    before_ms: u64,
+    rows_max: usize,
+) -> Result<ScannedEntries, StoreError> {
+    let failures = scan::failure_index(store, index_key_of(from), before_ms, rows_max)?;
+    Ok(ScannedEntries {
+        rows: failures.rows.into_iter().map(entry_of_index_key).collect(),
+        next: failures.next.map(entry_of_index_key),
     })
 }
 
-fn to_cursor((at_ms, key): (u64, TaskKey)) -> DueCursor {
-    DueCursor { at_ms, key }
+/// Converts an entry to the key by which the store's indexes of times are sorted.
+fn index_key_of(entry: TimelineEntry) -> (u64, TaskKey) {
+    (entry.at_ms, entry.key)
+}
+
+fn entry_of_index_key((at_ms, key): (u64, TaskKey)) -> TimelineEntry {
+    TimelineEntry { at_ms, key }
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::router::scan;
-use xcron_core::apply::{TimerKind, View, timers_of};
+use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::directory::Directory;
 use xcron_core::features::overdue::assess::{Assessment, OverdueContext, may_owe};
 use xcron_core::features::overdue::findings::WorkSummary;
@@ -35,8 +35,26 @@ pub enum WorkIndex {
 /// The cursor of a scan through a [`WorkIndex`]. The default value is the start of the index.
 #[derive(Clone, Debug, Default)]
 pub struct IndexPosition {
+    /// The position in a secondary index. Unused for the due index.
     row_key: Vec<u8>,
-    due: Option<(u64, TaskKey)>,
+    /// The position in the due index. Unused for a secondary index.
+    time_and_task: Option<(u64, TaskKey)>,
+}
+
+impl IndexPosition {
+    fn in_secondary_index(row_key: Vec<u8>) -> Self {
+        Self {
+            row_key,
+            ..Self::default()
+        }
+    }
+
+    fn in_due_index(time_and_task: (u64, TaskKey)) -> Self {
+        Self {
+            time_and_task: Some(time_and_task),
+            ..Self::default()
+        }
+    }
 }
 
 /// A task that may have unfinished work.
@@ -46,6 +64,21 @@ pub struct WorkCandidate {
     pub key: TaskKey,
     /// The time and flow of the task's due index entry. `None` if the task was found through another index.
     pub timer: Option<(u64, Target)>,
+}
+
+impl WorkCandidate {
+    fn from_secondary_index(key: TaskKey) -> Self {
+        Self { key, timer: None }
+    }
+
+    /// `timer` is the task's entry in the due index. It also names the flow in which the task's callbacks are queued.
+    fn from_due_index(key: TaskKey, at_ms: u64, timer: DueEntry) -> Self {
+        let flow = timer.target;
+        Self {
+            key,
+            timer: Some((at_ms, flow)),
+        }
+    }
 }
 
 impl WorkIndex {
@@ -103,7 +136,8 @@ fn first_index_listing(task: &SurveyedTask) -> WorkIndex {
 /// Candidates from one index, and the position of the next page, if there is one.
 type CandidatePage = (Vec<WorkCandidate>, Option<IndexPosition>);
 
-/// Reads up to `limit` tasks from the secondary index of those that have `facet`, a property such as being paused.
+/// Reads up to `limit` tasks from the secondary index of those that have `facet`, a property such as being paused. Also
+/// returns the position of the next page.
 fn read_facet_index(
     store: &GroupStore,
     facet: Facet,
@@ -111,48 +145,54 @@ fn read_facet_index(
     limit: usize,
 ) -> Result<CandidatePage, StoreError> {
     let Some(page) = scan::facet_index(store, facet, &from.row_key, limit)? else {
-        // The store keeps no index for this facet. That does not happen with those in `WorkIndex::ALL`.
+        // The store keeps no index for this property. It does for all those that indicate unfinished work.
         return Ok((Vec::new(), None));
     };
 
     let candidates = page
         .rows
         .iter()
-        .map(|&(_, key)| WorkCandidate { key, timer: None })
+        .map(|&(_, task)| WorkCandidate::from_secondary_index(task))
         .collect();
-    let next = page.next.map(|row_key| IndexPosition { row_key, due: None });
-    Ok((candidates, next))
+    let next_page = page.next.map(IndexPosition::in_secondary_index);
+    Ok((candidates, next_page))
 }
 
-/// Reads up to `limit` timers before `before_ms`, and returns the tasks of those that start a run or a retry.
+/// Reads up to `limit` timers before `before_ms`, and returns the tasks of those that start a run or a retry. Also
+/// returns the position of the next page.
 fn read_due_index(
     store: &GroupStore,
     from: &IndexPosition,
     before_ms: u64,
     limit: usize,
 ) -> Result<CandidatePage, StoreError> {
-    // The index has no timer before its low-water mark, so never start earlier than that.
-    let lowest_task_key = TaskKey([0; 16]);
-    let index_start = (store.low_water_ms(), lowest_task_key);
-    let (from_ms, from_key) = from.due.unwrap_or(index_start).max(index_start);
-    if from_ms >= before_ms {
+    let (start_ms, start_task) = start_of_due_scan(store, from);
+    if start_ms >= before_ms {
         return Ok((Vec::new(), None));
     }
 
-    let page = scan::due_index(store, (from_ms, from_key), before_ms, limit)?;
-    let next = page.next.map(|row| IndexPosition {
-        row_key: Vec::new(),
-        due: Some(row),
-    });
+    let page = scan::due_index(store, (start_ms, start_task), before_ms, limit)?;
+    let next_page = page.next.map(IndexPosition::in_due_index);
 
     let mut candidates = Vec::new();
-    for (at_ms, key, entry) in page.rows {
-        if starts_run(entry.kind) {
-            let timer = Some((at_ms, entry.target));
-            candidates.push(WorkCandidate { key, timer });
+    for (at_ms, task, timer) in page.rows {
+        if starts_run(timer.kind) {
+            candidates.push(WorkCandidate::from_due_index(task, at_ms, timer));
         }
     }
-    Ok((candidates, next))
+    Ok((candidates, next_page))
+}
+
+/// Returns the time and task key at which a scan of the due index continues. The index is sorted by that pair.
+fn start_of_due_scan(store: &GroupStore, from: &IndexPosition) -> (u64, TaskKey) {
+    // The index has no timer before its low-water mark, so never start earlier than that.
+    let lowest_task_key = TaskKey([0; 16]);
+    let index_start = (store.low_water_ms(), lowest_task_key);
+
+    match from.time_and_task {
+        Some(position) => position.max(index_start),
+        None => index_start,
+    }
 }
 
 fn starts_run(kind: TimerKind) -> bool {

@@ -10,9 +10,9 @@ use crate::router::details::{DeletedAt, History};
 use crate::router::fires::Fires;
 use crate::router::pages::Rows;
 use crate::router::periods::must_check_parents;
-use crate::router::reads::{self, ReadPageOf};
+use crate::router::reads::{self, ListNamespaceTasks};
 use crate::router::rpc::GroupRequest;
-use crate::router::selection::{PageOf, index_for_older_release};
+use crate::router::selection::{TaskPageQuery, index_for_older_release};
 use crate::router::{
     BackupCursor, BackupPage, CallResult, Consistency, Cursor, DueCursor, Failed, Failures, NotDone, Outlook, Page,
     Tasks, Upcoming, calendars,
@@ -63,21 +63,18 @@ impl Tasks for Router {
         })
     }
 
-    /// Validates the parent tasks that the writes name in `needs`, and sends each write to its Raft group. Returns one
-    /// result per request.
+    /// Sends each write to its Raft group, and returns one result per write. A write that names invalid parent tasks is
+    /// rejected instead.
     ///
     /// The rare steps are boxed, so that the future of an ordinary batch stays small.
     fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(async move {
-            let parent_checks = if requests.iter().any(must_check_parents) {
-                Box::pin(self.check_all_needs(requests)).await
+            let mut results = if requests.iter().any(must_check_parents) {
+                Box::pin(self.route_writes_with_valid_parents(requests)).await
             } else {
-                // A request without an entry in this list counts as having passed.
-                Vec::new()
+                let no_failed_checks: &[CallResult<()>] = &[];
+                self.route_writes(requests, no_failed_checks).await
             };
-
-            // A request whose parent check has failed is not sent, and gets that error.
-            let mut results = self.route_writes(requests, &parent_checks).await;
 
             // A new calendar takes a moment to reach every group, so "unknown calendar" may be a temporary error.
             if results.iter().any(calendars::lacks_calendar) {
@@ -99,15 +96,15 @@ impl Tasks for Router {
 
     fn page(&self, Cursor { group, row }: Cursor, consistency: Consistency) -> BoxFuture<'_, CallResult<Page>> {
         match consistency {
-            Consistency::Linearizable => Box::pin(self.rows(group, reads::ReadPage(group, row))),
-            Consistency::Stale => Box::pin(self.rows(group, reads::ReadStalePage(group, row))),
+            Consistency::Linearizable => Box::pin(self.fetch_task_page(group, reads::ReadPage(group, row))),
+            Consistency::Stale => Box::pin(self.fetch_task_page(group, reads::ReadStalePage(group, row))),
         }
     }
 
     fn find(&self, index: FoundBy, Cursor { group, row }: Cursor) -> BoxFuture<'_, CallResult<Page>> {
         match index {
-            FoundBy::Facet(facet) => Box::pin(self.rows(group, reads::FindByFacet(group, facet, row))),
-            FoundBy::Ids(start) => Box::pin(self.rows(group, reads::FindByIds(group, start, row))),
+            FoundBy::Facet(facet) => Box::pin(self.fetch_task_page(group, reads::FindByFacet(group, facet, row))),
+            FoundBy::Ids(start) => Box::pin(self.fetch_task_page(group, reads::FindByIds(group, start, row))),
         }
     }
 
@@ -135,24 +132,19 @@ impl Tasks for Router {
         from: Cursor,
         consistency: Consistency,
     ) -> BoxFuture<'r, CallResult<Page>> {
-        // While a node runs an older release, fall back to requests that cannot filter by namespace. The page may then
-        // have tasks of other namespaces too.
-        if !self.supports(Feature::NamespaceLists) {
-            return match index_for_older_release(namespace.as_str(), facet, consistency) {
-                Some(facet) => self.find(FoundBy::Facet(facet), from),
-                // No index fits, or the read must be linearizable, which `find` is not. Scan all tasks instead.
-                None => self.page(from, consistency),
-            };
+        let can_all_nodes_filter_by_namespace = self.supports(Feature::NamespaceLists);
+        if !can_all_nodes_filter_by_namespace {
+            return self.list_tasks_on_older_release(namespace, facet, from, consistency);
         }
 
-        let request = PageOf {
+        let query = TaskPageQuery {
             group: from.group,
             namespace: namespace.to_string(),
             facet,
             from: from.row,
             is_linearizable: consistency == Consistency::Linearizable,
         };
-        Box::pin(self.rows(from.group, ReadPageOf(request)))
+        Box::pin(self.fetch_task_page(from.group, ListNamespaceTasks(query)))
     }
 
     fn failures_of<'r>(
@@ -214,7 +206,7 @@ impl Tasks for Router {
     }
 
     fn check_needs<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, CallResult<()>> {
-        Box::pin(async { self.check_all_needs(slice::from_ref(request)).await.remove(0) })
+        Box::pin(async { self.check_parents_of_all(slice::from_ref(request)).await.remove(0) })
     }
 
     fn group_count(&self) -> u16 {
@@ -250,8 +242,32 @@ impl Tasks for Router {
 }
 
 impl Router {
+    /// Validates the parent tasks of each write, and sends the writes that pass to their Raft groups. Returns one
+    /// result per write, which is the validation's error for a write that has not passed.
+    async fn route_writes_with_valid_parents(&self, requests: &[Request]) -> Vec<CallResult<Written>> {
+        let validation_results = self.check_parents_of_all(requests).await;
+        self.route_writes(requests, &validation_results).await
+    }
+
+    /// Lists a page of tasks with requests that an older release understands. Those cannot filter by namespace, so the
+    /// page may also have tasks that are not in `namespace`, or that lack the property `filter`.
+    fn list_tasks_on_older_release(
+        &self,
+        namespace: &Namespace,
+        filter: Option<Facet>,
+        from: Cursor,
+        consistency: Consistency,
+    ) -> BoxFuture<'_, CallResult<Page>> {
+        match index_for_older_release(namespace.as_str(), filter, consistency) {
+            // List the tasks in the index that narrows them down best.
+            Some(index) => self.find(FoundBy::Facet(index), from),
+            // No index fits, or the read must be linearizable, which reads of an index are not. List all tasks instead.
+            None => self.page(from, consistency),
+        }
+    }
+
     /// Fetches a page of tasks from one group. The page's cursor continues in the same group, or in the next one.
-    async fn rows(&self, group: GroupId, request: impl GroupRequest<Reply = Rows>) -> CallResult<Page> {
+    async fn fetch_task_page(&self, group: GroupId, request: impl GroupRequest<Reply = Rows>) -> CallResult<Page> {
         let groups = self.groups().count();
         if group.0 >= groups.get() {
             return Ok(Page::default());

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::router::call::{GROUPS_AT_ONCE, Router};
 use crate::router::dues::{Dues, merge};
 use crate::router::pages::task_bytes;
-use crate::router::reads::{ReadDues, ReadFailures, ReadPlacesOf, ReadTasks};
+use crate::router::reads::{ListNamespaceTimeline, ReadDues, ReadFailures, ReadTasks};
 use crate::router::rpc::GroupRequest;
-use crate::router::selection::{PlacesOf, Timeline};
+use crate::router::selection::{Timeline, TimelineQuery};
 use crate::router::wire::SentTask;
 use crate::router::{DueCursor, FailedFire, Failures, Missing, Outlook, Upcoming};
 use xcron_core::flow::flow_key_of;
@@ -121,7 +121,7 @@ impl Router {
         let part = span.limit / usize::from(groups.get());
         let (before_ms, limit) = (span.before_ms, span.limit.min(2 * part + PLACES_SPARE));
         if let Some(namespace) = span.namespace.filter(|_| self.supports(Feature::NamespaceLists)) {
-            let asked = groups.iter().map(|group| PlacesOf {
+            let asked = groups.iter().map(|group| TimelineQuery {
                 group,
                 namespace: namespace.to_string(),
                 timeline,
@@ -129,7 +129,8 @@ impl Router {
                 before_ms,
                 limit,
             });
-            self.scatter(asked.map(ReadPlacesOf), GROUPS_AT_ONCE, gather).await
+            self.scatter(asked.map(ListNamespaceTimeline), GROUPS_AT_ONCE, gather)
+                .await
         } else if timeline == Timeline::Dues {
             let requests = groups.iter().map(|group| ReadDues(group, from, before_ms, limit));
             self.scatter(requests, GROUPS_AT_ONCE, gather).await

@@ -17,12 +17,12 @@ pub(super) const MESSAGE_V1: u8 = 1;
 /// The tags of the requests that name no group. `requests!` declares all others.
 pub(super) const WRITE: [u8; 1] = [0];
 pub(super) const BATCH: [u8; 1] = [10];
-pub(super) const USAGE: [u8; 1] = [17];
+pub(super) const QUOTA_USAGE_REQUEST: [u8; 1] = [17];
 pub(super) const BACKUP_NEXT: [u8; 1] = [19];
 
 /// The tags of the responses that several requests share.
 pub(super) const REFUSED: [u8; 1] = [3];
-pub(super) const USAGES: [u8; 1] = [12];
+pub(super) const QUOTA_USAGE_REPLY: [u8; 1] = [12];
 pub(super) const BACKUP_PAGE: [u8; 1] = [13];
 
 /// The form of a value on the wire. Usually it is a tag.
@@ -73,9 +73,9 @@ impl Codec<Option<Directory>> for DirectoryOr {
 }
 
 /// The results of writes. The verdicts of deletes go beside them, under tags that release 0.1.0 does not know.
-pub(super) struct WithVerdicts;
+pub(super) struct WriteReplyCodec;
 
-impl Codec<Written> for WithVerdicts {
+impl Codec<Written> for WriteReplyCodec {
     fn encode(&self, written: &Written) -> Bytes {
         written
             .fired
@@ -90,7 +90,7 @@ impl Codec<Written> for WithVerdicts {
 
 pub(super) type BatchResults = Vec<Result<Written, Refusal>>;
 
-impl Codec<BatchResults> for WithVerdicts {
+impl Codec<BatchResults> for WriteReplyCodec {
     fn encode(&self, results: &BatchResults) -> Bytes {
         let verdicts = results.iter().map(|result| result.as_ref().ok()?.fired);
         if verdicts.clone().any(|fired| fired.is_some()) {

@@ -72,21 +72,22 @@ impl PageFormat {
         }
     }
 
-    /// Converts `encoded`, the output of a [`Registry`](crate::metrics::Registry), to this format. With
-    /// `include_deprecated`, renamed metrics also appear under their old names.
+    /// Converts `encoded`, the output of a [`Registry`](crate::metrics::Registry), to this format.
+    ///
+    /// A few metrics are recorded in milliseconds or microseconds. They are converted to seconds and renamed, for
+    /// example from `xcron_clock_offset_ms` to `xcron_clock_offset_seconds`. With `include_deprecated`, they also
+    /// appear with their old names and units.
     pub fn page(self, encoded: &str, include_deprecated: bool) -> String {
         let mut page = String::with_capacity(encoded.len());
 
         for family in families(encoded) {
-            let Some(renamed) = RENAMED.iter().find(|metric| metric.old_name == family.name) else {
+            if let Some(renamed) = RENAMED.iter().find(|metric| metric.old_name == family.name) {
+                self.write_in_seconds(&mut page, &family, renamed);
+                if include_deprecated {
+                    self.write_as_deprecated(&mut page, &family, renamed);
+                }
+            } else {
                 self.write(&mut page, family.name, family.help, family.kind, &family.series);
-                continue;
-            };
-
-            self.write_in_seconds(&mut page, &family, renamed);
-            if include_deprecated {
-                let help = format!("{} Deprecated: use {}.", family.help, renamed.new_name);
-                self.write(&mut page, renamed.old_name, &help, family.kind, &family.series);
             }
         }
 
@@ -94,6 +95,12 @@ impl PageFormat {
             page.push_str("# EOF\n");
         }
         page
+    }
+
+    /// Appends a renamed metric to `page` with its old name and unit, and a help text that points to the new name.
+    fn write_as_deprecated(self, page: &mut String, family: &Family<'_>, renamed: &RenamedMetric) {
+        let help = format!("{} Deprecated: use {}.", family.help, renamed.new_name);
+        self.write(page, renamed.old_name, &help, family.kind, &family.series);
     }
 
     /// Appends a renamed metric to `page` under its new name, with its values converted to seconds.

@@ -14,22 +14,26 @@ pub(super) fn with_checksum(random: &str) -> String {
 /// Whether `key` looks like a generated key that has been corrupted. An intact one has the form
 /// `xcron-key-<64 random hex digits><checksum>`. A key that a user has chosen does not count as damaged.
 pub(super) fn is_damaged(key: &str) -> bool {
-    let Some((prefix, rest)) = key.split_at_checked(PREFIX.len()) else {
+    let Some((prefix, body)) = key.split_at_checked(PREFIX.len()) else {
         return false;
     };
+    let has_right_prefix = prefix == PREFIX;
 
-    // Rebuild the key from its random part, and compare.
-    let random_part = rest.get(..RANDOM_DIGITS).unwrap_or_default();
-    let intact_key = with_checksum(random_part);
-    if key == intact_key {
-        return false;
+    // Only a generated key has a valid checksum. Its body is then intact, so only its prefix can be damaged.
+    if has_valid_checksum(body) {
+        return !has_right_prefix;
     }
 
-    // The key differs, so it is either damaged or chosen by a user. It is damaged if most of it looks generated.
-    let hex_digits = rest.bytes().filter(u8::is_ascii_hexdigit).count();
-    let looks_generated = prefix == PREFIX && hex_digits >= RANDOM_DIGITS;
-    let only_prefix_differs = intact_key[PREFIX.len()..] == *rest;
-    looks_generated || only_prefix_differs
+    // The key is either damaged or chosen by a user. Count it as damaged if it otherwise looks generated.
+    let hex_digits = body.bytes().filter(u8::is_ascii_hexdigit).count();
+    has_right_prefix && hex_digits >= RANDOM_DIGITS
+}
+
+/// Whether `body`, the part of a key after its prefix, consists of a random part and the checksum of that part.
+fn has_valid_checksum(body: &str) -> bool {
+    let random_part = body.get(..RANDOM_DIGITS).unwrap_or_default();
+    let expected_key = with_checksum(random_part);
+    expected_key.strip_prefix(PREFIX) == Some(body)
 }
 
 #[cfg(test)]

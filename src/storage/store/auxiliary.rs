@@ -86,14 +86,9 @@ impl GroupStore {
         self.scan_rows(&[&start[..], from].concat(), &[&start[..], to].concat(), limit)
     }
 
-    /// Reads and decodes up to `limit` rows of type `R` whose keys are in `first..end`. Fails if a row cannot be
-    /// decoded, because the store is then corrupt.
-    fn scan_rows<R: AuxRow>(
-        &self,
-        first: &[u8],
-        end: &[u8],
-        limit: usize,
-    ) -> Result<Scanned<(AuxKey, R), Vec<u8>>, StoreError> {
+    /// Reads and decodes up to `limit` rows of type `R` whose storage keys are in `first..end`. Fails if a row cannot
+    /// be decoded, because the store is then corrupt.
+    fn scan_rows<R: AuxRow>(&self, first: &[u8], end: &[u8], limit: usize) -> Result<ScannedRows<R>, StoreError> {
         if first >= end {
             return Ok(Scanned {
                 found: Vec::new(),
@@ -102,18 +97,33 @@ impl GroupStore {
         }
 
         // Auxiliary rows are stored in the table of the secondary indexes.
-        let rows = self.kv().scan_bounded(Table::Facet, first, end, limit)?;
+        let encoded = self.kv().scan_bounded(Table::Facet, first, end, limit)?;
 
-        // A scan that stops early returns the key to resume from. Callers expect that key without its common prefix.
-        let prefix = key::auxiliary_start(self.group(), R::KIND);
-        let resume_position_of = |row_key: Bytes| row_key.get(prefix.len()..).map(<[u8]>::to_vec);
-        let decode = |(row_key, value): Row| Some((key::parse_auxiliary(&row_key)?, R::decode(&value).ok()?));
-
-        rows.parse(decode, resume_position_of).ok_or_else(|| StoreError::Torn {
+        let common_prefix = key::auxiliary_start(self.group(), R::KIND);
+        decode_scan(encoded, common_prefix.len()).ok_or_else(|| StoreError::Torn {
             group: self.group(),
             what: format!("an auxiliary row of kind {:?} is unreadable", R::KIND),
         })
     }
+}
+
+/// The decoded rows of a scan, and the position from which to continue if the scan has stopped early.
+type ScannedRows<R> = Scanned<(AuxKey, R), Vec<u8>>;
+
+/// Decodes the result of a scan of auxiliary rows. Returns `None` if any part of it is malformed.
+///
+/// All scanned storage keys share their first `prefix_bytes`, which name the group and the kind of row. Callers page by
+/// the rest of the key, which is called the row's position.
+fn decode_scan<R: AuxRow>(encoded: Scanned<Row, Bytes>, prefix_bytes: usize) -> Option<ScannedRows<R>> {
+    let position_of = |storage_key: Bytes| storage_key.get(prefix_bytes..).map(<[u8]>::to_vec);
+    // The first function converts each row. The second converts the key at which the scan has stopped early, if any.
+    encoded.parse(decode_row::<R>, position_of)
+}
+
+fn decode_row<R: AuxRow>((storage_key, value): Row) -> Option<(AuxKey, R)> {
+    let row_key = key::parse_auxiliary(&storage_key)?;
+    let row = R::decode(&value).ok()?;
+    Some((row_key, row))
 }
 
 /// Returns the lowest key that is greater than every key beginning with `prefix`.

@@ -134,6 +134,23 @@ impl Entries {
             _ => drop(self.namespaces.remove(&entry.namespace)),
         }
     }
+
+    /// Removes the entries that expired before `now_ms`, and releases unused memory.
+    fn remove_expired(&mut self, now_ms: u64) {
+        let expired: Vec<_> = self
+            .tasks
+            .iter()
+            .filter(|(_, entry)| entry.until_ms < now_ms)
+            .map(|(key, _)| *key)
+            .collect();
+        for key in expired {
+            self.remove(key);
+        }
+
+        // Leave room for the map to grow again.
+        let capacity = 2 * self.tasks.len();
+        self.tasks.shrink_to(capacity);
+    }
 }
 
 impl Prepared {
@@ -188,7 +205,7 @@ impl Prepared {
     /// Evicts tasks whose rows a commit has just changed.
     pub(super) fn discard(&self, keys: impl Iterator<Item = TaskKey>) {
         let mut entries = self.entries.lock();
-        self.invalidations.fetch_add(1, Ordering::SeqCst);
+        self.reject_rows_being_read();
         if entries.tasks.is_empty() {
             return;
         }
@@ -196,27 +213,22 @@ impl Prepared {
         self.has_any.store(!entries.tasks.is_empty(), Ordering::SeqCst);
     }
 
-    /// Evicts the entries that expired before `now_ms`, and releases unused memory.
+    /// Evicts the entries that expired before `now_ms`. With `u64::MAX`, this clears the whole cache.
     pub(super) fn expire(&self, now_ms: u64) {
         let mut entries = self.entries.lock();
-        // Keep reads that are under way from caching their rows afterwards. Installing a snapshot calls this method to
-        // clear the cache, and those rows would then be stale.
+        // A concurrent read must not put stale rows back right after the cache has been cleared.
+        self.reject_rows_being_read();
+
+        entries.remove_expired(now_ms);
+        self.has_any.store(!entries.tasks.is_empty(), Ordering::SeqCst);
+    }
+
+    /// Keeps the rows that other threads are reading from disk right now out of the cache. A reader notes this counter
+    /// before it reads, and [`Self::try_insert`] refuses its rows if the counter has changed since.
+    ///
+    /// Call this while holding the lock on `entries`.
+    fn reject_rows_being_read(&self) {
         self.invalidations.fetch_add(1, Ordering::SeqCst);
-
-        let expired: Vec<_> = entries
-            .tasks
-            .iter()
-            .filter(|(_, entry)| entry.until_ms < now_ms)
-            .map(|(key, _)| *key)
-            .collect();
-        for key in expired {
-            entries.remove(key);
-        }
-
-        let remaining = entries.tasks.len();
-        // Leave room for the map to grow again.
-        entries.tasks.shrink_to(2 * remaining);
-        self.has_any.store(remaining > 0, Ordering::SeqCst);
     }
 }
 

@@ -13,17 +13,27 @@ use xcron_core::auxiliary::{AuxKey, AuxRow};
 use xcron_core::features::runs::output::{KeptOutput, OutputUsage};
 use xcron_core::features::runs::{HourCounts, RunRow, RunUsage, namespace_of};
 
-impl GroupStore {
-    /// Recomputes each namespace's usage counters for runs and output from the restored rows. Does blocking I/O.
-    pub fn recount_runs(&self, meta: &mut GroupMeta) -> Result<(), StoreError> {
-        let mut old_counters = Vec::new();
-        let run_usage = self.measure_run_usage(&mut old_counters)?;
-        let output_usage = self.measure_output_usage(&mut old_counters)?;
+/// Newly computed usage counters of one kind, and the stored ones that they replace.
+struct Recount<Usage> {
+    by_namespace: BTreeMap<String, Usage>,
+    old_counter_keys: Vec<AuxKey>,
+}
 
-        // Replace all counters in one commit.
+impl GroupStore {
+    /// Recomputes each namespace's usage counters for runs and output from the restored rows, and replaces all old
+    /// counters in one commit. Does blocking I/O.
+    pub fn recount_runs(&self, meta: &mut GroupMeta) -> Result<(), StoreError> {
+        let runs = self.measure_run_usage()?;
+        let output = self.measure_output_usage()?;
+        let mut all_old_counter_keys = runs.old_counter_keys;
+        all_old_counter_keys.extend(output.old_counter_keys);
+
+        // Delete the old counters of both kinds, and write the new ones for runs.
         let mut batch = Batch::new(self, meta.state);
-        batch.restore_usage(old_counters, run_usage)?;
-        for (namespace, usage) in output_usage {
+        batch.restore_usage(all_old_counter_keys, runs.by_namespace)?;
+
+        // Write the new counters for output.
+        for (namespace, usage) in output.by_namespace {
             // A row about the whole group is stored under the group's own key, its `home`.
             let row_key = OutputUsage::row(&namespace, self.home());
             batch.restore_row(row_key, usage.encode().into())?;
@@ -34,48 +44,48 @@ impl GroupStore {
         self.commit(meta, &mut changes)
     }
 
-    /// Adds up each namespace's stored runs and hourly counts. Appends the keys of the counter rows that the result
-    /// replaces to `old_counters`.
-    fn measure_run_usage(&self, old_counters: &mut Vec<AuxKey>) -> Result<BTreeMap<String, RunUsage>, StoreError> {
+    /// Adds up each namespace's stored runs and hourly counts. This scans three types of rows, one after the other.
+    fn measure_run_usage(&self) -> Result<Recount<RunUsage>, StoreError> {
         let mut by_namespace = BTreeMap::<String, RunUsage>::new();
-        self.for_each_row(|key, run: RunRow| {
+        self.for_each_row_of_type::<RunRow>(|key, run| {
             let usage = by_namespace.entry(namespace_of(&key)).or_default();
             usage.add_run(&key, &run);
         })?;
-        self.for_each_row(|key, counts: HourCounts| {
+        self.for_each_row_of_type::<HourCounts>(|key, counts| {
             let usage = by_namespace.entry(namespace_of(&key)).or_default();
             usage.add_hour(counts.hour);
         })?;
 
-        // The remaining rows do not show up to which time a list of runs was pruned. Copy that from the old counters.
-        self.for_each_row(|key, old_usage: RunUsage| {
+        let mut old_counter_keys = Vec::new();
+        self.for_each_row_of_type::<RunUsage>(|key, old_usage| {
             let usage = by_namespace.entry(namespace_of(&key)).or_default();
-            for (list, old_list) in usage.lists.iter_mut().zip(old_usage.lists) {
-                list.truncated_ms = list.truncated_ms.max(old_list.truncated_ms);
-            }
-            old_counters.push(key);
+            copy_pruning_times(&old_usage, usage);
+            old_counter_keys.push(key);
         })?;
-        Ok(by_namespace)
+        Ok(Recount {
+            by_namespace,
+            old_counter_keys,
+        })
     }
 
-    /// Adds up the bytes of each namespace's stored output. Appends the keys of the counter rows that the result
-    /// replaces to `old_counters`.
-    fn measure_output_usage(
-        &self,
-        old_counters: &mut Vec<AuxKey>,
-    ) -> Result<BTreeMap<String, OutputUsage>, StoreError> {
+    /// Adds up the bytes of each namespace's stored output.
+    fn measure_output_usage(&self) -> Result<Recount<OutputUsage>, StoreError> {
         let mut by_namespace = BTreeMap::<String, OutputUsage>::new();
-        self.for_each_row(|key, output: KeptOutput| {
+        self.for_each_row_of_type::<KeptOutput>(|key, output| {
             let OutputUsage(total_bytes) = by_namespace.entry(namespace_of(&key)).or_default();
             *total_bytes += output.bytes;
         })?;
 
-        self.for_each_row(|key, _: OutputUsage| old_counters.push(key))?;
-        Ok(by_namespace)
+        let mut old_counter_keys = Vec::new();
+        self.for_each_row_of_type::<OutputUsage>(|key, _| old_counter_keys.push(key))?;
+        Ok(Recount {
+            by_namespace,
+            old_counter_keys,
+        })
     }
 
     /// Calls `visit` with every auxiliary row of type `R`, reading one page at a time.
-    fn for_each_row<R: AuxRow>(&self, mut visit: impl FnMut(AuxKey, R)) -> Result<(), StoreError> {
+    fn for_each_row_of_type<R: AuxRow>(&self, mut visit: impl FnMut(AuxKey, R)) -> Result<(), StoreError> {
         let any_prefix = &[];
         let mut next = Some(Vec::new());
         while let Some(from) = next {
@@ -92,5 +102,13 @@ impl GroupStore {
             }
         }
         Ok(())
+    }
+}
+
+/// Copies up to which time each list of runs has been pruned from `old_usage` to `new_usage`. That time cannot be
+/// recomputed from the remaining runs.
+fn copy_pruning_times(old_usage: &RunUsage, new_usage: &mut RunUsage) {
+    for (new_list, old_list) in new_usage.lists.iter_mut().zip(&old_usage.lists) {
+        new_list.truncated_ms = new_list.truncated_ms.max(old_list.truncated_ms);
     }
 }

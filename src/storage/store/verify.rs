@@ -38,7 +38,8 @@ pub(super) struct RowCheck {
     pending: u64,
     unreadable: Option<Table>,
     digest: u64,
-    common_targets: BTreeMap<Facet, bool>,
+    /// For each callback target seen so far, whether the store has stopped indexing its tasks.
+    unindexed_cache: BTreeMap<Facet, bool>,
 }
 
 fn add(sum: &mut u64, part: u64) {
@@ -91,31 +92,40 @@ impl RowCheck {
             pending: state.pending,
             unreadable: None,
             digest: hash(&state.generation.to_be_bytes(), &[]),
-            common_targets: BTreeMap::new(),
+            unindexed_cache: BTreeMap::new(),
         }
     }
 
-    /// Adds one row to the digest by which replicas are compared, and to the checksum of its table. `view` is the
-    /// snapshot that the row comes from.
-    pub fn add_row(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<(), KvError> {
-        self.add_to_digest(table, key, value);
+    /// Adds one row to the digest, and to the checksum of its table. `view` is the snapshot that the row comes from.
+    ///
+    /// The digest covers all tables, and is compared with those of the other replicas. Each table also has a checksum,
+    /// which is compared with the value that this replica's own task states predict.
+    pub fn add_row(&mut self, view: &dyn ReadKv, table: Table, row_key: &[u8], value: &[u8]) -> Result<(), KvError> {
+        self.add_to_digest(table, row_key, value);
 
-        // Auxiliary rows, such as responses, are stored in the table of the indexes (`Facet`). But the group's stored
-        // checksum covers them together with the task states, so they count towards that table.
-        let is_auxiliary = table == Table::Facet && key::is_auxiliary(key);
-        let checksum_table = if is_auxiliary { Table::State } else { table };
-        let row_checksum = if is_auxiliary {
-            key::parse_auxiliary(key).map(|key| key.digest(value))
-        } else {
-            self.check_row(view, table, key, value)?
-        };
+        // Auxiliary rows, such as responses, are stored in the table of the indexes (`Facet`).
+        let is_auxiliary = table == Table::Facet && key::is_auxiliary(row_key);
+        if is_auxiliary {
+            self.add_auxiliary_row_to_checksum(row_key, value);
+            return Ok(());
+        }
 
-        match row_checksum {
-            Some(row_checksum) => add(&mut self.actual_checksums[checksum_table as usize], row_checksum),
+        match self.check_row(view, table, row_key, value)? {
+            Some(row_hash) => add(&mut self.actual_checksums[table as usize], row_hash),
             // The row cannot be decoded.
             None => self.unreadable = Some(table),
         }
         Ok(())
+    }
+
+    /// Adds an auxiliary row to the checksum of the task states, because the group's stored checksum covers both.
+    fn add_auxiliary_row_to_checksum(&mut self, row_key: &[u8], value: &[u8]) {
+        let Some(parsed_key) = key::parse_auxiliary(row_key) else {
+            self.unreadable = Some(Table::Facet);
+            return;
+        };
+        let row_hash = parsed_key.digest(value);
+        add(&mut self.actual_checksums[Table::State as usize], row_hash);
     }
 
     fn add_to_digest(&mut self, table: Table, key: &[u8], value: &[u8]) {
@@ -192,7 +202,7 @@ impl RowCheck {
         let distinct_facets: BTreeSet<_> = facets_of(state).collect();
         for facet in distinct_facets {
             // A callback target that very many tasks share is neither indexed nor counted.
-            if matches!(facet, Facet::Target(_)) && self.is_common(view, facet)? {
+            if matches!(facet, Facet::Target(_)) && self.is_unindexed_target(view, facet)? {
                 continue;
             }
 
@@ -212,23 +222,27 @@ impl RowCheck {
         self.expect(Table::Facet, key, &[]);
     }
 
-    /// Whether so many tasks share the callback target `facet` that the store no longer indexes them. Caches the
-    /// result.
-    fn is_common(&mut self, view: &dyn ReadKv, facet: Facet) -> Result<bool, KvError> {
-        if let Some(is_common) = self.common_targets.get(&facet) {
-            return Ok(*is_common);
+    /// Whether so many tasks share a callback `target` that the store no longer indexes them. Caches the result.
+    fn is_unindexed_target(&mut self, view: &dyn ReadKv, target: Facet) -> Result<bool, KvError> {
+        if let Some(cached) = self.unindexed_cache.get(&target) {
+            return Ok(*cached);
         }
-
-        let row = view.get(Table::Facet, &key::facet_count(self.group, facet))?;
-        let count = row.and_then(|row| FacetCount::decode(&row));
-        let is_common = count.is_some_and(|count| count.is_common);
+        let is_unindexed = self.read_unindexed_flag(view, target)?;
 
         // Bound the memory of the cache by emptying it when it is full.
-        if self.common_targets.len() == TARGETS_KEPT {
-            self.common_targets.clear();
+        if self.unindexed_cache.len() == TARGETS_KEPT {
+            self.unindexed_cache.clear();
         }
-        self.common_targets.insert(facet, is_common);
-        Ok(is_common)
+        self.unindexed_cache.insert(target, is_unindexed);
+        Ok(is_unindexed)
+    }
+
+    /// Reads whether the store has stopped indexing the tasks of a callback `target`. The row that counts those tasks
+    /// has a flag for this, `is_common`.
+    fn read_unindexed_flag(&self, view: &dyn ReadKv, target: Facet) -> Result<bool, KvError> {
+        let encoded = view.get(Table::Facet, &key::facet_count(self.group, target))?;
+        let counter_row = encoded.and_then(|bytes| FacetCount::decode(&bytes));
+        Ok(counter_row.is_some_and(|row| row.is_common))
     }
 
     /// Returns the digest of the rows added so far.

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 
 use crate::router::call::{FORWARD_DEADLINE, Router, SEARCH, SEARCH_PAUSE, Trail, last, unavailable};
 use crate::router::refusal::Refusal;
-use crate::router::wire::{self, BatchResults, Codec, WithVerdicts};
+use crate::router::wire::{self, BatchResults, Codec, WriteReplyCodec};
 use crate::router::{CallResult, Failed};
 use xcron_core::intent::{Request, Written};
 use xcron_core::release::reads_all;
@@ -102,7 +102,7 @@ impl Router {
         let sent = self
             .send(Some(node), wire::tagged(wire::BATCH, &writes), deadline)
             .await;
-        let refusal = match sent.map(|response| Codec::<BatchResults>::decode(&WithVerdicts, &response)) {
+        let refusal = match sent.map(|response| Codec::<BatchResults>::decode(&WriteReplyCodec, &response)) {
             Ok(Some(results)) if results.len() == writes.len() => return results,
             Ok(_) => wire::unreadable(),
             Err(refusal) => refusal,

@@ -238,7 +238,7 @@ impl Router {
         // Unlike a plain `call`, `scatter` describes a failure in the form in which a forecast reports it.
         let missing = self
             .scatter(request, requests_at_once, |_, received: (Forecast, usize)| {
-                reply = Some(received)
+                reply = Some(received);
             })
             .await;
         reply.ok_or(missing)

@@ -11,14 +11,15 @@ use crate::router::refusal::Refusal;
 use crate::router::replica::{OLDER_RELEASE, Replicas};
 use crate::router::replica::{before_freeze, fail_if_frozen};
 use xcron_core::apply::View;
-use xcron_core::features::jobs::ruling::decide_claimed;
-use xcron_core::features::jobs::{decide_cancel, response};
+use xcron_core::features::jobs::ruling::{ReportDecision, decide_claimed};
+use xcron_core::features::jobs::{decide_cancel, response as response_for_state};
 use xcron_core::features::periods::retired::decide_result;
 use xcron_core::intent::Rejection;
 use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::tracking::{ReportSender, RuledReport, TrackingOp};
 use xcron_core::op::{Op, Reply, Stamp};
 use xcron_core::task::{AttemptDetail, AttemptKey, StoredReport, TaskState, TaskView};
+use xcron_types::id::TaskKey;
 use xcron_types::jobs::ClaimResponse;
 use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
 
@@ -55,6 +56,28 @@ impl ReportPlan {
             next_step: NextStep::Respond(response),
         }
     }
+
+    fn from_decision(decision: ReportDecision) -> Self {
+        let next_step = match decision.response {
+            Some(response) => NextStep::Respond(response),
+            // The response can be worked out only after the operation has been applied.
+            None => NextStep::PlanAgain,
+        };
+        Self {
+            op: decision.op,
+            next_step,
+        }
+    }
+}
+
+/// The result of carrying out the operation of a [`ReportPlan`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Proposal {
+    Applied,
+    /// The task has changed since the plan was made, so the operation had no effect.
+    Conflicted,
+    /// The plan has no operation to propose.
+    NotNeeded,
 }
 
 /// Whether a report has a claimant, is in doubt, or is from before a restore. Release 0.2.0 can log none of these.
@@ -62,8 +85,9 @@ fn needs_claim_support(sender: ReportSender) -> bool {
     sender != ReportSender::default()
 }
 
-/// Fails with an unknown outcome if the group has finished freezing, after which no write may be acknowledged.
-fn fail_if_freeze_has_settled(group: &Group) -> Result<(), Refusal> {
+/// Fails with an unknown outcome if the group has been frozen for a final backup while a write was being committed.
+/// That backup may lack the write, so the write must not be acknowledged.
+fn fail_if_final_backup_may_lack_write(group: &Group) -> Result<(), Refusal> {
     before_freeze(group, ())
 }
 
@@ -74,18 +98,33 @@ fn response_for_missing_task(
     sender: ReportSender,
     report: &StoredReport,
 ) -> ClaimResponse {
-    // The cluster was restored from a backup that is older than the task. The job's work may still be wanted, so only
-    // acknowledge the report, and do not tell the worker to cancel.
-    if state.is_none() && sender.is_from_before_restore {
+    // The cluster was restored from a backup that is older than the task. The job's work may still be wanted.
+    let was_task_lost_in_restore = state.is_none() && sender.is_from_before_restore;
+    if was_task_lost_in_restore {
         if let Some(has_succeeded) = report.has_succeeded {
             tracing::warn!(fire = %ticket.fire_id(), has_succeeded, "a job has ended whose task is not in the restored backup");
         }
-        return ClaimResponse::default();
+        return acknowledgement_without_cancel();
     }
 
+    // This normally tells the worker to cancel. It may only acknowledge the report if the job had ended before the
+    // task was deleted.
+    let instructions = response_for_state(state, ticket, report);
     // Without a task, no worker can win a claim and get a fencing token.
-    let fence = None;
-    ClaimResponse::new(response(state, ticket, report), fence)
+    let fencing_token = None;
+    ClaimResponse::new(instructions, fencing_token)
+}
+
+/// Returns a response that accepts a report, and lets the worker continue. All flags of the default are off.
+fn acknowledgement_without_cancel() -> ClaimResponse {
+    ClaimResponse::default()
+}
+
+/// Reads the report that arrived for an attempt after its job had already ended, if one is stored.
+fn stored_late_report(group: &Group, task: TaskKey, attempt: AttemptKey) -> Result<Option<StoredReport>, Refusal> {
+    let row_key = attempt.row(task);
+    let detail = group.store().row::<AttemptDetail>(&row_key)?;
+    Ok(detail.and_then(|detail| detail.late_report))
 }
 
 fn reply_for_worker(response: &ClaimResponse) -> JobsReply {
@@ -156,26 +195,53 @@ impl Replicas {
                 self.propose(group, &op).await?;
             }
 
-            let ReportPlan { op, next_step } = self.plan_report(group, *ticket, sender, report)?;
-            let is_plan_valid = match op {
-                Some(op) if supports_claims => self.propose_report(group, op).await?,
-                // A node on an older release cannot apply claims, so propose only the heartbeat or result.
-                Some(RuledReport { job: Some(job_op), .. }) => self.propose_job(group, job_op).await?,
-                // There is nothing to propose, so nothing proves that the plan was made from current state. Wait until
-                // this replica has applied all committed writes, and plan again.
-                _ if round == 0 => {
-                    self.barrier(group).await?;
-                    false
-                }
-                // The previous round has brought this replica up to date.
-                _ => true,
-            };
+            let plan = self.plan_report(group, *ticket, sender, report)?;
+            let proposal = self.propose_if_needed(group, plan.op, supports_claims).await?;
+            if proposal == Proposal::Conflicted {
+                continue;
+            }
 
-            if is_plan_valid && let NextStep::Respond(response) = next_step {
+            // The first plan may come from stale state, and without a proposal no conflict would reveal that. So wait
+            // until this replica has applied all committed writes, and plan again.
+            if proposal == Proposal::NotNeeded && round == 0 {
+                self.barrier(group).await?;
+                continue;
+            }
+
+            // A new claim has no response yet. It gets one in the next round, now that it is recorded.
+            if let NextStep::Respond(response) = plan.next_step {
                 return Ok(reply_for_worker(&response));
             }
         }
         Err(Refusal::Failed(TOO_MANY_RACES.into()))
+    }
+
+    /// Proposes the operation that records a worker's report, if there is one.
+    ///
+    /// Without `supports_claims`, some member of the group runs an older release. Then only the report's heartbeat or
+    /// result is proposed.
+    async fn propose_if_needed(
+        &self,
+        group: &Group,
+        op: Option<RuledReport>,
+        supports_claims: bool,
+    ) -> Result<Proposal, Refusal> {
+        let Some(report) = op else {
+            return Ok(Proposal::NotNeeded);
+        };
+
+        let has_taken_effect = if supports_claims {
+            self.propose_report(group, report).await?
+        } else if let Some(heartbeat_or_result) = report.job {
+            self.propose_job(group, heartbeat_or_result).await?
+        } else {
+            return Ok(Proposal::NotNeeded);
+        };
+        Ok(if has_taken_effect {
+            Proposal::Applied
+        } else {
+            Proposal::Conflicted
+        })
     }
 
     /// Returns the operation that records a job's result in its task's retired ledger, or `None` if none is needed.
@@ -229,7 +295,6 @@ impl Replicas {
         received: &StoredReport,
     ) -> Result<ReportPlan, Refusal> {
         let store = group.store();
-
         let view = match (store.state(ticket.key)?, store.task(ticket.key)?) {
             (Some(state), Some(task)) => TaskView { task, state },
             (state, _) => {
@@ -239,19 +304,25 @@ impl Replicas {
         };
 
         let report = self.prepare_report_for_storage(&view, ticket, sender, received);
+        let decision = self.decide_report(group, &view, ticket, sender, &report)?;
+        Ok(ReportPlan::from_decision(decision))
+    }
 
-        // If the job has already ended, the decision depends on whether another late report is stored.
-        let read_late_report = |attempt: AttemptKey| {
-            let detail = store.row::<AttemptDetail>(&attempt.row(ticket.key))?;
-            Ok(detail.and_then(|detail| detail.late_report))
-        };
+    /// Decides what to store for a report and how to respond. That depends on whether `sender` is the worker that has
+    /// claimed the job, and on whether the job has already ended.
+    fn decide_report(
+        &self,
+        group: &Group,
+        view: &TaskView,
+        ticket: JobTicket,
+        sender: ReportSender,
+        report: &StoredReport,
+    ) -> Result<ReportDecision, Refusal> {
         let defaults = self.0.jobs.defaults(group);
-
-        // Decide whether the report counts, given which worker has claimed the job.
-        decide_claimed(&view, (ticket, sender), &report, defaults, read_late_report).map(|decision| ReportPlan {
-            op: decision.op,
-            next_step: decision.response.map_or(NextStep::PlanAgain, NextStep::Respond),
-        })
+        // The rules have no access to the store. They call this only if the job has ended, to check for an earlier late
+        // report.
+        let read_late_report = |attempt: AttemptKey| stored_late_report(group, ticket.key, attempt);
+        decide_claimed(view, (ticket, sender), report, defaults, read_late_report)
     }
 
     /// Prepares a `received` report for storage: sets its time, and redacts the task's secrets from its texts. If the
@@ -296,30 +367,46 @@ impl Replicas {
         // The operation has no effect if the task has changed since it was read. In that case, try again.
         for _ in 0..CONFLICT_ROUNDS_MAX {
             let view = look_up(group, &request.id)?.ok_or(Refusal::Rejected(Rejection::NotFound))?;
-            if let Some(answered) = view.state.answer_to(idempotency_key) {
+            if let Some(earlier_result) = view.state.answer_to(idempotency_key) {
                 // The request is a retry of one that has already taken effect.
-                return Ok(Some(answered.revision));
+                return Ok(Some(earlier_result.revision));
             }
 
-            let stamp = Stamp {
-                request: idempotency_key,
-                at_ms: self.0.clock.wall_ms(),
-            };
-            let Some(op) = decide_cancel(&view, request.fire, stamp, self.0.jobs.defaults(group)) else {
+            let Some(op) = self.plan_cancellation(group, &view, request) else {
                 return Ok(None);
             };
-
-            if let JobOp::Cancel { fires, .. } = &op {
-                // A running job's output is only in memory, so store it before the job ends.
-                self.save_output(group, &view, fires).await?;
-            }
-            if self.propose_job(group, op).await? {
-                // If the group was frozen meanwhile, the final backup may lack this cancellation. Do not confirm it.
-                fail_if_freeze_has_settled(group)?;
+            let has_taken_effect = self.commit_cancellation(group, &view, op).await?;
+            if has_taken_effect {
                 return Ok(Some(view.state.revision));
             }
         }
         Err(Refusal::Failed(TOO_MANY_RACES.into()))
+    }
+
+    /// Returns the operation that cancels the requested runs of the task in `view`, or `None` if it has no such run.
+    fn plan_cancellation(&self, group: &Group, view: &TaskView, request: &CancelRuns) -> Option<JobOp> {
+        // The stamp lets the task recognise a retry of this request.
+        let stamp = Stamp {
+            request: request.key,
+            at_ms: self.0.clock.wall_ms(),
+        };
+        let run_to_cancel = request.fire;
+        decide_cancel(view, run_to_cancel, stamp, self.0.jobs.defaults(group))
+    }
+
+    /// Commits an operation that cancels runs. Returns `false` if it had no effect, because the task no longer matches
+    /// `view`.
+    async fn commit_cancellation(&self, group: &Group, view: &TaskView, op: JobOp) -> Result<bool, Refusal> {
+        if let JobOp::Cancel { fires: runs, .. } = &op {
+            // A running job's output is only in memory, so store it before the job ends.
+            self.save_output(group, view, runs).await?;
+        }
+
+        let has_taken_effect = self.propose_job(group, op).await?;
+        if has_taken_effect {
+            fail_if_final_backup_may_lack_write(group)?;
+        }
+        Ok(has_taken_effect)
     }
 
     /// Proposes a job operation, and returns whether it took effect.

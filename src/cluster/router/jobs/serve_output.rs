@@ -11,7 +11,7 @@ use xcron_core::apply::View;
 use xcron_core::features::jobs::ruling::job_of_sender;
 use xcron_core::op::job::JobTicket;
 use xcron_core::op::tracking::ReportSender;
-use xcron_core::task::{FireKey, LongJob, TaskView};
+use xcron_core::task::{FireKey, LiveFire, LongJob, TaskState, TaskView};
 use xcron_types::id::{FireId, TaskId, TaskKey};
 use xcron_types::job_output::LiveOutput;
 use xcron_types::json::Timestamp;
@@ -44,6 +44,14 @@ impl From<RunningOutput> for LiveOutput {
 /// starts to keep the causes of failures only once it is past that release.
 fn supports_saved_output(group: &Group) -> bool {
     group.store().keeps_causes()
+}
+
+/// Returns the id by which API clients know a run in progress. It is derived from the task's key, and from the run's
+/// due time and revision.
+fn public_id_of(run: &LiveFire, task: TaskKey, state: &TaskState) -> FireId {
+    let run_key = run.fire;
+    let identity_within_task = state.run(run_key);
+    identity_within_task.id(task)
 }
 
 impl Replicas {
@@ -91,13 +99,13 @@ impl Replicas {
             return Ok(None);
         };
 
+        let task = id.key();
         let mut jobs = Vec::new();
         for (run, job) in state.running_jobs().take(LIVE_OUTPUTS_LISTED) {
-            let public_run_id = state.run(run.fire).id(id.key());
             jobs.push(RunningOutput {
-                run: public_run_id,
+                run: public_id_of(run, task, &state),
                 attempt: run.attempts,
-                text: self.live_text(id.key(), job),
+                text: self.live_text(task, job),
             });
         }
         Ok(Some(jobs))

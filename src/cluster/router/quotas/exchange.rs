@@ -21,10 +21,13 @@ impl Router {
                 None => Vec::new(),
             };
             if !names.is_empty() {
-                let request = wire::USAGE.encode(&names);
+                let request = wire::QUOTA_USAGE_REQUEST.encode(&names);
                 let others = self.0.hints.live().into_iter().filter(|node| *node != self.0.node);
                 let sent = join_all(others.map(|node| self.send(Some(node), request.clone(), STALE_DEADLINE))).await;
-                let usages = sent.iter().flatten().filter_map(|bytes| wire::USAGES.decode(bytes));
+                let usages = sent
+                    .iter()
+                    .flatten()
+                    .filter_map(|bytes| wire::QUOTA_USAGE_REPLY.decode(bytes));
                 quotas.accounts.lock().learn(&names, &usages.collect::<Vec<_>>());
             }
             tokio::time::sleep(ROUND).await;

@@ -12,7 +12,7 @@ use crate::raft::{Group, SendFence};
 use crate::router::read::READS_MAX;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
-use crate::router::replica::lifecycle::SendFences;
+use crate::router::replica::lifecycle::{SendFences, SharedDeadline};
 use crate::router::replica::search::SearchBudget;
 use crate::router::replica::{before_freeze, fail_if_frozen};
 use xcron_core::intent::{Decision, Request, Undecided, Written, decide_unread, decide_with};
@@ -78,11 +78,11 @@ impl Replicas {
             is_settled: false,
             refused: BTreeMap::new(),
         };
-        let mut waits_until = None;
+        let mut fence_deadline = SharedDeadline::default();
         for _ in 0..READS_MAX {
             let is_open = |place: usize| batch.results[place].is_none();
             let fences = self
-                .set_fences(&group, &batch.requests, is_open, &mut waits_until)
+                .set_fences(&group, &batch.requests, is_open, &mut fence_deadline)
                 .await;
             let (entries, needs_barrier) = batch.decide(self, &group, fences, &mut *spent.lock().await).await;
             let proposed = entries.into_iter().map(async |entry| {

@@ -63,38 +63,61 @@ fn needs_fence(request: &Request) -> bool {
     )
 }
 
+/// The time until which one API call may wait for attempts in flight, in total. The clock starts at its first wait.
+#[derive(Default)]
+pub(super) struct SharedDeadline {
+    /// On the monotonic clock.
+    at: Option<Duration>,
+}
+
+impl SharedDeadline {
+    /// Returns the deadline. The first call sets it to `DELETE_WAIT_MS` after `now`.
+    fn get_or_start(&mut self, now: Duration) -> Duration {
+        *self.at.get_or_insert(now + Duration::from_millis(DELETE_WAIT_MS))
+    }
+}
+
 /// The fences of one API call, while it waits for the attempts in flight to finish.
-struct PendingFences<'a> {
+struct FencedTasks<'a> {
     group: &'a Group,
+    writes: &'a [(TaskKey, &'a Request)],
     /// The leader generation for which the fences are set.
     generation: u64,
-    /// The fence of each write, by the write's index in the call.
+    /// The fence of each write, by its index in `writes`.
     fences: Vec<Option<SendFence>>,
     /// The indexes of the writes that have no fence yet, or whose task had an attempt in flight at the last check.
     waiting_writes: Vec<usize>,
 }
 
-impl<'a> PendingFences<'a> {
-    /// Starts without any fence, for a call with `write_count` writes.
-    fn new(group: &'a Group, write_count: usize, waiting_writes: Vec<usize>) -> Self {
+impl<'a> FencedTasks<'a> {
+    /// Sets a fence on the task of each write whose index is in `writes_to_fence`.
+    fn fence(group: &'a Group, writes: &'a [(TaskKey, &'a Request)], writes_to_fence: Vec<usize>) -> Self {
         let generation = group.leads().map_or(NO_LEADERSHIP, |lead| lead.generation);
         let mut fences = Vec::new();
-        fences.resize_with(write_count, || None);
+        fences.resize_with(writes.len(), || None);
 
-        Self {
+        let mut fenced = Self {
             group,
+            writes,
             generation,
             fences,
-            waiting_writes,
-        }
+            waiting_writes: writes_to_fence,
+        };
+        fenced.fence_waiting_writes();
+        fenced
+    }
+
+    /// Sleeps for `POLL_INTERVAL`, and checks again which tasks have an attempt in flight.
+    async fn sleep_and_recheck(&mut self) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        // A fence looks for attempts only at the moment when it is set, so checking again takes a new one.
+        self.fence_waiting_writes();
     }
 
     /// Sets a new fence for each waiting write. A write stops waiting once its fence finds no attempt in flight.
-    ///
-    /// A fence looks for attempts only at the moment when it is set, so checking again takes a new one.
-    fn renew(&mut self, writes: &[(TaskKey, &Request)]) {
+    fn fence_waiting_writes(&mut self) {
         for &index in &self.waiting_writes {
-            let (task, _) = writes[index];
+            let (task, _) = self.writes[index];
             // The assignment sets the new fence before it drops the old one, so no attempt can start in between.
             self.fences[index] = self.group.bar(self.generation, task);
         }
@@ -115,73 +138,72 @@ impl<'a> PendingFences<'a> {
 }
 
 impl Replicas {
-    /// Sets a fence on each task that one of `writes` deletes, or whose failure it marks as resolved. Then waits
-    /// briefly for those tasks' attempts in flight.
+    /// Sets a fence on each task that one of `writes` deletes, or whose failure it marks as resolved. Then waits for
+    /// those tasks' attempts in flight, until `deadline` at most. Skips the writes whose index fails `is_unanswered`.
     ///
     /// A fence stops this leader from starting the task's callbacks, so that the response can say reliably whether one
     /// was sent.
-    ///
-    /// Only the writes whose index passes `is_pending` are considered. `deadline` is shared by the whole API call, and
-    /// is set when the call first has to wait.
     pub(super) async fn set_fences(
         &self,
         group: &Group,
         writes: &[(TaskKey, &Request)],
-        is_pending: impl Fn(usize) -> bool,
-        deadline: &mut Option<Duration>,
+        is_unanswered: impl Fn(usize) -> bool,
+        deadline: &mut SharedDeadline,
     ) -> SendFences {
         let writes_to_fence: Vec<usize> = (0..writes.len())
-            .filter(|&index| needs_fence(writes[index].1) && is_pending(index))
+            .filter(|&index| needs_fence(writes[index].1) && is_unanswered(index))
             .collect();
         if writes_to_fence.is_empty() {
-            let cluster_supports_fences = self.0.hints.supports(Feature::Lifecycle);
-            return if cluster_supports_fences {
-                SendFences::not_needed()
-            } else {
-                SendFences::unsupported()
-            };
+            return self.no_fences();
         }
-
-        // A fenced write is logged in a format that release 0.1.0 cannot read.
-        let all_members_read_format = self.0.hints.may_record(group);
-        if !all_members_read_format {
+        if !self.can_log_fenced_writes(group) {
             return SendFences::unsupported();
         }
 
-        let mut pending = PendingFences::new(group, writes.len(), writes_to_fence);
-        pending.renew(writes);
-        self.wait_for_attempts(&mut pending, writes, deadline).await;
-
+        let mut fenced_tasks = FencedTasks::fence(group, writes, writes_to_fence);
+        self.wait_for_attempts(&mut fenced_tasks, deadline).await;
         SendFences {
-            generation: Some(pending.generation),
-            fences: pending.fences,
+            generation: Some(fenced_tasks.generation),
+            fences: fenced_tasks.fences,
         }
     }
 
-    /// Polls until the fenced tasks have no attempt in flight. Gives up at `deadline`, or when this node stops leading.
-    /// If there is no deadline yet, the first wait sets it.
-    async fn wait_for_attempts(
-        &self,
-        pending: &mut PendingFences<'_>,
-        writes: &[(TaskKey, &Request)],
-        deadline: &mut Option<Duration>,
-    ) {
-        while pending.should_wait() {
-            let now = self.0.clock.monotonic();
-            let give_up_at = *deadline.get_or_insert(now + Duration::from_millis(DELETE_WAIT_MS));
+    /// Returns the empty set of fences for writes that need none. It still tells the code that decides those writes
+    /// whether the cluster must stay compatible with release 0.1.0.
+    fn no_fences(&self) -> SendFences {
+        if self.0.hints.supports(Feature::Lifecycle) {
+            SendFences::not_needed()
+        } else {
+            SendFences::unsupported()
+        }
+    }
 
+    /// Whether all members of the group are known to read the log format of a fenced write, which release 0.1.0 cannot.
+    fn can_log_fenced_writes(&self, group: &Group) -> bool {
+        self.0.hints.may_record(group)
+    }
+
+    /// Polls until the fenced tasks have no attempt in flight. Gives up at `deadline`, or when this node stops leading.
+    async fn wait_for_attempts(&self, fenced_tasks: &mut FencedTasks<'_>, deadline: &mut SharedDeadline) {
+        while fenced_tasks.should_wait() {
+            let now = self.0.clock.monotonic();
+            let give_up_at = deadline.get_or_start(now);
             if now >= give_up_at {
-                // On a slow disk, the attempt's result may be in the log but not applied yet. So wait for a Raft read
-                // barrier, and check one last time. The write would have to wait for those log entries anyway.
-                if self.barrier(pending.group).await.is_ok() {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                    pending.renew(writes);
-                }
+                self.poll_one_last_time(fenced_tasks).await;
                 return;
             }
 
-            tokio::time::sleep(POLL_INTERVAL).await;
-            pending.renew(writes);
+            fenced_tasks.sleep_and_recheck().await;
+        }
+    }
+
+    /// Waits until this replica has applied its pending log entries, and then does one more ordinary poll.
+    ///
+    /// On a slow disk, an attempt's result may be among those entries. The write would have to wait for them anyway.
+    async fn poll_one_last_time(&self, fenced_tasks: &mut FencedTasks<'_>) {
+        let has_applied_log = self.barrier(fenced_tasks.group).await.is_ok();
+        if has_applied_log {
+            fenced_tasks.sleep_and_recheck().await;
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use xcron_core::intent::{Decision, Request, Sends, Undecided, decide_with};
 use xcron_core::release::Feature;
-use xcron_runtime::searches::WAIT_MAX;
+use xcron_runtime::searches::{SearchTurn, WAIT_MAX};
 use xcron_schedule::steps;
 use xcron_storage::store::StoreError;
 use xcron_types::limits::{BATCH_STEPS_MAX, QUICK_STEPS_MAX};
@@ -55,7 +55,7 @@ impl SearchBudget {
 
     /// Returns how much longer the batch may wait for the search thread, or `None` if its time is up. The first call
     /// starts the timer.
-    fn start_or_continue_waiting(&mut self, now: Duration) -> Option<Duration> {
+    fn queueing_time_left(&mut self, now: Duration) -> Option<Duration> {
         let waits_since = *self.waits_since.get_or_insert(now);
         WAIT_MAX.checked_sub(now.saturating_sub(waits_since))
     }
@@ -86,10 +86,14 @@ impl Replicas {
         }
     }
 
-    /// Like [`Self::decide`], but always runs on the search thread. This is for a write whose schedule takes a long
-    /// search to find its next due time. The work is charged to `budget`, which a batch of writes shares.
+    /// Turns a client write into a log operation or a response on the search thread. This is for a write whose schedule
+    /// takes a long search to find its next due time. The search is charged to `budget`, which a batch of writes
+    /// shares.
     ///
-    /// The outer error means that the budget is used up, and that the write was not looked at.
+    /// Fails only if the search cannot start. Any verdict on the write itself, even a rejection, is in `Decided`.
+    ///
+    /// `unrecorded_sends` says which of the task's callbacks may have been sent without its state showing that yet. A
+    /// delete needs this for its response.
     pub(super) async fn decide_off_thread(
         &self,
         group: &Group,
@@ -97,15 +101,7 @@ impl Replicas {
         unrecorded_sends: Option<Sends>,
         budget: &mut SearchBudget,
     ) -> Result<Decided, Refusal> {
-        let time_left = budget.start_or_continue_waiting(self.0.clock.monotonic());
-        let permit = match time_left {
-            Some(time_left) if !budget.is_used_up() => {
-                // Namespaces take turns on the search thread.
-                self.0.searches.turn_within(request.id.namespace(), time_left).await
-            }
-            _ => None,
-        };
-        let Some(permit) = permit else {
+        let Some(permit) = self.queue_for_search_thread(request.id.namespace(), budget).await else {
             // Make the batch's remaining expensive writes fail quickly too.
             budget.use_up();
             return Err(self.too_many_searches());
@@ -119,6 +115,17 @@ impl Replicas {
         let (decided, steps_taken) = permit.run(search).await;
         budget.steps += steps_taken;
         Ok(decided)
+    }
+
+    /// Waits for the namespace's turn on the search thread. Returns `None` if the batch reaches either limit of its
+    /// `budget`: the time that it may spend queueing, or its number of search steps.
+    async fn queue_for_search_thread(&self, namespace: &str, budget: &mut SearchBudget) -> Option<SearchTurn> {
+        let time_left = budget.queueing_time_left(self.0.clock.monotonic())?;
+        let has_no_steps_left = budget.is_used_up();
+        if has_no_steps_left {
+            return None;
+        }
+        self.0.searches.turn_within(namespace, time_left).await
     }
 
     fn too_many_searches(&self) -> Refusal {

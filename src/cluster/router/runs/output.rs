@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::router::alerts::alert_rows as read_all_rows;
 use crate::router::replica::Replicas;
+use crate::router::scan;
 use crate::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
@@ -72,6 +73,10 @@ enum PruneOutcome {
     CommitFailed,
 }
 
+/// Identifies a stored output by its task and the attempt that has produced it.
+type OutputId = (TaskKey, AttemptKey);
+type OutputRow = (AuxKey, KeptOutput);
+
 /// Scans one namespace's output, oldest first, and drops what `eviction` chooses until enough bytes are freed.
 /// `usage_key` is the key of the row that has the namespace's total.
 async fn prune_namespace(
@@ -80,26 +85,19 @@ async fn prune_namespace(
     mut eviction: Eviction,
 ) -> Result<PruneOutcome, StoreError> {
     let store = group.store();
-    // The keys of a namespace's output rows all begin with the sort key of its usage row.
-    let namespace_prefix = &usage_key.order;
-    let mut next = Some(Vec::new());
+    let mut output_scan = OutputScan::of_namespace(usage_key);
 
     for _ in 0..SCANS_MAX {
         if eviction.has_freed_enough() {
             break;
         }
-        let Some(from) = next else { break };
+        let Some(rows) = output_scan.next_page(store)? else {
+            break;
+        };
 
-        let scanned = store.rows_bounded::<KeptOutput>(namespace_prefix, &from, RUNS_REMOVED_AT_ONCE)?;
-        // Resume where the scan stopped early, or else at its last row.
-        let last_row = scanned.found.last();
-        next = scanned
-            .stopped_at
-            .or_else(|| last_row.map(|(row_key, _)| key::auxiliary_position(row_key)));
-
-        let attempts = eviction.choose(store, scanned.found)?;
-        if !attempts.is_empty() {
-            let is_committed = group.commit(drop_op(store, usage_key, attempts)).await;
+        let outputs_to_drop = eviction.choose(store, rows)?;
+        if !outputs_to_drop.is_empty() {
+            let is_committed = group.commit(drop_op(store, usage_key, outputs_to_drop)).await;
             if !is_committed {
                 return Ok(PruneOutcome::CommitFailed);
             }
@@ -109,8 +107,43 @@ async fn prune_namespace(
     Ok(PruneOutcome::Finished)
 }
 
+/// Reads one namespace's stored outputs page by page, oldest first.
+struct OutputScan<'a> {
+    namespace_prefix: &'a [u8],
+    /// Where the next page begins. `None` at the end.
+    cursor: Option<Vec<u8>>,
+}
+
+impl<'a> OutputScan<'a> {
+    /// `usage_key` is the key of the row that has the namespace's total.
+    fn of_namespace(usage_key: &'a AuxKey) -> Self {
+        Self {
+            // The keys of a namespace's output rows all begin with the sort key of its usage row.
+            namespace_prefix: &usage_key.order,
+            cursor: Some(scan::START),
+        }
+    }
+
+    /// Reads the next page, or returns `None` once a page has found that no rows are left.
+    ///
+    /// A page begins with the last row of the previous one, unless that row has been deleted meanwhile.
+    fn next_page(&mut self, store: &GroupStore) -> Result<Option<Vec<OutputRow>>, StoreError> {
+        let Some(from) = self.cursor.take() else {
+            return Ok(None);
+        };
+        let scanned = store.rows_bounded::<KeptOutput>(self.namespace_prefix, &from, RUNS_REMOVED_AT_ONCE)?;
+
+        // A scan stops early if it meets many deleted rows. The next one then continues from there.
+        let last_row = scanned.found.last();
+        self.cursor = scanned
+            .stopped_at
+            .or_else(|| last_row.map(|(row_key, _)| key::auxiliary_position(row_key)));
+        Ok(Some(scanned.found))
+    }
+}
+
 /// The operation that drops the output of `attempts`, in the newest form that all of the group's replicas can read.
-fn drop_op(store: &GroupStore, usage_key: &AuxKey, attempts: Vec<(TaskKey, AttemptKey)>) -> Op<'static> {
+fn drop_op(store: &GroupStore, usage_key: &AuxKey, attempts: Vec<OutputId>) -> Op<'static> {
     let replicas_are_newer_than_0_4 = store.keeps_causes();
     if !replicas_are_newer_than_0_4 {
         return Op::Runs(RunsOp::DropOutput(attempts));
@@ -141,37 +174,43 @@ impl Eviction {
         self.bytes_to_free == 0
     }
 
-    /// Goes through `rows` until enough bytes are freed, and returns the attempts whose output must be dropped.
-    ///
-    /// The output of a failed run that still needs attention is spared, as long as there is room for it.
-    fn choose(
-        &mut self,
-        store: &GroupStore,
-        rows: Vec<(AuxKey, KeptOutput)>,
-    ) -> Result<Vec<(TaskKey, AttemptKey)>, StoreError> {
-        let mut attempts = Vec::new();
+    /// Goes through `rows` until enough bytes are freed, and returns the outputs that must be dropped.
+    fn choose(&mut self, store: &GroupStore, rows: Vec<OutputRow>) -> Result<Vec<OutputId>, StoreError> {
+        let mut outputs_to_drop = Vec::new();
         for (row_key, output) in rows {
             if self.has_freed_enough() {
                 break;
             }
-            // Consecutive scans overlap by one row, which must not be spared twice.
-            if self.spared.ends_with(&row_key) {
-                continue;
-            }
 
-            let to_drop = if explains_open_failure(store, task_of(&row_key), output.attempt)? {
-                // Sparing this output may push out older ones, which are dropped instead.
-                self.spared.add(row_key, output, self.spared_bytes_max)
-            } else {
-                vec![(row_key, output)]
-            };
-
-            for (dropped_key, dropped) in to_drop {
-                attempts.push((task_of(&dropped_key), dropped.attempt));
+            for (dropped_key, dropped) in self.spare_or_drop(store, row_key, output)? {
+                outputs_to_drop.push((task_of(&dropped_key), dropped.attempt));
                 self.bytes_to_free = self.bytes_to_free.saturating_sub(dropped.bytes);
             }
         }
-        Ok(attempts)
+        Ok(outputs_to_drop)
+    }
+
+    /// Decides on one output, and returns the rows that must be dropped as a result. Usually that is the output itself.
+    ///
+    /// The output of a failed run that still needs attention is spared instead. The room for spared outputs is limited,
+    /// so older ones may have to be dropped in its place.
+    fn spare_or_drop(
+        &mut self,
+        store: &GroupStore,
+        row_key: AuxKey,
+        output: KeptOutput,
+    ) -> Result<Vec<OutputRow>, StoreError> {
+        // Each page of rows repeats the last row of the previous page if that was spared. Do not spare it twice.
+        if self.spared.is_newest(&row_key) {
+            return Ok(Vec::new());
+        }
+
+        if explains_open_failure(store, task_of(&row_key), output.attempt)? {
+            let displaced = self.spared.add_and_make_room(row_key, output, self.spared_bytes_max);
+            Ok(displaced)
+        } else {
+            Ok(vec![(row_key, output)])
+        }
     }
 }
 
@@ -195,12 +234,12 @@ struct SparedOutputs {
 
 impl SparedOutputs {
     /// Whether this row is the one that was spared last.
-    fn ends_with(&self, row_key: &AuxKey) -> bool {
+    fn is_newest(&self, row_key: &AuxKey) -> bool {
         self.rows.back().is_some_and(|(last, _)| last == row_key)
     }
 
     /// Spares one more output. Returns the oldest outputs, if they must make room for it.
-    fn add(&mut self, row: AuxKey, kept: KeptOutput, bytes_max: u64) -> Vec<(AuxKey, KeptOutput)> {
+    fn add_and_make_room(&mut self, row: AuxKey, kept: KeptOutput, bytes_max: u64) -> Vec<OutputRow> {
         self.rows.push_back((row, kept));
         self.bytes += kept.bytes;
 

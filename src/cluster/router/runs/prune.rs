@@ -98,16 +98,16 @@ impl RetentionLimits {
 
     /// Returns the next batch of runs to remove from `list`, or `None` if the list is within these limits. Expired runs
     /// go first. After them, only as many runs go as the limits on count and bytes demand.
-    fn next_removal(self, list: &ListUsage) -> Option<Removal> {
+    fn next_batch(self, list: &ListUsage) -> Option<RemovalBatch> {
         if list.runs == 0 {
             return None;
         }
 
         let has_expired_runs = list.oldest_ms < self.since_ms;
         if has_expired_runs {
-            return Some(Removal {
+            return Some(RemovalBatch {
                 runs_max: RUNS_REMOVED_AT_ONCE,
-                before_ms: self.since_ms,
+                ended_before_ms: self.since_ms,
             });
         }
 
@@ -115,17 +115,27 @@ impl RetentionLimits {
         if surplus == 0 {
             return None;
         }
-        Some(Removal {
+        Some(RemovalBatch {
             runs_max: surplus.min(RUNS_REMOVED_AT_ONCE),
-            before_ms: u64::MAX,
+            ended_before_ms: u64::MAX,
         })
     }
 }
 
-/// A batch to remove from a list: up to `runs_max` of the oldest runs that ended before `before_ms`.
-struct Removal {
+/// A batch to remove from a list: up to `runs_max` of the oldest runs that ended before `ended_before_ms`.
+#[derive(Clone, Copy)]
+struct RemovalBatch {
     runs_max: usize,
-    before_ms: u64,
+    ended_before_ms: u64,
+}
+
+impl RemovalBatch {
+    /// Whether `found` runs are enough for this batch. For a batch of the maximum size, half is enough, because the
+    /// rest is not worth more scans.
+    fn is_satisfied_by(self, found: usize) -> bool {
+        let has_maximum_size = self.runs_max == RUNS_REMOVED_AT_ONCE;
+        found >= self.runs_max || (has_maximum_size && 2 * found >= self.runs_max)
+    }
 }
 
 impl Replicas {
@@ -149,22 +159,38 @@ async fn upgrade_and_prune(Replicas(parts, ..): Replicas, group: LedGroup) -> Re
         tokio::time::sleep(poll_interval).await;
         enable_supported_features(&parts, &group).await;
 
-        if parts.clock.monotonic() < next_prune_at || !may_prune(&parts, &group) {
-            continue;
+        let is_pruning_due = parts.clock.monotonic() >= next_prune_at;
+        if is_pruning_due {
+            let has_pruned = prune_if_possible(&parts, &group).await?;
+            if has_pruned {
+                next_prune_at = parts.clock.monotonic() + PRUNE_INTERVAL;
+                skip_polls_if_upgraded(&group).await;
+            }
         }
-        let records_runs = ensure_runs_are_recorded(&group).await;
-        if !records_runs {
-            continue;
-        }
+    }
+}
 
-        let retention = RetentionLimits::per_group(parts.groups.count(), parts.clock.wall_ms());
-        prune(&group, |_| retention).await?;
-        next_prune_at = parts.clock.monotonic() + PRUNE_INTERVAL;
+/// Removes the group's finished runs that exceed the retention limits. Returns `false` if that is not possible yet.
+async fn prune_if_possible(parts: &ReplicaParts, group: &LedGroup) -> Result<bool, StoreError> {
+    if !may_prune(parts, group) {
+        return Ok(false);
+    }
 
-        // Unless the group is waiting for an upgrade, there is no need to poll before the next pruning.
-        if !needs_frequent_upgrade_checks(&group) {
-            tokio::time::sleep(PRUNE_INTERVAL).await;
-        }
+    // A new group has no lists of runs to prune until it is told to record its runs.
+    let is_recording = ensure_runs_are_recorded(group).await;
+    if !is_recording {
+        return Ok(false);
+    }
+
+    let retention = RetentionLimits::per_group(parts.groups.count(), parts.clock.wall_ms());
+    prune(group, |_| retention).await?;
+    Ok(true)
+}
+
+/// Sleeps until the next pruning is due, unless the group must keep polling because it is waiting for an upgrade.
+async fn skip_polls_if_upgraded(group: &Group) {
+    if !needs_frequent_upgrade_checks(group) {
+        tokio::time::sleep(PRUNE_INTERVAL).await;
     }
 }
 
@@ -224,27 +250,37 @@ pub(super) async fn prune(
     group: &impl PrunableGroup,
     limits_of: impl Fn(&ListUsage) -> RetentionLimits,
 ) -> Result<(), StoreError> {
-    let first_page = Vec::new();
-    let mut next = Some(first_page);
-    while let Some(from) = next {
-        let page = scan::rows_from::<RunUsage>(group.store(), &from, NAMESPACES_AT_ONCE)?;
-        next = page.next;
-
+    let mut cursor = Some(scan::START);
+    while let Some(from) = cursor {
         // Each namespace has one usage row, with the sizes of its lists of runs.
-        for (key, usage) in page.rows {
-            let namespace = namespace_of(&key);
-            for (verdict, list) in lists_by_verdict(&usage) {
-                prune_list(group, &namespace, verdict, list, limits_of(&list)).await?;
-            }
+        let page = scan::rows_from::<RunUsage>(group.store(), &from, NAMESPACES_AT_ONCE)?;
+        cursor = page.next;
 
-            // Hourly counts expire at the same age as runs. That age is the same for any list, even an empty one.
-            let empty_list = ListUsage::default();
-            let cutoff_hour = limits_of(&empty_list).since_ms / HOUR_MS;
-            if has_hourly_counts_before(&usage, cutoff_hour) {
-                prune_counts(group, namespace, cutoff_hour).await?;
-            }
+        for (row_key, usage) in page.rows {
+            prune_namespace(group, namespace_of(&row_key), &usage, &limits_of).await?;
         }
         tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+/// Removes one namespace's oldest finished runs and hourly counts. `usage` has the current sizes of its lists of runs,
+/// and `limits_of` returns the retention limits for such a list.
+async fn prune_namespace(
+    group: &impl PrunableGroup,
+    namespace: String,
+    usage: &RunUsage,
+    limits_of: &impl Fn(&ListUsage) -> RetentionLimits,
+) -> Result<(), StoreError> {
+    for (verdict, list) in lists_by_verdict(usage) {
+        prune_list(group, &namespace, verdict, list, limits_of(&list)).await?;
+    }
+
+    // Hourly counts expire at the same age as runs. That age is the same for any list, even an empty one.
+    let empty_list = ListUsage::default();
+    let cutoff_hour = limits_of(&empty_list).since_ms / HOUR_MS;
+    if has_hourly_counts_before(usage, cutoff_hour) {
+        prune_counts(group, namespace, cutoff_hour).await?;
     }
     Ok(())
 }
@@ -275,34 +311,17 @@ async fn prune_list(
     limits: RetentionLimits,
 ) -> Result<(), StoreError> {
     let store = group.store();
-    // Each search adjusts this time span to how close together the runs are, which saves the next search some work.
-    let mut search_span_ms = 1;
+    let mut search = OldestRunSearch::new(store, namespace, verdict);
 
     for _ in 0..rounds_max(&list) {
-        let Some(removal) = limits.next_removal(&list) else {
+        let Some(batch) = limits.next_batch(&list) else {
             break;
         };
 
         // Namespaces take turns, so that this one cannot hold up the pruning of the others.
         let _turn = group.turn(namespace).await;
-        let search = OldestRunSearch {
-            store,
-            prefix: RunRow::prefix(namespace, verdict),
-            wanted: removal.runs_max,
-        };
-        let oldest = search
-            .find(list.oldest_ms, removal.before_ms, &mut search_span_ms)
-            .await?;
-
-        let remove = RemoveRuns {
-            namespace: namespace.to_owned(),
-            verdict,
-            // The operation does nothing if another removal has changed this counter meanwhile.
-            removals: list.removals,
-            keys: oldest.keys,
-            before_ms: oldest.complete_before_ms,
-        };
-        let is_removed = group.propose(RunsOp::RemoveRuns(Box::new(remove))).await;
+        let oldest_runs = search.find(batch, list.oldest_ms).await?;
+        let is_removed = group.propose(removal_op(namespace, verdict, &list, oldest_runs)).await;
         if !is_removed {
             break;
         }
@@ -310,6 +329,18 @@ async fn prune_list(
         list = read_list_usage(store, namespace, verdict)?;
     }
     Ok(())
+}
+
+/// Builds the operation that removes `runs` from a namespace's list of the runs with this `verdict`.
+fn removal_op(namespace: &str, verdict: Verdict, list: &ListUsage, runs: OldestRuns) -> RunsOp {
+    RunsOp::RemoveRuns(Box::new(RemoveRuns {
+        namespace: namespace.to_owned(),
+        verdict,
+        // This counts the removals from the list so far. The operation does nothing if another one has come between.
+        removals: list.removals,
+        keys: runs.keys,
+        before_ms: runs.complete_before_ms,
+    }))
 }
 
 struct OldestRuns {
@@ -322,59 +353,73 @@ struct OldestRuns {
 /// are small enough to read completely.
 struct OldestRunSearch<'s> {
     store: &'s GroupStore,
-    prefix: Vec<u8>,
-    wanted: usize,
+    namespace: &'s str,
+    verdict: Verdict,
+    /// The length of the next time range to read. It adapts to how close together the runs are, and carries over from
+    /// one batch to the next.
+    span_ms: u64,
 }
 
-impl OldestRunSearch<'_> {
-    /// Finds up to `self.wanted` of the oldest runs that ended in `since_ms..before_ms`.
+impl<'s> OldestRunSearch<'s> {
+    fn new(store: &'s GroupStore, namespace: &'s str, verdict: Verdict) -> Self {
+        Self {
+            store,
+            namespace,
+            verdict,
+            span_ms: 1,
+        }
+    }
+
+    /// Finds the oldest runs of the list for one `batch`. No run of the list has ended before `oldest_ms`.
     ///
     /// The store scans runs only from newest to oldest, so a scan that is cut short misses the oldest ones. This
-    /// therefore reads short time ranges completely, starting at `since_ms`. `span_ms` is the length of the next range.
-    /// It is doubled after a range that was read completely, and halved after one with too many runs.
-    async fn find(&self, mut since_ms: u64, mut before_ms: u64, span_ms: &mut u64) -> Result<OldestRuns, StoreError> {
+    /// therefore reads short time ranges completely, one after the other.
+    async fn find(&mut self, batch: RemovalBatch, oldest_ms: u64) -> Result<OldestRuns, StoreError> {
+        let list_prefix = RunRow::prefix(self.namespace, self.verdict);
         let mut keys = Vec::new();
-        while since_ms < before_ms && keys.len() < self.wanted {
-            let still_wanted = self.wanted - keys.len();
-            let end_ms = before_ms.min(since_ms.saturating_add(*span_ms));
-            let mut in_range = self.keys_between(since_ms, end_ms, still_wanted + 1).await?;
+        let mut unread = oldest_ms..batch.ended_before_ms;
 
-            if in_range.len() <= still_wanted {
+        while !unread.is_empty() && !batch.is_satisfied_by(keys.len()) {
+            let still_wanted = batch.runs_max - keys.len();
+            let range_end_ms = unread.end.min(unread.start.saturating_add(self.span_ms));
+            let range_length_ms = range_end_ms - unread.start;
+            // Read one run more than wanted, to learn whether the range has too many.
+            let mut found = self
+                .keys_between(&list_prefix, unread.start, range_end_ms, still_wanted + 1)
+                .await?;
+
+            if found.len() <= still_wanted {
                 // The range was read completely. Continue after it, with a longer one.
-                keys.append(&mut in_range);
-                since_ms = end_ms;
-                *span_ms = span_ms.saturating_mul(2);
-            } else if end_ms - since_ms > 1 {
-                // The range has too many runs. Try its older half.
-                before_ms = end_ms;
-                *span_ms = (end_ms - since_ms) / 2;
+                keys.append(&mut found);
+                unread.start = range_end_ms;
+                self.span_ms = self.span_ms.saturating_mul(2);
+            } else if range_length_ms > 1 {
+                // The range has more runs than wanted, so no later run matters. Try its older half.
+                unread.end = range_end_ms;
+                self.span_ms = range_length_ms / 2;
             } else {
-                // These runs all ended in the same millisecond, so the range cannot be narrowed further.
-                keys.extend(in_range.into_iter().take(still_wanted));
-                *span_ms = 1;
-            }
-
-            if self.is_good_enough(keys.len()) {
+                // These runs all ended in the same millisecond, so any of them can fill up the batch.
+                keys.extend(found.into_iter().take(still_wanted));
+                self.span_ms = 1;
                 break;
             }
         }
 
         Ok(OldestRuns {
             keys,
-            complete_before_ms: since_ms,
+            complete_before_ms: unread.start,
         })
     }
 
-    /// Whether to stop early with `found` runs. When a full batch is wanted, half of one is enough, because the rest is
-    /// not worth more scans.
-    fn is_good_enough(&self, found: usize) -> bool {
-        let wants_full_batch = self.wanted == RUNS_REMOVED_AT_ONCE;
-        wants_full_batch && 2 * found >= self.wanted
-    }
-
-    /// Returns the keys of up to `limit` runs that ended in `since_ms..end_ms`.
-    async fn keys_between(&self, since_ms: u64, end_ms: u64, limit: usize) -> Result<Vec<AuxKey>, StoreError> {
-        let position = |at_ms| [&self.prefix[..], &RunRow::boundary(at_ms)].concat();
+    /// Returns the keys of up to `limit` runs that ended in `since_ms..end_ms`, from the list with this key prefix.
+    async fn keys_between(
+        &self,
+        list_prefix: &[u8],
+        since_ms: u64,
+        end_ms: u64,
+        limit: usize,
+    ) -> Result<Vec<AuxKey>, StoreError> {
+        let position = |at_ms| [list_prefix, &RunRow::boundary(at_ms)[..]].concat();
         // The newest runs sort first, so the scan goes from `end_ms` back to `since_ms`.
         let mut next = Some(position(end_ms));
         let end = position(since_ms);
@@ -418,15 +463,15 @@ async fn prune_counts(group: &impl PrunableGroup, namespace: String, cutoff_hour
 async fn oldest_hours(store: &GroupStore, namespace: &str, limit: usize) -> Result<Vec<(AuxKey, u64)>, StoreError> {
     let prefix = namespace_prefix(namespace);
     let mut hours = Vec::new();
-    let mut next = Some(Vec::new());
+    let mut cursor = Some(scan::START);
 
     while hours.len() < limit
-        && let Some(from) = next
+        && let Some(from) = cursor
     {
         let scanned = store.rows_bounded::<HourCounts>(&prefix, &from, limit - hours.len())?;
         hours.extend(scanned.found.into_iter().map(|(key, row)| (key, row.hour)));
-        // A scan stops early if it meets many deleted rows.
-        next = scanned.stopped_at;
+        // One scan is enough, unless it has stopped early because it met many deleted rows.
+        cursor = scanned.stopped_at;
         tokio::task::yield_now().await;
     }
     Ok(hours)

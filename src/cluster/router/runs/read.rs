@@ -1,8 +1,11 @@
 //! Reads the runs and the counts of one namespace in one group, with bounded work.
 
+use std::borrow::Cow;
+
 use crate::router::runs::{Buckets, FoundRuns, ListedRun, Period, RunKind, RunSelection, RunStage, RunsOf, add_counts};
-use crate::router::scan;
+use crate::router::scan::{self, ScanPage};
 use xcron_core::apply::View;
+use xcron_core::auxiliary::AuxKey;
 use xcron_core::features::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunSummary, RunUsage, excerpt};
 use xcron_core::secondary_index::Facet;
 use xcron_core::target::Target;
@@ -58,7 +61,7 @@ pub(in crate::router) async fn runs(store: &GroupStore, request: &RunsOf) -> Res
         RunKind::Retrying => add_in_progress(store, request, Facet::Retrying, page_size, scan_limit, &mut page).await?,
     }
 
-    page.trim_and_set_cursor(page_size);
+    page.sort_and_trim(page_size);
     Ok(page)
 }
 
@@ -99,27 +102,18 @@ async fn add_from_list(
         return Ok(());
     }
 
-    // A stored position begins with the list's prefix. The page's positions omit it, so that the runs of all lists can
-    // be merged in order of time.
     let selection = &request.selection;
-    let prefix = RunRow::prefix(&selection.namespace, verdict);
-    let with_prefix = |position: &[u8]| [&prefix[..], position].concat();
-    let without_prefix = |mut position: Vec<u8>| position.split_off(prefix.len());
-
-    // The newest runs sort first. Start at the newest requested time, or at the cursor if that is further on.
-    let newest = RunRow::boundary(selection.until_ms);
-    let start = with_prefix(request.from.as_slice().max(newest.as_slice()));
-    let oldest = RunRow::boundary(selection.since_ms.max(list_stats.oldest_ms));
-    let end = with_prefix(&oldest);
-    let scanned = scan::rows_between::<RunRow>(store, &start, &end, rows_max)?;
+    let list = StoredRunList::new(&selection.namespace, verdict);
+    let (start, end) = positions_to_scan(request, list_stats.oldest_ms);
+    let scanned = list.scan(store, &start, &end, rows_max)?;
 
     // The page must end where this scan has ended, or it would miss the list's next runs.
-    page.cap_next_cursor(scanned.next.map(without_prefix));
+    page.end_no_later_than(scanned.next);
 
     for (row_key, RunRow { outcome, summary }) in scanned.rows {
         if selection.includes(&summary.task, &summary.labels, summary.target) {
             page.runs.push(ListedRun {
-                position: without_prefix(key::auxiliary_position(&row_key)),
+                position: list.position_of(&row_key),
                 summary,
                 stage: RunStage::Finished(outcome),
             });
@@ -129,35 +123,84 @@ async fn add_from_list(
     Ok(())
 }
 
-/// Adds matching runs to `page` from the tasks in the index `facet`, which is that of running or of retrying tasks.
-/// Stops once the page has `runs_max` runs, or `tasks_max` tasks have been read.
+/// Returns the positions at which to start and end the scan of a list of runs, none of which ended before
+/// `oldest_run_ms`. The newest runs come first, so the scan goes back in time.
+fn positions_to_scan(request: &RunsOf, oldest_run_ms: u64) -> (Cow<'_, [u8]>, Vec<u8>) {
+    let selection = &request.selection;
+    let newest_wanted = RunRow::boundary(selection.until_ms);
+    let oldest_wanted = RunRow::boundary(selection.since_ms.max(oldest_run_ms));
+
+    let cursor = &request.from;
+    let is_cursor_past_newest = *cursor > newest_wanted;
+    let start = if is_cursor_past_newest {
+        Cow::Borrowed(cursor.as_slice())
+    } else {
+        Cow::Owned(newest_wanted)
+    };
+    (start, oldest_wanted)
+}
+
+/// The stored list of one namespace's finished runs with one verdict.
+///
+/// A run's key in the store is the list's prefix, followed by the run's position. Pages and cursors use only the
+/// position, so that the runs of all lists can be merged in order of time.
+struct StoredRunList {
+    prefix: Vec<u8>,
+}
+
+impl StoredRunList {
+    fn new(namespace: &str, verdict: Verdict) -> Self {
+        Self {
+            prefix: RunRow::prefix(namespace, verdict),
+        }
+    }
+
+    /// Reads up to `rows_max` runs whose positions are in `start..end`.
+    fn scan(
+        &self,
+        store: &GroupStore,
+        start: &[u8],
+        end: &[u8],
+        rows_max: usize,
+    ) -> Result<ScanPage<(AuxKey, RunRow)>, StoreError> {
+        let page = scan::rows_between::<RunRow>(store, &self.add_prefix(start), &self.add_prefix(end), rows_max)?;
+        Ok(ScanPage {
+            rows: page.rows,
+            next: page.next.map(|stored_key| self.remove_prefix(stored_key)),
+        })
+    }
+
+    fn position_of(&self, row_key: &AuxKey) -> Vec<u8> {
+        let stored_key = key::auxiliary_position(row_key);
+        self.remove_prefix(stored_key)
+    }
+
+    fn add_prefix(&self, position: &[u8]) -> Vec<u8> {
+        [&self.prefix[..], position].concat()
+    }
+
+    fn remove_prefix(&self, mut stored_key: Vec<u8>) -> Vec<u8> {
+        stored_key.split_off(self.prefix.len())
+    }
+}
+
+/// Adds matching runs to `page` from the tasks in `index`, which is that of running or of retrying tasks. Stops once
+/// the page has `runs_max` runs, or `tasks_max` tasks have been read.
 async fn add_in_progress(
     store: &GroupStore,
     request: &RunsOf,
-    facet: Facet,
+    index: Facet,
     runs_max: usize,
     tasks_max: usize,
     page: &mut FoundRuns,
 ) -> Result<(), StoreError> {
-    let tasks = if let Some(task) = &request.selection.task {
-        vec![task.key()]
-    } else {
-        // The cursor of a run begins with the position of its task. The first page has an empty cursor.
-        let first_task = request.from.get(..STATE_KEY_BYTES).unwrap_or_default();
-        // Read one extra task, at which the loop below ends the page.
-        let Some(scanned) = store.with_facet_bounded(facet, first_task, tasks_max + 1)? else {
-            // This cannot happen: the store always keeps these two indexes.
-            return Ok(());
-        };
-        // If the scan has stopped early, the next page must begin there at the latest.
-        page.cap_next_cursor(scanned.stopped_at);
-        scanned.found.into_iter().map(|(_, key)| key).collect()
-    };
+    let tasks = tasks_to_read(store, request, index, tasks_max)?;
+    // The page cannot go beyond these tasks.
+    page.end_no_later_than(tasks.next);
 
-    for (tasks_read, task) in tasks.into_iter().enumerate() {
-        if tasks_read == tasks_max || page.runs.len() >= runs_max {
-            // The next page begins with this task.
-            page.cap_next_cursor(Some(key::task(task).to_vec()));
+    for (tasks_read, task) in tasks.rows.into_iter().enumerate() {
+        if page.runs.len() >= runs_max {
+            page.end_no_later_than(Some(cursor_at_task(task)));
             break;
         }
         if (tasks_read + 1).is_multiple_of(STATES_PER_YIELD) {
@@ -169,6 +212,40 @@ async fn add_in_progress(
         }
     }
     Ok(())
+}
+
+/// Returns the one task that the request names, or else up to `tasks_max` tasks of `index` from the request's cursor
+/// on.
+fn tasks_to_read(
+    store: &GroupStore,
+    request: &RunsOf,
+    index: Facet,
+    tasks_max: usize,
+) -> Result<ScanPage<TaskKey>, StoreError> {
+    if let Some(task) = &request.selection.task {
+        return Ok(ScanPage {
+            rows: vec![task.key()],
+            next: None,
+        });
+    }
+
+    let tasks = scan::tasks_with_facet(store, index, task_part_of(&request.from), tasks_max)?;
+    // `None` would mean that there is no such index, but the store always keeps those of running and retrying tasks.
+    Ok(tasks.unwrap_or(ScanPage {
+        rows: Vec::new(),
+        next: None,
+    }))
+}
+
+/// Returns the cursor at a task's first run in progress. A run's cursor is its task's storage key, followed by the
+/// run's due time and number.
+fn cursor_at_task(task: TaskKey) -> Vec<u8> {
+    key::task(task).to_vec()
+}
+
+/// Returns the task's storage key with which the cursor of a run in progress begins. It is empty for the first page.
+fn task_part_of(cursor: &[u8]) -> &[u8] {
+    cursor.get(..STATE_KEY_BYTES).unwrap_or_default()
 }
 
 /// Returns one task's running or retrying runs that match the filter in `request`.
@@ -223,8 +300,9 @@ fn position_in_listing(task: TaskKey, run: FireKey) -> Vec<u8> {
     .concat()
 }
 
-/// Summarises a run in progress for a listing. A running job shows its latest message, and any other run shows the
-/// response to its last attempt. Returns `None` if the state does not have the task's id.
+/// Summarises a run in progress for a listing. `job` is the run's long job, if it has one.
+///
+/// The summary takes the task's id from a copy in `state`. Returns `None` if that copy is missing.
 fn summarise(
     store: &GroupStore,
     task: TaskKey,
@@ -233,13 +311,9 @@ fn summarise(
     run: &LiveFire,
     job: Option<&LongJob>,
 ) -> Result<Option<RunSummary>, StoreError> {
-    let last_attempt = AttemptKey {
-        fire: run.fire,
-        number: run.attempts,
-    };
     let text = match job {
         Some(job) => job.message.clone(),
-        None => excerpt(store.row(&last_attempt.row(task))?),
+        None => excerpt_of_last_response(store, task, run)?,
     };
 
     let Some(mut summary) = RunSummary::new(state, run.fire, definition, &text) else {
@@ -248,6 +322,17 @@ fn summarise(
     // A job can report before its first attempt is recorded. Its start is then the time at which it was accepted.
     summary.started_ms = summary.started_ms.or(job.map(|job| job.accepted_ms));
     Ok(Some(summary))
+}
+
+/// Returns an excerpt of the response to a run's last attempt. It is empty if no response is stored.
+fn excerpt_of_last_response(store: &GroupStore, task: TaskKey, run: &LiveFire) -> Result<String, StoreError> {
+    let last_attempt = AttemptKey {
+        fire: run.fire,
+        number: run.attempts,
+    };
+    let row_key = last_attempt.row(task);
+    let stored_response = store.row(&row_key)?;
+    Ok(excerpt(stored_response))
 }
 
 fn stage_of(state: &TaskState, run: &LiveFire, job: Option<&LongJob>) -> RunStage {

@@ -48,10 +48,26 @@ fn share_of_page(selection: &RunSelection, from: Vec<u8>, page_size: usize, grou
 /// The groups that may have more runs for a page, each with the position at which it continues.
 type GroupCursors = BTreeMap<GroupId, Vec<u8>>;
 
+/// Removes the cursors of the groups that can add nothing to `page`, because their next runs lie beyond its end.
+fn drop_groups_beyond_page(cursors: &mut GroupCursors, page: &FoundRuns) {
+    if let Some(page_end) = &page.next {
+        cursors.retain(|_, cursor| *cursor < *page_end);
+    }
+}
+
+/// Shortens `page` so that it has no gaps. The groups in `unread` may have more runs, so the page must end at the
+/// earliest of their cursors.
+fn end_page_before_unread_runs(page: &mut FoundRuns, unread: GroupCursors, page_size: usize) {
+    let first_unread = unread.into_values().min();
+    page.end_no_later_than(first_unread);
+    // This drops the runs that now lie beyond the page's end.
+    page.sort_and_trim(page_size);
+}
+
 impl Router {
     /// Collects one page of runs from the groups, in rounds. Each round asks only the groups that may still have a run
     /// for this page, and each continues from its own cursor.
-    async fn list_runs(&self, selection: &RunSelection, from: Vec<u8>, limit: usize) -> CallResult<RunList> {
+    async fn list_runs(&self, selection: &RunSelection, from: Vec<u8>, page_size: usize) -> CallResult<RunList> {
         self.require(Feature::Runs)?;
 
         let mut cursors = self.initial_cursors(selection, from);
@@ -59,22 +75,17 @@ impl Router {
         let began = self.0.clock.monotonic();
 
         for _ in 0..RUN_LIST_ROUNDS_MAX {
-            cursors = self.fetch_more_runs(selection, cursors, limit, &mut list).await;
-
-            // Trim to one page. A group whose cursor is past the page's end has nothing more to add.
-            list.found.trim_and_set_cursor(limit);
-            if let Some(page_end) = &list.found.next {
-                cursors.retain(|_, cursor| *cursor < *page_end);
-            }
+            cursors = self.fetch_more_runs(selection, cursors, page_size, &mut list).await;
+            list.found.sort_and_trim(page_size);
+            drop_groups_beyond_page(&mut cursors, &list.found);
 
             if cursors.is_empty() || self.0.clock.monotonic().saturating_sub(began) >= PAGE_TIME {
                 break;
             }
         }
 
-        // Some groups may still have unread runs. End the page before the first of those, so that it has no gaps.
-        list.found.cap_next_cursor(cursors.into_values().min());
-        list.found.trim_and_set_cursor(limit);
+        // Some cursors remain if the rounds or the time have run out.
+        end_page_before_unread_runs(&mut list.found, cursors, page_size);
         Ok(list)
     }
 
@@ -84,8 +95,7 @@ impl Router {
             return BTreeMap::from([(self.group_of(task), from)]);
         }
 
-        let all_group_ids = self.groups().count().iter();
-        all_group_ids.map(|group| (group, from.clone())).collect()
+        self.task_group_ids().map(|group| (group, from.clone())).collect()
     }
 
     /// Asks each group in `cursors` for its share of a page, and adds the replies to `list`. Returns the new cursors of

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 
 use super::*;
 use crate::raft::Group;
-use crate::router::selection::{PageOf, PlacesOf, Timeline};
+use crate::router::selection::{TaskPageQuery, Timeline, TimelineQuery};
 use xcron_core::op::Create;
 use xcron_core::stored;
 use xcron_core::target::Target;
@@ -92,8 +92,8 @@ async fn two() -> (Cluster, Router, Arc<Hints>) {
     (cluster, router, hints)
 }
 
-fn page_of(name: &str, facet: Option<Facet>) -> PageOf {
-    PageOf {
+fn page_of(name: &str, facet: Option<Facet>) -> TaskPageQuery {
+    TaskPageQuery {
         group: GROUP,
         namespace: name.to_owned(),
         facet,
@@ -102,8 +102,8 @@ fn page_of(name: &str, facet: Option<Facet>) -> PageOf {
     }
 }
 
-fn places_of(name: &str, timeline: Timeline) -> PlacesOf {
-    PlacesOf {
+fn places_of(name: &str, timeline: Timeline) -> TimelineQuery {
+    TimelineQuery {
         group: GROUP,
         namespace: name.to_owned(),
         timeline,
@@ -273,12 +273,12 @@ async fn beside_an_older_node_the_calls_of_all_namespaces_are_used() {
 
 #[test]
 fn the_calls_for_one_namespace_are_frozen() {
-    let page = reads::ReadPageOf(PageOf {
+    let page = reads::ListNamespaceTasks(TaskPageQuery {
         from: b"r".to_vec(),
         is_linearizable: true,
         ..page_of("a", Some(Facet::Label(7)))
     });
-    let places = reads::ReadPlacesOf(PlacesOf {
+    let places = reads::ListNamespaceTimeline(TimelineQuery {
         before_ms: 9,
         ..places_of("a", Timeline::Failures)
     });

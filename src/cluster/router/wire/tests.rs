@@ -126,7 +126,7 @@ fn answers_come_back() {
     );
     round_trip(&REFUSED, &Refusal::Failed("no".to_owned()));
     round_trip(&REFUSED, &Refusal::Rejected(Rejection::Outdated { revision: 2 }));
-    assert_eq!(hex(&round_trip(&WithVerdicts, &written)), "01000301");
+    assert_eq!(hex(&round_trip(&WriteReplyCodec, &written)), "01000301");
     assert_eq!(hex(&round_trip(&REFUSED, &Refusal::NotLeader(Some(9)))), "0103000109");
     let target = TargetForecast {
         task: TaskKey([1; 16]),
@@ -143,7 +143,7 @@ fn answers_come_back() {
         hex(&bytes),
         format!("010a010203 01{target}{task}010405 01").replace(' ', "")
     );
-    let batch = round_trip(&WithVerdicts, &vec![Ok(written), Err(Refusal::Unknown)]);
+    let batch = round_trip(&WriteReplyCodec, &vec![Ok(written), Err(Refusal::Unknown)]);
     assert_eq!(hex(&batch), "0109020003010103");
 }
 
@@ -159,9 +159,9 @@ fn verdicts_are_sent_beside_the_frozen_bytes_of_a_write() {
         is_create: true,
     });
     for (answer, bytes) in [
-        (round_trip(&WithVerdicts, &deleted), "01 13 0300 02"),
+        (round_trip(&WriteReplyCodec, &deleted), "01 13 0300 02"),
         (
-            round_trip(&WithVerdicts, &vec![Ok(deleted), Err(reserved)]),
+            round_trip(&WriteReplyCodec, &vec![Ok(deleted), Err(reserved)]),
             "01 14 02 000300 01050c0701 02 0102 00",
         ),
     ] {
@@ -193,7 +193,7 @@ fn a_put_that_revives_or_restarts_keeps_its_bytes() {
 
 #[test]
 fn no_tag_begins_with_another() {
-    let mut tags: Vec<&[u8]> = vec![&WRITE, &BATCH, &USAGE, &BACKUP_NEXT];
+    let mut tags: Vec<&[u8]> = vec![&WRITE, &BATCH, &QUOTA_USAGE_REQUEST, &BACKUP_NEXT];
     tags.extend(FEATURES.iter().copied().flatten().map(|(tag, _)| *tag));
     tags.sort_unstable();
     assert!(tags.windows(2).all(|pair| !pair[1].starts_with(pair[0])), "{tags:?}");

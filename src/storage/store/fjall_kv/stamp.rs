@@ -77,28 +77,39 @@ pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvErro
 /// Whether a checkpoint (the saved rows that were not yet flushed to table files) is stale, because the table files
 /// have a later commit for one of its groups.
 fn has_older_commit(checkpoint: &Memtable, layers: &Layers) -> Result<bool, KvError> {
-    let state_files = &layers.runs[Table::State as usize];
+    // Start after the tasks' rows: the groups' metadata rows have a reserved prefix that sorts last.
+    let start_key = RowKey::new(&key::RESERVED.to_be_bytes());
 
-    // Skip the tasks: the groups' metadata rows have a reserved prefix that sorts after them.
-    let first_metadata_key = RowKey::new(&key::RESERVED.to_be_bytes());
-    for (row_key, row) in checkpoint.rows(Table::State, &first_metadata_key) {
-        // Look only at each group's `Applied` row, which has the number of the group's last commit.
-        let Some(group) = key::parse_fact(Fact::Applied, &row_key.bytes) else {
+    for (row_key, value) in checkpoint.rows(Table::State, &start_key) {
+        let Some(group) = group_of_commit_number_row(&row_key.bytes) else {
             continue;
         };
         // `None` means that the row was deleted.
-        let Some(checkpoint_row) = row else { continue };
-        let Some(flushed_row) = state_files.get(&row_key.bytes)? else {
-            continue;
-        };
+        let Some(value) = value else { continue };
 
-        let is_older = commits::last(checkpoint_row) < commits::last(&flushed_row);
-        if is_older && !has_restarted_commit_numbers(checkpoint, group) {
+        // Installing a snapshot restarts a group's commit numbers at 1. A lower number then proves nothing.
+        let has_lower_number = is_behind_table_files(layers, &row_key.bytes, value)?;
+        if has_lower_number && !has_restarted_commit_numbers(checkpoint, group) {
             return Ok(true);
         }
     }
-
     Ok(false)
+}
+
+/// If `row_key` is that of the row with a group's last commit number, returns the group.
+fn group_of_commit_number_row(row_key: &[u8]) -> Option<GroupId> {
+    // The number is part of the metadata row that says how far the group has applied its log.
+    key::parse_fact(Fact::Applied, row_key)
+}
+
+/// Whether the table files have the row `row_key` with a higher commit number than that in `checkpoint_value`.
+fn is_behind_table_files(layers: &Layers, row_key: &[u8], checkpoint_value: &[u8]) -> Result<bool, KvError> {
+    // The files of a table are organised in sorted runs.
+    let table_files = &layers.runs[Table::State as usize];
+    let Some(flushed_value) = table_files.get(row_key)? else {
+        return Ok(false);
+    };
+    Ok(commits::last(checkpoint_value) < commits::last(&flushed_value))
 }
 
 /// Whether the checkpoint shows that a group's commit numbers have restarted at 1. That happens when a snapshot is

@@ -17,7 +17,7 @@ const RANGE_SCAN_KEYS_MIN: usize = 4;
 /// A range scan pays off only while it reads fewer than this many rows for each wanted one.
 const SCANNED_ROWS_PER_KEY_MAX: usize = 3;
 /// An expiry time in the past. Such an entry stays cached only until expired entries are next evicted.
-const UNTIL_NEXT_EXPIRY: u64 = 0;
+const ALREADY_EXPIRED_MS: u64 = 0;
 
 /// Reads the rows of many tasks. It starts with range scans, and switches to point reads for good once a scan shows
 /// that the tasks are too far apart.
@@ -80,37 +80,81 @@ fn pick_values(rows: Vec<Row>, tasks: &[TaskKey]) -> Vec<Option<Bytes>> {
     values
 }
 
+/// A task's encoded state and definition, from the prefetch cache or from disk.
+enum TaskRows {
+    Prefetched(prepared::Rows),
+    FromDisk(DiskRows),
+}
+
+struct DiskRows {
+    state: Bytes,
+    definition: Bytes,
+    /// The cache's invalidation counter from before the read. With it, the cache can tell whether a commit has made
+    /// these rows stale.
+    invalidations_before_read: u64,
+}
+
+impl TaskRows {
+    #[inline]
+    fn state(&self) -> &[u8] {
+        match self {
+            Self::Prefetched(rows) => rows.state(),
+            Self::FromDisk(rows) => &rows.state[..],
+        }
+    }
+
+    #[inline]
+    fn definition(&self) -> &[u8] {
+        match self {
+            // A cache entry counts as prefetched only if it has the definition.
+            Self::Prefetched(rows) => rows.task().unwrap_or_default(),
+            Self::FromDisk(rows) => &rows.definition[..],
+        }
+    }
+}
+
 impl GroupStore {
     /// Prefetches the rows of these tasks into a cache, so that their runs need not wait for the disk. Does blocking
     /// I/O.
     ///
-    /// `reservation` has the cache's size limit, the rows' expiry time, and the namespace to charge. Prefetching stops
+    /// `cache_terms` has the cache's size limit, the rows' expiry time, and the namespace to charge. Prefetching stops
     /// once that namespace's share of the cache is full.
-    pub fn prepare(&self, mut keys: Vec<TaskKey>, reservation: Reserve<'_>) -> Result<(), StoreError> {
-        // Read in storage order, in which the tasks of a shard are adjacent.
-        keys.sort_by_cached_key(|key| key::task(*key));
-        keys.dedup();
+    pub fn prepare(&self, mut tasks: Vec<TaskKey>, cache_terms: Reserve<'_>) -> Result<(), StoreError> {
+        // Sort by storage key, which puts the tasks of each shard next to each other.
+        tasks.sort_by_cached_key(|task| key::task(*task));
+        tasks.dedup();
 
-        let cache = &self.prepared;
         let mut reader = BulkReader::new(self);
-        for shard_keys in keys.chunk_by(|key, next| key.shard() == next.shard()) {
-            // Note this counter before reading, so that the cache can reject the rows if a commit happens meanwhile.
-            let invalidations = cache.invalidations();
-            let states = reader.read(Table::State, shard_keys);
-            let definitions = reader.read(Table::Task, shard_keys);
+        for tasks_of_shard in tasks.chunk_by(|task, next| task.shard() == next.shard()) {
+            self.prefetch_shard(&mut reader, tasks_of_shard, cache_terms)?;
 
-            for ((key, state), definition) in shard_keys.iter().zip(states?).zip(definitions?) {
-                if let (Some(state), Some(definition)) = (state, definition) {
-                    let rows = prepared::Rows::new(&state, &definition);
-                    cache.try_insert(*key, rows, invalidations, reservation);
-                }
-            }
-
-            if self.room_to_prepare(reservation).free == 0 {
+            let is_share_of_cache_full = self.room_to_prepare(cache_terms).free == 0;
+            if is_share_of_cache_full {
                 break;
             }
         }
+        Ok(())
+    }
 
+    /// Reads the states and definitions of `tasks` into the prefetch cache. The tasks are sorted, and all in one shard.
+    fn prefetch_shard(
+        &self,
+        reader: &mut BulkReader<'_>,
+        tasks: &[TaskKey],
+        cache_terms: Reserve<'_>,
+    ) -> Result<(), StoreError> {
+        let cache = &self.prepared;
+        // Note this counter before reading, so that the cache can reject the rows if a commit happens meanwhile.
+        let invalidations = cache.invalidations();
+        let states = reader.read(Table::State, tasks);
+        let definitions = reader.read(Table::Task, tasks);
+
+        for ((task, state), definition) in tasks.iter().zip(states?).zip(definitions?) {
+            if let (Some(state), Some(definition)) = (state, definition) {
+                let rows = prepared::Rows::new(&state, &definition);
+                cache.try_insert(*task, rows, invalidations, cache_terms);
+            }
+        }
         Ok(())
     }
 
@@ -128,41 +172,60 @@ impl GroupStore {
         cache_bytes_max: usize,
         read: impl FnOnce(Task, TaskState, bool) -> T,
     ) -> Result<Option<T>, StoreError> {
-        // A prefetched entry has both the state and the definition. An entry with only a state counts as a miss.
-        let cache = &self.prepared;
-        let entry = cache.get(key);
-        let prefetched = entry.as_ref().and_then(|rows| Some((rows.state(), rows.task()?)));
-
-        // On a miss, read from disk. Note the cache's invalidation counter first, so that the cache can later tell
-        // whether a commit has made these rows stale.
-        let on_disk;
-        let (state_row, task_row, invalidations_before_read) = if let Some((state, task)) = prefetched {
-            (state, task, None)
-        } else {
-            let invalidations = cache.invalidations();
-            on_disk = self.stored_rows(key)?;
-            let Some((state, task)) = &on_disk else { return Ok(None) };
-            (&state[..], &task[..], Some(invalidations))
+        let Some(rows) = self.rows_from_cache_or_disk(key)? else {
+            return Ok(None);
         };
 
-        let mut task = self.decoded(stored::decode_task(task_row))?;
+        let mut task = self.decoded(stored::decode_task(rows.definition()))?;
         // Decrypt the callback's headers, and load the task's calendar.
         self.header_keys.open_in_place(&mut task);
         calendars::attach(self, &mut task)?;
-        let state = self.decoded(stored::decode_state(state_row))?;
+        let state = self.decoded(stored::decode_state(rows.state()))?;
 
-        // After a cache miss, cache the state, because recording the attempt's outcome reads it again.
-        if let Some(invalidations) = invalidations_before_read {
-            let reservation = Reserve {
-                namespace: task.id.namespace(),
-                until_ms: UNTIL_NEXT_EXPIRY,
-                bytes_max: cache_bytes_max,
-            };
-            cache.try_insert(key, prepared::Rows::state_only(state_row), invalidations, reservation);
+        // Recording the attempt's outcome reads the state again, so save that second trip to the disk.
+        if let TaskRows::FromDisk(disk_rows) = &rows {
+            self.cache_state_briefly(key, disk_rows, task.id.namespace(), cache_bytes_max);
         }
 
-        let was_prefetched = prefetched.is_some();
+        let was_prefetched = matches!(rows, TaskRows::Prefetched(_));
         Ok(Some(read(task, state, was_prefetched)))
+    }
+
+    /// Returns a task's encoded rows, from the prefetch cache if it has both. Returns `None` if the task does not
+    /// exist.
+    #[inline]
+    fn rows_from_cache_or_disk(&self, key: TaskKey) -> Result<Option<TaskRows>, StoreError> {
+        let cache = &self.prepared;
+        // An entry may hold only the state, without the definition.
+        if let Some(cached) = cache.get(key)
+            && cached.task().is_some()
+        {
+            return Ok(Some(TaskRows::Prefetched(cached)));
+        }
+
+        let invalidations_before_read = cache.invalidations();
+        let Some((state, definition)) = self.stored_rows(key)? else {
+            return Ok(None);
+        };
+        Ok(Some(TaskRows::FromDisk(DiskRows {
+            state,
+            definition,
+            invalidations_before_read,
+        })))
+    }
+
+    /// Caches a task's state until the cache next evicts its expired entries. Does nothing if the state has changed
+    /// since it was read, or if `namespace` has used up its share of `cache_bytes_max`.
+    #[inline]
+    fn cache_state_briefly(&self, key: TaskKey, rows: &DiskRows, namespace: &str, cache_bytes_max: usize) {
+        let cache = &self.prepared;
+        let cache_terms = Reserve {
+            namespace,
+            until_ms: ALREADY_EXPIRED_MS,
+            bytes_max: cache_bytes_max,
+        };
+        let entry = prepared::Rows::state_only(&rows.state);
+        cache.try_insert(key, entry, rows.invalidations_before_read, cache_terms);
     }
 
     fn stored_rows(&self, key: TaskKey) -> Result<Option<(Bytes, Bytes)>, StoreError> {
