@@ -71,42 +71,37 @@ impl TaskView {
 impl<V: View> Batch<'_, V> {
     /// Starts the delay of a fixed-delay task whose scheduled run has just ended: the next run becomes due one delay
     /// after that end. If the run succeeded, also resolves the task's earlier failures.
-    ///
-    /// The end of a manual run or of a client's retry starts no delay. The request for the next due time may be in
-    /// flight by then, and moving that due time would send the same work again under another id.
     pub(crate) fn start_fixed_delay(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        let Some(ended) = self.newly_ended_fixed_delay_run(key) else {
+        let Some(ended_run) = self.newly_ended_fixed_delay_run(key) else {
             return Ok(());
         };
         let Some(task) = self.definition(key)? else {
             return Ok(());
         };
-
-        let delay_ms = task.definition.schedule.fixed_delay_ms();
-        let start_ms = task.definition.bounds.start_ms.unwrap_or(0);
-        // Older releases cannot store resolved failures. Tracking is turned on once every replica is new enough.
-        let can_store_resolutions = self.is_tracking()?;
-
-        let Some(delay_ms) = delay_ms else { return Ok(()) };
+        // Release 0.2.0 cannot store that a failure was resolved.
+        let can_resolve_failures = self.replicas_are_newer_than_0_2()?;
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
+        let Some(delay_ms) = task.definition.schedule.fixed_delay_ms() else {
+            return Ok(());
+        };
 
+        let schedule_start_ms = task.definition.bounds.start_ms.unwrap_or(0);
         if let Some(next_due_ms) = &mut state.next_due_ms {
-            // Run ids are derived from due times, so these must increase even if a new leader's clock is behind.
-            let end_ms = ended.at_ms.max(ended.fire.due_ms);
-            *next_due_ms = end_ms.saturating_add(delay_ms).max(start_ms);
+            *next_due_ms = end_of_delay_ms(&ended_run, delay_ms).max(schedule_start_ms);
         }
 
-        // A success makes up for earlier failures, unless placeholders make each run send a different request.
-        let has_placeholders = state.extract.is_template;
-        if ended.verdict == Verdict::Delivered && can_store_resolutions && !has_placeholders {
-            resolve_earlier_failures(state, &ended);
+        if can_resolve_failures && makes_up_for_earlier_failures(state, &ended_run) {
+            resolve_earlier_failures(state, &ended_run);
         }
         Ok(())
     }
 
     /// The scheduled run that the latest operation has ended, if the task has a fixed delay.
+    ///
+    /// Manual runs and retries by a client do not count. When one of those ends, the next scheduled run may be in
+    /// flight already. Moving its due time would then send it again under another id.
     fn newly_ended_fixed_delay_run(&self, key: TaskKey) -> Option<Outcome> {
         let loaded = self.loaded_tasks.get(&key)?;
         let state = loaded.state.as_ref()?;
@@ -118,6 +113,21 @@ impl<V: View> Batch<'_, V> {
         let was_attempted = |outcome: &&Outcome| outcome.fire.trigger == Trigger::Schedule && outcome.attempts > 0;
         new_outcomes.iter().rfind(was_attempted).copied()
     }
+}
+
+/// The time that is `delay_ms` after the end of `ended_run`.
+fn end_of_delay_ms(ended_run: &Outcome, delay_ms: u64) -> u64 {
+    // A new leader's clock can be behind, so that the run seems to end before it was due. Due times must still
+    // increase, because run ids are derived from them.
+    let ended_ms = ended_run.at_ms.max(ended_run.fire.due_ms);
+    ended_ms.saturating_add(delay_ms)
+}
+
+/// Whether `ended_run` has succeeded with the same request that the task's earlier runs sent.
+fn makes_up_for_earlier_failures(state: &TaskState, ended_run: &Outcome) -> bool {
+    // Placeholders in the callback make each run send a different request.
+    let has_placeholders = state.extract.is_template;
+    ended_run.verdict == Verdict::Delivered && !has_placeholders
 }
 
 /// Closes the failures whose request `success` has repeated. A failure in doubt may have left half of its work behind,

@@ -16,6 +16,7 @@
 
 pub(crate) mod apply;
 mod report;
+mod restore;
 
 use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
 use crate::op::{AttemptResult, Stamp};
@@ -28,13 +29,25 @@ use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS};
 
 pub mod ruling;
 mod standing;
+mod start;
 mod state;
 
 pub use standing::JobStanding;
-pub(crate) use standing::{is_current, job_of_attempt};
+pub(crate) use standing::{has_same_schedule, job_of_attempt};
 
 /// The HTTP status with which a receiver accepts a long job.
 pub const ACCEPTED: u16 = 202;
+
+/// The response that lets a job go on, or confirms its final report.
+const ACKNOWLEDGE: ReportResponse = ReportResponse {
+    cancel: false,
+    late: false,
+};
+/// The response that tells a job to stop.
+const STOP: ReportResponse = ReportResponse {
+    cancel: true,
+    late: false,
+};
 
 /// The leader's settings for tasks that have none of their own.
 #[derive(Clone, Copy, Debug, Default)]
@@ -49,15 +62,6 @@ pub struct JobDefaults {
 /// Builds the response to a job's report: whether the job should stop, and whether the report came late. Call it once
 /// the report is stored, or if there is nothing to store.
 pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredReport) -> ReportResponse {
-    const ACKNOWLEDGE: ReportResponse = ReportResponse {
-        cancel: false,
-        late: false,
-    };
-    const STOP: ReportResponse = ReportResponse {
-        cancel: true,
-        late: false,
-    };
-
     let Some(state) = state else { return STOP };
     let end_reason = match JobStanding::of(state, ticket) {
         // A job is `Unaccepted` if its report arrives before the receiver's HTTP 202 has been recorded.
@@ -66,30 +70,40 @@ pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredRe
         JobStanding::Ended { reason, .. } => reason,
     };
 
-    let has_this_result_ended_job = reason_of(report) == Some(end_reason);
-    if has_this_result_ended_job {
-        return ACKNOWLEDGE;
+    let has_this_report_ended_job = reason_of(report) == Some(end_reason);
+    if has_this_report_ended_job {
+        ACKNOWLEDGE
+    } else if is_cancellation(end_reason) || is_run_cancelled(state, ticket) {
+        STOP
+    } else {
+        response_to_late_report(report, end_reason)
     }
-    if is_cancellation(end_reason) || is_run_cancelled(state, ticket) {
-        return STOP;
-    }
+}
 
-    // The report is late. After a lost heartbeat, the worker may go on, so that it can still report its result.
-    let is_over_for_good = matches!(
+/// The response to a report that arrives after its job has ended for `end_reason`.
+fn response_to_late_report(report: &StoredReport, end_reason: Reason) -> ReportResponse {
+    // `HeartbeatLost` is not listed: such a worker may go on, so that it can still report its result.
+    let is_work_unwanted = matches!(
         end_reason,
         Reason::JobTimeout | Reason::JobSucceeded | Reason::JobFailed
     );
-    let is_still_working = report.has_succeeded.is_none();
+
+    // Only the sender of a heartbeat is still working. After a final report, there is nothing left to cancel.
     ReportResponse {
-        cancel: is_over_for_good && is_still_working,
+        cancel: is_work_unwanted && is_heartbeat(report),
         late: true,
     }
+}
+
+/// Whether a report only says that its job is still running. Any other report is final: it has the job's result.
+fn is_heartbeat(report: &StoredReport) -> bool {
+    report.has_succeeded.is_none()
 }
 
 /// Whether the run that `ticket` identifies was cancelled. That can happen after its job has ended, for example while
 /// the run waits for a rerun after a lost heartbeat.
 fn is_run_cancelled(state: &TaskState, ticket: &JobTicket) -> bool {
-    if state.life == Life::Deleted || !is_current(state, ticket.revision) {
+    if state.life == Life::Deleted || !has_same_schedule(state, ticket.revision) {
         return true;
     }
 
@@ -115,11 +129,10 @@ pub fn reason_of(report: &StoredReport) -> Option<Reason> {
     }
 }
 
-/// Returns the operation that stores a job's report, or `None` if there is nothing to store. A report without
-/// `has_succeeded` is a heartbeat.
+/// Returns the operation that stores a job's report, or `None` if there is nothing to store.
 ///
-/// A report that arrives after its job has ended is late. It is stored only if it contradicts the recorded end, as a
-/// success after a timeout does. `read_late_report` reads the late report that an attempt already has, if any.
+/// A report is *late* if it arrives after its job has ended. `read_late_report` reads the late report that is already
+/// stored for an attempt, if any.
 pub fn decide_report<E>(
     view: &TaskView,
     ticket: JobTicket,
@@ -127,34 +140,51 @@ pub fn decide_report<E>(
     defaults: JobDefaults,
     read_late_report: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
 ) -> Result<Option<JobOp>, E> {
-    let state = &view.state;
     let JobTicket { key, fire, .. } = ticket;
 
-    let op = match (JobStanding::of(state, &ticket), report.has_succeeded) {
-        (JobStanding::Unknown, _) => None,
-        (JobStanding::Unaccepted | JobStanding::Running, None) => {
-            // The first heartbeat is always stored, because it may be the only sign that the job was accepted.
-            let job = state.jobs.get(fire);
-            let is_worth_storing = job.is_none_or(|job| is_time_to_store_heartbeat(job, report.at_ms));
-            is_worth_storing.then_some(JobOp::Heartbeat { ticket, report })
-        }
-        (JobStanding::Unaccepted | JobStanding::Running, Some(has_succeeded)) => {
-            let attempts = attempt_count(state, &ticket);
-            let ending = decide_rerun_and_expiry(view, fire, attempts, has_succeeded, report.at_ms, defaults);
-            Some(JobOp::Finish { ticket, report, ending })
-        }
-        (JobStanding::Ended { attempt, reason }, _) => {
+    match JobStanding::of(&view.state, &ticket) {
+        JobStanding::Unknown => Ok(None),
+        // A job is `Unaccepted` if its report arrives before the receiver's HTTP 202 has been recorded.
+        JobStanding::Unaccepted | JobStanding::Running => Ok(decide_timely_report(view, ticket, report, defaults)),
+        JobStanding::Ended {
+            attempt: number,
+            reason,
+        } => {
+            // A late report matters only if it contradicts the recorded end, as a success after a timeout does.
             if !contradicts_job_end(&report, reason) {
                 return Ok(None);
             }
 
-            let attempt = AttemptKey { fire, number: attempt };
-            let stored = read_late_report(attempt)?;
-            should_store_late_report(&report, stored.as_ref()).then_some(JobOp::Late { key, attempt, report })
+            let attempt = AttemptKey { fire, number };
+            let earlier_report = read_late_report(attempt)?;
+            let is_worth_storing = should_store_late_report(&report, earlier_report.as_ref());
+            Ok(is_worth_storing.then_some(JobOp::Late { key, attempt, report }))
         }
-    };
+    }
+}
 
-    Ok(op)
+/// Returns the operation that stores a report on a job that has not ended. `None` for a heartbeat that follows the
+/// previous one too closely.
+fn decide_timely_report(
+    view: &TaskView,
+    ticket: JobTicket,
+    report: StoredReport,
+    defaults: JobDefaults,
+) -> Option<JobOp> {
+    match report.has_succeeded {
+        // A report without a result is a heartbeat.
+        None => {
+            // If the job is not recorded yet, always store the heartbeat: it may be the only sign that the job started.
+            let job = view.state.jobs.get(ticket.fire);
+            let is_worth_storing = job.is_none_or(|job| is_time_to_store_heartbeat(job, report.at_ms));
+            is_worth_storing.then_some(JobOp::Heartbeat { ticket, report })
+        }
+        Some(has_succeeded) => {
+            let attempts = attempt_count(&view.state, &ticket);
+            let ending = decide_rerun_and_expiry(view, ticket.fire, attempts, has_succeeded, report.at_ms, defaults);
+            Some(JobOp::Finish { ticket, report, ending })
+        }
+    }
 }
 
 /// The number of attempts of the run that `ticket` identifies, including the attempt for which the ticket was issued,
@@ -183,9 +213,8 @@ pub(crate) fn should_store_late_report(report: &StoredReport, stored: Option<&St
     let Some(stored) = stored else { return true };
 
     // A final report is never replaced. A heartbeat gives way to a final report, or to a sufficiently newer heartbeat.
-    let is_heartbeat_stored = stored.has_succeeded.is_none();
-    let is_final_report = report.has_succeeded.is_some();
-    is_heartbeat_stored && (is_final_report || is_next_heartbeat(stored.at_ms, report.at_ms))
+    let is_final_report = !is_heartbeat(report);
+    is_heartbeat(stored) && (is_final_report || is_next_heartbeat(stored.at_ms, report.at_ms))
 }
 
 fn is_next_heartbeat(stored_ms: u64, at_ms: u64) -> bool {
@@ -201,45 +230,56 @@ pub struct JobWatch {
     pub now_ms: u64,
 }
 
-/// Returns one operation for each running job that has missed its timeout or heartbeat deadline.
-///
-/// The operation normally ends the job. Shortly after a leader change it extends the deadline instead, because the job
-/// may have had no leader to report to.
+impl JobWatch {
+    /// Since when jobs have been able to report to this leader without interruption.
+    fn reachable_since_ms(self) -> u64 {
+        self.since_ms
+    }
+}
+
+/// Returns one operation for each running job that has missed its timeout or heartbeat deadline. The operation either
+/// ends the job or gives it more time.
 pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -> Vec<JobOp> {
-    let reachable_since_ms = watch.since_ms;
     let mut ops = Vec::new();
-
-    for (live, running) in view.state.running_jobs() {
-        let report_deadline_ms = live.at_ms();
-        if report_deadline_ms > watch.now_ms {
-            continue;
+    for (run, job) in view.state.running_jobs() {
+        if report_deadline_ms(run) <= watch.now_ms {
+            ops.push(extend_or_time_out(view, run, job, watch, defaults));
         }
+    }
+    ops
+}
 
-        // `generation` and `expected_ms` make the operation void if the leader or the deadline changes meanwhile.
-        let job = OverdueJob {
-            key: view.task.id.key(),
-            generation: watch.generation,
-            fire: live.fire,
-            expected_ms: report_deadline_ms,
+/// The time by which the running job of `run` has to send its next report.
+fn report_deadline_ms(run: &LiveFire) -> u64 {
+    run.at_ms()
+}
+
+/// Returns the operation for the overdue `job` of `run`. It normally ends the job. Shortly after a leader change it
+/// extends the deadline instead, because the job may have had no leader to report to.
+fn extend_or_time_out(view: &TaskView, run: &LiveFire, job: &LongJob, watch: JobWatch, defaults: JobDefaults) -> JobOp {
+    // `generation` and `expected_ms` make the operation void if the leader or the deadline changes meanwhile.
+    let overdue = OverdueJob {
+        key: view.task.id.key(),
+        generation: watch.generation,
+        fire: run.fire,
+        expected_ms: report_deadline_ms(run),
+    };
+
+    let give_up_ms = final_deadline_ms(job, watch.reachable_since_ms());
+    if watch.now_ms < give_up_ms {
+        return JobOp::Extend {
+            job: overdue,
+            until_ms: give_up_ms,
         };
-
-        let until_ms = final_deadline_ms(running, reachable_since_ms);
-        if watch.now_ms < until_ms {
-            ops.push(JobOp::Extend { job, until_ms });
-            continue;
-        }
-
-        let reason = missed_limit(running, until_ms);
-        let has_succeeded = false;
-        ops.push(JobOp::TimeOut {
-            job,
-            reason,
-            at_ms: watch.now_ms,
-            ending: decide_rerun_and_expiry(view, live.fire, live.attempts, has_succeeded, watch.now_ms, defaults),
-        });
     }
 
-    ops
+    let has_succeeded = false;
+    JobOp::TimeOut {
+        job: overdue,
+        reason: missed_limit(job, give_up_ms),
+        at_ms: watch.now_ms,
+        ending: decide_rerun_and_expiry(view, run.fire, run.attempts, has_succeeded, watch.now_ms, defaults),
+    }
 }
 
 /// Which limit a job has missed at `missed_at_ms`: its overall timeout, or else its heartbeat interval.
@@ -293,48 +333,63 @@ fn decide_rerun_and_expiry(
 
     // A finished task is kept longer if it has failures.
     let has_failures = !has_succeeded || !state.failed.is_empty();
-    let kept_ms = retention_ms(definition.retention_ms, has_failures, defaults);
 
     Ending {
         attempts,
         retry_ms,
-        expire_ms: at_ms.saturating_add(kept_ms),
+        expire_ms: task_expiry_ms(view, at_ms, has_failures, defaults),
     }
 }
 
 /// When to rerun a job that failed at `at_ms`. `None` if the task's retry policy allows no further attempt.
 fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults: JobDefaults) -> Option<u64> {
-    let TaskView { task, state } = view;
-    let fixed_delay_ms = task.definition.schedule.fixed_delay_ms();
-    let default_policy = defaults.retry.for_fixed_delay(fixed_delay_ms);
-    let policy = task.definition.retry.unwrap_or(default_policy);
-
-    // If the task's next run has to wait for this one, the policy needs to know when that run should start.
-    let blocks_next_run = fixed_delay_ms.is_none() && is_next_run_queued_behind(state, fire);
-    let waiting_run_start_ms = if blocks_next_run { state.next_start_ms() } else { None };
-    let max_age_counts_from_ms = state.aging_since_ms(fire, policy.is_persistent(), at_ms);
-    let tried = Tried {
+    let policy = retry_policy_of(view, defaults);
+    let failed_run = Tried {
+        // Attempts are numbered from 1, so their count is also the number of the last one.
         attempt: attempts,
-        due_ms: max_age_counts_from_ms,
-        next_from_ms: waiting_run_start_ms,
-        success: &task.definition.callback.success,
+        // The policy's maximum age counts from this time, which is normally when the run was due to start.
+        due_ms: view.state.aging_since_ms(fire, policy.is_persistent(), at_ms),
+        // The policy gives up rather than hold up the task's next run for too long.
+        next_from_ms: start_of_waiting_run_ms(view, fire),
+        success: &view.task.definition.callback.success,
     };
-
-    let jitter_seed = jitter_seed(view, at_ms)?;
 
     // The policy treats a failed job like a request that got no response.
     let no_response = TargetAnswer::None { kind: NoAnswer::Other };
-    match policy.decide(tried, &no_response, at_ms, jitter_seed) {
-        AttemptResult::Retry { at_ms } => Some(at_ms),
+    match policy.decide(failed_run, &no_response, at_ms, jitter_seed(view, at_ms)) {
+        AttemptResult::Retry { at_ms: retry_ms } => Some(retry_ms),
         _ => None,
     }
 }
 
+/// The task's own retry policy, or else the leader's default. The default has shorter backoffs for a task that runs
+/// with a short fixed delay.
+fn retry_policy_of(view: &TaskView, defaults: JobDefaults) -> RetryPolicy {
+    let definition = &view.task.definition;
+    let default_policy = defaults.retry.for_fixed_delay(definition.schedule.fixed_delay_ms());
+    definition.retry.unwrap_or(default_policy)
+}
+
+/// When the task's next run should start, if it has to wait for the run `fire` to end.
+fn start_of_waiting_run_ms(view: &TaskView, fire: FireKey) -> Option<u64> {
+    // With a fixed delay, the next run gets its due time only when this one ends, so it is never kept waiting.
+    if view.task.definition.schedule.is_fixed_delay() {
+        return None;
+    }
+
+    if is_next_run_queued_behind(&view.state, fire) {
+        view.state.next_start_ms()
+    } else {
+        None
+    }
+}
+
 /// A pseudo-random number that spreads out the retries of jobs that failed together.
-fn jitter_seed(view: &TaskView, at_ms: u64) -> Option<u64> {
-    // A task's key is a hash, so its first eight bytes are random enough.
-    let key_bytes = view.task.id.key().0;
-    Some(u64::from_be_bytes(*key_bytes.first_chunk()?) ^ at_ms)
+fn jitter_seed(view: &TaskView, at_ms: u64) -> u64 {
+    // A task's key is a hash, so its upper 64 bits are random enough.
+    let key_hash = u128::from_be_bytes(view.task.id.key().0);
+    let upper_bits = (key_hash >> 64) as u64;
+    upper_bits ^ at_ms
 }
 
 /// Whether the task's next scheduled run has to wait for the run `fire`, because of `overlap: queue_one`.
@@ -345,49 +400,70 @@ fn is_next_run_queued_behind(state: &TaskState, fire: FireKey) -> bool {
         && state.next_due_ms.is_some_and(|next_ms| next_ms > fire.due_ms)
 }
 
-fn retention_ms(own_ms: Option<u64>, has_failed: bool, defaults: JobDefaults) -> u64 {
-    let least_ms = if has_failed { defaults.failed_retention_ms } else { 0 };
-    own_ms.unwrap_or(defaults.retention_ms).max(least_ms)
+/// When the task expires if it finishes at `finished_ms`. A task with failures has a minimum retention period.
+fn task_expiry_ms(view: &TaskView, finished_ms: u64, has_failures: bool, defaults: JobDefaults) -> u64 {
+    let retention_ms = view.task.definition.retention_ms.unwrap_or(defaults.retention_ms);
+    let retention_min_ms = if has_failures { defaults.failed_retention_ms } else { 0 };
+    finished_ms.saturating_add(retention_ms.max(retention_min_ms))
 }
 
 /// Returns the operation that cancels the run `id`. Without an id, it cancels all running and retrying runs and the
 /// rest of a backfill. `None` if no run matches.
 pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults: JobDefaults) -> Option<JobOp> {
-    let key = view.task.id.key();
     let state = &view.state;
+    let selected_runs = match id {
+        Some(id) => cancellable_runs_with_id(view, id),
+        None => cancellable_runs_in_progress(state),
+    };
+    if selected_runs.is_empty() {
+        return None;
+    }
 
-    let mut selected_runs = Vec::new();
-    for live in state.live.iter().filter(|live| can_cancel(live)) {
-        let is_selected = match id {
-            Some(id) => state.run(live.fire).id(key) == id,
-            None => is_started_or_backfill(live),
-        };
-        if is_selected {
-            selected_runs.push(live.fire);
+    let has_failures = !state.failed.is_empty();
+    Some(JobOp::Cancel {
+        key: view.task.id.key(),
+        revision: state.revision,
+        fires: selected_runs,
+        stamp,
+        // This is used only if cancelling leaves the task with nothing to do.
+        expire_ms: task_expiry_ms(view, stamp.at_ms, has_failures, defaults),
+    })
+}
+
+/// The runs that clients know by `id`, and that can still be cancelled.
+fn cancellable_runs_with_id(view: &TaskView, id: FireId) -> Vec<FireKey> {
+    let task_key = view.task.id.key();
+    let state = &view.state;
+    let mut selected = Vec::new();
+
+    for unfinished_run in state.live.iter().filter(|run| can_cancel(run)) {
+        let run_id = state.run(unfinished_run.fire).id(task_key);
+        if run_id == id {
+            selected.push(unfinished_run.fire);
         }
     }
 
     // A worker can resume its heartbeats after its job was ended as lost. Such a worker must be told to stop too.
     for worker in state.tracking.resumed_workers() {
-        if id.is_none_or(|id| worker.run.id(key) == id) {
-            selected_runs.push(worker.fire);
+        if worker.run.id(task_key) == id {
+            selected.push(worker.fire);
+        }
+    }
+    selected
+}
+
+/// The runs that have started or belong to a backfill, and that can still be cancelled.
+fn cancellable_runs_in_progress(state: &TaskState) -> Vec<FireKey> {
+    let mut selected = Vec::new();
+    for run in &state.live {
+        if can_cancel(run) && is_started_or_backfill(run) {
+            selected.push(run.fire);
         }
     }
 
-    if selected_runs.is_empty() {
-        return None;
-    }
-
-    // If no other run is left, the task finishes. It then expires after its retention period.
-    let has_failures = !state.failed.is_empty();
-    let kept_ms = retention_ms(view.task.definition.retention_ms, has_failures, defaults);
-    Some(JobOp::Cancel {
-        key,
-        revision: state.revision,
-        fires: selected_runs,
-        stamp,
-        expire_ms: stamp.at_ms.saturating_add(kept_ms),
-    })
+    // A worker can resume its heartbeats after its job was ended as lost. Such a worker must be told to stop too.
+    selected.extend(state.tracking.resumed_workers().map(|worker| worker.fire));
+    selected
 }
 
 fn is_started_or_backfill(live: &LiveFire) -> bool {

@@ -23,7 +23,7 @@ use crate::task::{TaskState, Trigger};
 /// A run whose next attempt is at most this far away resumes soon enough without being woken.
 const UNPARKED_DELAY_MS_MAX: u64 = 30_000;
 /// Minimum time between an attempt of a run and its use as a probe.
-const PROBE_REST_MS: u64 = 25_000;
+const PROBE_GAP_MS_MIN: u64 = 25_000;
 /// Most probes in one run's life, which keeps the number of its attempts within 16 bits.
 const PROBES_PER_RUN_MAX: u64 = 60_000;
 /// Most routes for one flow and host. Each route is probed, so paths that differ for each task must not get one each.
@@ -95,49 +95,53 @@ pub fn route_of(namespace: &str, state: &TaskState, url: &str) -> Route {
     Route::new(secondary_index::namespace(namespace), number)
 }
 
-/// Builds the record that *parks* a run after the failed attempt in `report`. A parked run waits out a long backoff,
-/// but its leader can retry it early, once the endpoint (`route`) works again.
+/// Builds the record that *parks* a run after `failed_attempt`. A parked run waits out a long backoff, but its leader
+/// can retry it early, once the endpoint (`route`) works again.
 ///
 /// No early retry happens before `not_before_ms`, which reflects a minimum wait such as the receiver's `Retry-After`.
 /// Returns `None` if the run will not be retried, or if an early retry would gain little.
 pub fn park(
-    report: &Settle,
+    failed_attempt: &Settle,
     state: &TaskState,
     policy: &RetryPolicy,
     route: Route,
     not_before_ms: u64,
 ) -> Option<ParkedRun> {
-    let AttemptResult::Retry { at_ms: retry_ms } = report.result else {
+    let AttemptResult::Retry { at_ms: retry_ms } = failed_attempt.result else {
         return None;
     };
     let can_retry_earlier = not_before_ms < retry_ms;
-    if !can_retry_earlier || is_backoff_short(report, retry_ms) {
+    if !can_retry_earlier || is_backoff_short(failed_attempt, retry_ms) {
         return None;
     }
 
-    // The leader may also send the run early as a probe, to test the endpoint. Space out the probes of one run.
-    let probe_gap_ms = PROBE_REST_MS.max(policy.age_max_ms / PROBES_PER_RUN_MAX);
-    let probe_from_ms = not_before_ms.max(report.at_ms + probe_gap_ms);
-
-    let run = &report.of;
+    let attempted_run = &failed_attempt.of;
     Some(ParkedRun {
-        key: run.key,
-        fire: run.fire,
+        key: attempted_run.key,
+        fire: attempted_run.fire,
         route,
-        // This identifies the queue and rate limits that the task's scheduled runs use.
+        // A flow is a queue with rate limits. The dispatcher calls it a lane.
         flow: state.lane(Trigger::Schedule),
-        attempts: report.attempt,
-        revision: run.revision,
+        attempts: failed_attempt.attempt,
+        revision: attempted_run.revision,
         retry_ms,
         not_before_ms,
-        probe_from_ms,
-        was_unavailable: is_unavailable(report.reason),
+        // The leader may also send the run early as a probe, to test whether the endpoint works.
+        probe_from_ms: earliest_probe_ms(failed_attempt, policy).max(not_before_ms),
+        was_unavailable: is_unavailable(failed_attempt.reason),
     })
 }
 
-/// Whether the retry at `retry_ms` follows the failed attempt in `report` so soon that parking is not worth its cost.
-fn is_backoff_short(report: &Settle, retry_ms: u64) -> bool {
-    retry_ms <= report.at_ms + UNPARKED_DELAY_MS_MAX
+/// The earliest time after `failed_attempt` at which its run may be sent as a probe, to test the endpoint.
+fn earliest_probe_ms(failed_attempt: &Settle, policy: &RetryPolicy) -> u64 {
+    // A run that may be retried for very long needs wider gaps, to stay within its limit of probes.
+    let gap_ms = PROBE_GAP_MS_MIN.max(policy.age_max_ms / PROBES_PER_RUN_MAX);
+    failed_attempt.at_ms + gap_ms
+}
+
+/// Whether the retry at `retry_ms` follows `failed_attempt` so soon that parking is not worth its cost.
+fn is_backoff_short(failed_attempt: &Settle, retry_ms: u64) -> bool {
+    retry_ms <= failed_attempt.at_ms + UNPARKED_DELAY_MS_MAX
 }
 
 #[cfg(test)]

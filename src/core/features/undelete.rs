@@ -46,51 +46,61 @@ fn last_delete(state: &TaskState) -> u128 {
     state.lifecycle.deletes_of(state.revision).last().unwrap_or(0)
 }
 
-/// Checks whether the deleted task in `state` may be undeleted as `query` asks. The error says why it must be left
-/// alone.
+/// Checks whether a deleted task may be undeleted as `query` asks. The error says why it must be left alone.
 ///
-/// `definition` comes from the backup. `state` is the record that the delete left, or `None` if the cluster no longer
-/// has one. `deleted_ms` is the time of the delete, if known.
+/// `definition` comes from the backup. `state` is what the cluster now stores under the task's id, if anything.
+/// `deleted_ms` is the time of the delete, if known.
 pub fn check(
     query: &UndeleteQuery,
     definition: &Definition,
     state: Option<&TaskState>,
     deleted_ms: Option<u64>,
 ) -> Result<CheckedDelete, UndeleteResult> {
-    let checked = CheckedDelete {
+    match state {
+        Some(state) if state.life != Life::Deleted => return Err(UndeleteResult::Exists),
+        Some(tombstone) => check_tombstone(query, definition, tombstone, deleted_ms)?,
+        // Without a record of the delete nothing can be checked, so the client must ask for such tasks explicitly.
+        None if query.include_forgotten == Some(true) => {}
+        None => return Err(UndeleteResult::Forgotten),
+    }
+
+    Ok(CheckedDelete {
         revision: query.revision,
         last_delete: state.map(last_delete),
         exported_due_ms: query.next_due_at.map(Timestamp::as_millis),
-    };
+    })
+}
 
-    // Without a record there is nothing to check, so the client must have asked for such tasks explicitly.
-    let state = match state {
-        Some(state) => state,
-        None if query.include_forgotten == Some(true) => return Ok(checked),
-        None => return Err(UndeleteResult::Forgotten),
-    };
-    if state.life != Life::Deleted {
-        return Err(UndeleteResult::Exists);
-    }
-    if !matches_query_filters(query, state, deleted_ms) {
+/// Checks whether the delete that left `tombstone` may be undone with the backup's `definition`. The error says why
+/// not.
+fn check_tombstone(
+    query: &UndeleteQuery,
+    definition: &Definition,
+    tombstone: &TaskState,
+    deleted_ms: Option<u64>,
+) -> Result<(), UndeleteResult> {
+    if !matches_query_filters(query, tombstone, deleted_ms) {
         return Err(UndeleteResult::NotSelected);
     }
 
-    let removed_by_delete = cleared_state(state);
-    if !is_worth_restoring(definition, state, &removed_by_delete) {
+    // This is what the delete removed from the task, such as its unfinished runs and open failures.
+    let cleared = cleared_state(tombstone);
+    if !is_worth_restoring(definition, tombstone, &cleared) {
         return Err(UndeleteResult::Finished);
     }
 
-    // If an application has asked to delete the task while it was gone already, it no longer wants the task.
-    if was_deleted_again_individually(state) && query.include_deleted_again != Some(true) {
+    // For example, an order's timeout is deleted by mistake. The order is then paid, so the application deletes the
+    // timeout too. Such a task must not come back.
+    if was_deleted_again_individually(tombstone) && query.include_deleted_again != Some(true) {
         return Err(UndeleteResult::DeletedAgain);
     }
 
-    // The backup's definition must be the one that was deleted.
-    if state.revision != query.revision || was_id_reused(definition, state, &removed_by_delete.runs) {
+    // The backup is outdated if the task was edited since, or if its id was given to a new task.
+    let was_edited = tombstone.revision != query.revision;
+    if was_edited || was_id_reused(definition, tombstone, &cleared.runs) {
         return Err(UndeleteResult::Changed);
     }
-    Ok(checked)
+    Ok(())
 }
 
 /// Whether the deleted task had unfinished runs or open failures, or can still be of use without any.

@@ -1,18 +1,19 @@
 //! Applies the operations on long jobs, and records attempts whose job was already accepted.
 //!
-//! An operation that no longer matches the task's state changes nothing, and returns [`Reply::Changed`] so that the
+//! An operation that no longer matches the task's state changes nothing, and replies `NOT_APPLIED` so that the
 //! leader decides again.
 
 use crate::apply::failures::cancel_runs;
-use crate::apply::fire::{conclude, end_task, finish_if_done, put_back, record_new_attempt, take};
+use crate::apply::fire::{conclude, end_task, finish_if_done, put_back, record_new_attempt};
 use crate::apply::write::{is_duplicate_request, remember_request};
 use crate::apply::{Batch, LoadedTask, Tally, View};
+use crate::features::jobs::start::{mark_job_running, ticket_of_attempt};
 use crate::features::jobs::{
-    ACCEPTED, JobStanding, attempt_count, can_cancel, is_current, is_time_to_store_heartbeat, reason_of,
-    should_store_late_report,
+    ACCEPTED, JobStanding, attempt_count, can_cancel, has_same_schedule, is_heartbeat, is_time_to_store_heartbeat,
+    reason_of, should_store_late_report,
 };
 use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
-use crate::op::{AttemptResult, FireRef, Reply, Settle, Skipped, Stamp};
+use crate::op::{AttemptResult, Reply, Settle as FinishedAttempt, Stamp};
 use crate::reason::Reason;
 use crate::task::tracking::Execution;
 use crate::task::{
@@ -21,20 +22,28 @@ use crate::task::{
 use xcron_types::id::{NodeId, TaskKey};
 use xcron_types::limits::RUNNING_MESSAGE_BYTES_MAX;
 
+/// The reply to an operation that had no effect, because the task has changed since the leader decided on it. The
+/// leader then decides again.
+pub(super) const NOT_APPLIED: Reply = Reply::Changed;
+
 impl<V: View> Batch<'_, V> {
     /// Applies an operation on a long job: a run that its receiver accepts with HTTP 202, and reports on later.
     pub(crate) fn apply_job_op(&mut self, op: &JobOp) -> Result<Reply, V::Error> {
         match op {
+            // The receiver has responded 202 to an attempt.
             JobOp::Accept {
-                settle: attempt,
-                captured: response,
-                terms: time_limits,
-            } => self.accept_job(attempt, response.as_deref(), *time_limits),
+                settle,
+                captured,
+                terms,
+            } => self.accept_job(settle, captured.as_deref(), *terms),
+
+            // The job has sent a report.
             JobOp::Heartbeat { ticket, report } => self.apply_heartbeat(ticket, report),
             JobOp::Finish { ticket, report, ending } => self.finish_job(ticket, report, *ending),
             JobOp::Late { key, attempt, report } => self.store_late_report(*key, *attempt, report),
-            // A former leader may have missed the job's reports, so ignore its decision that the job is overdue.
-            JobOp::Extend { job, .. } | JobOp::TimeOut { job, .. } if job.generation != self.group.generation => {
+
+            // A leader has found the job overdue. Ignore a former leader, because it may have missed the job's reports.
+            JobOp::Extend { job, .. } | JobOp::TimeOut { job, .. } if self.is_former_leader(job.generation) => {
                 Ok(Reply::Stale)
             }
             JobOp::Extend { job, until_ms } => self.extend_job(job, *until_ms),
@@ -44,6 +53,8 @@ impl<V: View> Batch<'_, V> {
                 at_ms,
                 ending,
             } => self.time_out_job(job, *at_ms, *reason, *ending),
+
+            // A client has asked to cancel runs.
             JobOp::Cancel {
                 key,
                 revision,
@@ -54,21 +65,28 @@ impl<V: View> Batch<'_, V> {
         }
     }
 
-    /// Records an attempt that got a 202 response, and marks its job as running.
+    /// Whether the leader with this `generation` has been replaced. Each new leader has a higher generation.
+    fn is_former_leader(&self, generation: u64) -> bool {
+        generation != self.group.generation
+    }
+
+    /// Records an attempt that got an HTTP 202 response, and marks its job as running. Replies `Stale` and does nothing
+    /// if a former leader made the attempt.
     fn accept_job(
         &mut self,
-        attempt: &Settle,
+        attempt: &FinishedAttempt,
         response: Option<&Captured>,
-        terms: JobTerms,
+        time_limits: JobTerms,
     ) -> Result<Reply, V::Error> {
-        let run = &attempt.of;
-        if run.generation != self.group.generation {
+        let attempted_run = &attempt.of;
+        if self.is_former_leader(attempted_run.generation) {
             return Ok(Reply::Stale);
         }
 
-        let ticket = ticket_of_attempt(attempt, terms);
-        let (loaded, metrics) = self.load_task(run.key)?;
+        let (loaded, metrics) = self.load_task(attempted_run.key)?;
         if let Some(state) = &mut loaded.state {
+            // A ticket identifies a job and carries what is needed to start it.
+            let ticket = ticket_of_attempt(attempt, time_limits);
             mark_job_running(state, &ticket, attempt.at_ms, metrics);
         }
 
@@ -76,12 +94,12 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Records the result of an attempt whose job was already accepted. `standing` is that job's current state.
-    pub(crate) fn settle_job(&mut self, settle: &Settle, standing: JobStanding) -> Result<Reply, V::Error> {
+    pub(crate) fn settle_job(&mut self, attempt: &FinishedAttempt, standing: JobStanding) -> Result<Reply, V::Error> {
         let recorded_by = (self.group.leader.unwrap_or_default(), self.log_index);
-        let (loaded, metrics) = self.load_task(settle.of.key)?;
+        let (loaded, metrics) = self.load_task(attempt.of.key)?;
         Ok(record_attempt_of_accepted_job(
             loaded,
-            settle,
+            attempt,
             standing,
             recorded_by,
             metrics,
@@ -90,59 +108,57 @@ impl<V: View> Batch<'_, V> {
 
     /// Stores a job's heartbeat with its progress, and postpones the time at which the job counts as lost.
     ///
-    /// Replies `Changed` and drops the heartbeat if the job has ended, or if the previous heartbeat is too recent.
+    /// Replies `NOT_APPLIED` if the job has ended, or if the previous heartbeat is too recent.
     fn apply_heartbeat(&mut self, ticket: &JobTicket, report: &StoredReport) -> Result<Reply, V::Error> {
         let (loaded, metrics) = self.load_task(ticket.key)?;
-        let Some(state) = loaded.state.as_mut().filter(|state| is_unfinished(state, ticket)) else {
-            return Ok(Reply::Changed);
+        let Some(state) = loaded.state.as_mut().filter(|state| is_job_unfinished(state, ticket)) else {
+            return Ok(NOT_APPLIED);
         };
 
-        // A heartbeat can arrive before the receiver's HTTP 202 is recorded. It then starts the job.
-        let has_started_job = mark_job_running(state, ticket, report.at_ms, metrics);
+        // A job normally starts with the receiver's HTTP 202 response. If that is lost or slow, a heartbeat starts it.
+        let is_newly_started = mark_job_running(state, ticket, report.at_ms, metrics);
         let reply = store_heartbeat(state, ticket, report);
 
-        // The receiver has the job, so the dispatcher must drop any retry that it is about to send.
-        if has_started_job {
+        if is_newly_started {
+            // Having seen no response, the dispatcher may have queued a retry. A refresh drops its queued attempts.
             loaded.refresh_dispatcher();
         }
-
         Ok(reply)
     }
 
-    /// Ends a job with its final report, and stores that report.
-    ///
-    /// Replies `Changed` and does nothing if the operation does not apply, so that the leader decides again.
-    fn finish_job(&mut self, ticket: &JobTicket, report: &StoredReport, ending: Ending) -> Result<Reply, V::Error> {
+    /// Ends a job with its final report, and stores that report. `decision` says whether the leader wants a rerun, and
+    /// how many attempts the run had when the leader decided.
+    fn finish_job(&mut self, ticket: &JobTicket, report: &StoredReport, decision: Ending) -> Result<Reply, V::Error> {
         let (loaded, metrics) = self.load_task(ticket.key)?;
         let Some(state) = &mut loaded.state else {
-            return Ok(Reply::Changed);
+            return Ok(NOT_APPLIED);
         };
-        let Some(reason) = reason_of(report) else {
-            // A report without a result is a heartbeat, which cannot end a job.
-            return Ok(Reply::Changed);
+        // Every final report gives an end reason: either success or failure.
+        let Some(end_reason) = reason_of(report) else {
+            return Ok(NOT_APPLIED);
         };
-        // The leader's decision is outdated if the job has ended, or the run has had another attempt since.
-        if !is_unfinished(state, ticket) || attempt_count(state, ticket) != ending.attempts {
-            return Ok(Reply::Changed);
+        // The decision is outdated if the job has ended, or the run has had another attempt since.
+        if !is_job_unfinished(state, ticket) || attempt_count(state, ticket) != decision.attempts {
+            return Ok(NOT_APPLIED);
         }
 
         // A quick job can finish before the receiver's HTTP 202 is recorded, so it may have to be started first.
         mark_job_running(state, ticket, report.at_ms, metrics);
-        let job = end_running_job(loaded, ticket.fire, report.at_ms, reason, ending, metrics);
+        let ended_job = end_running_job(loaded, ticket.fire, report.at_ms, end_reason, decision, metrics);
 
-        let last_progress = job.and_then(|job| job.progress);
+        let last_progress = ended_job.and_then(|job| job.progress);
         let report = StoredReport {
             progress: report.progress.or(last_progress),
             ..report.clone()
         };
-        self.store_report(ticket.key, ticket.fire, ending.attempts, report)?;
+        self.store_report(ticket.key, ticket.fire, decision.attempts, report)?;
         Ok(Reply::Done)
     }
 
     fn extend_job(&mut self, job: &OverdueJob, until_ms: u64) -> Result<Reply, V::Error> {
         let (loaded, _) = self.load_task(job.key)?;
-        let Some(live) = overdue_run(loaded, job) else {
-            return Ok(Reply::Changed);
+        let Some(live) = run_if_still_overdue(loaded, job) else {
+            return Ok(NOT_APPLIED);
         };
 
         live.phase = Phase::Running { at_ms: until_ms };
@@ -150,21 +166,28 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Ends a job that has exceeded its timeout or lost its heartbeat, and keeps its last heartbeat as its report.
+    ///
+    /// `decision` says whether the leader wants a rerun, and how many attempts the run had when the leader decided.
     fn time_out_job(
         &mut self,
         job: &OverdueJob,
         at_ms: u64,
         reason: Reason,
-        ending: Ending,
+        decision: Ending,
     ) -> Result<Reply, V::Error> {
         let (loaded, metrics) = self.load_task(job.key)?;
-        if overdue_run(loaded, job).is_none_or(|live| live.attempts != ending.attempts) {
-            return Ok(Reply::Changed);
+
+        // The decision is outdated if the job is no longer overdue, or the run has had another attempt since.
+        let Some(run) = run_if_still_overdue(loaded, job) else {
+            return Ok(NOT_APPLIED);
+        };
+        if run.attempts != decision.attempts {
+            return Ok(NOT_APPLIED);
         }
 
-        let ended = end_running_job(loaded, job.fire, at_ms, reason, ending, metrics);
-        if let Some(heartbeat) = ended.as_ref().and_then(last_heartbeat) {
-            self.store_report(job.key, job.fire, ending.attempts, heartbeat)?;
+        let ended_job = end_running_job(loaded, job.fire, at_ms, reason, decision, metrics);
+        if let Some(heartbeat) = ended_job.as_ref().and_then(last_heartbeat) {
+            self.store_report(job.key, job.fire, decision.attempts, heartbeat)?;
         }
         Ok(Reply::Done)
     }
@@ -172,7 +195,7 @@ impl<V: View> Batch<'_, V> {
     /// Cancels the runs in `fires` at a client's request, and asks their workers to stop. If no run is left, the task
     /// finishes and expires at `expire_ms`.
     ///
-    /// Replies `Changed` if there is nothing to cancel, or if the request that `stamp` identifies was applied before.
+    /// Replies `NOT_APPLIED` if there is nothing to cancel, or if the client has sent this request (`stamp`) before.
     fn cancel_requested_runs(
         &mut self,
         key: TaskKey,
@@ -183,29 +206,18 @@ impl<V: View> Batch<'_, V> {
     ) -> Result<Reply, V::Error> {
         let (loaded, metrics) = self.load_task(key)?;
         let Some(state) = loaded.state_at_revision(revision) else {
-            return Ok(Reply::Changed);
+            return Ok(NOT_APPLIED);
         };
-
-        let is_selected = |live: &LiveFire| can_cancel(live) && fires.contains(&live.fire);
-        // A worker can resume its heartbeats after its job was ended as lost. It must stop too.
-        let must_stop = |execution: &Execution| execution.is_resumed() && fires.contains(&execution.fire);
-        let has_effect = state.live.iter().any(is_selected) || state.tracking.resumed_workers().any(must_stop);
-        let is_repeated_request = is_duplicate_request(state, stamp);
-        if is_repeated_request || !has_effect {
-            return Ok(Reply::Changed);
+        if is_duplicate_request(state, stamp) || !has_anything_to_cancel(state, fires) {
+            return Ok(NOT_APPLIED);
         }
 
         // Cancelling removes the jobs, so save their last heartbeats first.
+        let is_selected = |run: &LiveFire| should_cancel(run, fires);
         let heartbeats = last_heartbeats(state, is_selected);
-
         cancel_runs(state, is_selected, (stamp.at_ms, Reason::Cancelled), metrics);
-        state.tracking.edit_executions(|execution| {
-            if must_stop(execution) {
-                execution.status = execution.stopping(stamp.at_ms);
-            }
-        });
+        stop_resumed_workers(state, fires, stamp.at_ms);
 
-        // Remember the request, so that a repetition is recognised.
         remember_request(state, stamp);
         finish_if_done(state, expire_ms);
         // The dispatcher may be about to send one of the cancelled runs.
@@ -227,19 +239,21 @@ impl<V: View> Batch<'_, V> {
         mut report: StoredReport,
     ) -> Result<(), V::Error> {
         self.edit_detail(key, AttemptKey { fire, number }, |detail| {
-            // The output of a running job is saved as a report without a result. Keep that output. This is safe when
-            // replaying logs of releases up to 0.4.0, because those never saved such output.
-            if let Some(saved) = detail.report.take()
-                && saved.has_succeeded.is_none()
+            // The output of a running job is stored in the form of a heartbeat.
+            if let Some(previous) = detail.report.take()
+                && is_heartbeat(&previous)
                 && report.output.is_empty()
             {
-                report.output = saved.output;
+                report.output = previous.output;
             }
             detail.report = Some(report);
         })
     }
 
-    /// Stores the output that a running job has written so far. Replies `Changed` if the job is no longer running.
+    /// Stores the output that a running job has written so far. Replies `NOT_APPLIED` if the job is no longer running.
+    ///
+    /// A later report without output keeps this output. Releases up to 0.4.0 lack that rule, but their logs still
+    /// replay to the same state, because they never saved the output of a running job.
     pub(crate) fn save_output(
         &mut self,
         key: TaskKey,
@@ -252,7 +266,7 @@ impl<V: View> Batch<'_, V> {
             .as_deref()
             .and_then(|state| state.running_jobs().find(|(live, _)| live.fire == fire));
         let Some((live, job)) = running else {
-            return Ok(Reply::Changed);
+            return Ok(NOT_APPLIED);
         };
 
         let attempts = live.attempts;
@@ -269,7 +283,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Stores a report that arrived after its job had ended. The run's outcome stays as it is.
     ///
-    /// Replies [`Reply::Changed`] and stores nothing if the task is gone, or if an earlier late report must be kept.
+    /// Replies `NOT_APPLIED` if the task is gone, or if an earlier late report must be kept.
     fn store_late_report(
         &mut self,
         key: TaskKey,
@@ -281,7 +295,7 @@ impl<V: View> Batch<'_, V> {
         let detail = self.detail(key, attempt.fire, attempt.number)?;
         let stored = detail.and_then(|detail| detail.late_report);
         if !task_exists || !should_store_late_report(report, stored.as_ref()) {
-            return Ok(Reply::Changed);
+            return Ok(NOT_APPLIED);
         }
 
         self.edit_detail(key, attempt, |detail| detail.late_report = Some(report.clone()))?;
@@ -289,16 +303,35 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Records the result of a request for a job that the receiver has already accepted.
-///
-/// A successful response other than HTTP 202 ends the job. A failed request leaves the job running, because the
-/// receiver is known to have it.
+/// Whether a request to cancel the runs in `fires` would cancel a run or stop a worker.
+fn has_anything_to_cancel(state: &TaskState, fires: &[FireKey]) -> bool {
+    let mut unfinished_runs = state.live.iter();
+    let mut resumed_workers = state.tracking.resumed_workers();
+    unfinished_runs.any(|run| should_cancel(run, fires)) || resumed_workers.any(|worker| fires.contains(&worker.fire))
+}
+
+fn should_cancel(run: &LiveFire, requested: &[FireKey]) -> bool {
+    can_cancel(run) && requested.contains(&run.fire)
+}
+
+/// Marks the resumed workers of the runs in `fires` as having to stop. A worker is resumed if it sends heartbeats
+/// again after its job was ended as lost.
+fn stop_resumed_workers(state: &mut TaskState, fires: &[FireKey], at_ms: u64) {
+    state.tracking.edit_executions(|worker: &mut Execution| {
+        if worker.is_resumed() && fires.contains(&worker.fire) {
+            worker.status = worker.stopping(at_ms);
+        }
+    });
+}
+
+/// Records the result of a request for a job that the receiver has already accepted. A failed request leaves the job
+/// running, because the receiver is known to have it.
 ///
 /// `recorded_by` is the leader's id and the log index. Returns [`Reply::Repeat`] if the attempt was recorded before and
 /// does not end the job.
 fn record_attempt_of_accepted_job(
     loaded: &mut LoadedTask,
-    attempt: &Settle,
+    attempt: &FinishedAttempt,
     standing: JobStanding,
     recorded_by: (NodeId, u64),
     metrics: &mut Tally,
@@ -306,84 +339,105 @@ fn record_attempt_of_accepted_job(
     let Some(state) = &mut loaded.state else {
         return Reply::Repeat;
     };
-    let Settle {
-        of: FireRef { fire, revision, .. },
-        attempt: attempt_number,
-        expire_ms: task_expiry_ms,
-        ..
-    } = *attempt;
-    let is_running = standing == JobStanding::Running;
-
     let is_new_attempt = record_new_attempt(state, attempt, recorded_by);
-    let attempts = if is_running {
-        raise_attempt_count(state, fire, attempt_number)
+
+    if standing == JobStanding::Running {
+        let total_attempts = raise_attempt_count(state, attempt);
+        end_task_if_receiver_asks(state, attempt, metrics);
+        if says_work_is_done(attempt) {
+            end_job_with_response(loaded, attempt, total_attempts, metrics);
+            return Reply::Done;
+        }
     } else {
-        attempt_number
-    };
-
-    // Some responses, such as HTTP 410, stop the task's future runs. That is independent of this job's result.
-    if attempt.result.ends_task() && state.life == Life::Pending && is_current(state, revision) {
-        end_task(state, fire, attempt.at_ms, metrics);
-        finish_if_done(state, task_expiry_ms);
-    }
-
-    // `DeliveredLast` is a success that also stops the task.
-    let is_delivered = matches!(attempt.result, AttemptResult::Delivered | AttemptResult::DeliveredLast);
-    if is_running && is_delivered && attempt.reason != Reason::Http(ACCEPTED) {
-        let ending = Ending {
-            attempts,
-            retry_ms: None,
-            expire_ms: task_expiry_ms,
-        };
-        end_running_job(loaded, fire, attempt.at_ms, attempt.reason, ending, metrics);
-        return Reply::Done;
+        // The job is over, but the response can still affect the task.
+        end_task_if_receiver_asks(state, attempt, metrics);
     }
 
     if is_new_attempt { Reply::Done } else { Reply::Repeat }
 }
 
-/// Raises the attempt count of the unfinished run `fire` to at least `attempt_number`, and returns the new count.
-fn raise_attempt_count(state: &mut TaskState, fire: FireKey, attempt_number: u16) -> u16 {
-    let Some(run) = unfinished_run_mut(state, fire) else {
+/// Ends the task if the response to `attempt` asks for that, as HTTP 410 does. The attempt's own job keeps running.
+fn end_task_if_receiver_asks(state: &mut TaskState, attempt: &FinishedAttempt, metrics: &mut Tally) {
+    let attempted_run = &attempt.of;
+    let is_task_active = state.life == Life::Pending;
+
+    // A response to a run of an earlier schedule must not end the new schedule.
+    if attempt.result.ends_task() && is_task_active && has_same_schedule(state, attempted_run.revision) {
+        end_task(state, attempted_run.fire, attempt.at_ms, metrics);
+        finish_if_done(state, attempt.expire_ms);
+    }
+}
+
+/// Whether `attempt` got a successful response other than HTTP 202, which would only say that the work has started.
+fn says_work_is_done(attempt: &FinishedAttempt) -> bool {
+    // `DeliveredLast` is a success that also ends the task.
+    let is_success = matches!(attempt.result, AttemptResult::Delivered | AttemptResult::DeliveredLast);
+    is_success && attempt.reason != Reason::Http(ACCEPTED)
+}
+
+/// Ends a running job as succeeded, because the response to `attempt` says that its work is done.
+fn end_job_with_response(loaded: &mut LoadedTask, attempt: &FinishedAttempt, total_attempts: u16, metrics: &mut Tally) {
+    let attempted_run = &attempt.of;
+    let without_rerun = Ending {
+        attempts: total_attempts,
+        retry_ms: None,
+        expire_ms: attempt.expire_ms,
+    };
+    end_running_job(
+        loaded,
+        attempted_run.fire,
+        attempt.at_ms,
+        attempt.reason,
+        without_rerun,
+        metrics,
+    );
+}
+
+/// Raises the attempt count of an unfinished run so that it includes `attempt`, and returns the new count.
+fn raise_attempt_count(state: &mut TaskState, attempt: &FinishedAttempt) -> u16 {
+    let attempted_run = &attempt.of;
+    let attempt_number = attempt.attempt;
+    let Some(run) = unfinished_run_mut(state, attempted_run.fire) else {
         return attempt_number;
     };
     run.attempts = run.attempts.max(attempt_number);
     run.attempts
 }
 
-fn is_unfinished(state: &TaskState, ticket: &JobTicket) -> bool {
-    matches!(
-        JobStanding::of(state, ticket),
-        JobStanding::Unaccepted | JobStanding::Running
-    )
+fn is_job_unfinished(state: &TaskState, ticket: &JobTicket) -> bool {
+    JobStanding::of(state, ticket).is_unfinished()
 }
 
-/// Copies a heartbeat's time, progress and message to its job. Replies `Changed` and stores nothing if the job is not
-/// running, or if the previous heartbeat is too recent.
-fn store_heartbeat(state: &mut TaskState, ticket: &JobTicket, report: &StoredReport) -> Reply {
+/// Stores a heartbeat with its job, and moves the deadline for the job's next report. Replies `NOT_APPLIED` if the job
+/// is not running, or if the previous heartbeat is too recent.
+fn store_heartbeat(state: &mut TaskState, ticket: &JobTicket, heartbeat: &StoredReport) -> Reply {
     let Some(job) = state.jobs.get_mut(ticket.fire) else {
-        return Reply::Changed;
+        return NOT_APPLIED;
     };
-    if !is_time_to_store_heartbeat(job, report.at_ms) {
-        return Reply::Changed;
+    if !is_time_to_store_heartbeat(job, heartbeat.at_ms) {
+        return NOT_APPLIED;
     }
 
-    job.heard_ms = Some(report.at_ms);
-    job.progress = report.progress.or(job.progress);
-    if !report.message.is_empty() {
-        let end = report.message.floor_char_boundary(RUNNING_MESSAGE_BYTES_MAX);
-        report.message[..end].clone_into(&mut job.message);
-    }
+    copy_heartbeat_to_job(heartbeat, job);
+    let phase_with_new_deadline = job.phase();
 
-    // The heartbeat has moved the job's next deadline, which is stored in the phase of its run.
-    let phase = job.phase();
+    // The heartbeat may belong to an attempt that is not recorded yet. This count includes that attempt.
     let attempts = attempt_count(state, ticket);
     if let Some(run) = unfinished_run_mut(state, ticket.fire) {
         run.attempts = attempts;
-        run.phase = phase;
+        run.phase = phase_with_new_deadline;
     }
-
     Reply::Done
+}
+
+/// Copies a heartbeat's time to its job, and also its progress and message if it has any. Truncates a long message.
+fn copy_heartbeat_to_job(heartbeat: &StoredReport, job: &mut LongJob) {
+    job.heard_ms = Some(heartbeat.at_ms);
+    job.progress = heartbeat.progress.or(job.progress);
+    if !heartbeat.message.is_empty() {
+        let end = heartbeat.message.floor_char_boundary(RUNNING_MESSAGE_BYTES_MAX);
+        heartbeat.message[..end].clone_into(&mut job.message);
+    }
 }
 
 fn unfinished_run_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveFire> {
@@ -392,142 +446,62 @@ fn unfinished_run_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveF
 
 /// The task's entry for the unfinished run of a job that is past its deadline. `None` if the job has ended or its
 /// deadline has moved since the leader checked it.
-fn overdue_run<'t>(loaded: &'t mut LoadedTask, job: &OverdueJob) -> Option<&'t mut LiveFire> {
+fn run_if_still_overdue<'t>(loaded: &'t mut LoadedTask, job: &OverdueJob) -> Option<&'t mut LiveFire> {
     let at_ms = job.expected_ms;
     unfinished_run_mut(loaded.state.as_mut()?, job.fire).filter(|live| live.phase == Phase::Running { at_ms })
 }
 
-/// Records the long job that `ticket` identifies as running, and advances the schedule if the job is for the next due
-/// time.
+/// Ends the running job of the run `fire`, and returns that job. `None` if the run has no running job.
 ///
-/// Returns whether this call has started the job. It has not if the job was started before, or if its run is over.
-pub(crate) fn mark_job_running(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, metrics: &mut Tally) -> bool {
-    if JobStanding::of(state, ticket) != JobStanding::Unaccepted {
-        return false;
-    }
-
-    let attempts = attempt_count(state, ticket);
-    let run = run_of_ticket(state, ticket);
-
-    // The run is taken out of the task here, and put back below as running.
-    let Some(mut unfinished_run) = take_run_or_advance_schedule(state, &run, at_ms, metrics) else {
-        return false;
-    };
-
-    let job = LongJob {
-        fire: ticket.fire,
-        revision: ticket.revision,
-        terms: ticket.terms,
-        accepted_ms: at_ms,
-        heard_ms: None,
-        progress: None,
-        message: String::new(),
-    };
-    unfinished_run.attempts = attempts;
-    unfinished_run.phase = job.phase();
-
-    put_back(state, unfinished_run);
-    state.jobs.begin(job);
-    true
-}
-
-/// Takes `run` out of the task's unfinished runs or, if it is for the next due time, off the schedule. `None` if the
-/// run is over.
-fn take_run_or_advance_schedule(
-    state: &mut TaskState,
-    run: &FireRef,
-    at_ms: u64,
-    metrics: &mut Tally,
-) -> Option<LiveFire> {
-    // The job's attempt may already be recorded as failed, so its real number could be rejected as a duplicate.
-    let after_all_attempts = u16::MAX;
-    take(state, run, after_all_attempts, at_ms, metrics)
-}
-
-/// Converts a job's ticket to a reference to its run. The reference also says which due time the task should have now
-/// (`expected_ms`), and which due times before the run must be recorded as skipped.
-///
-/// For example, after an outage an hourly task is still due at 08:00 when the leader sends the run for 10:00. The
-/// ticket then expects 08:00 and skips two due times. If the task has skipped those two in the meantime, the reference
-/// expects 10:00 and skips none.
-fn run_of_ticket(state: &TaskState, ticket: &JobTicket) -> FireRef {
-    let has_schedule_moved_on = state.next_due_ms != Some(ticket.expected_ms);
-    let (expected_ms, skipped) = if has_schedule_moved_on {
-        // The due times before this run have been skipped already.
-        (ticket.fire.due_ms, Skipped::default())
-    } else {
-        (ticket.expected_ms, ticket.skipped)
-    };
-
-    FireRef {
-        key: ticket.key,
-        // A report is valid under any leader, so nothing reads the leader's generation.
-        generation: 0,
-        revision: ticket.revision,
-        fire: ticket.fire,
-        expected_ms,
-        skipped,
-        next_due_ms: ticket.next_due_ms,
-    }
-}
-
-/// Builds the ticket that identifies the job of an `attempt` that got an HTTP 202 response. With it, that response can
-/// start the job in the same way as the job's first report does.
-fn ticket_of_attempt(attempt: &Settle, time_limits: JobTerms) -> JobTicket {
-    let run = &attempt.of;
-    JobTicket {
-        key: run.key,
-        revision: run.revision,
-        fire: run.fire,
-        attempt: attempt.attempt,
-        expected_ms: run.expected_ms,
-        skipped: run.skipped,
-        next_due_ms: run.next_due_ms,
-        terms: time_limits,
-        // Starting a job reads neither of these fields.
-        expire_ms: 0,
-        edits: 0,
-    }
-}
-
-/// Ends a running job and returns it. `None` if the run `fire` has no running job.
-///
-/// If `ending` has a time for another attempt, the run waits until then. Otherwise it gets its final outcome.
+/// If `decision` has a time for a rerun, the run waits until then. Otherwise it gets its final outcome.
 fn end_running_job(
     loaded: &mut LoadedTask,
     fire: FireKey,
     at_ms: u64,
     reason: Reason,
-    ending: Ending,
+    decision: Ending,
     metrics: &mut Tally,
 ) -> Option<LongJob> {
     let state = loaded.state.as_mut()?;
-    let position = state
-        .live
-        .iter()
-        .position(|live| live.fire == fire && live.is_running())?;
+    let (mut run, job) = take_run_and_job(state, fire, decision.attempts, reason)?;
 
-    let mut live = state.live.remove(position);
-    let job = state.end_job(fire, ending.attempts, reason)?;
-
-    if let Some(retry_ms) = ending.retry_ms {
-        live.attempts = ending.attempts;
-        live.phase = Phase::Retrying {
-            at_ms: retry_ms,
+    if let Some(rerun_ms) = decision.retry_ms {
+        run.attempts = decision.attempts;
+        run.phase = Phase::Retrying {
+            at_ms: rerun_ms,
             reason,
             // The last request did reach the receiver, since it started a job.
             is_sent: true,
         };
-        put_back(state, live);
+        put_back(state, run);
     } else {
-        let outcome = job_outcome(fire, job.revision, ending.attempts, reason, at_ms);
+        let outcome = job_outcome(fire, job.revision, decision.attempts, reason, at_ms);
         conclude(state, outcome, metrics);
-        finish_if_done(state, ending.expire_ms);
+        finish_if_done(state, decision.expire_ms);
     }
 
     // The dispatcher may be sleeping until the job's deadline, or be about to send a retry.
     loaded.refresh_dispatcher();
     Some(job)
+}
+
+/// Removes the run `fire` from the task's unfinished runs, records its job as ended for `reason`, and returns both.
+/// `None` if the run has no running job.
+fn take_run_and_job(
+    state: &mut TaskState,
+    fire: FireKey,
+    attempts: u16,
+    reason: Reason,
+) -> Option<(LiveFire, LongJob)> {
+    let unfinished_runs = &mut state.live;
+    let position = unfinished_runs
+        .iter()
+        .position(|run| run.fire == fire && run.is_running())?;
+    let run = unfinished_runs.remove(position);
+
+    // A run is marked as running only together with its job, so the job is always found.
+    let job = state.end_job(fire, attempts, reason)?;
+    Some((run, job))
 }
 
 /// The outcome of the run `fire`, whose job has ended at `at_ms` for `reason`.

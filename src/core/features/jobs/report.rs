@@ -5,132 +5,179 @@ use crate::apply::failures::{end_early, failure};
 use crate::apply::tracking::execution_of;
 use crate::apply::write::queue;
 use crate::apply::{Batch, Tally, View};
-use crate::features::jobs::apply::mark_job_running;
+use crate::features::jobs::apply::NOT_APPLIED;
 use crate::features::jobs::ruling::classify_report;
+use crate::features::jobs::standing::unfinished_run;
+use crate::features::jobs::start::mark_job_running;
 use crate::op::Reply;
 use crate::op::job::JobTicket;
 use crate::op::tracking::{RuledReport, Ruling, WorkerUpdate};
 use crate::reason::Reason;
 use crate::task::tracking::Execution;
-use crate::task::{Phase, TaskState};
+use crate::task::{FireKey, Phase, TaskState};
 
 /// Number of low bits of a fencing token that count claims; the leader's generation goes above them. Tokens stay below
 /// 2^53 for decades, so every JSON parser reads them exactly.
 const FENCE_BITS: u32 = 20;
 
 impl<V: View> Batch<'_, V> {
-    /// Applies a worker's report on a long job.
+    /// Applies a worker's report on a long job, according to the leader's classification in `report.ruling`.
     ///
-    /// The leader has already classified the report in `report.ruling`. If the task's state now gives another
-    /// classification, this replies `Changed`, so that the leader decides again.
+    /// Replies `NOT_APPLIED` if the task has changed so that the report would now be classified differently.
     pub(crate) fn apply_job_report(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
         let ticket = &report.ticket;
-        let at_ms = report.at_ms;
-
         let (loaded, metrics) = self.load_task(ticket.key)?;
         let Some(state) = &mut loaded.state else {
-            return Ok(Reply::Changed);
+            return Ok(NOT_APPLIED);
         };
-        if classify_report(state, ticket, report.sender, report.has_succeeded, at_ms) != report.ruling {
-            return Ok(Reply::Changed);
+        if classify_report(state, ticket, report.sender, report.has_succeeded, report.at_ms) != report.ruling {
+            return Ok(NOT_APPLIED);
         }
 
         match report.ruling {
-            // This cluster was restored from a backup, and the old cluster started the job after that backup.
-            Ruling::StartedBeforeRestore => adopt_job_of_old_cluster(state, ticket, at_ms, metrics),
-            Ruling::Late(Some(update)) => {
-                update_late_worker(state, update, report);
-                // The new status may block or unblock other runs.
-                loaded.refresh_dispatcher();
+            Ruling::Current => self.apply_ordinary_report(report),
+            Ruling::WinsClaim => {
+                // Storing the report starts the job if necessary, and only a running job can be claimed.
+                self.store_report_content(report)?;
+                self.grant_claim(report)
             }
-            Ruling::Current | Ruling::WinsClaim | Ruling::Late(None) | Ruling::Refused => {}
+            Ruling::Late(worker_update) => {
+                // The job has ended. If the task still has a record of the sender, that worker gets a new status.
+                if let Some(update) = worker_update {
+                    update_late_worker(state, update, report);
+                    // The new status may block or unblock other runs.
+                    loaded.refresh_dispatcher();
+                }
+                self.apply_late_report(report)
+            }
+            Ruling::StartedBeforeRestore => {
+                // This cluster was restored from a backup, and the old cluster started the job after that backup.
+                adopt_job_of_old_cluster(state, ticket, report.at_ms, metrics);
+                self.store_report_content(report)?;
+                Ok(Reply::Done)
+            }
+            Ruling::Refused => {
+                self.store_report_content(report)?;
+                Ok(Reply::Done)
+            }
+        }
+    }
+
+    /// Stores the heartbeat or result in `report`, which can start or end the job. Returns whether it was stored.
+    ///
+    /// The leader leaves out content that is not worth storing, such as a heartbeat that follows another too closely.
+    fn store_report_content(&mut self, report: &RuledReport) -> Result<bool, V::Error> {
+        match &report.job {
+            Some(store_op) => Ok(self.apply_job_op(store_op)? == Reply::Done),
+            None => Ok(false),
+        }
+    }
+
+    /// Applies a report from the worker that is running the job. Replies `NOT_APPLIED` if the report was not stored.
+    fn apply_ordinary_report(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
+        let is_stored = self.store_report_content(report)?;
+        if !is_stored {
+            return Ok(NOT_APPLIED);
         }
 
-        // `report.job` is `None` if the content is not worth storing, for example because heartbeats are too frequent.
-        // Storing it can start or end the job, so it must precede the step below.
-        let is_stored = match &report.job {
-            Some(store_op) => self.apply_job_op(store_op)? == Reply::Done,
-            None => false,
-        };
-
-        match report.ruling {
-            Ruling::WinsClaim => return self.grant_claim(report),
-            // An ordinary report has no effect unless it was stored.
-            Ruling::Current if !is_stored => return Ok(Reply::Changed),
-            Ruling::Late(_) if report.has_succeeded == Some(true) => {
-                let task_expiry_ms = report.expire_ms;
-                self.record_late_success(ticket.key, ticket.run(), (at_ms, Reason::JobSucceeded), task_expiry_ms)?;
-            }
-            Ruling::Current | Ruling::Late(_) if report.sender.is_in_doubt => self.mark_run_in_doubt(report)?,
-            _ => {}
+        if report.sender.is_in_doubt {
+            self.mark_run_in_doubt(report)?;
         }
         Ok(Reply::Done)
     }
 
-    /// Gives the report's sender the exclusive right to run the job, and a fencing token that is greater than all
-    /// earlier tokens of this Raft group. Replies `Changed` if the job is no longer running.
+    /// Stores a report that has arrived after its job ended. If the worker says that it has succeeded after all, or
+    /// that it cannot tell whether the work was done, also records that with the run.
+    fn apply_late_report(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
+        self.store_report_content(report)?;
+
+        if report.has_succeeded == Some(true) {
+            let ticket = &report.ticket;
+            let task_expiry_ms = report.expire_ms;
+            self.record_late_success(
+                ticket.key,
+                ticket.run(),
+                (report.at_ms, Reason::JobSucceeded),
+                task_expiry_ms,
+            )?;
+        } else if report.sender.is_in_doubt {
+            self.mark_run_in_doubt(report)?;
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Gives the report's sender the exclusive right to run the job, and a new fencing token. Replies `NOT_APPLIED` if
+    /// the job is no longer running.
     fn grant_claim(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
         let ticket = &report.ticket;
-        let claimant = report.sender.claimant;
 
-        let (row_key, mut group_tracking) = self.group_tracking()?;
-
-        // A token has the leader's generation in its high bits, and counts claims in its low bits.
-        let first_fence_of_leader = self.group.generation << FENCE_BITS;
-        let fence = (group_tracking.fence + 1).max(first_fence_of_leader);
+        // One row of the Raft group stores the latest token that any of its jobs has got.
+        let (token_row_key, mut token_row) = self.group_tracking()?;
+        let token = next_fencing_token(token_row.fence, self.group.generation);
 
         let Some(state) = self.state_mut(ticket.key) else {
-            return Ok(Reply::Changed);
+            return Ok(NOT_APPLIED);
         };
-        let Some(job) = state.jobs.get(ticket.fire) else {
-            return Ok(Reply::Changed);
+        let Some(winner) = record_of_claiming_worker(state, report, token) else {
+            return Ok(NOT_APPLIED);
         };
-        let winner = Execution {
-            claim: claimant.map(|claimant| (claimant, fence)),
-            ..execution_of(state, job)
-        };
+        let lost_attempt = attempt_of_silent_predecessor(state, &winner);
+        hand_run_to_winner(state, winner, report.at_ms);
 
-        let attempt_in_doubt = hand_run_to_winner(state, winner, report.at_ms);
-
-        // Raise an alert if the previous worker went silent, because it may have done part of the work.
-        if let Some(attempt) = attempt_in_doubt {
-            let lost_job = failure(state, ticket.fire, attempt, (report.at_ms, Reason::HeartbeatLost));
+        // Raise an alert if the run's previous worker went silent, because it may have done part of the work.
+        if let Some(attempt_number) = lost_attempt {
+            let lost_job = failure(
+                state,
+                ticket.fire,
+                attempt_number,
+                (report.at_ms, Reason::HeartbeatLost),
+            );
             self.raise_takeover(ticket.key, &lost_job)?;
         }
 
-        group_tracking.fence = fence;
-        self.put_row(row_key, &group_tracking)?;
+        token_row.fence = token;
+        self.put_row(token_row_key, &token_row)?;
         Ok(Reply::Done)
     }
 
-    /// Marks a run as in doubt, because its worker reports that it cannot tell whether the work was done. A pending
-    /// rerun becomes a failure, because it could repeat that work.
+    /// Marks a run as in doubt, because its worker reports that it cannot tell whether the work was done.
     fn mark_run_in_doubt(&mut self, report: &RuledReport) -> Result<(), V::Error> {
-        let fire = report.ticket.fire;
         let (loaded, metrics) = self.load_task(report.ticket.key)?;
         let Some(state) = &mut loaded.state else { return Ok(()) };
 
-        if let Some(live) = state.live.iter().find(|live| live.fire == fire)
-            && let Phase::Retrying { reason, .. } = live.phase
-        {
-            let outcome = failure(state, fire, live.attempts, (report.at_ms, reason));
-            end_early(state, outcome, report.expire_ms, metrics);
-        }
-
-        // Mark every copy of the outcome: in the history, the open failures and the pending `on_result` calls.
-        let on_result_calls = state.results.iter_mut().map(|(_, outcome)| outcome);
-        for outcome in state
-            .outcomes
-            .iter_mut()
-            .chain(&mut state.failed)
-            .chain(on_result_calls)
-        {
-            let is_unsuccessful = outcome.is_undone();
-            if outcome.fire == fire && is_unsuccessful {
-                outcome.has_reported_doubt = true;
-            }
-        }
+        // A rerun could repeat work that is already done.
+        fail_run_if_awaiting_rerun(state, report, metrics);
+        mark_outcomes_in_doubt(state, report.ticket.fire);
         Ok(())
+    }
+}
+
+/// If the run that `report` is about waits for a rerun, ends it as failed instead.
+fn fail_run_if_awaiting_rerun(state: &mut TaskState, report: &RuledReport, metrics: &mut Tally) {
+    let Some(run) = unfinished_run(state, report.ticket.fire) else {
+        return;
+    };
+    let Phase::Retrying { reason, .. } = run.phase else {
+        return;
+    };
+
+    let outcome = failure(state, run.fire, run.attempts, (report.at_ms, reason));
+    // If this was the task's last run, the task finishes and expires at this time.
+    let task_expiry_ms = report.expire_ms;
+    end_early(state, outcome, task_expiry_ms, metrics);
+}
+
+/// Marks every copy of the outcome of the run `fire` as in doubt, unless the run has succeeded.
+fn mark_outcomes_in_doubt(state: &mut TaskState, fire: FireKey) {
+    let history = state.outcomes.iter_mut();
+    let open_failures = state.failed.iter_mut();
+    let pending_on_result_calls = state.results.iter_mut().map(|(_, outcome)| outcome);
+
+    for outcome in history.chain(open_failures).chain(pending_on_result_calls) {
+        let is_unsuccessful = outcome.is_undone();
+        if outcome.fire == fire && is_unsuccessful {
+            outcome.has_reported_doubt = true;
+        }
     }
 }
 
@@ -148,24 +195,45 @@ fn update_late_worker(state: &mut TaskState, update: WorkerUpdate, report: &Rule
     });
 }
 
+/// A fencing token that is greater than `latest_token`, and than all tokens of earlier leaders.
+fn next_fencing_token(latest_token: u64, leader_generation: u64) -> u64 {
+    // A token has the leader's generation in its high bits, and counts claims in its low bits.
+    let first_token_of_leader = leader_generation << FENCE_BITS;
+    (latest_token + 1).max(first_token_of_leader)
+}
+
+/// Builds the record of the worker that wins a job with `report`. `None` if the job is not running.
+fn record_of_claiming_worker(state: &TaskState, report: &RuledReport, fencing_token: u64) -> Option<Execution> {
+    let job = state.jobs.get(report.ticket.fire)?;
+    let mut worker = execution_of(state, job);
+
+    // A report wins a job only if it names a claimant, so this is always `Some`.
+    worker.claim = report.sender.claimant.map(|claimant| (claimant, fencing_token));
+    Some(worker)
+}
+
+/// If the worker that had the run before `winner` went silent without a result, returns the number of its last attempt.
+fn attempt_of_silent_predecessor(state: &TaskState, winner: &Execution) -> Option<u16> {
+    let is_other_worker_of_run =
+        |worker: &&Execution| worker.run == winner.run && worker.claimant() != winner.claimant();
+
+    // The records of workers are ordered from oldest to newest.
+    let predecessor = state.tracking.executions.iter().rfind(is_other_worker_of_run)?;
+    predecessor.is_in_doubt.then_some(predecessor.attempt)
+}
+
 /// Records `winner` as the worker of its run, and marks the run's other workers as superseded.
-///
-/// If the result of the previous worker is unknown, returns the number of that worker's last attempt.
-fn hand_run_to_winner(state: &mut TaskState, winner: Execution, at_ms: u64) -> Option<u16> {
-    let mut attempt_in_doubt = None;
+fn hand_run_to_winner(state: &mut TaskState, winner: Execution, at_ms: u64) {
     state.tracking.edit(|tracked| {
         // The winner may have worked on this run before. Its new record replaces the old one.
         let is_own_record = |old: &Execution| old.run == winner.run && old.claimant() == winner.claimant();
         tracked.executions.retain(|old| !is_own_record(old));
 
-        // The records are in order of age, so the last one is that of the previous worker.
-        for old in tracked.executions.iter_mut().filter(|old| old.run == winner.run) {
-            old.supersede(at_ms);
-            attempt_in_doubt = old.is_in_doubt.then_some(old.attempt);
+        for other in tracked.executions.iter_mut().filter(|other| other.run == winner.run) {
+            other.supersede(at_ms);
         }
         tracked.add(winner);
     });
-    attempt_in_doubt
 }
 
 /// Gives a restored task a run for a job that the old cluster started after the backup, and marks that job as running.

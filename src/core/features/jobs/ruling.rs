@@ -1,15 +1,17 @@
 //! Decides whether a job's report counts. Handles competing claims by several workers, reports that arrive after a job
 //! has ended, and jobs started before a restore.
 
-use crate::features::jobs::{JobDefaults, JobStanding, JobWatch, decide_report, is_current, response, retention_ms};
-use crate::op::Skipped;
+use crate::features::jobs::restore::{can_adopt_job, rewind_to_restored_revision, skip_due_times_since_backup};
+use crate::features::jobs::standing::unfinished_run;
+use crate::features::jobs::{
+    JobDefaults, JobStanding, JobWatch, decide_report, is_heartbeat, response, task_expiry_ms,
+};
 use crate::op::job::{JobOp, JobTicket};
 use crate::op::tracking::{ReportSender, RuledReport, Ruling, TrackingOp, WorkerUpdate};
-use crate::reason::Reason;
 use crate::task::tracking::{Execution, ExecutionStatus};
-use crate::task::{AttemptKey, Life, LiveFire, LongJob, StoredReport, Task, TaskState, TaskView, Trigger};
+use crate::task::{AttemptKey, LiveFire, LongJob, StoredReport, TaskState, TaskView};
 use xcron_types::jobs::{ClaimResponse, ReportResponse};
-use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS, LIVE_FIRES_MAX, REPLAYS_MAX};
+use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS};
 
 /// The leader's decision on a job's report: the operation to propose, if any, and the response.
 #[derive(Debug)]
@@ -18,6 +20,14 @@ pub struct ReportDecision {
     pub op: Option<RuledReport>,
     /// The response to send once `op` is applied. `None` means that the leader must decide again after applying `op`.
     pub response: Option<ClaimResponse>,
+}
+
+/// The task's record of one worker's work on a run.
+#[derive(Clone, Copy)]
+struct KnownWorker<'s> {
+    record: &'s Execution,
+    /// The position of `record` in the task's `executions`.
+    index: usize,
 }
 
 /// Decides what to store for a job's report and how to respond, taking into account which worker has claimed the job.
@@ -35,41 +45,53 @@ pub fn decide_claimed<E>(
     let ticket = ticket_for_current_state(view, ticket, sender);
     let ruling = classify_report(state, &ticket, sender, report.has_succeeded, report.at_ms);
 
-    let mut job_op = match ruling {
-        // A refused report is ignored. A report on a job from before a restore is stored in a second pass, once this
-        // cluster has adopted the job.
-        Ruling::Refused | Ruling::StartedBeforeRestore => None,
-        // The sender's job has ended and another worker has the run now, so this report must not change the run.
-        Ruling::Late(_) if is_unfinished(JobStanding::of(state, &ticket)) => None,
-        _ => decide_report(view, ticket, report.clone(), defaults, read_late_report)?,
+    let mut store_op = if may_store_report(state, &ticket, ruling) {
+        decide_report(view, ticket, report.clone(), defaults, read_late_report)?
+    } else {
+        None
     };
-
-    // The sender cannot tell whether the work was done. A rerun could repeat that work, so drop it.
+    // If the sender cannot tell whether the work was done, a rerun could repeat that work.
     if sender.is_in_doubt
-        && let Some(JobOp::Finish { ending, .. }) = &mut job_op
+        && let Some(JobOp::Finish { ending, .. }) = &mut store_op
     {
         ending.retry_ms = None;
     }
 
     let response = claim_response(state, &ticket, sender, report, ruling);
-    // Even with no content to store, a report needs a log entry if it changes a worker's status or resolves a failure.
-    if job_op.is_none() && !changes_workers_or_failures(state, &ticket, report, ruling) {
+    let needs_log_entry = store_op.is_some() || changes_workers_or_failures(state, &ticket, report, ruling);
+    if !needs_log_entry {
         return Ok(ReportDecision { op: None, response });
     }
 
     // This report may finish the task and leave a failed run, so use the longer retention for tasks with failures.
-    let may_have_failed = true;
-    let kept_ms = retention_ms(view.task.definition.retention_ms, may_have_failed, defaults);
-    let op = RuledReport {
+    let may_have_failures = true;
+    let log_entry = RuledReport {
         ticket,
         sender,
         has_succeeded: report.has_succeeded,
         at_ms: report.at_ms,
-        expire_ms: report.at_ms.saturating_add(kept_ms),
+        expire_ms: task_expiry_ms(view, report.at_ms, may_have_failures, defaults),
         ruling,
-        job: job_op,
+        job: store_op,
     };
-    Ok(ReportDecision { op: Some(op), response })
+    Ok(ReportDecision {
+        op: Some(log_entry),
+        response,
+    })
+}
+
+/// Whether a report that is classified as `ruling` may be stored with the job that `ticket` identifies.
+fn may_store_report(state: &TaskState, ticket: &JobTicket, ruling: Ruling) -> bool {
+    match ruling {
+        // The sender runs the job, or wins it with this report.
+        Ruling::Current | Ruling::WinsClaim => true,
+        // Another worker has the job, so the report is ignored. Or this cluster was restored from a backup and has yet
+        // to adopt the job, after which the leader decides on the report again.
+        Ruling::Refused | Ruling::StartedBeforeRestore => false,
+        // The sender's own job has ended. If the ticket still leads to an unfinished job, that is another worker's
+        // rerun, which this report must not change.
+        Ruling::Late(_) => !JobStanding::of(state, ticket).is_unfinished(),
+    }
 }
 
 /// Builds the response to a worker's report: whether the worker must stop, and the fencing token of its claim to the
@@ -81,26 +103,30 @@ fn claim_response(
     report: &StoredReport,
     ruling: Ruling,
 ) -> Option<ClaimResponse> {
-    let must_stop = match ruling {
-        // The response depends on a step that is not applied yet: granting the claim, or adopting a job after a
-        // restore.
+    let is_sender_unwanted = match ruling {
+        // The claim has yet to be granted, or a restored cluster has yet to adopt the job.
         Ruling::WinsClaim | Ruling::StartedBeforeRestore => return None,
-        Ruling::Refused => true,
+        // The sender is running the job.
         Ruling::Current => false,
+        // The sender did not get the claim.
+        Ruling::Refused => true,
+        // The sender's job has ended.
         Ruling::Late(worker) => must_late_worker_stop(worker, report),
     };
 
-    let mut response = response(Some(state), ticket, report);
-    response.cancel |= must_stop;
+    // A worker must stop if the job itself is unwanted, as after a cancellation, or if only this worker is.
+    let mut job_response = response(Some(state), ticket, report);
+    let is_job_unwanted = job_response.cancel;
+    let must_stop = is_job_unwanted || is_sender_unwanted;
+    job_response.cancel = must_stop;
 
-    // The job's owner always gets its token. Another worker gets its token only if it is not told to stop.
-    let owns_job = ruling == Ruling::Current;
-    let fencing_token = if owns_job || !response.cancel {
+    let is_running_job = ruling == Ruling::Current;
+    let fencing_token = if is_running_job || !must_stop {
         fencing_token_of(state, ticket, sender)
     } else {
         None
     };
-    Some(ClaimResponse::new(response, fencing_token))
+    Some(ClaimResponse::new(job_response, fencing_token))
 }
 
 /// Whether a worker that reports after its job has ended is still busy with work that is no longer wanted.
@@ -108,46 +134,51 @@ fn claim_response(
 /// False if the task has no record of the `worker`, which leaves the decision to [`response`].
 fn must_late_worker_stop(worker: Option<WorkerUpdate>, report: &StoredReport) -> bool {
     let Some(worker) = worker else { return false };
-    let is_still_working = report.has_succeeded.is_none();
+    let is_still_working = is_heartbeat(report);
     let is_work_wanted = matches!(worker.status, ExecutionStatus::Resumed { .. });
     is_still_working && !is_work_wanted
 }
 
 /// The fencing token that the sender got when it claimed the job, if it did.
 fn fencing_token_of(state: &TaskState, ticket: &JobTicket, sender: ReportSender) -> Option<u64> {
-    let (_, execution) = claimed_execution(state, ticket, sender)?;
-    let (_claimant, token) = execution.claim?;
+    let worker = find_sender_by_claim(state, ticket, sender)?;
+    let (_claimant, token) = worker.record.claim?;
     Some(token)
 }
 
-/// Whether a report changes the status of a worker, or resolves an open failure of the task. Such a report needs a log
-/// entry even if its content is not stored.
+/// Whether a report changes what the task knows about a worker, or resolves an open failure of the task. Such a report
+/// needs a log entry even if its content is not stored.
 fn changes_workers_or_failures(state: &TaskState, ticket: &JobTicket, report: &StoredReport, ruling: Ruling) -> bool {
-    let worker_update = match ruling {
+    match ruling {
         // The sender becomes the job's owner, or a restored cluster adopts the job from the old one.
-        Ruling::WinsClaim | Ruling::StartedBeforeRestore => return true,
+        Ruling::WinsClaim | Ruling::StartedBeforeRestore => true,
         // An ordinary report has no effect besides its content, and a refused report is ignored.
-        Ruling::Current | Ruling::Refused => return false,
-        // The job has ended. If the task still knows this worker, the ruling has the worker's new status.
-        Ruling::Late(worker_update) => worker_update,
-    };
-
-    // A late success must still resolve the run's open failure, even if the task no longer remembers the job.
-    if report.has_succeeded == Some(true) && state.failed.iter().any(|failed| failed.run() == ticket.run()) {
-        return true;
+        Ruling::Current | Ruling::Refused => false,
+        // The job has ended, and the task has no record of the worker that sent the report.
+        Ruling::Late(None) => resolves_open_failure(state, ticket, report),
+        // The job has ended, but the task still has a record of the worker.
+        Ruling::Late(Some(update)) => {
+            resolves_open_failure(state, ticket, report)
+                || changes_worker_status(state, update)
+                || brings_new_result(state, ticket, report)
+        }
     }
+}
 
-    let Some(WorkerUpdate { index, status }) = worker_update else {
-        return false;
-    };
-    let worker = &state.tracking.executions[index];
-    if worker.status != status {
-        return true;
-    }
+/// Whether `report` is a success for a run that the task lists as failed.
+fn resolves_open_failure(state: &TaskState, ticket: &JobTicket, report: &StoredReport) -> bool {
+    report.has_succeeded == Some(true) && state.failed.iter().any(|failed| failed.run() == ticket.run())
+}
 
-    // The status stays the same, so only a new result counts as a change.
-    let is_final_report = report.has_succeeded.is_some();
-    is_final_report && !repeats_recorded_result(state, ticket, report)
+/// Whether `update` gives its worker another status than the one that is stored.
+fn changes_worker_status(state: &TaskState, update: WorkerUpdate) -> bool {
+    let worker = &state.tracking.executions[update.index];
+    worker.status != update.status
+}
+
+/// Whether a report on an ended job has a result that the task has not recorded.
+fn brings_new_result(state: &TaskState, ticket: &JobTicket, report: &StoredReport) -> bool {
+    !is_heartbeat(report) && !repeats_recorded_result(state, ticket, report)
 }
 
 /// Whether a final report on an ended job repeats the one that ended it. Only then is the response a plain
@@ -163,26 +194,26 @@ fn repeats_recorded_result(state: &TaskState, ticket: &JobTicket, report: &Store
 /// its heartbeats arrive.
 pub fn decide_release(view: &TaskView, watch: JobWatch) -> Option<TrackingOp> {
     // One operation releases all of the task's silent workers, so finding one is enough.
-    let silent_since_ms = view
-        .state
-        .tracking
-        .executions
-        .iter()
-        .find_map(|worker| start_of_overlong_silence_ms(worker, watch.now_ms))?;
-
-    // Heartbeats may have been lost before this leader became reachable. In that case, delay the release.
-    let reachable_since_ms = watch.since_ms;
-    let not_before_ms = if silent_since_ms < reachable_since_ms {
-        reachable_since_ms.saturating_add(JOB_TAKEOVER_MS)
-    } else {
-        0
-    };
+    let mut blocking_workers = view.state.tracking.holders();
+    let silent_since_ms = blocking_workers.find_map(|worker| start_of_overlong_silence_ms(worker, watch.now_ms))?;
 
     Some(TrackingOp::Release {
         key: view.task.id.key(),
         at_ms: watch.now_ms,
-        not_before_ms,
+        not_before_ms: earliest_release_ms(silent_since_ms, watch.reachable_since_ms()),
     })
+}
+
+/// The earliest time at which to give up on a silent worker. If its silence began before the leader was reachable, its
+/// heartbeats may only have been lost, so it gets extra time.
+fn earliest_release_ms(silent_since_ms: u64, leader_reachable_since_ms: u64) -> u64 {
+    const AT_ONCE: u64 = 0;
+
+    if silent_since_ms < leader_reachable_since_ms {
+        leader_reachable_since_ms.saturating_add(JOB_TAKEOVER_MS)
+    } else {
+        AT_ONCE
+    }
 }
 
 /// When a worker that blocks other runs went silent. `None` if it blocks nothing, or still has time to report.
@@ -206,8 +237,7 @@ pub fn job_of_sender(view: &TaskView, ticket: JobTicket, sender: ReportSender, n
 
 /// Classifies a job's report by the state of the job and by who sent it. `has_succeeded` is `None` for a heartbeat.
 ///
-/// A worker claims a job by naming itself as `claimant` in a heartbeat. The task keeps a record, called an execution,
-/// of each worker's work on a run.
+/// Several workers may get the same job. One of them can *claim* it, to be the only one that runs it.
 pub(crate) fn classify_report(
     state: &TaskState,
     ticket: &JobTicket,
@@ -216,13 +246,13 @@ pub(crate) fn classify_report(
     at_ms: u64,
 ) -> Ruling {
     let standing = JobStanding::of(state, ticket);
-    if is_unfinished(standing) {
+    if standing.is_unfinished() {
         return classify_report_on_unfinished_job(state, ticket, sender, has_succeeded, at_ms);
     }
 
     // The job is no longer running. If the sender had claimed it, the report is simply late.
-    if let Some((index, _)) = claimed_execution(state, ticket, sender) {
-        return late_ruling(state, ticket, index, has_succeeded, at_ms);
+    if let Some(worker) = find_sender_by_claim(state, ticket, sender) {
+        return late_ruling(state, ticket, worker, has_succeeded, at_ms);
     }
 
     // A cluster that was restored from a backup takes over the jobs that the old cluster started after that backup.
@@ -230,20 +260,36 @@ pub(crate) fn classify_report(
         return Ruling::StartedBeforeRestore;
     }
 
-    // The sender holds no claim. It may neither claim an ended job, nor report on a job that another worker claimed.
-    let execution = execution_of_attempt(state, ticket);
-    let was_claimed_by_other = execution.is_some_and(|(_, execution)| execution.claim.is_some());
+    classify_late_report_without_claim(state, ticket, sender, has_succeeded, at_ms)
+}
+
+/// Classifies a report on a job that is no longer running, from a sender that holds no claim on it. `has_succeeded` is
+/// `None` for a heartbeat.
+fn classify_late_report_without_claim(
+    state: &TaskState,
+    ticket: &JobTicket,
+    sender: ReportSender,
+    has_succeeded: Option<bool>,
+    at_ms: u64,
+) -> Ruling {
     let uses_claims = sender.claimant.is_some();
-    let is_heartbeat = has_succeeded.is_none();
-    if uses_claims && (is_heartbeat || was_claimed_by_other) {
+
+    // A heartbeat that names a claimant asks for the claim, and it is too late for that.
+    if uses_claims && has_succeeded.is_none() {
         return Ruling::Refused;
     }
 
-    match execution {
-        Some((index, _)) => late_ruling(state, ticket, index, has_succeeded, at_ms),
-        // The task has no record of this worker, so there is no status to update.
-        None => Ruling::Late(None),
+    let Some(job_worker) = find_worker_of_attempt(state, ticket) else {
+        // The task has no record of who ran the job, so there is no worker status to update.
+        return Ruling::Late(None);
+    };
+    let was_claimed_by_other = job_worker.record.claim.is_some();
+    if uses_claims && was_claimed_by_other {
+        return Ruling::Refused;
     }
+
+    // Nothing tells the sender apart from the worker that ran the job, so treat them as the same.
+    late_ruling(state, ticket, job_worker, has_succeeded, at_ms)
 }
 
 /// Classifies a report on an unfinished job, which belongs to the first worker that claims it. A worker claims a job by
@@ -262,95 +308,120 @@ fn classify_report_on_unfinished_job(
         return Ruling::Current;
     }
 
-    let owner = executions_of(state, ticket).find(|(_, worker)| worker.status == ExecutionStatus::Running);
-    let Some((_, owner)) = owner else {
+    let Some(owner) = owner_of_running_job(state, ticket) else {
         // Nobody owns the job yet. A final report needs no claim, because it ends the job.
-        let is_heartbeat = has_succeeded.is_none();
-        return if is_heartbeat {
-            Ruling::WinsClaim
-        } else {
+        let is_final_report = has_succeeded.is_some();
+        return if is_final_report {
             Ruling::Current
+        } else {
+            Ruling::WinsClaim
         };
     };
     if owner.claimant() == sender.claimant {
         return Ruling::Current;
     }
 
-    // Another worker owns the job. If the sender owned an earlier job of this run, it is reporting late on that one.
-    match claimed_execution(state, ticket, sender) {
-        Some((index, _)) => late_ruling(state, ticket, index, has_succeeded, at_ms),
+    // Another worker owns the job. The sender may be a former owner, for example if it went silent and the job was
+    // rerun. Its report then counts as late.
+    match find_sender_by_claim(state, ticket, sender) {
+        Some(former_owner) => late_ruling(state, ticket, former_owner, has_succeeded, at_ms),
         None => Ruling::Refused,
     }
 }
 
-/// The record of the worker whose job included the ticket's attempt, with its index in the task's `executions`.
-///
-/// Each record has its job's last attempt. For example, with records for attempts 2 and 5, attempt 3 belongs to the
-/// second.
-fn execution_of_attempt<'s>(state: &'s TaskState, ticket: &JobTicket) -> Option<(usize, &'s Execution)> {
-    executions_of(state, ticket).find(|(_, execution)| ticket.attempt <= execution.attempt)
+/// The record of the worker that holds the claim on the running job of the ticket's run, if any worker does.
+fn owner_of_running_job<'s>(state: &'s TaskState, ticket: &JobTicket) -> Option<&'s Execution> {
+    let owner = workers_of_run(state, ticket).find(|worker| worker.record.status == ExecutionStatus::Running)?;
+    Some(owner.record)
 }
 
-/// The ruling on a late report from the worker whose record has `index` in the task's `executions`.
-fn late_ruling(state: &TaskState, ticket: &JobTicket, index: usize, has_succeeded: Option<bool>, at_ms: u64) -> Ruling {
+/// Finds the worker whose job included the ticket's attempt.
+///
+/// Each worker's record has its job's last attempt. For example, with records for attempts 2 and 5, attempt 3 belongs
+/// to the second.
+fn find_worker_of_attempt<'s>(state: &'s TaskState, ticket: &JobTicket) -> Option<KnownWorker<'s>> {
+    workers_of_run(state, ticket).find(|worker| ticket.attempt <= worker.record.attempt)
+}
+
+/// Classifies a report from `worker` as late, and works out the worker's new status. `has_succeeded` is `None` for a
+/// heartbeat.
+fn late_ruling(
+    state: &TaskState,
+    ticket: &JobTicket,
+    worker: KnownWorker<'_>,
+    has_succeeded: Option<bool>,
+    at_ms: u64,
+) -> Ruling {
+    let KnownWorker { record, index } = worker;
     let status = match has_succeeded {
         Some(_) => ExecutionStatus::Ended,
-        None => status_after_late_heartbeat(state, ticket, &state.tracking.executions[index], at_ms),
+        None => status_after_late_heartbeat(state, ticket, record, at_ms),
     };
     Ruling::Late(Some(WorkerUpdate { index, status }))
 }
 
-/// The records of all workers of the ticket's run, each with its index in the task's `executions`.
-fn executions_of<'s>(state: &'s TaskState, ticket: &JobTicket) -> impl Iterator<Item = (usize, &'s Execution)> {
-    let executions = state.tracking.executions.iter().enumerate();
-    executions.filter(move |(_, execution)| execution.fire == ticket.fire && execution.run == ticket.run())
+/// The current and recent workers of the task's jobs, oldest first.
+fn known_workers(state: &TaskState) -> impl Iterator<Item = KnownWorker<'_>> {
+    let records = state.tracking.executions.iter();
+    records.enumerate().map(|(index, record)| KnownWorker { record, index })
 }
 
-fn is_unfinished(standing: JobStanding) -> bool {
-    matches!(standing, JobStanding::Unaccepted | JobStanding::Running)
+/// The current and recent workers of the ticket's run, oldest first.
+fn workers_of_run<'s>(state: &'s TaskState, ticket: &JobTicket) -> impl Iterator<Item = KnownWorker<'s>> {
+    known_workers(state).filter(move |worker| worker.record.fire == ticket.fire && worker.record.run == ticket.run())
 }
 
-/// The record of the sender's work on this run, if the sender has claimed the run's job, with its index in the task's
-/// `executions`.
-fn claimed_execution<'s>(
-    state: &'s TaskState,
-    ticket: &JobTicket,
-    sender: ReportSender,
-) -> Option<(usize, &'s Execution)> {
+/// Finds the sender among the workers that have claimed a job of the ticket's run.
+fn find_sender_by_claim<'s>(state: &'s TaskState, ticket: &JobTicket, sender: ReportSender) -> Option<KnownWorker<'s>> {
     let claimant = sender.claimant?;
-    let mut executions = state.tracking.executions.iter().enumerate();
-    executions.find(|(_, execution)| execution.run == ticket.run() && execution.claimant() == Some(claimant))
+    known_workers(state).find(|worker| worker.record.run == ticket.run() && worker.record.claimant() == Some(claimant))
 }
 
-/// The new status of a `worker` that has sent a heartbeat after its job was recorded as ended.
-///
-/// The worker becomes `Resumed` if its work is still wanted, and `Stopping` otherwise. Both statuses have a deadline
-/// for the worker's next heartbeat.
+/// The new status of a `worker` that has sent a heartbeat after its job was recorded as ended. The worker becomes
+/// `Resumed` if its work is still wanted, and `Stopping` otherwise.
 fn status_after_late_heartbeat(
     state: &TaskState,
     ticket: &JobTicket,
     worker: &Execution,
     at_ms: u64,
 ) -> ExecutionStatus {
-    let may_continue = may_continue(state, ticket, worker, at_ms);
-
-    // Extending the deadline costs a write. So it is extended by an extra margin, and then kept while it suffices.
-    let heartbeat_plus_margin_ms = at_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS);
-    let deadline_suffices = is_stored_deadline_sufficient(worker, at_ms);
-
     match worker.status {
         // A late heartbeat affects neither the owner of a running job, nor a worker that is known to be done.
         ExecutionStatus::Running | ExecutionStatus::Ended => worker.status,
-        ExecutionStatus::Stopping { .. } if deadline_suffices => worker.status,
-        ExecutionStatus::Resumed { .. } if may_continue && deadline_suffices => worker.status,
-        ExecutionStatus::Silent | ExecutionStatus::Resumed { .. } if may_continue => ExecutionStatus::Resumed {
-            until_ms: heartbeat_plus_margin_ms.saturating_add(worker.allowed_silence_ms),
-        },
-        ExecutionStatus::Silent
-        | ExecutionStatus::Resumed { .. }
-        | ExecutionStatus::Superseded
-        | ExecutionStatus::Stopping { .. } => worker.stopping(heartbeat_plus_margin_ms),
+        // The worker was replaced, or has been told to stop already.
+        ExecutionStatus::Superseded | ExecutionStatus::Stopping { .. } => stopping_status(worker, at_ms),
+        // The job was ended because the worker's heartbeats had stopped, but the worker is back.
+        ExecutionStatus::Silent | ExecutionStatus::Resumed { .. } => {
+            if may_continue(state, ticket, worker, at_ms) {
+                resumed_status(worker, at_ms)
+            } else {
+                stopping_status(worker, at_ms)
+            }
+        }
     }
+}
+
+/// The `Resumed` status of a worker that may go on, with the deadline for its next heartbeat.
+fn resumed_status(worker: &Execution, heartbeat_ms: u64) -> ExecutionStatus {
+    if worker.is_resumed() && is_stored_deadline_sufficient(worker, heartbeat_ms) {
+        return worker.status;
+    }
+    let until_ms = with_write_margin(heartbeat_ms).saturating_add(worker.allowed_silence_ms);
+    ExecutionStatus::Resumed { until_ms }
+}
+
+/// The `Stopping` status of a worker that must stop, with the deadline for its next heartbeat.
+fn stopping_status(worker: &Execution, heartbeat_ms: u64) -> ExecutionStatus {
+    if worker.is_stopping() && is_stored_deadline_sufficient(worker, heartbeat_ms) {
+        return worker.status;
+    }
+    worker.stopping(with_write_margin(heartbeat_ms))
+}
+
+/// Adds a margin to the time of a heartbeat. Moving a worker's deadline costs a write, and a deadline with this margin
+/// also suffices for the heartbeats that follow soon after.
+fn with_write_margin(heartbeat_ms: u64) -> u64 {
+    heartbeat_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS)
 }
 
 /// Whether the worker's stored deadline leaves it the full allowed silence after a heartbeat at `heartbeat_ms`.
@@ -385,39 +456,6 @@ fn would_heartbeat_be_told_to_stop(state: &TaskState, ticket: &JobTicket, at_ms:
     response(Some(state), ticket, &heartbeat).cancel
 }
 
-/// Whether a task that was restored from a backup can adopt a job that the old cluster started.
-///
-/// The task must still have the job's schedule, must not have sent this run itself, and must have room for another run.
-fn can_adopt_job(state: &TaskState, ticket: &JobTicket, standing: JobStanding) -> bool {
-    let has_same_schedule = is_current(state, ticket.revision);
-    if state.life == Life::Deleted || !has_same_schedule {
-        return false;
-    }
-
-    let is_unsent = match standing {
-        // This cluster has no record of the run.
-        JobStanding::Unknown => true,
-        // This cluster has skipped the run: as too late (`Misfire`, `Grace`), for an overlap, or during a pause.
-        JobStanding::Ended { reason, .. } => matches!(
-            reason,
-            Reason::Misfire | Reason::Grace | Reason::Overlap | Reason::Paused
-        ),
-        // This cluster is handling the run itself.
-        JobStanding::Unaccepted | JobStanding::Running => false,
-    };
-
-    // A run beyond the next due time would be sent a second time when the schedule reaches it.
-    let is_ahead_of_schedule = ticket.fire.trigger == Trigger::Schedule
-        && state.is_recurring()
-        && state.next_due_ms.is_some_and(|next_ms| next_ms < ticket.fire.due_ms);
-
-    // A task has one limit for regular runs, and another for backfills and requested retries.
-    let unfinished_runs_max = LIVE_FIRES_MAX + REPLAYS_MAX;
-    let has_room = state.live.len() < unfinished_runs_max;
-
-    is_unsent && !is_ahead_of_schedule && has_room
-}
-
 /// Updates the ticket from a job's report URL to match the task's current state. A URL that was issued before a restore
 /// or a rerun then still finds its job.
 fn ticket_for_current_state(
@@ -425,61 +463,38 @@ fn ticket_for_current_state(
     mut ticket: JobTicket,
     sender: ReportSender,
 ) -> JobTicket {
-    // The restore has set the task back, so the ticket's revision and due time can be ahead of the task's.
+    // A restore from a backup sets the task back, so the ticket's revision and due time can be ahead of the task's.
     if sender.is_from_before_restore {
         rewind_to_restored_revision(&mut ticket, state);
         skip_due_times_since_backup(&mut ticket, task, state);
     }
 
-    // A worker that has claimed the rerun of its own job may still report to the earlier attempt's URL.
-    if let Some(run) = run_owned_by_sender(state, &ticket, sender)
-        && !is_unfinished(JobStanding::of(state, &ticket))
-    {
-        ticket.fire = run.fire;
-        ticket.attempt = run.attempts;
+    redirect_to_own_rerun(&mut ticket, state, sender);
+    ticket
+}
+
+/// Points a ticket at the rerun of its job, if the sender is the worker that does that rerun.
+///
+/// For example, the job of attempt 1 is ended as lost, and the same worker claims the rerun, which is attempt 2. If the
+/// worker keeps reporting to the URL of attempt 1, its reports count for attempt 2.
+fn redirect_to_own_rerun(ticket: &mut JobTicket, state: &TaskState, sender: ReportSender) {
+    let Some(senders_run) = run_owned_by_sender(state, ticket, sender) else {
+        return;
+    };
+    if JobStanding::of(state, ticket).is_unfinished() {
+        // The ticket already identifies the job that the sender is running.
+        return;
     }
 
-    ticket
+    ticket.fire = senders_run.fire;
+    ticket.attempt = senders_run.attempts;
 }
 
 /// The ticket's unfinished run, if the sender holds the claim on the job that is now running for it.
 fn run_owned_by_sender<'s>(state: &'s TaskState, ticket: &JobTicket, sender: ReportSender) -> Option<&'s LiveFire> {
-    let (_, execution) = claimed_execution(state, ticket, sender)?;
-    if execution.status != ExecutionStatus::Running {
+    let worker = find_sender_by_claim(state, ticket, sender)?;
+    if worker.record.status != ExecutionStatus::Running {
         return None;
     }
-    state.live.iter().find(|live| live.fire == execution.fire)
-}
-
-/// Takes a ticket back to the task's restored revision, because a restore loses the edits made after the backup.
-fn rewind_to_restored_revision(ticket: &mut JobTicket, state: &TaskState) {
-    if ticket.revision > state.revision {
-        // A ticket stores the revision in its run's id as a number of edits before its own revision.
-        let revision_in_run_id = state.tracking.id_revision(state.revision);
-        ticket.revision = state.revision;
-        ticket.edits = state.revision - revision_in_run_id;
-    }
-}
-
-/// Updates a job's ticket after a restore, so that recording the job also skips the due times before the job's run.
-///
-/// For example, an hourly task is restored as due at 08:00, and then the job for 10:00 reports. The results for 08:00
-/// and 09:00 are unknown, so both due times are skipped as misfires.
-fn skip_due_times_since_backup(ticket: &mut JobTicket, task: &Task, state: &TaskState) {
-    if ticket.fire.trigger == Trigger::Schedule
-        && let Some(next_ms) = state.next_due_ms
-        && next_ms < ticket.fire.due_ms
-        && let Ok(Some(timetable)) = task.timetable()
-    {
-        // Count the due times from `next_ms` until just before the run. `skipped` omits the latest of them.
-        let before_run_ms = ticket.fire.due_ms - 1;
-        let passed_count = timetable.missed(next_ms, before_run_ms).skipped + 1;
-        ticket.skipped = Skipped {
-            misfires: passed_count,
-            ..Skipped::default()
-        };
-
-        // The skip applies only if the task is still due at `next_ms` when the job is recorded.
-        ticket.expected_ms = next_ms;
-    }
+    unfinished_run(state, worker.record.fire)
 }

@@ -5,7 +5,7 @@
 
 use crate::op::job::JobTicket;
 use crate::reason::Reason;
-use crate::task::{EndedJob, FireKey, Life, TaskState, Trigger};
+use crate::task::{EndedJob, FireKey, Life, LiveFire, TaskState, Trigger};
 
 /// The state of the long job that an attempt belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,26 +23,29 @@ pub enum JobStanding {
 }
 
 impl JobStanding {
-    /// Looks up how far the long job that `ticket` identifies has got. The job is `Unaccepted` if its run is
-    /// unfinished, but neither the receiver's HTTP 202 nor a report has been recorded yet.
+    /// Looks up how far the long job that `ticket` identifies has got.
     pub fn of(state: &TaskState, ticket: &JobTicket) -> Self {
-        let fire = ticket.fire;
-        if let Some(standing) = job_of_attempt(state, ticket.revision, fire, ticket.attempt) {
-            return standing;
+        if let Some(running_or_ended) = job_of_attempt(state, ticket.revision, ticket.fire, ticket.attempt) {
+            return running_or_ended;
         }
 
-        let is_unfinished = is_next_scheduled_run(state, ticket) || state.live.iter().any(|live| live.fire == fire);
-        if is_unfinished && state.life == Life::Pending && is_current(state, ticket.revision) {
+        // The task has no record of the job. Either the job is too new, or its run is over.
+        if can_run_still_start_job(state, ticket) {
             return Self::Unaccepted;
         }
-
-        match state.outcomes.iter().rfind(|outcome| outcome.fire == fire) {
+        match state.outcomes.iter().rfind(|outcome| outcome.fire == ticket.fire) {
             Some(outcome) => Self::Ended {
+                // The run may have ended before the ticket's attempt was recorded, so its count can be too low.
                 attempt: outcome.attempts.max(ticket.attempt),
                 reason: outcome.reason,
             },
             None => Self::Unknown,
         }
+    }
+
+    /// Whether the job is running, or has started without the task having recorded that yet.
+    pub(super) fn is_unfinished(self) -> bool {
+        matches!(self, Self::Unaccepted | Self::Running)
     }
 
     fn ended(job: &EndedJob) -> Self {
@@ -51,6 +54,18 @@ impl JobStanding {
             reason: job.reason,
         }
     }
+}
+
+/// Whether the ticket's run has not ended, and its task is active and has kept its schedule.
+fn can_run_still_start_job(state: &TaskState, ticket: &JobTicket) -> bool {
+    let is_run_open = is_next_scheduled_run(state, ticket) || unfinished_run(state, ticket.fire).is_some();
+    let is_task_active = state.life == Life::Pending;
+    is_run_open && is_task_active && has_same_schedule(state, ticket.revision)
+}
+
+/// The task's entry for the run `fire`, if that run is stored and has no outcome yet.
+pub(super) fn unfinished_run(state: &TaskState, fire: FireKey) -> Option<&LiveFire> {
+    state.live.iter().find(|run| run.fire == fire)
 }
 
 /// Whether the ticket's run is the one that the task's schedule has next.
@@ -63,10 +78,11 @@ fn is_next_scheduled_run(state: &TaskState, ticket: &JobTicket) -> bool {
         && (state.next_due_ms == Some(ticket.expected_ms) || state.next_due_ms == Some(ticket.fire.due_ms))
 }
 
-/// Whether runs started under `revision` are still valid: it is the task's current revision, or an earlier one with the
-/// same schedule.
-pub(crate) fn is_current(state: &TaskState, revision: u32) -> bool {
-    (state.revision.saturating_sub(state.carried)..=state.revision).contains(&revision)
+/// Whether the task still has the schedule that it had in `revision`. Runs started under `revision` then stay valid.
+pub(crate) fn has_same_schedule(state: &TaskState, revision: u32) -> bool {
+    let edits_since_schedule_change = state.carried;
+    let first_revision_of_schedule = state.revision.saturating_sub(edits_since_schedule_change);
+    (first_revision_of_schedule..=state.revision).contains(&revision)
 }
 
 /// Finds the job that an attempt of the run `fire` belongs to, and returns whether it is running or has ended. `None`
@@ -75,34 +91,41 @@ pub(crate) fn is_current(state: &TaskState, revision: u32) -> bool {
 /// A run has several jobs if it is rerun. Each ended job stores the number of its last attempt. For example, if two
 /// jobs ended with attempts 2 and 5, then attempts 3 to 5 belong to the second.
 pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, attempt: u16) -> Option<JobStanding> {
-    if !state.is_running() && state.jobs.ended().is_empty() {
+    let has_any_job = state.is_running() || !state.jobs.ended().is_empty();
+    if !has_any_job {
         return None;
     }
 
-    // After an edit, the old and the new schedule can each have a run with the same due time. An attempt matches only
-    // jobs from its own side of the edit.
-    let is_current_schedule = is_current(state, revision);
-    let mut ended_jobs = state
-        .jobs
-        .ended()
-        .iter()
-        .filter(|job| job.fire == fire && is_current(state, job.revision) == is_current_schedule);
-    if let Some(job) = ended_jobs.clone().find(|job| attempt <= job.attempt) {
+    if let Some(job) = ended_jobs_of_run(state, revision, fire).find(|job| attempt <= job.attempt) {
         return Some(JobStanding::ended(job));
     }
 
-    if is_current_schedule && let Some(live) = state.live.iter().find(|live| live.fire == fire) {
-        return live.is_running().then_some(JobStanding::Running);
+    // The attempt is newer than all ended jobs. If its run is unfinished, it belongs to the running job, if any.
+    if has_same_schedule(state, revision)
+        && let Some(run) = unfinished_run(state, fire)
+    {
+        return run.is_running().then_some(JobStanding::Running);
     }
 
-    // The run is over, and the attempt came after its last job. It may have been a resend of that job's request.
-    let last_job = ended_jobs.next_back()?;
-    standing_after_last_job(state, last_job)
+    // The run is over. If it ended with its last job, then the attempt was only a resend of that job's request.
+    let last_job = ended_jobs_of_run(state, revision, fire).next_back()?;
+    standing_if_run_ended_with(state, last_job)
 }
 
-/// Classifies an attempt of a finished run whose number is beyond that of the run's last job. The attempt was a resend
-/// of that job's request, unless the run went on to further attempts, none of which was accepted.
-fn standing_after_last_job(state: &TaskState, last_job: &EndedJob) -> Option<JobStanding> {
+/// The ended jobs of the run `fire`, which was sent under `revision` of the task. The oldest comes first.
+fn ended_jobs_of_run(state: &TaskState, revision: u32, fire: FireKey) -> impl DoubleEndedIterator<Item = &EndedJob> {
+    // After a schedule change, the old and the new schedule can both have a run at 10:00. Those runs have the same
+    // `fire`, so their jobs must be told apart by schedule.
+    let is_run_of_old_schedule = !has_same_schedule(state, revision);
+    state.jobs.ended().iter().filter(move |job| {
+        let is_job_of_old_schedule = !has_same_schedule(state, job.revision);
+        job.fire == fire && is_job_of_old_schedule == is_run_of_old_schedule
+    })
+}
+
+/// The standing of a finished run's `last_job`, if the run ended with that job. `None` if the run went on to further
+/// attempts, none of which was accepted.
+fn standing_if_run_ended_with(state: &TaskState, last_job: &EndedJob) -> Option<JobStanding> {
     let has_later_attempts = state
         .outcomes
         .iter()

@@ -105,28 +105,20 @@ impl<V: View> Batch<'_, V> {
         }
     }
 
-    /// Stores a finished run in the list of runs, unless it is there already.
+    /// Stores a finished run in the list of runs, unless it is there already. The task must be loaded into this batch.
     fn add_run(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
-        let last_attempt = self.detail(key, outcome.fire, outcome.attempts)?;
-        let task = self.definition(key)?;
-        let Some(state) = &self.loaded_tasks[&key].state else {
+        let Some(summary) = self.summarize_run(key, outcome)? else {
+            // The task's id is unknown, so there is no namespace in which to list the run.
             return Ok(());
         };
-        let Some(mut summary) = RunSummary::new(state, outcome.fire, task.as_ref(), &excerpt(last_attempt)) else {
-            return Ok(());
-        };
-
-        // A run without attempts has no start time. Any attempt records with its key belong to an earlier revision.
-        if outcome.attempts == 0 {
-            summary.started_ms = None;
-        }
-
         let row = RunRow {
             outcome: *outcome,
             summary,
         };
+
         let row_key = row.own_key();
-        if self.row::<RunRow>(&row_key)?.is_some() {
+        let is_listed_already = self.row::<RunRow>(&row_key)?.is_some();
+        if is_listed_already {
             return Ok(());
         }
 
@@ -134,26 +126,59 @@ impl<V: View> Batch<'_, V> {
         self.put_row(row_key, &row)
     }
 
+    /// Builds the summary that the list of runs shows for a finished run. `None` if the task has no state, or if its
+    /// state lacks the task's id.
+    ///
+    /// The task must be loaded into this batch.
+    fn summarize_run(&mut self, key: TaskKey, outcome: &Outcome) -> Result<Option<RunSummary>, V::Error> {
+        let last_attempt = self.detail(key, outcome.fire, outcome.attempts)?;
+        let task = self.definition(key)?;
+        let Some(state) = &self.loaded_tasks[&key].state else {
+            return Ok(None);
+        };
+        let Some(mut summary) = RunSummary::new(state, outcome.fire, task.as_ref(), &excerpt(last_attempt)) else {
+            return Ok(None);
+        };
+
+        // A run without attempts has no start time. Any time that was found belongs to a run of an earlier revision.
+        if outcome.attempts == 0 {
+            summary.started_ms = None;
+        }
+        Ok(Some(summary))
+    }
+
     /// Removes the old runs that the leader has chosen from a list of finished runs. Each namespace has one list for
-    /// each verdict, such as failed. Replies `Changed`, and removes nothing, if the leader's choice is out of date.
+    /// each verdict, such as failed.
     fn remove_runs(&mut self, removal: &RemoveRuns) -> Result<Reply, V::Error> {
-        let Some(mut list) = self.list_usage_unless_changed(removal)? else {
+        let Some(mut list_usage) = self.list_usage_unless_changed(removal)? else {
+            // The list has changed since the leader chose the runs, so the leader has to choose again.
             return Ok(Reply::Changed);
         };
 
-        let prefix = RunRow::prefix(&removal.namespace, removal.verdict);
-        let is_of_list = |key: &&AuxKey| key.kind == RunRow::KIND && key.order.starts_with(&prefix);
-        for key in removal.keys.iter().filter(is_of_list) {
-            let Some(row) = self.row::<RunRow>(key)? else { continue };
-            self.remove_row(key.clone())?;
-            record_removed_run(&mut list, key, &row);
-        }
+        self.remove_run_rows(removal, &mut list_usage)?;
+        // Let later scans of the list skip the range that is now empty.
+        advance_scan_start(&mut list_usage, removal.before_ms);
+        // This counter serves as the list's version, so raising it invalidates any other planned removal.
+        list_usage.removals += 1;
 
-        advance_scan_start(&mut list, removal.before_ms);
-        list.removals += 1;
-
-        self.edit_usage(&removal.namespace, |usage| usage.lists[removal.verdict as usize] = list)?;
+        self.edit_usage(&removal.namespace, |usage| {
+            usage.lists[removal.verdict as usize] = list_usage
+        })?;
         Ok(Reply::Done)
+    }
+
+    /// Deletes the rows of the runs in `removal`, and subtracts them from `list_usage`. Ignores keys of other lists.
+    fn remove_run_rows(&mut self, removal: &RemoveRuns, list_usage: &mut ListUsage) -> Result<(), V::Error> {
+        let list_prefix = RunRow::prefix(&removal.namespace, removal.verdict);
+        for key in &removal.keys {
+            let sort_key = &key.order;
+            let is_in_list = key.kind == RunRow::KIND && sort_key.starts_with(&list_prefix);
+            if is_in_list && let Some(row) = self.row::<RunRow>(key)? {
+                self.remove_row(key.clone())?;
+                record_removed_run(list_usage, key, &row);
+            }
+        }
+        Ok(())
     }
 
     /// Reads the size and bounds of the list of runs that `removal` trims. `None` if the list is gone, or was trimmed

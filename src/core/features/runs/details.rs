@@ -3,7 +3,7 @@
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxRow, CausesKept};
 use crate::features::runs::output::{KeptOutput, OutputUsage};
-use crate::op::{Reply, Settle};
+use crate::op::{Reply, Settle as FinishedAttempt};
 use crate::task::{AttemptDetail, AttemptKey, AttemptRecord, Captured, FireKey, Life, TaskState};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 use xcron_types::limits::{ATTEMPT_DETAILS_KEPT, FAILED_KEPT};
@@ -21,8 +21,8 @@ impl TaskState {
             && self.last_detail_of(attempt.fire) == Some(attempt)
     }
 
-    /// The details that are neither among the newest nor needed for an open failure.
-    fn surplus_details(&self) -> Vec<AttemptKey> {
+    /// The attempts whose details are neither among the newest nor needed to explain an open failure.
+    fn old_attempts_except_failure_causes(&self) -> Vec<AttemptKey> {
         let mut surplus = Vec::new();
         let mut causes = 0;
         for &attempt in self.details.iter().rev().skip(ATTEMPT_DETAILS_KEPT) {
@@ -37,59 +37,70 @@ impl TaskState {
 }
 
 impl<V: View> Batch<'_, V> {
-    /// Applies the dispatcher's `report` of an attempt, and stores the `captured` response with it.
+    /// Records the result of an attempt in the task's state, and stores the receiver's `response` with it.
     pub(crate) fn record_attempt_and_response(
         &mut self,
-        report: &Settle,
-        captured: Option<&Captured>,
+        attempt: &FinishedAttempt,
+        response: Option<&Captured>,
     ) -> Result<Reply, V::Error> {
-        let reply = self.settle(report)?;
+        let reply = self.settle(attempt)?;
         if reply != Reply::Stale {
             let has_changed_run = reply == Reply::Done;
-            self.store_response(report, captured, has_changed_run)?;
+            self.store_response(attempt, response, has_changed_run)?;
         }
         Ok(reply)
     }
 
-    /// Stores the `captured` response to the attempt in `report`, which has just been applied. The response goes into
-    /// the attempt's *detail*, a row apart from the task's state.
+    /// Stores the `response` to an attempt that has just been recorded. It goes into the attempt's *detail*, a row
+    /// apart from the task's state.
     ///
-    /// `has_changed_run` says whether applying the report changed the state of its run.
+    /// `has_changed_run` says whether recording the attempt changed the state of its run.
     fn store_response(
         &mut self,
-        report: &Settle,
-        captured: Option<&Captured>,
+        attempt: &FinishedAttempt,
+        response: Option<&Captured>,
         has_changed_run: bool,
     ) -> Result<(), V::Error> {
-        let run = &report.of;
-        let Some(state) = self.state_mut(run.key) else {
+        let task_key = attempt.of.key;
+        let Some(state) = self.state_mut(task_key) else {
             return Ok(());
         };
         // There is neither a response to store nor an old one to replace.
-        if captured.is_none() && state.details.is_empty() {
+        if response.is_none() && state.details.is_empty() {
             return Ok(());
         }
 
-        let attempt = AttemptKey {
-            fire: run.fire,
-            number: report.attempt,
-        };
-        let is_in_history = is_latest_attempt_record(state, attempt, report.at_ms);
+        let attempt_key = key_of_attempt(attempt);
+        let is_newest_attempt = is_latest_attempt_record(state, attempt_key, attempt.at_ms);
 
-        if is_in_history && has_detail_of_earlier_run(state, attempt) {
-            // Overwrite the earlier run's detail, even if this attempt has no response.
-            let started_ms = report.at_ms.saturating_sub(report.took_ms.unwrap_or(0));
-            return self.edit_detail(run.key, attempt, |detail| {
-                detail.captured = captured.cloned();
-                drop_job_reports_before(detail, started_ms);
-            });
+        // After a schedule change, the same due time can run twice. The attempts of both runs then have the same keys.
+        if is_newest_attempt && has_detail_of_earlier_run(state, attempt_key) {
+            return self.replace_detail_of_earlier_run(attempt, response);
         }
 
-        // A report that has changed nothing, such as a duplicate, must not overwrite the stored response.
-        if captured.is_some() && (is_in_history || has_changed_run) {
-            self.edit_detail(run.key, attempt, |detail| detail.captured = captured.cloned())?;
+        // An old attempt that changes nothing is a duplicate, which must not overwrite the stored response.
+        let is_duplicate = !is_newest_attempt && !has_changed_run;
+        if response.is_none() || is_duplicate {
+            return Ok(());
         }
-        Ok(())
+        self.edit_detail(task_key, attempt_key, |detail| detail.captured = response.cloned())
+    }
+
+    /// Takes over the detail that an earlier run has stored under the key of `attempt`. The earlier run's response and
+    /// job reports are dropped, even if this attempt has no `response`.
+    fn replace_detail_of_earlier_run(
+        &mut self,
+        attempt: &FinishedAttempt,
+        response: Option<&Captured>,
+    ) -> Result<(), V::Error> {
+        let task_key = attempt.of.key;
+        let started_ms = attempt.at_ms.saturating_sub(attempt.took_ms.unwrap_or(0));
+
+        self.edit_detail(task_key, key_of_attempt(attempt), |detail| {
+            detail.captured = response.cloned();
+            // This attempt's own job may have reported already, so keep the reports since the attempt started.
+            drop_job_reports_before(detail, started_ms);
+        })
     }
 
     /// Creates or edits an attempt's detail (its stored response and job reports), and evicts old details if the task
@@ -120,26 +131,24 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Removes the stored responses and reports of the task's older attempts, except those that show the cause of an
-    /// open failure.
-    ///
-    /// The task must have at least one stored detail.
+    /// Removes the stored responses and reports (the details) of the task's older attempts. The task must have at least
+    /// one stored detail.
     fn evict_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        // All replicas must evict the same details. While any may run release 0.4.0, do as it does: evict the oldest.
         let can_keep_failure_causes = self.replicas_are_newer_than_0_4()?;
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
 
-        let evicted = if can_keep_failure_causes {
-            state.surplus_details()
+        // `state.details` holds only the keys of the attempts that have a detail, oldest first.
+        let evicted_attempts = if can_keep_failure_causes {
+            state.old_attempts_except_failure_causes()
         } else {
-            let oldest_attempt = state.details[0];
-            vec![oldest_attempt]
+            // Release 0.4.0 evicts only the oldest, and all replicas must evict the same.
+            vec![state.details[0]]
         };
-        state.details.retain(|kept| !evicted.contains(kept));
+        state.details.retain(|attempt| !evicted_attempts.contains(attempt));
 
-        for attempt in evicted {
+        for attempt in evicted_attempts {
             self.set_detail(key, attempt, None)?;
         }
         Ok(())
@@ -181,6 +190,11 @@ impl<V: View> Batch<'_, V> {
             self.drop_stored_responses(key)?;
         }
         Ok(())
+    }
+
+    /// Whether every replica of the group runs a release after 0.2.0. The leader turns on run tracking once they do.
+    pub(crate) fn replicas_are_newer_than_0_2(&mut self) -> Result<bool, V::Error> {
+        self.is_tracking()
     }
 
     fn replicas_are_newer_than_0_4(&mut self) -> Result<bool, V::Error> {
@@ -227,9 +241,8 @@ impl<V: View> Batch<'_, V> {
             0
         };
 
-        // Release 0.2.0 does not count output, and all replicas must write the same rows.
-        let all_replicas_count_output = self.is_tracking()?;
-        if all_replicas_count_output {
+        // All replicas must write the same rows, and release 0.2.0 does not record sizes.
+        if self.replicas_are_newer_than_0_2()? {
             self.record_output_size(key, attempt, bytes)?;
         }
         Ok(())
@@ -283,6 +296,14 @@ impl<V: View> Batch<'_, V> {
             self.put_row(total_row, &OutputUsage(total))?;
         }
         Ok(())
+    }
+}
+
+fn key_of_attempt(attempt: &FinishedAttempt) -> AttemptKey {
+    let attempted_run = &attempt.of;
+    AttemptKey {
+        fire: attempted_run.fire,
+        number: attempt.attempt,
     }
 }
 
