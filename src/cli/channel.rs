@@ -224,11 +224,12 @@ async fn send_test(api: &Api, show: Show, name: &str) -> anyhow::Result<()> {
     let response = api.sdk().test_channel(checked_name(name)?).raw().await?;
     let result: ChannelTest = serde_json::from_slice(&response.body)?;
 
-    // For a failed test, people see only the error below. Machine-readable output is printed in either case.
-    let is_machine_readable = !show.is_for_people();
-    if result.sent || is_machine_readable {
-        let message = format!("sent to {name}: {}", result.reply.unwrap_or_default());
-        show.done(name, &response.body, &message)?;
+    if !show.is_for_people() {
+        // A program gets the node's response even if the test has failed.
+        show.print_for_programs(name, &response.body)?;
+    } else if result.sent {
+        let reply = result.reply.unwrap_or_default();
+        crate::print(&format!("sent to {name}: {reply}\n"))?;
     }
 
     match result.error {

@@ -16,6 +16,7 @@ use foreign::Foreign;
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use parts::{Part, Parts};
+use requests::TaskResult;
 
 use crate::online::Online;
 use crate::{complain, print};
@@ -177,8 +178,8 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
     // stderr may be closed; the counts at the end are enough then.
     let refuse = |name: &str, why: &str| progress.suspend(|| complain(&format!("not imported: {name}: {why}")));
     let count_limit = |tally: &mut Tally, name: String, outcome: limits::Outcome| match outcome {
-        Ok(()) => tally.limits += 1,
-        Err(why) => {
+        limits::Outcome::MatchesExport => tally.limits += 1,
+        limits::Outcome::NotImported(why) => {
             tally.limits_refused += 1;
             refuse(&name, &why);
         }
@@ -210,7 +211,7 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
         }
         tally.has_alerting |= part.named.iter().any(|named| named.kind.word != "calendar");
         tally.has_calendars |= part.named.iter().any(|named| named.kind.word == "calendar");
-        for (name, result) in tasks {
+        for TaskResult { name, result } in tasks {
             if result
                 .as_ref()
                 .is_err_and(|refused| ScheduleEnd::of_problem(&refused.code, &refused.detail).is_some())

@@ -107,11 +107,18 @@ impl Show {
 
     /// Reports a successful write to `id`: `message` for people, the response body for programs.
     pub(super) fn done(self, id: &str, body: &[u8], message: &str) -> anyhow::Result<()> {
-        match self.form() {
-            Form::Table | Form::Wide => Ok(print(&format!("{message}\n"))?),
-            Form::Id => Ok(print(&format!("{id}\n"))?),
-            Form::Json | Form::Yaml => self.one(body, "id"),
+        if self.is_for_people() {
+            return Ok(print(&format!("{message}\n"))?);
         }
+        self.print_for_programs(id, body)
+    }
+
+    /// Prints the response `body` as JSON or YAML, or only `id` if the user has asked for ids.
+    pub(super) fn print_for_programs(self, id: &str, body: &[u8]) -> anyhow::Result<()> {
+        if self.form() == Form::Id {
+            return Ok(print(&format!("{id}\n"))?);
+        }
+        self.one(body, "id")
     }
 
     fn style(self, zone: Option<&str>) -> Style<'static> {

@@ -7,27 +7,31 @@ use crate::calendar::columns::{Row, is_meant_as_date};
 use crate::calendar::dates::Dates;
 use crate::calendar::words;
 
-/// Returns the rows of a JSON calendar file. Its `weekend` and `valid_until`, and notes on ignored fields, go into
-/// `dates`.
+/// Converts a JSON calendar file into a table. Each item of a list becomes one row, and so does each field such as
+/// `"2027-01-01": "New Year"`.
+///
+/// Also stores the file's `weekend` and `valid_until` in `dates`, and notes there which fields were ignored.
 pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
-    let members = match serde_json::from_str(text).map_err(|error| error.to_string())? {
-        Value::Object(members) => members,
-        list => return Ok(collect_rows("", &list)),
+    let document: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let Value::Object(fields) = document else {
+        // A file that is just a list is read like a field without a name.
+        let field_name = "";
+        return Ok(rows_in_field(field_name, &document));
     };
 
     let mut rows = Vec::new();
-    for (name, value) in members {
-        let with_name = |error: serde_json::Error| format!("`{name}`: {error}");
-        match name.as_str() {
-            "weekend" => dates.weekend = serde_json::from_value(value).map_err(with_name)?,
-            "valid_until" => dates.valid_until = serde_json::from_value(value).map_err(with_name)?,
-            // Metadata of xcron's API and of gov.uk.
+    for (field_name, value) in fields {
+        let describe_error = |error: serde_json::Error| format!("`{field_name}`: {error}");
+        match field_name.as_str() {
+            "weekend" => dates.weekend = serde_json::from_value(value).map_err(describe_error)?,
+            "valid_until" => dates.valid_until = serde_json::from_value(value).map_err(describe_error)?,
+            // Ignore the metadata in the files of xcron's API and of gov.uk.
             "name" | "updated_at" | "warning" | "division" => {}
             _ => {
-                let field_rows = collect_rows(&name, &value);
+                let field_rows = rows_in_field(&field_name, &value);
                 // Tell the user about an ignored field. A list without dates, such as an empty one, needs no note.
                 if field_rows.is_empty() && !value.is_array() {
-                    dates.skipped.push(format!("the field {name:?}"));
+                    dates.skipped.push(format!("the field {field_name:?}"));
                 }
                 rows.extend(field_rows);
             }
@@ -36,33 +40,51 @@ pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
     Ok(rows)
 }
 
-/// Collects the rows in the JSON field `name`, at any depth, so that no list of dates is overlooked.
-fn collect_rows(name: &str, value: &Value) -> Vec<Row> {
+/// Converts the dates in the JSON field `name` into table rows, however deeply they are nested.
+fn rows_in_field(name: &str, value: &Value) -> Vec<Row> {
+    // The name itself may be the date, as in `"2027-01-01": "New Year"`.
     if is_meant_as_date(name) {
         return vec![row_keyed_by_date(name, value)];
     }
 
     // Truncate the name to bound memory use, because every row gets a copy.
     let name = format!("{name:.60}");
-    let is_generic = is_generic_name(&name);
 
-    let mut rows = match value {
-        Value::Array(items) if is_generic || contains_date(value) => rows_of_list(&name, items),
-        Value::Object(members) => members
-            .iter()
-            .flat_map(|(member_name, member)| collect_rows(member_name, member))
-            .collect(),
-        _ => Vec::new(),
-    };
+    // A generic name, such as `data` or `2027`, says nothing about the dates. Any other name, such as `workdays` or
+    // `scotland`, does, and so has to be recorded in the rows.
+    if is_generic_name(&name) {
+        rows_in_value(&name, value)
+    } else {
+        rows_tagged_with_field_name(&name, value)
+    }
+}
 
-    // A specific name, such as `workdays` or `scotland`, describes every row in the field.
-    if !is_generic {
-        let (heading, cell) = cell_for_field_name(&name, value);
-        for row in &mut rows {
-            row.cells.push((heading.to_owned(), cell.to_owned()));
-        }
+/// Converts a field such as `"workdays": [...]` into rows, and gives each row an extra cell that records the field's
+/// name. A list without dates, such as `"authors": ["Ann"]`, gives no rows.
+fn rows_tagged_with_field_name(name: &str, value: &Value) -> Vec<Row> {
+    if value.is_array() && !contains_date(value) {
+        return Vec::new();
+    }
+
+    let mut rows = rows_in_value(name, value);
+    let (heading, text) = cell_for_field_name(name, value);
+    for row in &mut rows {
+        row.cells.push((heading.to_owned(), text.to_owned()));
     }
     rows
+}
+
+/// Returns one row for each item of a list, or the rows in all fields of an object. `field_name` is the field that
+/// holds `value`, and appears in error messages.
+fn rows_in_value(field_name: &str, value: &Value) -> Vec<Row> {
+    match value {
+        Value::Array(items) => rows_of_list(field_name, items),
+        Value::Object(fields) => fields
+            .iter()
+            .flat_map(|(inner_name, inner_value)| rows_in_field(inner_name, inner_value))
+            .collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// Converts a field such as `"2027-01-01": "New Year"` into a row.

@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::civil::Weekday;
+use jiff::civil::{self, Weekday};
 
 use crate::calendar::entry::{Entry, Field, ImportFlags, user_choice_for};
 use crate::calendar::words::{self, DayType, NEUTRAL};
+use xcron_types::json::Date;
 use xcron_types::text::{counted, escaped};
 
 /// Maximum number of kinds listed in one error message.
@@ -17,51 +18,68 @@ const LISTED_MAX: usize = 60;
 /// The wildcard with which `--kind` refers to all unclear rows that no other `--kind` decides.
 const ALL_UNCLEAR_ROWS: &str = "*";
 
-/// Finds the fields whose unrecognised values seem to divide the rows into categories, such as a type column in an
+/// The rows of a file, grouped by the text that they have in one field.
+type RowsByText<'a> = BTreeMap<&'a str, Vec<&'a Entry>>;
+
+/// Finds the fields whose unrecognised texts seem to divide the rows into categories, such as a type column in an
 /// unknown language.
 fn suspected_type_fields(entries: &[Entry]) -> BTreeSet<Field> {
-    let mut rows_by_field_and_text = BTreeMap::<(&Field, &String), Vec<&Entry>>::new();
-    let mut filled_cells = BTreeMap::<&Field, usize>::new();
-    for entry in entries {
-        for (field, text) in &entry.unrecognised_texts {
-            if may_describe_day_type(text) {
-                rows_by_field_and_text.entry((field, text)).or_default().push(entry);
-                *filled_cells.entry(field).or_default() += 1;
-            }
-        }
-    }
-
     let mut fields = BTreeSet::new();
-    for ((field, _), rows) in rows_by_field_and_text {
-        // A text that every row has does not divide the rows.
-        let is_in_every_row = rows.len() >= entries.len();
-        let is_partly_filled = filled_cells[field] < entries.len();
-        if !is_in_every_row && looks_like_category(field, &rows, is_partly_filled) {
+    for (field, rows_by_text) in group_by_unrecognised_text(entries) {
+        if has_categories(field, &rows_by_text, entries.len()) {
             fields.insert(field.clone());
         }
     }
     fields
 }
 
-/// Whether a text that all these `rows` have in `field` seems to name a category of days, rather than one holiday.
-/// `is_partly_filled` says whether some rows of the file have no text in that field.
-fn looks_like_category(field: &Field, rows: &[&Entry], is_partly_filled: bool) -> bool {
-    // Ignore digits, so that "Spring Festival, day 1" and "Spring Festival, day 2" count as one holiday.
-    let holiday_names: BTreeSet<_> = rows
-        .iter()
-        .map(|row| row.names.concat().replace(char::is_numeric, ""))
-        .collect();
+/// For each field, groups the rows by the unrecognised text that they have in it. Texts such as "observed" are left
+/// out, because they say nothing about the type of day.
+fn group_by_unrecognised_text(entries: &[Entry]) -> BTreeMap<&Field, RowsByText<'_>> {
+    let mut groups = BTreeMap::<&Field, RowsByText<'_>>::new();
+    for entry in entries {
+        for (field, text) in &entry.unrecognised_texts {
+            if is_informative(text) {
+                let rows_by_text = groups.entry(field).or_default();
+                rows_by_text.entry(text.as_str()).or_default().push(entry);
+            }
+        }
+    }
+    groups
+}
+
+/// Whether one of the texts in `field` seems to name a category of days, rather than a single holiday. For example,
+/// "Type B" is a category if both Easter Monday and Christmas Eve have it.
+fn has_categories(field: &Field, rows_by_text: &RowsByText<'_>, file_row_count: usize) -> bool {
+    // A text that every row has does not divide the rows.
+    let mut groups = rows_by_text.values().filter(|rows| rows.len() < file_row_count);
 
     match field {
-        // Different holidays share the text, or the column singles out some rows.
-        Field::Column(_) => holiday_names.len() >= 2 || is_partly_filled,
-        // Free text is weaker evidence, and matters only if the type of one of the rows is still unknown.
-        Field::Prose(_) => holiday_names.len() >= 3 && rows.iter().any(|row| row.day_type.is_none()),
+        Field::Column(_) => {
+            // In a column that is blank in some rows, any text sets its rows apart.
+            let rows_with_text: usize = rows_by_text.values().map(Vec::len).sum();
+            let has_blank_cells = rows_with_text < file_row_count;
+            groups.any(|rows| count_distinct_holidays(rows) >= 2 || has_blank_cells)
+        }
+        // Free text is weaker evidence. More holidays must share it, and the type of one of them must be unknown.
+        Field::Prose(_) => {
+            groups.any(|rows| count_distinct_holidays(rows) >= 3 && rows.iter().any(|row| row.day_type.is_none()))
+        }
     }
 }
 
-/// Whether an unrecognised text could say something about the kind of day.
-fn may_describe_day_type(text: &str) -> bool {
+/// Counts the different holidays in `rows` by their names. Digits are ignored, so that "Spring Festival, day 1" and
+/// "Spring Festival, day 2" count as one holiday.
+fn count_distinct_holidays(rows: &[&Entry]) -> usize {
+    let names: BTreeSet<String> = rows
+        .iter()
+        .map(|row| row.names.concat().replace(char::is_numeric, ""))
+        .collect();
+    names.len()
+}
+
+/// Whether a text could say something about the type of day. An empty text or a word such as "observed" cannot.
+fn is_informative(text: &str) -> bool {
     !text.is_empty() && !words::is_in(NEUTRAL, text)
 }
 
@@ -148,17 +166,13 @@ impl FileConventions {
     }
 
     /// Finds a text of the entry that the import does not understand, but that may mean that it is not a full day off.
-    ///
-    /// The text either has a word such as "half day", or is in a field that seems to give each row's type. For example,
-    /// if a column has "A" in some rows and "B" in others, perhaps only one of them means a holiday.
+    /// A text from a column is returned with its heading, as in "Typ: B".
     fn find_ambiguous_text(&self, entry: &Entry, weekend: &[Weekday]) -> Option<String> {
-        let is_weekend = starts_on_weekend(entry, weekend);
-        for (field, text) in &entry.unrecognised_texts {
-            if !can_cast_doubt(field, entry.day_type) || !may_describe_day_type(text) {
-                continue;
-            }
+        for (field, text) in texts_that_could_change_type(entry) {
+            // If a column has "A" in some rows and "B" in others, perhaps only one of them means a holiday.
+            let may_be_type_code = self.suspected_type_fields.contains(field);
 
-            if suggests_no_full_day_off(text, is_weekend) || self.suspected_type_fields.contains(field) {
+            if may_be_type_code || hints_at_working_hours(text, entry, weekend) {
                 return Some(match field {
                     Field::Column(heading) => format!("{heading}: {text}"),
                     Field::Prose(_) => text.clone(),
@@ -167,6 +181,14 @@ impl FileConventions {
         }
         None
     }
+}
+
+/// The entry's unrecognised texts that could stop it from being imported as a day off, each with its field.
+fn texts_that_could_change_type(entry: &Entry) -> impl Iterator<Item = &(Field, String)> {
+    entry
+        .unrecognised_texts
+        .iter()
+        .filter(move |(field, text)| can_cast_doubt(field, entry.day_type) && is_informative(text))
 }
 
 /// Whether an unrecognised text in `field` can make a row of this `day_type` ambiguous.
@@ -180,14 +202,17 @@ fn can_cast_doubt(field: &Field, day_type: Option<DayType>) -> bool {
     }
 }
 
-/// Whether a row's text has a word such as "half day" or, for a date on the weekend, "working".
-fn suggests_no_full_day_off(text: &str, is_weekend: bool) -> bool {
+/// Whether a `text` of the entry hints that people work on that day, as "half day" or "optional" do.
+fn hints_at_working_hours(text: &str, entry: &Entry, weekend: &[Weekday]) -> bool {
     // Longer texts describe customs and mention other days.
     const TEXT_BYTES_MAX: usize = 40;
 
-    // Beside a number or 调休 ("swapped day off"), a word for work probably refers to another date.
-    let may_mean_work = is_weekend && !text.contains(char::is_numeric) && !text.contains("调休");
-    text.len() <= TEXT_BYTES_MAX && words::is_doubtful(text, may_mean_work)
+    // On a weekend, a word such as "working" is a hint too, because it may mark a make-up workday. But beside a number
+    // or 调休 ("swapped day off"), such a word probably refers to another date.
+    let refers_to_another_date = text.contains(char::is_numeric) || text.contains("调休");
+    let may_be_make_up_day = starts_on_weekend(entry, weekend) && !refers_to_another_date;
+
+    text.len() <= TEXT_BYTES_MAX && words::is_doubtful(text, may_be_make_up_day)
 }
 
 /// Whether the rows with "no" in a holiday column are workdays, as opposed to observances. That is so if they all fall
@@ -206,10 +231,12 @@ fn is_explicit_non_bank_holiday(entry: &Entry) -> bool {
 }
 
 fn starts_on_weekend(entry: &Entry, weekend: &[Weekday]) -> bool {
-    entry
-        .spans
-        .iter()
-        .all(|(first, _)| weekend.contains(&first.0.weekday()))
+    start_dates(entry).all(|date| weekend.contains(&date.weekday()))
+}
+
+/// The first day of each date range that the entry covers.
+fn start_dates(entry: &Entry) -> impl Iterator<Item = civil::Date> {
+    entry.spans.iter().map(|&(Date(first_day), _last_day)| first_day)
 }
 
 fn is_bank_holiday(entry: &Entry) -> bool {
@@ -233,61 +260,70 @@ fn lists_every_day(entries: &[Entry]) -> bool {
 /// Finds the row names that occur only on weekends, and in several months of one year. Such a name may mean "working
 /// Saturday" in an unknown language, so its rows must not be assumed to be holidays.
 fn weekend_only_names(entries: &[Entry], weekend: &[Weekday]) -> BTreeSet<Vec<String>> {
-    let mut dates_by_name = BTreeMap::<_, Vec<_>>::new();
+    let mut dates_by_name = BTreeMap::<&Vec<String>, Vec<civil::Date>>::new();
     for entry in entries.iter().filter(|entry| !entry.names.is_empty()) {
-        let starts = entry.spans.iter().map(|(first, _)| first.0);
-        dates_by_name.entry(&entry.names).or_default().extend(starts);
+        let dates = dates_by_name.entry(&entry.names).or_default();
+        dates.extend(start_dates(entry));
     }
 
     dates_by_name.retain(|_, dates| {
         let only_on_weekends = dates.iter().all(|date| weekend.contains(&date.weekday()));
         // A real holiday may fall on a weekend in several years, but does not come back in another month of one year.
-        let recurs_within_year = dates
-            .windows(2)
-            .any(|pair| pair[0].year() == pair[1].year() && pair[0].month() != pair[1].month());
-        only_on_weekends && recurs_within_year
+        only_on_weekends && recurs_within_a_year(dates)
     });
     dates_by_name.into_keys().cloned().collect()
 }
 
-/// Sets the type of each entry that the user has decided with a flag such as `--kind 'Bank holiday=skip'`. Fails if
-/// ambiguous entries remain, or if a flag matches no entry.
-pub(super) fn apply_kind_flags(entries: &mut [Entry], flags: &ImportFlags) -> Result<(), String> {
-    // Collect every label that the file has, to detect a mistyped `--kind` at the end.
-    let mut known_labels = BTreeSet::from([ALL_UNCLEAR_ROWS.to_owned()]);
-    for entry in &mut *entries {
-        let labels = labels_for_kind_flag(entry);
-        known_labels.extend(labels.iter().map(|label| label.trim().to_lowercase()));
+/// Whether two of the `dates` are in different months of the same year. Only neighbours in the list are compared, which
+/// is enough for the usual file that lists its dates year by year.
+fn recurs_within_a_year(dates: &[civil::Date]) -> bool {
+    dates
+        .windows(2)
+        .any(|pair| pair[0].year() == pair[1].year() && pair[0].month() != pair[1].month())
+}
 
-        if let Some(day_type) = labels.iter().find_map(|label| user_choice_for(&flags.kinds, label)) {
-            entry.day_type = Some(day_type);
-            entry.user_chosen_type = Some(day_type);
+/// Applies flags such as `--kind 'Bank holiday=skip'`, each of which sets the day type of all entries with a given
+/// label. Fails if ambiguous entries remain, or if no entry has the label of a flag.
+pub(super) fn apply_kind_flags(entries: &mut [Entry], flags: &ImportFlags) -> Result<(), String> {
+    for entry in &mut *entries {
+        let chosen_type = labels_of(entry).find_map(|label| user_choice_for(&flags.kinds, label));
+        if chosen_type.is_some() {
+            entry.day_type = chosen_type;
+            entry.user_chosen_type = chosen_type;
         }
     }
 
-    // With a flag such as `--as holidays`, the user has said what all the remaining rows are.
+    // With a flag such as `--as holidays`, the user has said what all the remaining entries are.
     if flags.declared_content.is_none() {
         refuse_undecided_entries(entries)?;
     }
-    if let Some((kind, _)) = flags.kinds.iter().find(|(kind, _)| !known_labels.contains(kind)) {
-        return Err(format!("--kind: no row has the kind or name {kind:?}"));
+    refuse_unknown_labels(entries, flags)
+}
+
+/// Fails if a `--kind` flag names a label that no entry has, which is probably a typo.
+fn refuse_unknown_labels(entries: &[Entry], flags: &ImportFlags) -> Result<(), String> {
+    let known_labels: BTreeSet<String> = entries
+        .iter()
+        .flat_map(labels_of)
+        .map(|label| label.trim().to_lowercase())
+        .collect();
+
+    for (label, _day_type) in &flags.kinds {
+        // The wildcard `*` is valid even if it matches no entry.
+        let is_wildcard = label == ALL_UNCLEAR_ROWS;
+        if !is_wildcard && !known_labels.contains(label) {
+            return Err(format!("--kind: no row has the kind or name {label:?}"));
+        }
     }
     Ok(())
 }
 
 /// The labels by which `--kind` can refer to an entry, in order of precedence: its names, the file's word for its kind,
-/// and the wildcard if the entry is unclear.
-fn labels_for_kind_flag(entry: &Entry) -> Vec<&str> {
-    let mut labels: Vec<&str> = entry
-        .names
-        .iter()
-        .chain(&entry.kind_label)
-        .map(String::as_str)
-        .collect();
-    if entry.is_unclear {
-        labels.push(ALL_UNCLEAR_ROWS);
-    }
-    labels
+/// and the wildcard `*` if the entry is unclear.
+fn labels_of(entry: &Entry) -> impl Iterator<Item = &str> {
+    let wildcard = entry.is_unclear.then_some(ALL_UNCLEAR_ROWS);
+    let names = entry.names.iter().map(String::as_str);
+    names.chain(entry.kind_label.as_deref()).chain(wildcard)
 }
 
 /// Fails if the user has yet to decide some ambiguous entries. The error groups them by their label.

@@ -204,19 +204,52 @@ fn lists_any_region(entry: &Entry, regions: &BTreeSet<String>) -> bool {
         .any(|member| regions.contains(&member))
 }
 
-/// The entries whose list of regions has this one, even if it is a list of exceptions such as "All except TI".
-fn rows_listing_region(entries: &[Entry], normalised_name: String) -> Vec<&Entry> {
-    let region = BTreeSet::from([normalised_name]);
-    entries
+/// The entries that mention the region `name`, even if only as an exception, as in "All except Ticino". Empty if the
+/// file has no such region.
+fn rows_mentioning_region<'a>(name: &str, entries: &'a [Entry]) -> Vec<&'a Entry> {
+    let region = BTreeSet::from([normalised(name)]);
+    let mut rows: Vec<&Entry> = entries
         .iter()
         .filter(|entry| lists_any_region(entry, &region))
-        .collect()
+        .collect();
+
+    // `--region other` stands for a region that the file never names. Only "All except ..." rows cover such a region.
+    if name == UNLISTED_REGION {
+        rows.extend(entries.iter().filter(|entry| entry.excludes_regions));
+    }
+    rows
+}
+
+/// One region of `--region`.
+struct ChosenRegion {
+    /// The normalised names of the region and of those that contain it. The town `BY-AU` lies in the state `BY`, and
+    /// so has that state's holidays too.
+    own_and_enclosing_names: BTreeSet<String>,
+}
+
+impl ChosenRegion {
+    fn new(name: &str) -> Self {
+        Self {
+            own_and_enclosing_names: with_enclosing_regions(name),
+        }
+    }
+
+    /// Whether an entry that has a list of regions applies in this region.
+    fn observes(&self, entry: &Entry) -> bool {
+        let is_listed = lists_any_region(entry, &self.own_and_enclosing_names);
+        // An entry such as "All except Ticino" applies in the regions that it does not list.
+        if entry.excludes_regions { !is_listed } else { is_listed }
+    }
+
+    /// The region's own normalised name, which is longer than those of the enclosing regions.
+    fn own_name(&self) -> Option<&String> {
+        self.own_and_enclosing_names.iter().max_by_key(|name| name.len())
+    }
 }
 
 /// The places that `--region` chooses, by their normalised names.
 struct Selection {
-    /// Each chosen region, together with the regions that contain it.
-    regions: Vec<BTreeSet<String>>,
+    regions: Vec<ChosenRegion>,
     /// The chosen countries, and those of the chosen regions. Empty if the file has only one country.
     countries: BTreeSet<String>,
 }
@@ -232,45 +265,40 @@ impl Selection {
             .filter(|name| *name != NO_REGION)
             .collect();
 
-        // Take the named countries first, because they tell apart regions that have the same name.
-        let mut countries = countries_of(entries);
-        countries.retain(|country| names.iter().any(|name| normalised(name) == *country));
-
+        // Select the countries first, because they tell apart regions that have the same name.
         let mut selection = Self {
             regions: Vec::new(),
-            countries,
+            countries: countries_among(&names, entries),
         };
+
         for name in names {
-            selection.add_region(name, entries)?;
+            let is_country = selection.countries.contains(&normalised(name));
+            if is_country {
+                selection.add_region_named_like_country(name, entries);
+            } else {
+                selection.add_region_and_its_country(name, entries)?;
+            }
         }
         Ok(selection)
     }
 
-    /// Adds the region called `name`, and its country. Fails if `name` is neither a region in the file nor a country
-    /// that is already selected.
-    fn add_region(&mut self, name: &str, entries: &[Entry]) -> Result<(), String> {
-        let normalised_name = normalised(name);
-        let is_country = self.countries.contains(&normalised_name);
-
-        let mut region_rows = rows_listing_region(entries, normalised_name);
-        if name == UNLISTED_REGION {
-            // `other` stands for a region that only rows such as "All except TI" include.
-            region_rows.extend(entries.iter().filter(|entry| entry.excludes_regions));
+    /// Adds the region that has the same `name` as a chosen country, if the file has one. For example, `DE` is both
+    /// Germany and Delaware.
+    fn add_region_named_like_country(&mut self, name: &str, entries: &[Entry]) {
+        if !rows_mentioning_region(name, entries).is_empty() {
+            self.regions.push(ChosenRegion::new(name));
         }
+    }
 
-        let is_region = !region_rows.is_empty();
-        if !is_region && !is_country {
+    /// Adds the region called `name`, and the country that it lies in. Fails if the file has no such region.
+    fn add_region_and_its_country(&mut self, name: &str, entries: &[Entry]) -> Result<(), String> {
+        let region_rows = rows_mentioning_region(name, entries);
+        if region_rows.is_empty() {
             return Err(region_question(&format!("the file has no region {name:?}"), entries));
         }
 
-        if is_region {
-            // A town such as `BY-AU` also has the holidays of its state, `BY`.
-            self.regions.push(with_enclosing_regions(name));
-        }
-        if !is_country {
-            self.add_country_of_region(name, region_rows)?;
-        }
-        Ok(())
+        self.regions.push(ChosenRegion::new(name));
+        self.add_country_of_region(name, region_rows)
     }
 
     /// Adds the country that the rows of the region `name` belong to. Fails if several countries have such a region,
@@ -298,46 +326,36 @@ impl Selection {
         {
             return false;
         }
-        if entry.regions.is_empty() {
+
+        let is_nationwide = entry.regions.is_empty();
+        if is_nationwide {
             return true;
         }
-        if self.regions.is_empty() {
-            // Without a chosen region, only rows such as "All except TI" apply, and only if a country was chosen.
-            return entry.excludes_regions && !self.countries.is_empty();
+
+        // If the user has chosen only a country, as in `--region Switzerland`, a holiday in nearly all of it counts
+        // too. The file writes such a holiday as "All except Ticino".
+        let has_chosen_only_countries = self.regions.is_empty() && !self.countries.is_empty();
+        if has_chosen_only_countries {
+            return entry.excludes_regions;
         }
 
-        // An entry such as "All except TI" applies in the regions that it does not list.
-        self.regions.iter().any(|region_and_enclosing| {
-            let is_listed = lists_any_region(entry, region_and_enclosing);
-            if entry.excludes_regions { !is_listed } else { is_listed }
-        })
+        self.regions.iter().any(|region| region.observes(entry))
     }
 
     /// Warns about dropped rows that may still apply in the chosen regions. For example, `--region BY` drops the rows
     /// of `BY (partly)`. `kept` and `dropped` are the rows that this selection includes and excludes.
     fn overlap_warning(&self, kept: &[Entry], dropped: &[Entry]) -> Option<String> {
-        let codes: BTreeSet<&str> = kept
-            .iter()
-            .chain(dropped)
-            .flat_map(region_labels)
-            .filter(|label| is_code(label))
-            .collect();
+        // The file's region codes help to recognise a label such as "außer HH", which is German for "all except HH".
+        let region_codes = region_codes_in(kept.iter().chain(dropped));
 
-        let mut examples = BTreeMap::new();
-        // Skip rows such as "All except BY": they name the regions in which they do not apply.
-        for entry in dropped.iter().filter(|entry| !entry.excludes_regions) {
-            for label in &entry.regions {
-                if may_mean_all_except(label, &codes) || self.is_mentioned_in(label) {
-                    examples
-                        .entry(label)
-                        .or_insert_with(|| format!("{label:?}, such as {}", entry.summary()));
-                }
-            }
-        }
+        let descriptions = first_row_by_region_label(dropped)
+            .into_iter()
+            .filter(|(label, _)| is_foreign_all_except(label, &region_codes) || self.is_mentioned_in(label))
+            .map(|(label, first_row)| format!("{label:?}, such as {}", first_row.summary()));
 
         with_list(
             "the rows of these regions were not imported, but may apply in yours; if so, add them to --region",
-            examples.into_values(),
+            descriptions,
         )
     }
 
@@ -347,21 +365,46 @@ impl Selection {
         let mut mentioned = with_enclosing_regions(&format!("{label:.80}"));
         mentioned.extend(label.split([' ', '(', ')']).map(normalised));
 
-        // The longest name is the chosen region itself. Its parents would also match its neighbours.
-        let mut chosen = self
-            .regions
-            .iter()
-            .filter_map(|names| names.iter().max_by_key(|name| name.len()));
+        // Compare only a chosen region's own name. The names of its enclosing regions would match its neighbours too.
+        let mut chosen = self.regions.iter().filter_map(ChosenRegion::own_name);
         chosen.any(|name| mentioned.contains(name))
     }
 }
 
+/// The labels of these entries that are codes, such as `BY` or `AU-NSW`.
+fn region_codes_in<'a>(entries: impl Iterator<Item = &'a Entry>) -> BTreeSet<&'a str> {
+    entries.flat_map(region_labels).filter(|label| is_code(label)).collect()
+}
+
+/// Maps each region label to the first entry that applies there.
+fn first_row_by_region_label(entries: &[Entry]) -> BTreeMap<&str, &Entry> {
+    let mut first_rows = BTreeMap::new();
+    // Skip rows such as "All except BY": they list the regions in which they do not apply.
+    for entry in entries.iter().filter(|entry| !entry.excludes_regions) {
+        for label in &entry.regions {
+            first_rows.entry(label.as_str()).or_insert(entry);
+        }
+    }
+    first_rows
+}
+
 /// Whether a label may mean "all regions except these" in another language, as "außer BY" does: it has one of the
 /// file's region `codes` after its first word.
-fn may_mean_all_except(label: &str, codes: &BTreeSet<&str>) -> bool {
+fn is_foreign_all_except(label: &str, codes: &BTreeSet<&str>) -> bool {
     // Codes are usually in capitals, so a label without lowercase letters is just a list, such as "BW BY".
     let has_words = label.contains(char::is_lowercase);
     has_words && label.split_whitespace().skip(1).any(|word| codes.contains(word))
+}
+
+/// Picks the `names` that are countries in the file, and normalises them.
+fn countries_among(names: &[&str], entries: &[Entry]) -> BTreeSet<String> {
+    let countries_in_file = countries_of(entries);
+    names
+        .iter()
+        .copied()
+        .map(normalised)
+        .filter(|name| countries_in_file.contains(name))
+        .collect()
 }
 
 fn countries_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> BTreeSet<String> {
@@ -429,19 +472,22 @@ fn find_nationwide_label<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> Option<
         return None;
     }
 
-    // Suspect the most frequent dropped label that is not known to be a real region.
+    // Nationwide holidays usually outnumber those of a single region. So suspect the most frequent dropped label that
+    // is not known to be a real region.
     let real_regions = evident_regions(kept, dropped);
     let (label, row_count) = labels_most_frequent_first(dropped)
         .into_iter()
         .find(|(label, _)| !real_regions.contains(label))?;
 
-    if is_nationwide_label_chosen(kept, &real_regions, row_count) {
+    // The user may have chosen the nationwide label, as in `--region 'BY,Alle Länder'`. Then a kept label is a more
+    // frequent suspect than the dropped one, and no nationwide rows are missing.
+    let kept_suspect_row_count = row_count_of_kept_suspect(kept, &real_regions);
+    if kept_suspect_row_count > row_count {
         return None;
     }
 
     // A file that never lists two regions in one row may hold unrelated markets, which have no nationwide days.
     let has_related_regions = kept.iter().chain(dropped).any(|entry| entry.regions.len() > 1);
-    // Nationwide holidays usually outnumber those of a single region.
     let has_many_rows = row_count >= NATIONWIDE_ROWS_MIN && row_count > kept.len();
     Some(SuspectedNationwideLabel {
         label,
@@ -450,16 +496,19 @@ fn find_nationwide_label<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> Option<
     })
 }
 
-/// Whether the user seems to have chosen the nationwide label beside a region, as in `--region 'BY,Alle Länder'`.
-///
-/// A kept label is taken for the nationwide one if it is not among the `real_regions`, and has more rows than the best
-/// candidate among the dropped labels, which has `dropped_label_rows`.
-fn is_nationwide_label_chosen(kept: &[Entry], real_regions: &BTreeSet<&str>, dropped_label_rows: usize) -> bool {
+/// Counts the rows of the most frequent `kept` label that may mean "everywhere", because it is not one of the
+/// `real_regions`. Returns 0 if there is no such label.
+fn row_count_of_kept_suspect(kept: &[Entry], real_regions: &BTreeSet<&str>) -> usize {
     let kept_labels = labels_most_frequent_first(kept);
-    kept_labels.len() > 1
-        && kept_labels
-            .iter()
-            .any(|(label, rows)| *rows > dropped_label_rows && !real_regions.contains(*label))
+    // A single kept label is the user's own region.
+    if kept_labels.len() <= 1 {
+        return 0;
+    }
+
+    let suspect = kept_labels
+        .into_iter()
+        .find(|(label, _)| !real_regions.contains(*label));
+    suspect.map_or(0, |(_, row_count)| row_count)
 }
 
 /// The labels that evidently name real regions. A label for "everywhere" would never be listed beside another, and

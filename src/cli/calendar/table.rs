@@ -21,19 +21,17 @@ pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, Stri
     let roles = columns::assign_roles(rows, flags, date_format)?;
     let parsed_rows = parse_rows(rows, &roles, date_format)?;
 
-    let end = match flags.end {
-        Some(end) => end,
-        None if roles.keys().any(|heading| is_last_day_heading(heading)) => End::Inclusive,
-        None => {
-            check_ends_are_inclusive(&parsed_rows)?;
-            End::Inclusive
-        }
-    };
+    // End dates are inclusive by default. Unless a flag or a heading settles that, check that the rows agree with it.
+    let end_mode = flags.end.unwrap_or(End::Inclusive);
+    let is_end_mode_stated = flags.end.is_some() || has_last_day_heading(&roles);
+    if !is_end_mode_stated {
+        check_ends_are_inclusive(&parsed_rows)?;
+    }
 
     let mut entries = Vec::new();
     for (parsed_row, row) in parsed_rows.into_iter().zip(rows) {
         let row_entries = parsed_row
-            .into_entries(end)
+            .into_entries(end_mode)
             .map_err(|reason| format!("{}: {reason}", row.file_position))?;
         entries.extend(row_entries);
     }
@@ -60,10 +58,10 @@ fn parse_rows(
         };
         row.entry.file_position.clone_from(file_position);
 
-        for (heading, cell) in cells {
+        for (heading, text) in cells {
             let role = roles[heading.as_str()];
             if role != Column::Ignored {
-                row.add_cell(role, heading, cell, date_format)
+                row.add_cell(&Cell::new(role, heading, text), date_format)
                     .map_err(|reason| format!("{file_position}: {reason}"))?;
             }
         }
@@ -71,6 +69,7 @@ fn parse_rows(
         if let Some(holiday_heading) = holiday_heading {
             row.mark_unclear_if_no_holiday_mark(cells, holiday_heading);
         }
+        row.clear_country_if_regions_are_missing();
         parsed_rows.push(row);
     }
     Ok(parsed_rows)
@@ -87,8 +86,8 @@ fn holiday_marker_heading<'r>(rows: &'r [Row], roles: &BTreeMap<&str, Column>) -
     None
 }
 
-/// Checks that the table's end dates are the last day off, and not the day after it. If a row gives no evidence for
-/// that, fails and asks for `--end`.
+/// Checks that the table's end dates are inclusive, so that a holiday from 1 May to 3 May includes 3 May. If that
+/// cannot be confirmed for a row, fails and asks for `--end`.
 fn check_ends_are_inclusive(rows: &[ParsedRow]) -> Result<(), String> {
     let one_day_rows_are_inclusive = one_day_holidays_end_on_start_date(rows);
 
@@ -96,10 +95,12 @@ fn check_ends_are_inclusive(rows: &[ParsedRow]) -> Result<(), String> {
         let (Some(start), Some(end)) = (row.start(), row.end_date) else {
             continue;
         };
+        // "1 May to 1 May" must be inclusive, or it would cover no day at all.
+        if start == end {
+            continue;
+        }
 
         let is_inclusive = match row.day_count {
-            // An exclusive end on the start date would leave no day at all.
-            _ if start == end => true,
             // A stated duration settles it: "3 days" from 1 May to 3 May includes 3 May.
             Some(day_count) => i32::from(day_count) == days_from(start, end) + 1,
             // Otherwise, assume that the row is written like the table's one-day holidays.
@@ -128,29 +129,13 @@ fn days_from(start: Date, end: Date) -> i32 {
     (end.0 - start.0).get_days()
 }
 
-/// Whether a yes or no only confirms what is assumed anyway, as "nationwide: yes" and "half day: no" do.
-fn confirms_default(column: Column, is_yes: bool) -> bool {
-    match column {
-        Column::IsNational | Column::IsPublic => is_yes,
-        Column::MarksDaysAs(DayType::ObservanceOrHalfDay) => !is_yes,
-        // Only a date in this column moves the holiday.
-        Column::ObservedDate => true,
-        _ => false,
-    }
-}
-
-/// Whether a heading reads "Last day", in any case and with any punctuation.
-fn is_last_day_heading(heading: &str) -> bool {
-    words::is_in("lastday", heading)
+/// Whether a column has the heading "Last day", which says that its end dates are inclusive.
+fn has_last_day_heading(roles: &BTreeMap<&str, Column>) -> bool {
+    roles.keys().any(|heading| words::is_in("lastday", heading))
 }
 
 fn is_country(heading: &str) -> bool {
     words::normalised(heading).starts_with("country")
-}
-
-/// Under a heading such as "holiday", a text is the holiday's name. A single letter is more likely a code.
-fn is_holiday_name(heading: &str, cell: &str) -> bool {
-    words::is_in("holiday holidays feiertag 节假日 休日 祝日 祝日名", heading) && cell.len() != 1
 }
 
 /// Parses a cell as one date, or as a list of dates. `None` if any part is not a date.
@@ -163,8 +148,69 @@ fn dates_in(cell: &str, date_format: Option<&str>) -> Option<Vec<Date>> {
         .collect()
 }
 
-fn unreadable_message(heading: &str, cell: &str) -> String {
-    format!("{cell:?} under {heading:?} cannot be read: correct it, or pass --date-format or --column HEADING=ignore")
+/// One non-empty cell of a row.
+struct Cell<'a> {
+    /// The role of the cell's column.
+    column: Column,
+    heading: &'a str,
+    text: &'a str,
+    /// `Some(true)` if the text means yes, `Some(false)` if it means no, and `None` for any other text.
+    yes_or_no: Option<bool>,
+}
+
+impl<'a> Cell<'a> {
+    fn new(column: Column, heading: &'a str, text: &'a str) -> Self {
+        Self {
+            column,
+            heading,
+            text,
+            yes_or_no: words::yes_or_no(text),
+        }
+    }
+
+    /// The cell with its heading, such as "Public: no". Messages and `--kind` refer to the cell's row by this label.
+    fn label(&self) -> String {
+        format!("{}: {}", self.heading, self.text)
+    }
+
+    fn has_digit(&self) -> bool {
+        self.text.contains(char::is_numeric)
+    }
+
+    /// Reads a duration such as "3" or "3 days".
+    fn parse_day_count(&self) -> Option<u16> {
+        columns::length(self.text)
+    }
+
+    /// Reads a known term for a type of day, such as "Public holiday", or a list of such terms.
+    fn parse_day_type(&self) -> Option<DayType> {
+        words::day_type_of_comma_list(self.text)
+    }
+
+    /// Whether the cell is a yes or no that only confirms what is assumed anyway, as "Nationwide: yes" and "Half day:
+    /// no" do.
+    fn confirms_default(&self) -> bool {
+        let Some(is_yes) = self.yes_or_no else { return false };
+        match self.column {
+            Column::IsNational | Column::IsPublic => is_yes,
+            Column::MarksDaysAs(DayType::ObservanceOrHalfDay) => !is_yes,
+            // Only a date in this column moves the holiday.
+            Column::ObservedDate => true,
+            _ => false,
+        }
+    }
+
+    /// Under a heading such as "holiday", a text is the holiday's name. A single letter is more likely a code.
+    fn is_holiday_name(&self) -> bool {
+        words::is_in("holiday holidays feiertag 节假日 休日 祝日 祝日名", self.heading) && self.text.len() != 1
+    }
+
+    fn unreadable_message(&self) -> String {
+        let Self { heading, text, .. } = self;
+        format!(
+            "{text:?} under {heading:?} cannot be read: correct it, or pass --date-format or --column HEADING=ignore"
+        )
+    }
 }
 
 /// Accumulates the values of one row while its cells are being parsed.
@@ -196,33 +242,52 @@ impl ParsedRow {
     }
 
     /// Records one cell in the row, according to the role of its column.
-    fn add_cell(&mut self, column: Column, heading: &str, cell: &str, date_format: Option<&str>) -> Result<(), String> {
-        // A text such as "7 days in all" is parsed only in a column of durations. In any other column, save it as a
-        // remark, so that the import can tell the user about the days that it would miss.
-        if words::mentions_duration_or_make_up_day(cell) && column != Column::DayCount {
-            self.entry.remark = Some(cell.to_owned());
-        }
-
-        // Skip a cell that only confirms the default, such as "yes" under "Nationwide" or "no" under "Half day".
-        let answer = words::yes_or_no(cell);
-        if answer.is_some_and(|is_yes| confirms_default(column, is_yes)) {
+    fn add_cell(&mut self, cell: &Cell<'_>, date_format: Option<&str>) -> Result<(), String> {
+        self.note_mention_of_further_days(cell);
+        if cell.confirms_default() {
             return Ok(());
         }
 
-        let dates = dates_in(cell, date_format).unwrap_or_default();
-        match (column, dates.as_slice()) {
-            (Column::EndDate, [date]) => self.end_date = Some(*date),
-            (Column::EndDate, _) => return Err(unreadable_message(heading, cell)),
-            (Column::ObservedDate, [date]) => self.observed = Some(*date),
-            // A name stays a name, even if it looks like a date.
-            (Column::Name, _) | (_, []) => self.add_undated(column, heading, cell, answer)?,
-            _ => self.add_dates(column, &dates),
+        let dates = dates_in(cell.text, date_format).unwrap_or_default();
+        if cell.column == Column::EndDate {
+            return self.set_end_date(cell, &dates);
         }
+
+        // A name stays a name, even if it looks like a date.
+        if dates.is_empty() || cell.column == Column::Name {
+            return self.add_undated(cell);
+        }
+        self.add_dates(cell.column, &dates);
+        Ok(())
+    }
+
+    /// Saves a text such as "7 days in all" as the row's remark, so that the import can warn of the days that it
+    /// misses. In a column of durations, such a text is understood, and needs no warning.
+    fn note_mention_of_further_days(&mut self, cell: &Cell<'_>) {
+        if words::mentions_duration_or_make_up_day(cell.text) && cell.column != Column::DayCount {
+            self.entry.remark = Some(cell.text.to_owned());
+        }
+    }
+
+    /// Sets the row's end date from the `dates` that were parsed from `cell`. Fails unless there is exactly one.
+    fn set_end_date(&mut self, cell: &Cell<'_>, dates: &[Date]) -> Result<(), String> {
+        let [date] = dates else {
+            return Err(cell.unreadable_message());
+        };
+        self.end_date = Some(*date);
         Ok(())
     }
 
     /// Records the dates of one cell. A heading such as "Workdays" also gives their type of day.
     fn add_dates(&mut self, column: Column, dates: &[Date]) {
+        // A single date under "Observed" is the day to which the holiday has been moved.
+        if column == Column::ObservedDate
+            && let [date] = dates
+        {
+            self.observed = Some(*date);
+            return;
+        }
+
         let column_type = match column {
             Column::MarksDaysAs(day_type) => Some(day_type),
             _ => None,
@@ -242,60 +307,89 @@ impl ParsedRow {
         }
     }
 
-    /// Records a cell that holds no date: a name, a region, a number of days, a type of day, or free text. `answer` is
-    /// the cell's value if it says yes or no.
-    fn add_undated(&mut self, column: Column, heading: &str, cell: &str, answer: Option<bool>) -> Result<(), String> {
-        let has_digit = cell.contains(char::is_numeric);
+    /// Records a cell that holds no date: a name, a region, a number of days, a type of day, or free text.
+    fn add_undated(&mut self, cell: &Cell<'_>) -> Result<(), String> {
+        // This column should have the date on which the holiday is observed, so a digit suggests a malformed date.
+        if cell.column == Column::ObservedDate && cell.has_digit() {
+            return Err(cell.unreadable_message());
+        }
 
-        match column {
-            // This column should have the date on which the holiday is observed, so a digit suggests a malformed date.
-            Column::ObservedDate if has_digit => return Err(unreadable_message(heading, cell)),
-            Column::DayCount if has_digit => match columns::length(cell) {
-                Some(days) => self.day_count = Some(days),
-                // The user has to decide a row whose duration cannot be read.
-                None => self.entry.mark_unclear(&format!("{heading}: {cell}")),
-            },
-            Column::Region if is_country(heading) => self.entry.country = Some(cell.to_owned()),
-            Column::Region => self.entry.add_regions(cell),
-            // Headings such as "Holiday", "Workday", "Public" and "Nationwide".
-            Column::MarksDaysAs(_) | Column::IsPublic | Column::IsNational => {
-                self.add_day_type_cell(column, heading, cell, answer)?;
-            }
-            _ => self.add_text(column, heading, cell),
+        match cell.column {
+            Column::DayCount => self.add_day_count(cell),
+            Column::Region => self.add_country_or_regions(cell),
+            // "Public: no" makes the day an observance, and "Nationwide: no" makes it a regional holiday.
+            Column::IsPublic => self.restrict_if_no(cell, DayType::ObservanceOrHalfDay),
+            Column::IsNational => self.restrict_if_no(cell, DayType::RegionalHoliday),
+            // The heading of this column is a type of day, such as "Holiday" or "Workday".
+            Column::MarksDaysAs(heading_type) => self.add_day_type_mark(cell, heading_type)?,
+            _ => self.add_text(cell),
         }
         Ok(())
     }
 
-    /// Records a cell under a heading that asks a question about the day, such as "Holiday" or "Nationwide". `answer`
-    /// is the cell's value if it says yes or no.
-    ///
-    /// The caller has already skipped the answers that change nothing, such as "no" under "Half day".
-    fn add_day_type_cell(
-        &mut self,
-        column: Column,
-        heading: &str,
-        cell: &str,
-        answer: Option<bool>,
-    ) -> Result<(), String> {
-        // Messages and `--kind` refer to the row by this label.
-        let label = format!("{heading}: {cell}");
-
-        match (column, answer) {
-            (Column::IsNational, Some(false)) => self.refine_day_type(DayType::RegionalHoliday, &label),
-            // A holiday that is not public is an observance. Any text under "Half day", such as "13:00", means yes.
-            (Column::IsPublic, Some(false)) | (Column::MarksDaysAs(DayType::ObservanceOrHalfDay), _) => {
-                self.refine_day_type(DayType::ObservanceOrHalfDay, &label);
-            }
-            (Column::MarksDaysAs(day_type), Some(is_yes)) => self.add_yes_or_no(day_type, is_yes, label),
-
-            // The remaining cells say neither yes nor no. They hold a malformed date, a name, or something unknown.
-            (Column::MarksDaysAs(_), None) if is_meant_as_date(cell) && cell.starts_with(char::is_numeric) => {
-                return Err(not_a_date_message(cell));
-            }
-            _ if is_holiday_name(heading, cell) => self.add_text(column, heading, cell),
-            _ => self.entry.mark_unclear(&label),
+    /// Records a cell in a column of durations, such as "3 days".
+    fn add_day_count(&mut self, cell: &Cell<'_>) {
+        if !cell.has_digit() {
+            self.add_text(cell);
+            return;
         }
+
+        match cell.parse_day_count() {
+            Some(day_count) => self.day_count = Some(day_count),
+            // The user has to decide a row whose duration cannot be read.
+            None => self.entry.mark_unclear(&cell.label()),
+        }
+    }
+
+    fn add_country_or_regions(&mut self, cell: &Cell<'_>) {
+        if is_country(cell.heading) {
+            self.entry.country = Some(cell.text.to_owned());
+        } else {
+            self.entry.add_regions(cell.text);
+        }
+    }
+
+    /// Records a cell under a heading such as "Nationwide". A "no" restricts the holiday to the type `type_if_no`.
+    fn restrict_if_no(&mut self, cell: &Cell<'_>, type_if_no: DayType) {
+        match cell.yes_or_no {
+            Some(true) => {}
+            Some(false) => self.refine_day_type(type_if_no, &cell.label()),
+            None => self.add_name_or_mark_unclear(cell),
+        }
+    }
+
+    /// Records a cell without a valid date under a heading that names a type of day, such as "Holiday" or "Workday".
+    /// The cell normally says yes or no: whether the row's day is of the `heading_type`.
+    fn add_day_type_mark(&mut self, cell: &Cell<'_>, heading_type: DayType) -> Result<(), String> {
+        // Under "Half day", every text except "no" means yes. For example, it may be the closing time, "13:00".
+        if heading_type == DayType::ObservanceOrHalfDay {
+            let says_no = cell.yes_or_no == Some(false);
+            if !says_no {
+                self.refine_day_type(heading_type, &cell.label());
+            }
+            return Ok(());
+        }
+
+        if let Some(is_yes) = cell.yes_or_no {
+            self.add_yes_or_no(heading_type, is_yes, cell.label());
+            return Ok(());
+        }
+
+        if is_malformed_date(cell.text) {
+            return Err(not_a_date_message(cell.text));
+        }
+        self.add_name_or_mark_unclear(cell);
         Ok(())
+    }
+
+    /// Handles a cell that should say yes or no, but does not. Unless it is the holiday's name, as "Easter" under
+    /// "Holiday" is, the user has to decide the row.
+    fn add_name_or_mark_unclear(&mut self, cell: &Cell<'_>) {
+        if cell.is_holiday_name() {
+            self.add_text(cell);
+        } else {
+            self.entry.mark_unclear(&cell.label());
+        }
     }
 
     /// Records a yes or a no in a column that asks whether the day is of the kind `day_type`.
@@ -313,39 +407,54 @@ impl ParsedRow {
         self.entry.kind_label.get_or_insert(kind);
     }
 
-    /// Records a text as the row's name, as its kind of day, or else as unrecognised.
-    fn add_text(&mut self, column: Column, heading: &str, cell: &str) {
+    /// Records a text as the row's name, as its type of day, or else as unrecognised.
+    fn add_text(&mut self, cell: &Cell<'_>) {
         // The text may be a malformed date. Save that error, to report it if the row has no valid date.
-        if self.date_error.is_none() && is_meant_as_date(cell) {
-            self.date_error = Some(not_a_date_message(cell));
+        if self.date_error.is_none() && is_meant_as_date(cell.text) {
+            self.date_error = Some(not_a_date_message(cell.text));
         }
 
-        match (column, words::day_type_of_comma_list(cell)) {
-            // Under a heading such as "Holiday", a text is the holiday's name too.
-            (Column::Name | Column::MarksDaysAs(_), _) => self.entry.names.push(cell.to_owned()),
-            // If the table has a column of regions, that column alone says where a holiday applies.
-            (Column::Unknown, Some(DayType::RegionalHoliday)) if self.table_has_region_column => {}
-            // A known term, such as "public holiday". In a remark, it does not count as an explicit type.
-            (_, Some(day_type)) => {
-                self.entry.has_explicit_type |= column != Column::Remark;
-                self.refine_day_type(day_type, cell);
-            }
+        // A text is a name under a heading such as "Title", and also under one that is a type of day, such as
+        // "Holiday".
+        let is_name = matches!(cell.column, Column::Name | Column::MarksDaysAs(_));
+        if is_name {
+            self.entry.names.push(cell.text.to_owned());
+        } else if let Some(day_type) = cell.parse_day_type() {
+            self.add_described_type(cell, day_type);
+        } else if cell.column == Column::Kind {
             // An unknown term under a heading such as "Type" needs the user's decision.
-            (Column::Kind, None) => self.entry.mark_unclear(cell),
-            (_, None) => self.add_unrecognised_text(column, heading, cell),
+            self.entry.mark_unclear(cell.text);
+        } else {
+            self.add_unrecognised_text(cell);
         }
+    }
+
+    /// Records the `day_type` that a cell states with a known term, such as "public holiday".
+    fn add_described_type(&mut self, cell: &Cell<'_>, day_type: DayType) {
+        // If the table has a column of regions, that column says where a holiday applies. So ignore a term such as
+        // "regional" under an unknown heading.
+        let is_stray_regional_term = cell.column == Column::Unknown && day_type == DayType::RegionalHoliday;
+        if is_stray_regional_term && self.table_has_region_column {
+            return;
+        }
+
+        // A term in a remark does not show that the table states the types of its rows.
+        if cell.column != Column::Remark {
+            self.entry.has_explicit_type = true;
+        }
+        self.refine_day_type(day_type, cell.text);
     }
 
     /// Saves a text that the import does not understand. A later comparison with the other rows may show that it is a
     /// category. A remark or a long text is saved as prose, which that comparison treats as weaker evidence.
-    fn add_unrecognised_text(&mut self, column: Column, heading: &str, cell: &str) {
-        let is_prose = column == Column::Remark || cell.len() > LABEL_BYTES_MAX;
+    fn add_unrecognised_text(&mut self, cell: &Cell<'_>) {
+        let is_prose = cell.column == Column::Remark || cell.text.len() > LABEL_BYTES_MAX;
         let field = if is_prose {
-            Field::Prose(heading.to_owned())
+            Field::Prose(cell.heading.to_owned())
         } else {
-            Field::Column(heading.to_owned())
+            Field::Column(cell.heading.to_owned())
         };
-        self.entry.unrecognised_texts.push((field, cell.to_owned()));
+        self.entry.unrecognised_texts.push((field, cell.text.to_owned()));
     }
 
     /// Records the row's kind of day. A restriction such as "half day" overrides "public holiday" in another cell.
@@ -363,58 +472,68 @@ impl ParsedRow {
         }
     }
 
-    /// Converts the row into one entry for each of its dates. Only the start date gets the row's end or duration.
-    ///
-    /// `end` says whether an end date is inclusive.
-    fn into_entries(mut self, end: End) -> Result<Vec<Entry>, String> {
-        const NO_DATE: &str =
-            "it has no date, such as 2027-01-05: remove it and any dated title above it, or pass --date-format";
-
+    /// Converts the row into one entry for each of its dates. `end_mode` says whether an end date is inclusive.
+    fn into_entries(mut self, end_mode: End) -> Result<Vec<Entry>, String> {
         // The day on which a holiday is observed replaces its nominal date.
         if let Some(observed) = self.observed {
-            self.dates = vec![(observed, None)];
+            let heading_type = None;
+            self.dates = vec![(observed, heading_type)];
         }
-        let Some(start) = self.start() else {
-            return Err(self.date_error.unwrap_or_else(|| NO_DATE.to_owned()));
-        };
-        if self.dates.len() > DATES_PER_ROW_MAX {
-            return Err(format!("it has more than {DATES_PER_ROW_MAX} dates"));
-        }
-
-        // A regional holiday that names only its country would apply in that whole country. Clear the country, so that
-        // the import asks the user about the row instead.
-        if self.entry.regions.is_empty() && self.type_from_description == Some(DayType::RegionalHoliday) {
-            self.entry.country = None;
-        }
-        let row_type = self.combined_day_type()?;
+        let start = self.validate_dates_and_find_start()?;
 
         let mut entries = Vec::new();
-        for &(first, column_type) in &self.dates {
-            let last = if first == start {
-                self.last_day(start, end)
+        for &(date, heading_type) in &self.dates {
+            // The row's end date or duration belongs to its start date. Any other date is a single day.
+            let last_day = if date == start {
+                self.last_day(start, end_mode)
             } else {
-                first
+                date
             };
             entries.push(Entry {
-                spans: vec![(first, last)],
-                day_type: self.type_of_date(row_type, column_type),
+                spans: vec![(date, last_day)],
+                day_type: self.type_of_date(heading_type)?,
                 ..self.entry.clone()
             });
         }
         Ok(entries)
     }
 
-    /// Chooses the type of one of the row's dates. `row_type` is what the row's other cells say, and `column_type` is
-    /// what the heading above that date says.
-    fn type_of_date(&self, row_type: Option<DayType>, column_type: Option<DayType>) -> Option<DayType> {
+    /// Returns the row's start date. Fails if the row has no date, or too many.
+    fn validate_dates_and_find_start(&self) -> Result<Date, String> {
+        const NO_DATE: &str =
+            "it has no date, such as 2027-01-05: remove it and any dated title above it, or pass --date-format";
+
+        let Some(start) = self.start() else {
+            return Err(self.date_error.as_deref().unwrap_or(NO_DATE).to_owned());
+        };
+        if self.dates.len() > DATES_PER_ROW_MAX {
+            return Err(format!("it has more than {DATES_PER_ROW_MAX} dates"));
+        }
+        Ok(start)
+    }
+
+    /// Handles a row that says "regional holiday", and names a country but no region. With that country, the row would
+    /// be imported as a holiday in all of it. Without one, the import asks the user about the row.
+    fn clear_country_if_regions_are_missing(&mut self) {
+        let is_regional = self.type_from_description == Some(DayType::RegionalHoliday);
+        if is_regional && self.entry.regions.is_empty() {
+            self.entry.country = None;
+        }
+    }
+
+    /// Chooses the day type for one of the row's dates. `heading_type` is what the heading above that date says. Fails
+    /// if the row's other cells contradict each other.
+    fn type_of_date(&self, heading_type: Option<DayType>) -> Result<Option<DayType>, String> {
+        let type_from_other_cells = self.combined_day_type()?;
+
         // Several dates in a row are told apart by their headings, such as "Holidays" and "Workdays".
         if self.dates.len() != 1 {
-            return column_type.or(row_type);
+            return Ok(heading_type.or(type_from_other_cells));
         }
 
         // A plain list under "Holidays" often includes other kinds of days, so that heading does not prove a day off.
-        let trusted_column_type = column_type.filter(|day_type| *day_type != DayType::DayOff);
-        row_type.or(trusted_column_type)
+        let trusted_heading_type = heading_type.filter(|day_type| *day_type != DayType::DayOff);
+        Ok(type_from_other_cells.or(trusted_heading_type))
     }
 
     /// Combines the row's yes/no columns with its description, which can restrict a holiday but not contradict it.
@@ -429,9 +548,9 @@ impl ParsedRow {
     }
 
     /// The last day of the span that begins on `start`, inclusive.
-    fn last_day(&self, start: Date, end: End) -> Date {
+    fn last_day(&self, start: Date, end_mode: End) -> Date {
         match self.end_date {
-            Some(last) if end == End::Exclusive && last > start => Date(last.0.saturating_sub(1.day())),
+            Some(last) if end_mode == End::Exclusive && last > start => Date(last.0.saturating_sub(1.day())),
             Some(last) => last,
             None => {
                 let further_days = i32::from(self.day_count.unwrap_or(1) - 1);
@@ -439,6 +558,12 @@ impl ParsedRow {
             }
         }
     }
+}
+
+/// Whether a text that could not be parsed was meant as a date, as "31/02/2027" was. It must start with a digit,
+/// because a holiday's name may merely mention a date, as "Jubilee (3 June 2022)" does.
+fn is_malformed_date(text: &str) -> bool {
+    is_meant_as_date(text) && text.starts_with(char::is_numeric)
 }
 
 fn not_a_date_message(cell: &str) -> String {

@@ -172,7 +172,7 @@ pub(super) fn parts(name: &str) -> impl Iterator<Item = &str> {
 /// Finds the type of day that a part of a name states, as in "Epiphany (regional holiday)". `is_weekend` says whether
 /// the named date falls on the weekend.
 ///
-/// Returns `None` if no part states a type, or if the parts disagree.
+/// Returns `None` if no part states the type of that date, or if the parts disagree.
 pub(super) fn day_type_in_name(name: &str, is_weekend: bool) -> Option<DayType> {
     let mut day_types = parts(name).filter_map(day_type_of_name_part);
     let first = day_types.next()?;
@@ -180,13 +180,22 @@ pub(super) fn day_type_in_name(name: &str, is_weekend: bool) -> Option<DayType> 
         return None;
     }
 
-    // Only a weekend day needs to be marked as a workday. On a weekday, or in a name that mentions a date with 月
-    // ("month"), such a marker probably refers to another day.
-    let may_refer_to_another_day = !is_weekend || name.contains('月');
-    if first == DayType::Workday && may_refer_to_another_day {
+    // A holiday's name may announce a workday on another date, as in "National Day (work on 11 October)". That does not
+    // make the holiday itself a workday.
+    if first == DayType::Workday && is_workday_on_another_date(name, is_weekend) {
         return None;
     }
     Some(first)
+}
+
+/// Whether the workday that a row's `name` mentions is probably not the row's own date. `is_weekend` says whether the
+/// row's date falls on the weekend.
+fn is_workday_on_another_date(name: &str, is_weekend: bool) -> bool {
+    // Nobody marks a weekday as a workday, because it is one anyway.
+    let is_weekday = !is_weekend;
+    // Chinese dates are written with 月 ("month"), as in 10月11日 for 11 October.
+    let mentions_date = name.contains('月');
+    is_weekday || mentions_date
 }
 
 /// The type of day that one part of a name states, either as a known word or as a Chinese phrase for a make-up workday.

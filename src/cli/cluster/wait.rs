@@ -97,13 +97,21 @@ fn has_irreplaceable_absent_node(status: &ClusterStatus) -> bool {
     has_absent_node && status.eligible_nodes() < status.copies_wanted
 }
 
+/// Returns the id of a node that holds a replica of some group, but is down or does not respond.
+fn find_unresponsive_replica_holder(status: &ClusterStatus) -> Option<&String> {
+    let is_up = |id: &String| {
+        let mut nodes = status.nodes.iter();
+        nodes.any(|node| node.id == *id && node.alive && node.responds)
+    };
+    status
+        .all_groups()
+        .flat_map(|group| group.voters.iter().chain(&group.learners))
+        .find(|id| !is_up(id))
+}
+
 /// Returns the reason why it is not safe to stop a node now, or `None` if it is safe.
 fn find_obstacle(status: &ClusterStatus) -> Option<String> {
-    let is_up = |id: &String| (status.nodes.iter()).any(|node| node.id == *id && node.alive && node.responds);
-    let mut members = status
-        .all_groups()
-        .flat_map(|group| group.voters.iter().chain(&group.learners));
-    if let Some(id) = members.find(|id| !is_up(id)) {
+    if let Some(id) = find_unresponsive_replica_holder(status) {
         return Some(format!("node {id} holds replicas, but does not respond"));
     }
 
@@ -116,7 +124,8 @@ fn find_obstacle(status: &ClusterStatus) -> Option<String> {
         return Some("a node is missing, and no other can hold its replicas".to_owned());
     }
 
-    // An impaired node is running, but cannot work properly, for example because its disk has stalled.
+    // An impaired node is running, but cannot do its share of the work. Either its link to other nodes is broken, or it
+    // has "stood down": it has handed its tasks to other nodes because of a fault such as a stalled disk.
     if status.has_impaired_node() {
         return Some("a node has a broken link, or has stood down".to_owned());
     }

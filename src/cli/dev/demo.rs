@@ -21,10 +21,12 @@ const ZONE: &str = "Asia/Shanghai";
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Number of past days that are backfilled to give the clearing task a history.
 const HISTORY_DAYS: u64 = 14;
-const PRICES: u32 = 400;
+const PRICE_CHANGE_COUNT: u32 = 400;
+/// The hour of the day, in `ZONE`, at which the prices change.
+const SALE_HOUR: i8 = 8;
 /// Number of order timeouts (one-shot tasks that release an unpaid order) that the demo creates at startup. After that,
 /// it creates another every `ORDER_INTERVAL`, and deletes nine in ten a little later, as if the order had been paid.
-const ORDERS: u64 = 300;
+const INITIAL_ORDER_COUNT: u64 = 300;
 const ORDER_INTERVAL: Duration = Duration::from_millis(500);
 const PAYMENT_DEADLINE_SECS: u64 = 30 * 60;
 const PAID_AFTER_ORDERS: u64 = 20;
@@ -41,38 +43,55 @@ pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()>
     create_recurring_tasks(&client, &services, now_ms).await?;
     create_pipeline(&client, &services.ledger, now.date()).await?;
 
-    // Derive the order numbers from the clock, so that each start of the demo uses different ones.
-    let clock_secs = now_ms / 1_000 % 1_000_000;
-    let first_order = clock_secs * 10;
+    let first_order = first_order_number(now_ms);
     create_one_shots(&client, &services.shop, &now, first_order).await?;
 
-    tokio::spawn(take_orders(client, services.shop, first_order + ORDERS));
+    let next_order = first_order + INITIAL_ORDER_COUNT;
+    tokio::spawn(take_orders(client, services.shop, next_order));
     Ok(())
+}
+
+/// Derives the first order number from the clock, so that each start of the demo uses different numbers.
+fn first_order_number(now_ms: u64) -> u64 {
+    /// More than the two orders per second that the demo takes, so that a later start soon gets unused numbers.
+    const NUMBERS_PER_SECOND: u64 = 10;
+    /// The numbers start over after about 11 days, which keeps them short.
+    const WRAP_AFTER_SECS: u64 = 1_000_000;
+
+    let now_secs = now_ms / 1_000;
+    (now_secs % WRAP_AFTER_SECS) * NUMBERS_PER_SECOND
 }
 
 /// Creates the demo's initial one-shot tasks in one batch: price changes that are all due at once, and order timeouts
 /// that are due a few seconds apart. `shop` is the base URL of their receiver.
 async fn create_one_shots(client: &Client, shop: &str, now: &jiff::Zoned, first_order: u64) -> anyhow::Result<()> {
-    // The prices change at the next 08:00 that is at least an hour away.
-    let sale_day = if now.hour() < 7 {
-        now.date()
-    } else {
-        now.date().tomorrow()?
-    };
-    let mut timers = Vec::new();
-    for number in 0..PRICES {
+    const FIRST_TIMEOUT_SECS: u64 = 10;
+    const SECS_BETWEEN_TIMEOUTS: u64 = 6;
+
+    let mut batch = Vec::new();
+    let sale_day = next_sale_day(now)?;
+    for number in 0..PRICE_CHANGE_COUNT {
         let task = price_change(shop, sale_day, number);
-        timers.push(BatchItem::Create(new_task(&task)?));
+        batch.push(BatchItem::Create(new_task(&task)?));
     }
 
-    for number in 0..ORDERS {
-        let after_secs = 10 + number * 6;
+    for number in 0..INITIAL_ORDER_COUNT {
+        let after_secs = FIRST_TIMEOUT_SECS + number * SECS_BETWEEN_TIMEOUTS;
         let task = order_timeout_task(shop, first_order + number, after_secs);
-        timers.push(BatchItem::Create(new_task(&task)?));
+        batch.push(BatchItem::Create(new_task(&task)?));
     }
 
-    client.tasks().batch(&timers).await?;
+    client.tasks().batch(&batch).await?;
     Ok(())
+}
+
+/// The day on which the prices change: today if `SALE_HOUR` is still more than an hour away, and otherwise tomorrow.
+fn next_sale_day(now: &jiff::Zoned) -> Result<jiff::civil::Date, jiff::Error> {
+    if now.hour() < SALE_HOUR - 1 {
+        Ok(now.date())
+    } else {
+        now.date().tomorrow()
+    }
 }
 
 /// Creates the calendar `bank`, with the holidays of this year and the next.
@@ -224,7 +243,7 @@ fn price_change(shop: &str, day: jiff::civil::Date, number: u32) -> Value {
         "id": format!("price-{day}-{sku}"),
         "labels": {"team": "catalog"},
         "retry": "persistent",
-        "schedule": {"at": format!("{day} 08:00:00"), "timezone": ZONE},
+        "schedule": {"at": format!("{day} {SALE_HOUR:02}:00:00"), "timezone": ZONE},
         "misfire": {"grace": "1m"},
         "callback": {"url": format!("{shop}/price"), "body": {"sku": sku, "cents": 999}},
     })

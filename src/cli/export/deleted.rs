@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use crate::backup::{Point, store_config};
 use crate::{complain, process};
+use xcron_core::backup::log::LogRead;
 use xcron_core::export::text;
 use xcron_core::task::TaskView;
 use xcron_runtime::secret::read_key_file;
@@ -43,35 +44,70 @@ pub(super) async fn write(
 
     // Apply the log entries after `point` to that store, and write each task that they delete.
     let from_ms = backup.at_ms()?;
-    let mut complete_until_ms = from_ms;
-    let mut exported_count = 0_u64;
-    let replay = backup.read_log_after_restore_point(async |batch| {
-        // `on_delete` cannot return an error. It stores its first error here, and then skips all further tasks.
-        let mut write_result = Ok(());
-        let mut on_delete = |view: TaskView| {
-            let is_selected = namespace.is_none_or(|namespace| namespace == view.task.id.namespace());
-            if is_selected && write_result.is_ok() {
-                exported_count += 1;
-                write_result = write_task(view, &keys, out);
-            }
-        };
-        temporary_store.replay_with(&batch, Some(&mut on_delete))?;
+    let mut exporter = Exporter {
+        namespace,
+        keys,
+        out,
+        exported_count: 0,
+        complete_until_ms: from_ms,
+    };
+    backup
+        .read_log_after_restore_point(async |batch| exporter.replay(&batch, &mut temporary_store))
+        .await
+        .context("the export is incomplete")?;
 
-        // If the batch reaches the end of every Raft group's log, no delete from before its start time is missing.
-        let reaches_end_of_logs = batch.is_whole();
-        if reaches_end_of_logs {
-            complete_until_ms = complete_until_ms.max(batch.began_ms);
-        }
-        write_result
-    });
-    replay.await.context("the export is incomplete")?;
-
+    let exported_count = exporter.exported_count;
     let from = rfc3339_ms(from_ms);
-    let to = rfc3339_ms(complete_until_ms);
+    let to = rfc3339_ms(exporter.complete_until_ms);
     complain(&format!(
         "exported {exported_count} tasks that were deleted between {from} and {to}, where the backup ends"
     ));
     Ok(())
+}
+
+/// Writes the tasks that a backup's log deletes to `out`.
+struct Exporter<'a, W> {
+    /// The only namespace to export, or `None` for all.
+    namespace: Option<&'a str>,
+    keys: HeaderKeys,
+    out: &'a mut W,
+    exported_count: u64,
+    /// The export is known to have every delete up to this time.
+    complete_until_ms: u64,
+}
+
+impl<W: Write> Exporter<'_, W> {
+    /// Applies one batch of log entries to `store`, and writes each task that they delete.
+    fn replay(&mut self, batch: &LogRead, store: &mut Replaying) -> anyhow::Result<()> {
+        // The store's callback cannot fail. So keep the first error for later, and write no more tasks after it.
+        let mut write_result: anyhow::Result<()> = Ok(());
+        let mut on_delete = |deleted_task: TaskView| {
+            if write_result.is_ok() {
+                write_result = self.write_if_selected(deleted_task);
+            }
+        };
+        store.replay_with(batch, Some(&mut on_delete))?;
+        write_result?;
+
+        // A whole batch has all the writes that the cluster had made when the backup began to fetch it. A batch that
+        // was cut short may lack some.
+        if batch.is_whole() {
+            self.complete_until_ms = self.complete_until_ms.max(batch.began_ms);
+        }
+        Ok(())
+    }
+
+    fn write_if_selected(&mut self, view: TaskView) -> anyhow::Result<()> {
+        let is_selected = self
+            .namespace
+            .is_none_or(|namespace| namespace == view.task.id.namespace());
+        if !is_selected {
+            return Ok(());
+        }
+
+        self.exported_count += 1;
+        write_task(view, &self.keys, &mut *self.out)
+    }
 }
 
 fn read_header_keys(path: &Path) -> anyhow::Result<HeaderKeys> {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::import::found::{Command, Found, Job, LineIdentity, SIGNED_WITH, Setting};
+use crate::import::found::{Command, Job, LineIdentity, ParsedJobs, SIGNED_WITH, Setting};
 
 mod columns;
 mod log_file;
@@ -29,12 +29,12 @@ const REDIRECTED: &str =
 /// What cron sets unless the crontab does.
 const CRON_VARIABLES: [(&str, &str); 2] = [("PATH", "/usr/bin:/bin"), ("SHELL", "/bin/sh")];
 
-pub(super) fn read(text: &str, columns: Columns, setting: &Setting<'_>) -> Found {
+pub(super) fn read(text: &str, columns: Columns, setting: &Setting<'_>) -> ParsedJobs {
     read_lines(text, columns, setting, false)
 }
 
-/// The same for `xcron worker`: the callbacks only name their jobs, and the commands are in [`Found::commands`].
-pub(super) fn read_for_worker(text: &str, columns: Columns, setting: &Setting<'_>) -> Found {
+/// The same for `xcron worker`: the callbacks only name their jobs, and the commands are in [`ParsedJobs::commands`].
+pub(super) fn read_for_worker(text: &str, columns: Columns, setting: &Setting<'_>) -> ParsedJobs {
     let mut found = read_lines(text, columns, setting, true);
 
     let mut logged = Vec::new();
@@ -45,9 +45,9 @@ pub(super) fn read_for_worker(text: &str, columns: Columns, setting: &Setting<'_
             .get(&job.id)
             .is_some_and(|command| command.log_file.is_some())
         {
-            logged.push(job.place.clone());
+            logged.push(job.file_position.clone());
         } else if redirects_errors(&job.command) {
-            silent.push(job.place.clone());
+            silent.push(job.file_position.clone());
         }
     }
 
@@ -65,8 +65,8 @@ fn redirects_errors(command: &str) -> bool {
     has_destination && (command.contains("2>") || command.contains("&>"))
 }
 
-fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker: bool) -> Found {
-    let mut found = Found::default();
+fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker: bool) -> ParsedJobs {
+    let mut found = ParsedJobs::default();
     let mut own_zone = None;
     let mut variables = BTreeMap::new();
     let lines = (1..).zip(text.lines().map(str::trim));
@@ -125,7 +125,7 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
 }
 
 /// Names a variable that cron has acted on, or that people think it has.
-fn report_variable(found: &mut Found, place: &str, name: &str, timezone: &str) {
+fn report_variable(found: &mut ParsedJobs, place: &str, name: &str, timezone: &str) {
     let why = match name {
         "MAILTO" | "MAILFROM" => "xcron does not send mail with each output; 'xcron alert' notifies you of failures",
         "RANDOM_DELAY" => "for a delay, use 'xcron task update --jitter'",
@@ -187,7 +187,7 @@ fn job(
     let callback = setting.callback(&id, &body)?;
     let schedule = json!({ "cron": schedule, "timezone": timezone });
     Ok(Job {
-        place: place.to_owned(),
+        file_position: place.to_owned(),
         task: Map::from_iter([
             ("name".to_owned(), json!(name)),
             ("schedule".to_owned(), schedule),
@@ -203,7 +203,7 @@ fn job(
 
 /// Adds the line's command to `found`, and returns its task.
 fn worker_job(
-    found: &mut Found,
+    found: &mut ParsedJobs,
     place: &str,
     line: &Line<'_>,
     variables: &BTreeMap<&str, &str>,
@@ -259,7 +259,7 @@ fn worker_job(
         ("name", json!(name)),
     ];
     Ok(Job {
-        place: place.to_owned(),
+        file_position: place.to_owned(),
         task: task.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
         id,
         command: shell,
@@ -313,7 +313,7 @@ mod tests {
         ..PLAIN
     };
 
-    fn commands(found: &Found) -> Vec<(Option<&str>, &str)> {
+    fn commands(found: &ParsedJobs) -> Vec<(Option<&str>, &str)> {
         found
             .jobs
             .iter()
@@ -352,14 +352,14 @@ mod tests {
             commands(&found),
             [(None, "/opt/b"), (None, "deploy /opt/c"), (None, "python3 /opt/d")]
         );
-        for (said, line) in [(&found.left, "line 1"), (&found.notes, "line 3")] {
+        for (said, line) in [(&found.not_imported, "line 1"), (&found.notes, "line 3")] {
             assert!(
                 matches!(&said[..], [(place, text)] if place == line && text.contains("--users")),
                 "{said:?}"
             );
         }
         assert!(
-            read("@daily /opt/a --all", USERS, &SETTING).left[0]
+            read("@daily /opt/a --all", USERS, &SETTING).not_imported[0]
                 .1
                 .contains("not a user")
         );
@@ -369,11 +369,11 @@ mod tests {
     fn further_time_fields_never_become_part_of_the_command() {
         let text = "*/5 * * * * * a\n0 0 12 * * MON-FRI b\n0 0 12 * * ? 2027 c\n0 1 * * * 7z x\n";
         let found = read(text, PLAIN, &SETTING);
-        assert_eq!((commands(&found), found.left.len()), (vec![(None, "7z x")], 3));
+        assert_eq!((commands(&found), found.not_imported.len()), (vec![(None, "7z x")], 3));
         assert!(
-            found.left[0].1.contains("--seconds") && found.left[2].1.contains("7 time fields"),
+            found.not_imported[0].1.contains("--seconds") && found.not_imported[2].1.contains("7 time fields"),
             "{:?}",
-            found.left
+            found.not_imported
         );
         let found = read(
             text,
@@ -391,7 +391,7 @@ mod tests {
     fn lines_become_tasks_with_their_command_variables_and_zone() {
         let text = "# nightly\nSHELL=/bin/bash\n30 1 * * *\t/opt/backup.sh --all\n\nCRON_TZ = \"Asia/Tokyo\"\n@daily mail -s 50\\% x%one%two\n";
         let found = read(text, PLAIN, &SETTING);
-        assert_eq!(found.left, []);
+        assert_eq!(found.not_imported, []);
         let [backup, mail] = &found.jobs[..] else {
             panic!("{found:?}");
         };
@@ -446,7 +446,11 @@ mod tests {
     fn a_worker_takes_the_lines_of_one_user() {
         let found = read_for_worker("@daily root a\n@daily ann b\n@daily root c\n", USERS, &SETTING);
         assert_eq!((found.jobs.len(), found.user.as_deref()), (2, Some("root")));
-        assert!(found.left[0].1.contains("runs as ann"), "{:?}", found.left);
+        assert!(
+            found.not_imported[0].1.contains("runs as ann"),
+            "{:?}",
+            found.not_imported
+        );
     }
 
     #[test]
@@ -455,7 +459,7 @@ mod tests {
         let body = &found.jobs[0].task["callback"]["body"];
         assert_eq!(*body, json!({"command": "cd / && run-parts x", "user": "root"}));
         assert!(
-            read("17 * * * * root", USERS, &SETTING).left[0]
+            read("17 * * * * root", USERS, &SETTING).not_imported[0]
                 .1
                 .contains("no command")
         );
@@ -474,11 +478,11 @@ mod tests {
             "duplicate",
             "no command",
         ];
-        assert_eq!(found.left.len(), reasons.len(), "{:?}", found.left);
-        for ((place, why), reason) in found.left.iter().zip(reasons) {
+        assert_eq!(found.not_imported.len(), reasons.len(), "{:?}", found.not_imported);
+        for ((place, why), reason) in found.not_imported.iter().zip(reasons) {
             assert!(why.contains(reason), "{place}: {why}");
         }
         let without = Setting { to: None, ..SETTING };
-        assert!(read("0 1 * * * x", PLAIN, &without).left[0].1.contains("--to"));
+        assert!(read("0 1 * * * x", PLAIN, &without).not_imported[0].1.contains("--to"));
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::import::found::{Found, Job, Setting};
+use crate::import::found::{Job, ParsedJobs, Setting};
 use xcron_core::task::secret::masked;
 use xcron_schedule::split_timezone;
 use xcron_types::json::Timestamp;
@@ -47,13 +47,13 @@ struct Exported {
 }
 
 /// Reads a list of jobs, or a single one.
-pub(super) fn read(text: &str, setting: &Setting<'_>) -> anyhow::Result<Found> {
+pub(super) fn read(text: &str, setting: &Setting<'_>) -> anyhow::Result<ParsedJobs> {
     let jobs = match serde_json::from_str(text)? {
         Value::Array(jobs) => jobs,
         job if job["name"].is_string() => vec![job],
         _ => anyhow::bail!("it is neither a job nor a list of jobs"),
     };
-    let mut found = Found::default();
+    let mut found = ParsedJobs::default();
     for (number, mut fields) in (1..).zip(jobs) {
         let name = fields["name"].as_str().filter(|name| !name.is_empty());
         let place = name.map_or_else(|| format!("job {number}"), str::to_owned);
@@ -105,7 +105,7 @@ fn settings(exported: &Exported) -> BTreeMap<String, String> {
 }
 
 /// Names all that the task of this job does not take over.
-fn name_differences(exported: &Exported, found: &mut Found) {
+fn name_differences(exported: &Exported, found: &mut ParsedJobs) {
     let mut dropped: Vec<String> = exported
         .others
         .keys()
@@ -182,7 +182,7 @@ fn job(exported: &Exported, setting: &Setting<'_>) -> Result<Job, String> {
         task.insert("paused".to_owned(), json!({ "note": "disabled in dkron" }));
     }
     Ok(Job {
-        place: exported.name.clone(),
+        file_position: exported.name.clone(),
         id: exported.name.clone(),
         command,
         user: None,
@@ -329,7 +329,7 @@ mod tests {
         to: None,
     };
 
-    fn read_one(job: &Value) -> Found {
+    fn read_one(job: &Value) -> ParsedJobs {
         let mut job = job.clone();
         job["name"] = job.get("name").cloned().unwrap_or(json!("a"));
         read(&job.to_string(), &SETTING).expect("it is a job")
@@ -344,7 +344,7 @@ mod tests {
             &SETTING,
         )
         .expect("a list");
-        let places: Vec<&str> = found.left.iter().map(|(place, _)| place.as_str()).collect();
+        let places: Vec<&str> = found.not_imported.iter().map(|(place, _)| place.as_str()).collect();
         assert_eq!((places, found.jobs.len()), (vec!["job 1", "b", "a"], 1));
         assert_eq!(
             found.jobs[0].task["callback"],
@@ -359,7 +359,11 @@ mod tests {
             &json!({"schedule": "@daily", "owner": "billing", "tags": {"role": "web:1"}, "success_count": 3,
             "executor": "http", "executor_config": {"url": "http://h/", "tlsNoVerifyPeer": "true", "debug": "false"}}),
         );
-        let named: Vec<_> = found.left.iter().filter_map(|(_, why)| why.split(':').next()).collect();
+        let named: Vec<_> = found
+            .not_imported
+            .iter()
+            .filter_map(|(_, why)| why.split(':').next())
+            .collect();
         assert_eq!(named, ["its owner", "its tags", "its tlsNoVerifyPeer"]);
     }
 
@@ -370,7 +374,7 @@ mod tests {
             "concurrency": "forbid", "executor": "http", "executor_config": {"method": "put", "url": "http://h/p", "body": "a=1",
             "headers": "[\"Content-Type: text/x\",\"X-A: b\"]", "timeout": "30", "expectCode": "200, 206"}, "processors": null}),
         );
-        assert_eq!(found.left, []);
+        assert_eq!(found.not_imported, []);
         let job = &found.jobs[0];
         let task = json!({"schedule": {"cron": "0 8 * * *", "timezone": "Asia/Tokyo"}, "retry": {"max_attempts": 3}, "overlap": "skip",
             "callback": {"url": "http://h/p", "method": "PUT", "body_text": "a=1", "content_type": "text/x", "headers": {"X-A": "b"},
@@ -417,7 +421,10 @@ mod tests {
             (json!({"schedule": "@daily", "executor": "shell"}), "--to"),
         ] {
             let found = read_one(&job);
-            assert!(found.jobs.is_empty() && found.left[0].1.contains(reason), "{found:?}");
+            assert!(
+                found.jobs.is_empty() && found.not_imported[0].1.contains(reason),
+                "{found:?}"
+            );
         }
     }
 }

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 
 use crate::exit::{Exit, explain, usage};
 use crate::import::crontab::Columns;
-use crate::import::found::{Found, Job, SHOWN_DUES, Setting};
+use crate::import::found::{Job, ParsedJobs, SHOWN_DUES, Setting};
 use crate::import::policies::{Policies, read_overdue_after, read_overlap};
-use crate::import::reimport::{Existing, Reimport, Updates, reconcile};
+use crate::import::reimport::{ImportedTask, Reimport, Updates, reconcile};
 use crate::import::worker::{self, WorkerFile};
 use crate::import::{crontab, dkron, plan, zone};
 use crate::online::{Api, is_only_printed};
@@ -121,7 +121,7 @@ impl Foreign {
 
         if api.prints_curl_commands() {
             // Standard output has nothing but the commands.
-            for (kind, entries) in [("note", &found.notes), ("not imported", &found.left)] {
+            for (kind, entries) in [("note", &found.notes), ("not imported", &found.not_imported)] {
                 for (place, text) in entries {
                     complain(&format!("{kind}: {place}: {text}"));
                 }
@@ -189,7 +189,7 @@ impl Foreign {
         Ok(())
     }
 
-    fn read(&self, scheduler: Scheduler, file: Option<&Path>, setting: &Setting<'_>) -> anyhow::Result<Found> {
+    fn read(&self, scheduler: Scheduler, file: Option<&Path>, setting: &Setting<'_>) -> anyhow::Result<ParsedJobs> {
         let text = match file {
             Some(path) => {
                 text_file::read(path, Comments::Lines).with_context(|| format!("cannot read {}", path.display()))?
@@ -216,7 +216,7 @@ impl Foreign {
     async fn plan_crontab(
         &self,
         api: &Api,
-        found: &mut Found,
+        found: &mut ParsedJobs,
         file: Option<&Path>,
         setting: Setting<'_>,
     ) -> anyhow::Result<Updates> {
@@ -275,7 +275,7 @@ impl Foreign {
     }
 
     /// The tasks that imports of crontabs have made for this URL.
-    async fn existing(&self, api: &Api, to: &str) -> anyhow::Result<Vec<Existing>> {
+    async fn existing(&self, api: &Api, to: &str) -> anyhow::Result<Vec<ImportedTask>> {
         let shells = self.worker.as_deref().map(worker::shells).unwrap_or_default();
         let origin = url::Url::parse(to).ok().map(|url| url.origin().ascii_serialization());
         let filter = Filter {
@@ -284,8 +284,9 @@ impl Foreign {
             ..Filter::default()
         };
         let tasks = api.auxiliary_client().tasks().list().query(&filter).items();
-        let tasks = tasks
-            .try_filter_map(|task| std::future::ready(Ok(Existing::recognise(task.id, task.definition, to, &shells))));
+        let tasks = tasks.try_filter_map(|task| {
+            std::future::ready(Ok(ImportedTask::recognise(task.id, task.definition, to, &shells)))
+        });
         tasks
             .try_collect()
             .await
@@ -320,7 +321,7 @@ fn is_system(path: &Path) -> bool {
 }
 
 /// Asks the cluster for the next due times of each job. A job that it refuses is left out.
-async fn preview(api: &Api, found: &mut Found) -> anyhow::Result<Vec<Preview>> {
+async fn preview(api: &Api, found: &mut ParsedJobs) -> anyhow::Result<Vec<Preview>> {
     let mut previews = Vec::new();
     for job in std::mem::take(&mut found.jobs) {
         // The node judges the schedule, as it will when the task is created.
@@ -335,7 +336,9 @@ async fn preview(api: &Api, found: &mut Found) -> anyhow::Result<Vec<Preview>> {
                 previews.push(preview);
                 found.jobs.push(job);
             }
-            Err(error) if Exit::of_error(&error) == Exit::Usage => found.leave(&job.place, format!("{error:#}")),
+            Err(error) if Exit::of_error(&error) == Exit::Usage => {
+                found.leave(&job.file_position, format!("{error:#}"));
+            }
             Err(error) => return Err(error),
         }
     }
@@ -368,8 +371,8 @@ async fn create(api: &Api, jobs: &[Job], updates: &Updates, is_dry_run: bool) ->
                 .tasks()
                 .create(&TaskSpec::default())
                 .json(Value::from(task).to_string()),
-            Some(Some(update)) => api.sdk().tasks().update(&job.id, &update.patch),
-            Some(None) => {
+            Some(update) if update.is_needed() => api.sdk().tasks().update(&job.id, &update.patch),
+            Some(_unchanged) => {
                 created += 1;
                 continue;
             }
@@ -383,7 +386,7 @@ async fn create(api: &Api, jobs: &[Job], updates: &Updates, is_dry_run: bool) ->
             Ok(()) => created += 1,
             Err(error) if is_only_printed(&error) => {}
             Err(error) => {
-                let (text, code) = explain(&error.context(job.place.clone()));
+                let (text, code) = explain(&error.context(job.file_position.clone()));
                 complain(&text);
                 exit = code;
             }

@@ -29,7 +29,7 @@ pub(super) struct Command {
 #[derive(Debug)]
 pub(super) struct Job {
     /// Where it stands, for people: `line 7`.
-    pub(super) place: String,
+    pub(super) file_position: String,
     pub(super) id: String,
     /// What it does, for people: its command, or its request.
     pub(super) command: String,
@@ -46,6 +46,11 @@ impl Job {
     /// The job's cron expression. Empty for other kinds of schedule.
     pub(super) fn cron(&self) -> &str {
         self.task["schedule"]["cron"].as_str().unwrap_or_default()
+    }
+
+    /// The JSON body of the task's callback.
+    pub(super) fn callback_body(&self) -> &Value {
+        &self.task["callback"]["body"]
     }
 
     pub(super) fn zone(&self) -> &str {
@@ -70,11 +75,12 @@ impl LineIdentity {
     }
 }
 
+/// What was read from a crontab, or from an export of dkron.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct ParsedJobs {
     pub(super) jobs: Vec<Job>,
     /// Place and reason of what is not taken over.
-    pub(super) left: Vec<(String, String)>,
+    pub(super) not_imported: Vec<(String, String)>,
     /// Place and text of what the user should know of jobs that are taken over.
     pub(super) notes: Vec<(String, String)>,
     /// For a worker: the command of each job by its id, and the user that runs them, if the crontab names one.
@@ -82,9 +88,9 @@ pub(super) struct Found {
     pub(super) user: Option<String>,
 }
 
-impl Found {
+impl ParsedJobs {
     pub(super) fn leave(&mut self, place: &str, why: impl Into<String>) {
-        self.left.push((place.to_owned(), why.into()));
+        self.not_imported.push((place.to_owned(), why.into()));
     }
 
     pub(super) fn note(&mut self, place: &str, text: impl Into<String>) {

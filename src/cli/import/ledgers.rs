@@ -4,12 +4,12 @@
 
 use serde::Deserialize;
 
-use crate::import::requests::{Imported, send};
+use crate::import::requests::{TaskResult, send};
 use xcron_client::{Client, Request};
 use xcron_types::id::DEFAULT;
 use xcron_types::ledgers::LedgerContent;
 use xcron_types::periods::{ExportedLedger, PeriodPolicy};
-use xcron_types::problem::Code;
+use xcron_types::problem::{Code, Problem};
 use xcron_types::tasks::TaskRevision;
 
 /// The fields of an exported task that are needed to import its ledger, the record of its periods' states.
@@ -20,6 +20,15 @@ pub(super) struct Ledger {
     period: PeriodPolicy,
     #[serde(rename = "ledger")]
     content: ExportedLedger,
+}
+
+/// A ledger of the export, with the name that messages use for its task.
+#[derive(Debug)]
+pub(super) struct NamedLedger {
+    pub(super) task_name: String,
+    pub(super) ledger: Ledger,
+    /// Whether the ledger's task is imported too.
+    pub(super) has_task: bool,
 }
 
 impl Ledger {
@@ -34,8 +43,8 @@ impl Ledger {
 /// Imports the ledgers (tasks' records of finished periods) that list `former_holidays`, before their tasks are
 /// created. Former holidays are past dates that need no run, although the calendar no longer lists them. These ledgers
 /// need a request of their own, because the request that creates a task ignores that field.
-pub(super) async fn import_early(client: &Client, ledgers: &[(String, Ledger, bool)]) -> anyhow::Result<()> {
-    for (_, ledger, has_task) in ledgers {
+pub(super) async fn import_early(client: &Client, ledgers: &[NamedLedger]) -> anyhow::Result<()> {
+    for NamedLedger { ledger, has_task, .. } in ledgers {
         if *has_task && !ledger.content.former_holidays.is_empty() {
             // Ignore a refusal: creating the task will run into the same conflict and report it.
             let _refused = send(ledger.request(client)).await?;
@@ -46,31 +55,51 @@ pub(super) async fn import_early(client: &Client, ledgers: &[(String, Ledger, bo
 
 /// Imports the ledgers that were not created along with a task. A ledger records which periods a task has processed.
 ///
-/// `results` has the results of creating the tasks, by name. A ledger without a task adds its own result there.
+/// Creating a task also creates its ledger. So only two kinds are left: ledgers that have no task, and ledgers whose
+/// task was refused because its id is taken. `task_results` has the results of creating the tasks, and gets those of
+/// these ledgers too.
 pub(super) async fn import(
     client: &Client,
-    ledgers: Vec<(String, Ledger, bool)>,
-    results: &mut Vec<Imported>,
+    ledgers: Vec<NamedLedger>,
+    task_results: &mut Vec<TaskResult>,
 ) -> anyhow::Result<()> {
-    for (name, ledger, has_task) in ledgers {
-        let request = ledger.request(client);
+    for NamedLedger {
+        task_name,
+        ledger,
+        has_task,
+    } in ledgers
+    {
         if !has_task {
-            let result = send(request).await?;
-            results.push((name, result.map(drop)));
-            continue;
-        }
-
-        // If the task was refused because its id is taken, import its ledger anyway, and say so in the task's error.
-        let task_result = results.iter_mut().find(|(task_name, _)| *task_name == name);
-        if let Some((_, Err(refusal))) = task_result
-            && refusal.code == Code::IdTaken
-        {
-            let remark = match send(request).await? {
-                Ok(_) => "only its ledger was imported".to_owned(),
-                Err(problem) => problem.detail,
-            };
-            refusal.detail = format!("{}; {remark}", refusal.detail);
+            task_results.push(import_without_task(client, &ledger, task_name).await?);
+        } else if let Some(refusal) = find_id_taken_refusal(task_results, &task_name) {
+            import_for_refused_task(client, &ledger, refusal).await?;
         }
     }
+    Ok(())
+}
+
+/// Imports a ledger that has no task, and returns the result to report under `name`. Fails only if the node gives no
+/// valid response.
+async fn import_without_task(client: &Client, ledger: &Ledger, name: String) -> anyhow::Result<TaskResult> {
+    let response: Result<TaskRevision, Problem> = send(ledger.request(client)).await?;
+    let result = response.map(drop);
+    Ok(TaskResult { name, result })
+}
+
+/// Returns the node's refusal of the task `name`, if the reason was that its id is taken.
+fn find_id_taken_refusal<'a>(task_results: &'a mut [TaskResult], name: &str) -> Option<&'a mut Problem> {
+    let task = task_results.iter_mut().find(|task| task.name == name)?;
+    let refusal = task.result.as_mut().err()?;
+    (refusal.code == Code::IdTaken).then_some(refusal)
+}
+
+/// Imports the ledger of a task that the node has refused, and appends the result to the text of that `refusal`.
+async fn import_for_refused_task(client: &Client, ledger: &Ledger, refusal: &mut Problem) -> anyhow::Result<()> {
+    let response: Result<TaskRevision, Problem> = send(ledger.request(client)).await?;
+    let remark = match response {
+        Ok(_) => "only its ledger was imported".to_owned(),
+        Err(problem) => problem.detail,
+    };
+    refusal.detail = format!("{}; {remark}", refusal.detail);
     Ok(())
 }

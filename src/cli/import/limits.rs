@@ -11,57 +11,92 @@ use xcron_core::quota::FullQuota;
 use xcron_types::flows::{Flow, FlowLimits, FlowWriteQuery, PauseFlow};
 use xcron_types::limits::FLOW_NAME_BYTES_MAX;
 use xcron_types::namespaces::SetQuota;
+use xcron_types::problem::Problem;
 
 /// How long the import waits after writing a flow's limits, so that every node knows them before the flow's tasks are
 /// created. Each node reloads the limits once a second.
 pub(super) const SPREAD: Duration = Duration::from_secs(2);
 
-/// The result of importing one setting. `Err` explains why the cluster still differs from the export.
-pub(super) type Outcome = Result<(), String>;
+/// The result of importing one setting. The import continues in either case.
+pub(super) enum Outcome {
+    /// The cluster now has the exported setting, or had it already.
+    MatchesExport,
+    /// The cluster still differs from the export, for this reason.
+    NotImported(String),
+}
+
+impl Outcome {
+    /// The outcome of a write, given the node's `response` to it.
+    pub(super) fn of_write<T>(response: Result<T, Problem>) -> Self {
+        match response {
+            Ok(_) => Self::MatchesExport,
+            Err(problem) => Self::NotImported(problem.detail),
+        }
+    }
+}
 
 /// Imports a flow's pause, rate limit and concurrency limit. Limits that the cluster already has are not overwritten.
 ///
-/// Returns `Ok(Err(reason))` if the cluster has different limits, which lets the import continue. A failed request
-/// aborts the import, because the flow's tasks would otherwise run without their limits or pause.
+/// A failed request aborts the import, because the flow's tasks would otherwise run without their limits or pause.
 pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<&str>) -> anyhow::Result<Outcome> {
-    let name = &flow.name;
-    // `imported` makes the node accept an overlong name. Release 0.1.0 stored names of any length.
-    let query = FlowWriteQuery {
-        imported: (name.len() > FLOW_NAME_BYTES_MAX).then_some(true),
-    };
-
-    let stored = send_for_flow(flow, client.get_flow(name)).await?;
+    let stored = send_or_abort(flow, client.get_flow(&flow.name)).await?;
     if let Some(pause) = &flow.paused
         && stored.paused.is_none()
     {
-        let note = Some(pause.note.clone());
-        send_for_flow(flow, client.pause_flow(name, &PauseFlow { note }).query(&query)).await?;
+        pause_flow(client, flow, &pause.note).await?;
     }
 
     let export_has_limits = flow.rate.is_some() || flow.concurrency.is_some();
     let are_limits_equal = flow.rate == stored.rate && flow.concurrency == stored.concurrency;
     if !export_has_limits || are_limits_equal {
-        return Ok(Ok(()));
-    }
-    let cluster_has_limits = stored.rate.is_some() || stored.concurrency.is_some();
-    if cluster_has_limits {
-        return Ok(Err("it has different limits in this cluster".to_owned()));
+        return Ok(Outcome::MatchesExport);
     }
 
+    let cluster_has_limits = stored.rate.is_some() || stored.concurrency.is_some();
+    if cluster_has_limits {
+        let reason = "it has different limits in this cluster";
+        return Ok(Outcome::NotImported(reason.to_owned()));
+    }
+
+    write_flow_limits(client, flow, owner).await?;
+    Ok(Outcome::MatchesExport)
+}
+
+async fn pause_flow(client: &Client, flow: &FlowLine, note: &str) -> anyhow::Result<()> {
+    let pause = PauseFlow {
+        note: Some(note.to_owned()),
+    };
+    let request = client.pause_flow(&flow.name, &pause).query(&allow_long_name(flow));
+    send_or_abort(flow, request).await?;
+    Ok(())
+}
+
+/// Sets the flow's rate and concurrency limits in the cluster to the exported ones.
+async fn write_flow_limits(client: &Client, flow: &FlowLine, owner: Option<&str>) -> anyhow::Result<()> {
     let limits = FlowLimits {
         rate: flow.rate.clone(),
         concurrency: flow.concurrency.map(|count| u64::from(count).into()),
     };
-    let mut request = client.put_flow(name, &limits).query(&query);
+    let mut request = client.put_flow(&flow.name, &limits).query(&allow_long_name(flow));
     if let Some(owner) = owner {
         request = request.param("owner", owner);
     }
-    send_for_flow(flow, request).await?;
-    Ok(Ok(()))
+    send_or_abort(flow, request).await?;
+    Ok(())
+}
+
+/// Builds the query that makes the node accept the flow's name even if it is over today's length limit. An export can
+/// have such a name, because release 0.1.0 had no limit.
+fn allow_long_name(flow: &FlowLine) -> FlowWriteQuery {
+    // Set the parameter only if it is needed, because it requires a token for all namespaces.
+    let is_too_long = flow.name.len() > FLOW_NAME_BYTES_MAX;
+    FlowWriteQuery {
+        imported: is_too_long.then_some(true),
+    }
 }
 
 /// Sends a request in the flow's namespace. A refusal is an error that ends the import.
-async fn send_for_flow(flow: &FlowLine, request: Request<Flow>) -> anyhow::Result<Flow> {
+async fn send_or_abort(flow: &FlowLine, request: Request<Flow>) -> anyhow::Result<Flow> {
     match send(request.param("namespace", &flow.namespace)).await? {
         Ok(stored) => Ok(stored),
         Err(problem) => anyhow::bail!(
@@ -73,8 +108,6 @@ async fn send_for_flow(flow: &FlowLine, request: Request<Flow>) -> anyhow::Resul
 }
 
 /// Imports the quota of a namespace, or the default quota, unless the cluster already has one.
-///
-/// Returns `Ok(Err(reason))` if the cluster has a different quota or refuses this one, which lets the import continue.
 pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::Result<Outcome> {
     // The responses for a namespace and for the default quota both have `quota`, so one type decodes both.
     #[derive(Deserialize)]
@@ -92,9 +125,13 @@ pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::R
     match send(get).await? {
         // A "free" quota has no limits, so there is nothing to overwrite.
         Ok(stored) if stored.quota.is_free() => {}
-        Ok(stored) if stored.quota == line.quota => return Ok(Ok(())),
-        Ok(_) => return Ok(Err("it has a different quota in this cluster".to_owned())),
-        Err(problem) => return Ok(Err(problem.detail)),
+        Ok(stored) if stored.quota == line.quota => return Ok(Outcome::MatchesExport),
+        Ok(_) => {
+            return Ok(Outcome::NotImported(
+                "it has a different quota in this cluster".to_owned(),
+            ));
+        }
+        Err(problem) => return Ok(Outcome::NotImported(problem.detail)),
     }
 
     // The client's methods require a typed body, but `.json` below replaces it with the quota as it was exported.
@@ -104,6 +141,6 @@ pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::R
     } else {
         client.put_namespace(name, &placeholder).decode_as()
     };
-    let result = send(put.json(serde_json::to_vec(&line.quota)?)).await?;
-    Ok(result.map(drop).map_err(|problem| problem.detail))
+    let response = send(put.json(serde_json::to_vec(&line.quota)?)).await?;
+    Ok(Outcome::of_write(response))
 }

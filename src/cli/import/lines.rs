@@ -7,8 +7,8 @@ use anyhow::{Context, bail};
 use xcron_core::export::{LINE_V1, LimitLine};
 use xcron_types::text_file::BYTE_ORDER_MARK;
 
-/// Maximum length of an export line. It fits a task with the largest body, even if every character is escaped.
-const LINE_BYTES_MAX: usize = 1 << 20;
+/// Maximum length of an exported record. It fits a task with the largest body, even if every character is escaped.
+const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// The top level of an exported record: its version, and the setting that it holds, if any. A task stays unparsed.
 type Envelope = LimitLine;
@@ -69,22 +69,25 @@ impl<R: BufRead> Lines<R> {
         Ok(Some(Line { number, text, envelope }))
     }
 
-    /// Appends the next line to `text`. Returns `false` at the end of the input.
-    fn append_line(&mut self, text: &mut Vec<u8>) -> anyhow::Result<bool> {
+    /// Appends the next line of the input to `record`. Returns `false` at the end of the input.
+    ///
+    /// A JSON record is normally one line, but may span several. The size limit applies to the whole record.
+    fn append_line(&mut self, record: &mut Vec<u8>) -> anyhow::Result<bool> {
         self.line_number += 1;
 
-        // One byte past the limit is enough to detect an overlong line.
-        let bytes_allowed = (LINE_BYTES_MAX + 1 - text.len()) as u64;
-        let bytes_read = self.input.by_ref().take(bytes_allowed).read_until(b'\n', text)?;
-        if text.len() > LINE_BYTES_MAX {
+        // One byte past the limit is enough to detect an overlong record.
+        let bytes_allowed = (RECORD_BYTES_MAX + 1 - record.len()) as u64;
+        let bytes_read = self.input.by_ref().take(bytes_allowed).read_until(b'\n', record)?;
+        if record.len() > RECORD_BYTES_MAX {
             bail!(
-                "line {} is longer than {LINE_BYTES_MAX} bytes: is it an export?",
+                "line {} is longer than {RECORD_BYTES_MAX} bytes: is it an export?",
                 self.line_number
             );
         }
 
-        if text.starts_with(BYTE_ORDER_MARK) {
-            text.drain(..BYTE_ORDER_MARK.len());
+        // Windows editors put a byte order mark at the start of a file, and so at the start of its first record.
+        if record.starts_with(BYTE_ORDER_MARK) {
+            record.drain(..BYTE_ORDER_MARK.len());
         }
         Ok(bytes_read > 0)
     }

@@ -8,6 +8,7 @@ use xcron_core::directory::Edit;
 use xcron_core::directory::resource::ResourceKind;
 use xcron_core::export::NamedLine;
 use xcron_types::json::RawJson;
+use xcron_types::problem::Problem;
 
 #[derive(Debug)]
 pub(super) struct Named {
@@ -17,26 +18,39 @@ pub(super) struct Named {
 }
 
 /// Imports a calendar, channel or alert rule. If the cluster already has one of that name, only compares the two.
-///
-/// Returns `Ok(Err(reason))` if it differs or the node refuses it, which lets the import continue.
 pub(super) async fn import(client: &Client, named: &Named) -> anyhow::Result<Outcome> {
+    let Named { kind, line, .. } = named;
+    let get = resource::get(client, kind.word, &line.name).param("namespace", &line.namespace);
+    let response: Result<RawJson, Problem> = send(get).await?;
+
+    match response {
+        // The cluster has none of that name yet.
+        Err(problem) if problem.status == 404 => create(client, named).await,
+        Err(problem) => Ok(Outcome::NotImported(problem.detail)),
+        Ok(stored) => Ok(compare_with_export(&stored, named)?),
+    }
+}
+
+async fn create(client: &Client, named: &Named) -> anyhow::Result<Outcome> {
     let Named { kind, line, owner } = named;
     let definition = line.definition.as_str();
-
-    let get = resource::get(client, kind.word, &line.name).param("namespace", &line.namespace);
-    match send(get).await? {
-        Ok(stored) if is_same(kind, &stored, definition)? => return Ok(Ok(())),
-        Ok(_) => return Ok(Err("it has a different definition in this cluster".to_owned())),
-        Err(problem) if problem.status == 404 => {}
-        Err(problem) => return Ok(Err(problem.detail)),
-    }
 
     let mut put = resource::put(client, kind.word, &line.name, definition).param("namespace", &line.namespace);
     if let Some(owner) = owner {
         put = put.param("owner", owner);
     }
-    let result = send(put).await?;
-    Ok(result.map(drop).map_err(|problem| problem.detail))
+    let response = send(put).await?;
+    Ok(Outcome::of_write(response))
+}
+
+/// The outcome for a resource that the cluster already has. `stored` is the API's response for that resource.
+fn compare_with_export(stored: &RawJson, exported: &Named) -> serde_json::Result<Outcome> {
+    if is_same(exported.kind, stored, exported.line.definition.as_str())? {
+        return Ok(Outcome::MatchesExport);
+    }
+
+    let reason = "it has a different definition in this cluster";
+    Ok(Outcome::NotImported(reason.to_owned()))
 }
 
 /// Whether the resource in an API `response` has the `exported` definition.

@@ -4,7 +4,7 @@ use std::io::BufRead;
 
 use anyhow::Context;
 
-use crate::import::ledgers::Ledger;
+use crate::import::ledgers::NamedLedger;
 use crate::import::lines::{Line, Lines, invalid};
 use crate::import::named::Named;
 use xcron_core::directory::resource::RESOURCES;
@@ -35,8 +35,7 @@ pub(super) struct Part {
     /// Each with its name for messages.
     pub(super) tasks: Vec<(String, PlannedTask)>,
     pub(super) losses: Vec<(String, Loss)>,
-    /// Each with the name of its task, and whether that task is imported too.
-    pub(super) ledgers: Vec<(String, Ledger, bool)>,
+    pub(super) ledgers: Vec<NamedLedger>,
     lines: usize,
     bytes: usize,
 }
@@ -71,7 +70,11 @@ impl<'a, R: BufRead> Parts<'a, R> {
                 && JsonMembers::parse(line.task.get().as_bytes())?.get("ledger").is_some()
             {
                 let ledger = serde_json::from_str(line.task.get()).with_context(is_line)?;
-                part.ledgers.push((plan.name.clone(), ledger, plan.task.is_some()));
+                part.ledgers.push(NamedLedger {
+                    task_name: plan.name.clone(),
+                    ledger,
+                    has_task: plan.task.is_some(),
+                });
             }
             part.tasks.extend(plan.task.map(|task| (plan.name, task)));
         } else {

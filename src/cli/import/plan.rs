@@ -3,36 +3,42 @@
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 
-use crate::import::found::{Found, Job};
+use crate::import::found::{Job, ParsedJobs};
 use crate::import::reimport::Updates;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::text::escaped;
 use xcron_types::v1::Preview;
 
 /// Formats the preview of an import: a table of the tasks to create, update or keep, then notes, and then the jobs that
-/// cannot be imported. `previews` has the node's preview of each job's schedule, in the order of `found.jobs`.
-pub(super) fn text(found: &Found, previews: &[Preview], updates: &Updates) -> String {
-    let table = if found.jobs.is_empty() {
+/// cannot be imported. `previews` has the node's preview of each job's schedule, in the order of `parsed.jobs`.
+pub(super) fn text(parsed: &ParsedJobs, previews: &[Preview], updates: &Updates) -> String {
+    let table = if parsed.jobs.is_empty() {
         String::new()
     } else {
-        jobs_table(&found.jobs, previews, updates)
+        jobs_table(&parsed.jobs, previews, updates)
     };
 
+    let mut notes = notes_on_changes_and_schedules(&parsed.jobs, previews, updates);
+    notes.extend_from_slice(&parsed.notes);
+
+    table + &format_list("notes", &notes) + &format_list("not imported", &parsed.not_imported)
+}
+
+/// Lists what will change in each job's existing task, and the node's remarks on the job's schedule. Each note comes
+/// with the position of its job in the file, such as `line 7`.
+fn notes_on_changes_and_schedules(jobs: &[Job], previews: &[Preview], updates: &Updates) -> Vec<(String, String)> {
     let mut notes = Vec::new();
-    for (job, preview) in found.jobs.iter().zip(previews) {
-        // Only a job whose task exists and needs an update has changes.
-        let changes = match updates.get(&job.id) {
-            Some(Some(update)) => update.changes.as_slice(),
-            _ => &[],
+    for (job, preview) in jobs.iter().zip(previews) {
+        let changes: &[String] = match updates.get(&job.id) {
+            Some(update) => &update.changes,
+            // The job has no task yet.
+            None => &[],
         };
         for note in changes.iter().chain(&preview.notes) {
-            notes.push((job.place.clone(), note.clone()));
+            notes.push((job.file_position.clone(), note.clone()));
         }
     }
-    notes.extend_from_slice(&found.notes);
-
-    let unimportable_jobs = &found.left;
-    table + &format_list("notes", &notes) + &format_list("not imported", unimportable_jobs)
+    notes
 }
 
 /// Formats a table with one row for each job to import. Adds a warning if xcron would run some jobs at different times
@@ -62,7 +68,7 @@ fn jobs_table(jobs: &[Job], previews: &[Preview], updates: &Updates) -> String {
         };
 
         table.add_row([
-            escaped(&job.place).into_owned(),
+            escaped(&job.file_position).into_owned(),
             escaped(&job.id).into_owned(),
             escaped(&schedule(job)).into_owned(),
             next_runs.source_times,
@@ -86,7 +92,7 @@ fn planned_action(job: &Job, updates: &Updates) -> &'static str {
         return if starts_paused { "create paused" } else { "create" };
     };
 
-    if update.is_some() { "update" } else { "keep" }
+    if update.is_needed() { "update" } else { "keep" }
 }
 
 fn format_list(heading: &str, entries: &[(String, String)]) -> String {
@@ -168,7 +174,7 @@ mod tests {
     #[test]
     fn a_plan_says_where_due_times_differ_and_what_is_left() {
         let job = Job {
-            place: "line 7".to_owned(),
+            file_position: "line 7".to_owned(),
             id: "backup-1".to_owned(),
             command: "backup --all".to_owned(),
             user: None,
@@ -176,7 +182,7 @@ mod tests {
             task: Map::from_iter([("schedule".to_owned(), json!({"cron": "@daily"}))]),
             dues_ms: Some(vec![1_772_323_200_000]),
         };
-        let mut found = Found::default();
+        let mut found = ParsedJobs::default();
         found.jobs.push(job);
         let text = super::text(&found, &[preview("2026-03-01T00:00:00.000Z")], &Updates::new());
         assert!(

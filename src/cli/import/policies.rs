@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::import::found::{Found, Job};
+use crate::import::found::{Job, ParsedJobs};
 use crate::import::reimport::Updates;
 use xcron_schedule::Cron;
 use xcron_types::json::Duration;
@@ -29,7 +29,7 @@ impl Policies {
     /// settings to the import's preview.
     ///
     /// `updates` has an entry for each job that already has a task. Those jobs are left unchanged.
-    pub(super) fn apply(self, found: &mut Found, updates: &Updates, now_ms: u64) {
+    pub(super) fn apply(self, found: &mut ParsedJobs, updates: &Updates, now_ms: u64) {
         let overlap = self.overlap.unwrap_or(Overlap::QueueOne);
         for job in found.jobs.iter_mut().filter(|job| !updates.contains_key(&job.id)) {
             let overdue_after = match self.overdue_after {
@@ -46,7 +46,7 @@ impl Policies {
                     "Laravel misses work while a run lasts over a minute; to prevent that: xcron task update {} --overlap allow",
                     job.id
                 );
-                found.notes.push((job.place.clone(), advice));
+                found.notes.push((job.file_position.clone(), advice));
             }
         }
 

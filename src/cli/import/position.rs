@@ -8,9 +8,11 @@ use futures_util::{StreamExt, stream};
 
 use crate::complain;
 use crate::import::parts::Part;
-use crate::import::requests::{self, Imported, SINGLE_AT_ONCE, within};
+use crate::import::requests::{self, CONCURRENT_REQUESTS_MAX, TaskResult, within};
 use xcron_client::Client;
 use xcron_core::export::{Loss, PlannedTask};
+
+type TasksByName = BTreeMap<String, PlannedTask>;
 
 /// Raises the `xcron-generation` header of future callbacks above that of any older cluster, so that receivers that
 /// check it do not reject the imported tasks' callbacks as stale. If the node refuses, only a warning is printed,
@@ -28,32 +30,49 @@ pub(super) async fn raise_generations(client: &Client) {
 
 /// Takes the tasks out of `part`, one batch of an export, and creates them. Then restores their exported next due
 /// times. A task for which that fails is added to `part.losses`, the list of what the import could not preserve.
-pub(super) async fn create_tasks(client: &Client, part: &mut Part) -> anyhow::Result<Vec<Imported>> {
-    // A task has a `position` if the cluster cannot derive its next due time from its definition alone.
-    let tasks_to_restore: BTreeMap<_, _> = part
-        .tasks
-        .iter()
-        .filter(|(_, task)| task.position.is_some())
-        .cloned()
-        .collect();
-    let results = requests::create_tasks(client, std::mem::take(&mut part.tasks)).await?;
+pub(super) async fn create_tasks(client: &Client, part: &mut Part) -> anyhow::Result<Vec<TaskResult>> {
+    let tasks = std::mem::take(&mut part.tasks);
+    let tasks_to_restore = copy_tasks_with_own_due_time(&tasks);
+    let results = requests::create_tasks(client, tasks).await?;
 
-    let created_tasks_to_restore = results
+    let names_with_wrong_due_time = restore_next_due_times(client, &tasks_to_restore, &results).await;
+    for name in names_with_wrong_due_time {
+        // This loss makes the import warn that the task's next run differs from the exported one.
+        part.losses.push((name, Loss::OtherNextRun));
+    }
+    Ok(results)
+}
+
+/// Copies the tasks whose next due time the cluster cannot derive from their definition. The export has that time in
+/// their `position`.
+fn copy_tasks_with_own_due_time(named_tasks: &[(String, PlannedTask)]) -> TasksByName {
+    named_tasks
         .iter()
-        .filter(|(_, result)| result.is_ok())
-        .filter_map(|(name, _)| tasks_to_restore.get_key_value(name));
-    let restorations: Vec<_> = stream::iter(created_tasks_to_restore)
+        .filter(|(_name, task)| task.position.is_some())
+        .cloned()
+        .collect()
+}
+
+/// Restores the next due times of those `tasks` that were created successfully, several at a time. Returns the names of
+/// the tasks for which that fails.
+async fn restore_next_due_times(client: &Client, tasks: &TasksByName, creations: &[TaskResult]) -> Vec<String> {
+    let created_tasks = creations
+        .iter()
+        .filter(|creation| creation.result.is_ok())
+        .filter_map(|creation| tasks.get_key_value(&creation.name));
+    let restorations: Vec<(&String, bool)> = stream::iter(created_tasks)
         .map(async |(name, task)| (name, restore_next_due_time(client, task).await))
-        .buffered(SINGLE_AT_ONCE)
+        .buffered(CONCURRENT_REQUESTS_MAX)
         .collect()
         .await;
 
+    let mut failed_names = Vec::new();
     for (name, is_restored) in restorations {
         if !is_restored {
-            part.losses.push((name.clone(), Loss::OtherNextRun));
+            failed_names.push(name.clone());
         }
     }
-    Ok(results)
+    failed_names
 }
 
 /// Sets a task's next due time to the exported one. Returns whether the task is then known to have it.

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::import::found::{Found, Job, Setting};
+use crate::import::found::{Job, ParsedJobs, Setting};
 use crate::task::body::patch_between;
 use xcron_core::task::secret::masked;
+use xcron_types::json::{Patch, RawJson};
 use xcron_types::v1::{CallbackPatch, Schedule, TaskPatch, TaskSpec};
 
 mod matching;
@@ -27,7 +28,7 @@ pub(super) struct Reimport<'a> {
 
 impl Reimport<'_> {
     /// The zone that `task` has after `job` has updated it. Importing from another shell must not move its runs.
-    fn zone_after_update<'z>(&self, job: &'z Job, task: &'z Existing) -> &'z str {
+    fn zone_after_update<'z>(&self, job: &'z Job, task: &'z ImportedTask) -> &'z str {
         let has_own_zone = job.identity.as_ref().is_some_and(|identity| identity.has_cron_tz);
         if self.is_zone_given || has_own_zone || task.definition.schedule.timezone.is_none() {
             job.zone()
@@ -37,7 +38,7 @@ impl Reimport<'_> {
     }
 
     /// Moves `job` into the zone that its task keeps. Returns a note if that is not this machine's zone.
-    fn move_job_to_task_zone(&self, job: &mut Job, task: &Existing) -> Option<String> {
+    fn move_job_to_task_zone(&self, job: &mut Job, task: &ImportedTask) -> Option<Note> {
         let zone = self.zone_after_update(job, task).to_owned();
         if zone == job.zone() {
             return None;
@@ -49,13 +50,13 @@ impl Reimport<'_> {
         );
         job.dues_ms = self.setting.dues_ms(job.cron(), &zone).ok();
         job.task["schedule"]["timezone"] = json!(zone);
-        Some(note)
+        Some((job.file_position.clone(), note))
     }
 }
 
 /// A stored task that an earlier crontab import created for the same callback URL.
 #[derive(Debug)]
-pub(super) struct Existing {
+pub(super) struct ImportedTask {
     id: String,
     /// The name of the task's crontab, from its label. `None` if it was imported by a release that set no label.
     source: Option<String>,
@@ -64,17 +65,28 @@ pub(super) struct Existing {
     definition: TaskSpec,
 }
 
-/// The update for each crontab job that already has a task, by task id. `None` means that the task is unchanged.
-pub(super) type Updates = BTreeMap<String, Option<Update>>;
+/// The update for each crontab job that already has a task, by task id. The update of an unchanged task has no changes.
+pub(super) type Updates = BTreeMap<String, Update>;
 
-#[derive(Debug)]
+/// A message for the user: what it is about, such as `line 7` or a task id, and its text.
+type Note = (String, String);
+
+/// What makes an existing task match its crontab line.
+#[derive(Debug, Default)]
 pub(super) struct Update {
     pub(super) patch: TaskPatch,
     /// Descriptions of the changes, for the import's preview.
     pub(super) changes: Vec<String>,
 }
 
-impl Existing {
+impl Update {
+    /// Whether anything has changed. If not, the patch is not sent.
+    pub(super) fn is_needed(&self) -> bool {
+        !self.changes.is_empty()
+    }
+}
+
+impl ImportedTask {
     /// Recognises a task that a crontab import created for `url_template`, and returns `None` for any other task.
     /// `worker_commands` maps the job names in the worker's configuration to their commands.
     pub(super) fn recognise(
@@ -132,51 +144,74 @@ impl Existing {
     }
 
     /// Builds the patch that makes this task match its crontab line `job`, and describes each change for the user.
-    /// Returns `None` if nothing changes. Settings that were added after the import, such as a calendar, are kept.
-    fn plan_update(&self, job: &Job, crontab_name: &str) -> anyhow::Result<Option<Update>> {
-        let stored = &self.definition;
-        let mut patch = TaskPatch::default();
-        let mut changes = Vec::new();
+    /// Settings that were added after the import, such as a calendar, are kept.
+    fn plan_update(&self, job: &Job, crontab_name: &str) -> anyhow::Result<Update> {
+        let mut update = Update::default();
+        self.plan_schedule_change(job, &mut update)?;
+        self.describe_command_changes(job, &mut update.changes);
+        self.patch_callback_body(job, &mut update.patch)?;
+        self.plan_missing_name_and_label(job, crontab_name, &mut update);
+        Ok(update)
+    }
 
-        if let Some(schedule) = self.changed_schedule(job)? {
-            let old_parts = [stored.schedule.cron.as_deref(), stored.schedule.timezone.as_deref()];
-            let old: Vec<&str> = old_parts.into_iter().flatten().collect();
-            changes.push(format!("the schedule was {:?}", old.join(" ")));
-            patch.schedule = schedule.into();
-        }
+    /// Adds the cron expression and time zone of `job` to `update`, if they differ from this task's.
+    fn plan_schedule_change(&self, job: &Job, update: &mut Update) -> serde_json::Result<()> {
+        let Some(new_schedule) = self.changed_schedule(job)? else {
+            return Ok(());
+        };
+        update.patch.schedule = Patch::Set(new_schedule);
 
-        let body = &job.task["callback"]["body"];
+        let old = &self.definition.schedule;
+        let old_cron_and_zone: Vec<&str> = old.cron.iter().chain(&old.timezone).map(String::as_str).collect();
+        let old_text = old_cron_and_zone.join(" ");
+        update.changes.push(format!("the schedule was {old_text:?}"));
+        Ok(())
+    }
+
+    /// Describes in `changes` how `job` differs from this task in its command, input, user and environment.
+    fn describe_command_changes(&self, job: &Job, changes: &mut Vec<String>) {
+        // Compare the command separately, because `xcron worker` keeps it in its own file, and not in the callback's
+        // body.
         if self.command != job.command {
             changes.push(format!("the command was {:?}", self.command));
         }
+
         for field in ["stdin", "user", "environment"] {
-            if self.body[field] != body[field] {
+            if self.body[field] != job.callback_body()[field] {
                 changes.push(format!("its {field} has changed"));
             }
         }
-        if self.body != *body {
-            // The API takes a JSON merge patch, so compute one that turns the stored body into the new one.
-            let body_patch = patch_between(stored.callback.body.as_ref(), &body.clone().into())?;
-            patch.callback = CallbackPatch::default().with_body(body_patch).into();
+    }
+
+    /// Makes `patch` replace this task's callback body with that of `job`, if the two differ.
+    fn patch_callback_body(&self, job: &Job, patch: &mut TaskPatch) -> anyhow::Result<()> {
+        if self.body == *job.callback_body() {
+            return Ok(());
         }
 
-        // Earlier releases imported tasks without a name or a label.
-        if stored.name.is_none()
+        // The API takes a JSON merge patch, so compute one that turns the old body into the new one.
+        let old_body = self.definition.callback.body.as_ref();
+        let new_body: RawJson = job.callback_body().clone().into();
+        let body_patch = patch_between(old_body, &new_body)?;
+        patch.callback = Patch::Set(CallbackPatch::default().with_body(body_patch));
+        Ok(())
+    }
+
+    /// Adds a name and the `crontab` label to `update` if this task lacks them, as the tasks of earlier releases do.
+    fn plan_missing_name_and_label(&self, job: &Job, crontab_name: &str, update: &mut Update) {
+        if self.definition.name.is_none()
             && let Some(name) = job.task["name"].as_str()
         {
-            patch.name = name.to_owned().into();
-            changes.push(format!("it gets the name {name:?}"));
-        }
-        let has_crontab_label = self.source.is_some();
-        if !has_crontab_label {
-            patch.labels = BTreeMap::from([(LABEL.to_owned(), Some(crontab_name.to_owned()))]).into();
-            changes.push(format!("it gets the label {LABEL}={crontab_name}"));
+            update.patch.name = Patch::Set(name.to_owned());
+            update.changes.push(format!("it gets the name {name:?}"));
         }
 
-        if changes.is_empty() {
-            return Ok(None);
+        let has_crontab_label = self.source.is_some();
+        if !has_crontab_label {
+            let labels = BTreeMap::from([(LABEL.to_owned(), Some(crontab_name.to_owned()))]);
+            update.patch.labels = Patch::Set(labels);
+            update.changes.push(format!("it gets the label {LABEL}={crontab_name}"));
         }
-        Ok(Some(Update { patch, changes }))
     }
 
     /// Returns the task's schedule with the cron expression and time zone of the crontab line `job`. Returns `None` if
@@ -202,62 +237,100 @@ impl Existing {
     }
 }
 
-/// Matches the jobs of a crontab with the tasks of earlier imports, and returns the updates that those tasks need.
+/// Matches the jobs of a crontab with the `tasks` of earlier imports, and returns the updates that those tasks need.
 ///
-/// Changes `crontab` in place: a matched job gets the id of its task, and a new job gets an unused id. Notes are added
-/// about tasks that match no job.
+/// Also prepares the jobs in `crontab` for the import: it sets their final ids, and labels them with the crontab's
+/// name. It adds notes for the user to `crontab` too, for example about a task that has lost its line.
 pub(super) fn reconcile(
-    crontab: &mut Found,
-    mut existing: Vec<Existing>,
+    crontab: &mut ParsedJobs,
+    mut tasks: Vec<ImportedTask>,
     import: &Reimport<'_>,
     url_template: &str,
 ) -> anyhow::Result<Updates> {
     let crontab_name = import.source;
-    let mut taken_ids: Vec<String> = existing.iter().map(|task| task.id.clone()).collect();
-    let matched_tasks = matching::take_matching_tasks(&crontab.jobs, &mut existing, import)?;
-    let unmatched_tasks = existing;
+    let ids_in_use: Vec<String> = tasks.iter().map(|task| task.id.clone()).collect();
+    let task_of_each_job = matching::take_matching_tasks(&crontab.jobs, &mut tasks, import)?;
+    let unmatched_tasks = tasks;
 
-    let mut updates = Updates::new();
+    assign_ids(crontab, &task_of_each_job, ids_in_use, url_template);
+    label_jobs(&mut crontab.jobs, crontab_name);
+
+    let updates = plan_updates(crontab, &task_of_each_job, &unmatched_tasks, import)?;
+    note_tasks_without_line(crontab, &unmatched_tasks, crontab_name);
+    Ok(updates)
+}
+
+/// Gives each job of `crontab` the id of its task. A job without a task gets an id that is not in `ids_in_use`.
+fn assign_ids(
+    crontab: &mut ParsedJobs,
+    task_of_each_job: &[Option<ImportedTask>],
+    mut ids_in_use: Vec<String>,
+    url_template: &str,
+) {
     let mut commands_by_old_id = std::mem::take(&mut crontab.commands);
-    for (job, task) in crontab.jobs.iter_mut().zip(matched_tasks) {
-        let id = match &task {
+    for (job, task) in crontab.jobs.iter_mut().zip(task_of_each_job) {
+        let new_id = match task {
             Some(task) => task.id.clone(),
-            None => unused_id(&job.id, &taken_ids),
+            None => unused_id(&job.id, &ids_in_use),
         };
-        taken_ids.push(id.clone());
+        ids_in_use.push(new_id.clone());
 
-        // The worker's commands are stored by job id, so they must follow the change of id.
+        // The commands for `xcron worker` are stored by job id, so they must follow the change of id.
         if let Some(command) = commands_by_old_id.remove(&job.id) {
-            crontab.commands.insert(id.clone(), command);
+            crontab.commands.insert(new_id.clone(), command);
         }
-        change_job_id(job, id, url_template);
-        job.task.insert("labels".to_owned(), json!({ LABEL: crontab_name }));
-
-        if let Some(task) = task {
-            let zone_note = import.move_job_to_task_zone(job, &task);
-            if let Some(note) = zone_note {
-                crontab.notes.push((job.place.clone(), note));
-            }
-            updates.insert(task.id.clone(), task.plan_update(job, crontab_name)?);
-        } else {
-            for duplicate in unmatched_tasks.iter().filter(|task| task.has_command(job)) {
-                crontab.notes.push((job.place.clone(), duplicate_note(duplicate)));
-            }
-        }
+        change_job_id(job, new_id, url_template);
     }
+}
 
-    // An orphan is a task that was imported from this crontab, but no longer has a line in it.
-    for orphan in unmatched_tasks
-        .iter()
-        .filter(|task| task.source.as_deref() == Some(crontab_name))
-    {
-        crontab.note(&orphan.id, orphan_note(orphan));
+/// Adds the label by which a later import recognises the tasks of this crontab to each job's task definition.
+fn label_jobs(jobs: &mut [Job], crontab_name: &str) {
+    for job in jobs {
+        job.task.insert("labels".to_owned(), json!({ LABEL: crontab_name }));
+    }
+}
+
+/// Plans the update of each job that has a task. For each new job, adds a note to `crontab` if one of the
+/// `unmatched_tasks` already runs the same command.
+fn plan_updates(
+    crontab: &mut ParsedJobs,
+    task_of_each_job: &[Option<ImportedTask>],
+    unmatched_tasks: &[ImportedTask],
+    import: &Reimport<'_>,
+) -> anyhow::Result<Updates> {
+    let crontab_name = import.source;
+    let mut updates = Updates::new();
+
+    for (job, task) in crontab.jobs.iter_mut().zip(task_of_each_job) {
+        let Some(task) = task else {
+            for duplicate in unmatched_tasks.iter().filter(|task| task.has_command(job)) {
+                crontab
+                    .notes
+                    .push((job.file_position.clone(), duplicate_note(duplicate)));
+            }
+            continue;
+        };
+
+        // A task keeps its time zone, even if this import runs on a machine in another one.
+        if let Some(zone_note) = import.move_job_to_task_zone(job, task) {
+            crontab.notes.push(zone_note);
+        }
+        updates.insert(task.id.clone(), task.plan_update(job, crontab_name)?);
     }
     Ok(updates)
 }
 
+/// Adds a note for each task that was imported from this crontab, but no longer has a line in it.
+fn note_tasks_without_line(crontab: &mut ParsedJobs, unmatched_tasks: &[ImportedTask], crontab_name: &str) {
+    for task in unmatched_tasks {
+        if task.source.as_deref() == Some(crontab_name) {
+            crontab.note(&task.id, orphan_note(task));
+        }
+    }
+}
+
 /// The note for a new line whose command `task` already runs.
-fn duplicate_note(task: &Existing) -> String {
+fn duplicate_note(task: &ImportedTask) -> String {
     let advice = match &task.source {
         Some(source) => format!("pass --source {source:?}"),
         None => "delete it".to_owned(),
@@ -269,8 +342,8 @@ fn duplicate_note(task: &Existing) -> String {
 }
 
 /// The note for a task of this crontab that no longer has a line.
-fn orphan_note(task: &Existing) -> String {
-    let Existing { id, command, .. } = task;
+fn orphan_note(task: &ImportedTask) -> String {
+    let ImportedTask { id, command, .. } = task;
     if command.is_empty() {
         "it calls this URL too, but is not in this worker's file: another worker needs its own port in --to".to_owned()
     } else {
@@ -308,7 +381,7 @@ mod tests {
 
     /// Imports `before` as the crontab `main`, and then `text` as `source`. Returns the task ids of the first import,
     /// and the findings and updates of the second.
-    fn again(before: &str, text: &str, source: &str) -> (Vec<String>, Found, Updates) {
+    fn again(before: &str, text: &str, source: &str) -> (Vec<String>, ParsedJobs, Updates) {
         let setting = Setting {
             now_ms: 0,
             timezone: "UTC",
@@ -335,7 +408,7 @@ mod tests {
         reconcile(&mut first, Vec::new(), &import, TO).expect("nothing to compare");
         let existing = first.jobs.iter().map(|job| {
             let definition = serde_json::from_str(&json!(job.task).to_string()).expect("a definition");
-            Existing::recognise(job.id.clone(), definition, TO, &BTreeMap::new()).expect("it is of a crontab")
+            ImportedTask::recognise(job.id.clone(), definition, TO, &BTreeMap::new()).expect("it is of a crontab")
         });
         let updates =
             reconcile(&mut second, existing.collect(), &Reimport { source, ..import }, TO).expect("valid bodies");
@@ -355,7 +428,7 @@ mod tests {
         ] {
             let (ids, found, updates) = again("0 4 * * * bill.sh -a", text, "main");
             assert_eq!((&found.jobs[0].id, &found.notes[..]), (&ids[0], &[][..]));
-            assert_eq!(updates[&ids[0]].as_ref().expect("changed").changes, [change]);
+            assert_eq!(updates[&ids[0]].changes, [change]);
         }
     }
 
@@ -363,7 +436,7 @@ mod tests {
     fn an_unchanged_line_keeps_its_task_beside_a_new_one_with_the_same_command() {
         let (ids, found, updates) = again("0 4 * * * a", "0 5 * * * a\n0 4 * * * a", "main");
         assert_eq!((&found.jobs[1].id, updates.len()), (&ids[0], 1));
-        assert!(updates[&ids[0]].is_none());
+        assert!(!updates[&ids[0]].is_needed());
     }
 
     #[test]

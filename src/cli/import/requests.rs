@@ -15,8 +15,8 @@ use xcron_types::limits::{BATCH_ITEM_BYTES_MAX, IMPORT_REQUEST_BYTES_MAX};
 use xcron_types::problem::{Code, Problem, Retry};
 use xcron_types::v1::{BatchResult, Callback, PauseRequest, Schedule, TaskRevision, TaskSpec, TouchRequest};
 
-/// Single tasks of one part that are created at the same time.
-pub(super) const SINGLE_AT_ONCE: usize = 8;
+/// How many requests for single tasks of one part are sent at the same time.
+pub(super) const CONCURRENT_REQUESTS_MAX: usize = 8;
 /// How often a task is sent again that was not created for lack of a leader or of room, and the pause before that. Together
 /// longer than the restart of a node.
 const TRIES_MAX: usize = 40;
@@ -27,18 +27,31 @@ const UNFINISHED: &str = "not wholly imported: run xcron import again";
 const NEVER: Timestamp = Timestamp::from_millis(32_503_680_000_000);
 const UNKNOWN_OUTCOME: &str = "the import may be incomplete; run it again";
 
-/// The name of a task, and whether it is there now.
-pub(super) type Imported = (String, Result<(), Problem>);
+/// The result of importing one task.
+pub(super) struct TaskResult {
+    /// The task's name for messages.
+    pub(super) name: String,
+    /// `Ok` if the cluster now has the task. Otherwise, the reason why the node has refused it.
+    pub(super) result: Result<(), Problem>,
+}
 
 /// Creates the tasks. Their results have no particular order.
-pub(super) async fn create_tasks(client: &Client, tasks: Vec<(String, PlannedTask)>) -> anyhow::Result<Vec<Imported>> {
+pub(super) async fn create_tasks(
+    client: &Client,
+    tasks: Vec<(String, PlannedTask)>,
+) -> anyhow::Result<Vec<TaskResult>> {
     let (mut imported, tasks) = create_originals(client, tasks).await?;
     let (plain, single): (Vec<_>, Vec<_>) = tasks
         .into_iter()
         .partition(|(_, task)| !is_staged(task) && !task.is_oversize() && task.definition.len() < BATCH_ITEM_BYTES_MAX);
-    let single =
-        stream::iter(single).map(|(name, task)| async move { anyhow::Ok((name, create(client, task).await?)) });
-    let single = single.buffer_unordered(SINGLE_AT_ONCE).collect::<Vec<_>>().await;
+    let single = stream::iter(single).map(|(name, task)| async move {
+        let result = create(client, task).await?;
+        anyhow::Ok(TaskResult { name, result })
+    });
+    let single = single
+        .buffer_unordered(CONCURRENT_REQUESTS_MAX)
+        .collect::<Vec<_>>()
+        .await;
     imported.extend(single.into_iter().collect::<anyhow::Result<Vec<_>>>()?);
     imported.extend(create_plain(client, plain).await?);
     Ok(imported)
@@ -49,7 +62,7 @@ pub(super) async fn create_tasks(client: &Client, tasks: Vec<(String, PlannedTas
 async fn create_originals(
     client: &Client,
     tasks: Vec<(String, PlannedTask)>,
-) -> anyhow::Result<(Vec<Imported>, Vec<(String, PlannedTask)>)> {
+) -> anyhow::Result<(Vec<TaskResult>, Vec<(String, PlannedTask)>)> {
     let (mut originals, mut others, mut imported) = (Vec::new(), Vec::new(), Vec::new());
     let mut tried = BTreeMap::new();
     for (name, task) in tasks {
@@ -61,10 +74,10 @@ async fn create_originals(
             None => others.push((name, task)),
         }
     }
-    for (name, result) in create_plain(client, originals).await? {
+    for TaskResult { name, result } in create_plain(client, originals).await? {
         match (result, tried.remove(&name)) {
             (Err(_), Some(task)) => others.push((name, task)),
-            (result, _) => imported.push((name, result)),
+            (result, _) => imported.push(TaskResult { name, result }),
         }
     }
     Ok((imported, others))
@@ -85,7 +98,7 @@ fn as_original(task: &PlannedTask) -> Option<PlannedTask> {
 }
 
 /// Creates tasks in batches.
-async fn create_plain(client: &Client, mut plain: Vec<(String, PlannedTask)>) -> anyhow::Result<Vec<Imported>> {
+async fn create_plain(client: &Client, mut plain: Vec<(String, PlannedTask)>) -> anyhow::Result<Vec<TaskResult>> {
     // One request takes the tasks of one namespace.
     plain.sort_by(|(_, one), (_, other)| one.namespace.cmp(&other.namespace));
     let mut imported = Vec::new();
@@ -99,7 +112,10 @@ async fn create_plain(client: &Client, mut plain: Vec<(String, PlannedTask)>) ->
                     left.push((name, task));
                 }
                 Some(refused) if make_due_now(&mut task, &refused) => left.push((name, task)),
-                refused => imported.push((name, refused.map_or(Ok(()), Err))),
+                refused => imported.push(TaskResult {
+                    name,
+                    result: refused.map_or(Ok(()), Err),
+                }),
             }
         }
         if left.is_empty() {

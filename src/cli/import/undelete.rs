@@ -15,6 +15,7 @@ use crate::import::requests::send;
 use crate::online::Api;
 use crate::values::{TimeFlag, on_node_clock, past_timestamp};
 use crate::{complain, print};
+use xcron_client::Request;
 use xcron_core::export::RevivableTask;
 use xcron_types::common::Label;
 use xcron_types::id::DEFAULT;
@@ -64,36 +65,15 @@ impl Undelete {
     pub(super) async fn run(
         &self,
         api: &Api,
-        mut lines: Lines<impl BufRead>,
+        lines: Lines<impl BufRead>,
         is_dry_run: bool,
     ) -> anyhow::Result<ExitCode> {
         self.check_time_range(api).await?;
-
-        // An export may have tasks of all namespaces, but a token that is limited to one can revive only those. So
-        // select the token's namespace, unless the user has named one.
         let token_namespace = api.auxiliary_client().whoami().await?.namespace;
-        let requested_namespace = api.requested_namespace();
-        let namespace = requested_namespace.or(token_namespace.as_deref());
-        if let Some(namespace) = namespace {
-            complain(&format!("note: only the namespace {namespace} is selected"));
-        }
+        let namespace = select_namespace(api, token_namespace.as_deref());
 
-        // Stop at the first invalid line, so that no request is sent for later lines.
-        let mut has_failed = false;
-        let tasks = std::iter::from_fn(|| {
-            if has_failed {
-                return None;
-            }
-            let task = self.next_selected(&mut lines, namespace);
-            has_failed = task.is_err();
-            task.transpose()
-        });
-
-        let requests = stream::iter(tasks).map(|task| async {
-            let task = task?;
-            let result = self.undelete(api, &task, is_dry_run).await?;
-            anyhow::Ok((task, result))
-        });
+        let tasks = self.selected_tasks(lines, namespace);
+        let requests = stream::iter(tasks).map(|task| async { self.undelete(api, task?, is_dry_run).await });
         let mut results = std::pin::pin!(requests.buffered(TASKS_AT_ONCE));
 
         let mut report = Report {
@@ -101,10 +81,34 @@ impl Undelete {
             ..Report::default()
         };
         while let Some(result) = results.next().await {
-            let (task, result) = result?;
-            report.add(&task, result)?;
+            let TaskResponse { task, response } = result?;
+            report.add(&task, response)?;
         }
         report.finish()
+    }
+
+    /// Iterates over the tasks of an export that the flags select. An invalid line gives an error and ends the
+    /// iteration, so that no request is sent for later lines.
+    fn selected_tasks(
+        &self,
+        mut lines: Lines<impl BufRead>,
+        namespace: Option<&str>,
+    ) -> impl Iterator<Item = anyhow::Result<RevivableTask>> {
+        let mut has_failed = false;
+        std::iter::from_fn(move || {
+            if has_failed {
+                return None;
+            }
+
+            match self.next_selected(&mut lines, namespace) {
+                Ok(Some(task)) => Some(Ok(task)),
+                Ok(None) => None,
+                Err(error) => {
+                    has_failed = true;
+                    Some(Err(error))
+                }
+            }
+        })
     }
 
     /// Fails if `--deleted-since` is later than `--deleted-until`.
@@ -162,45 +166,70 @@ impl Undelete {
         Ok(query)
     }
 
-    /// Asks the node to undo the delete of one task.
+    /// Asks the node to undo the delete of one task, and returns its response, which may be a refusal of that task.
     ///
-    /// Returns `Ok(Err(problem))` if the node rejects just this task. Returns `Err` for a problem that would affect the
-    /// remaining tasks too, such as a lack of permission.
-    async fn undelete(
-        &self,
-        api: &Api,
-        task: &RevivableTask,
-        is_dry_run: bool,
-    ) -> anyhow::Result<Result<Undeleted, Problem>> {
-        let query = self.undelete_conditions(api, task).await?;
+    /// Fails if the remaining tasks would be refused too, for example because the token lacks permission.
+    async fn undelete(&self, api: &Api, task: RevivableTask, is_dry_run: bool) -> anyhow::Result<TaskResponse> {
+        let conditions = self.undelete_conditions(api, &task).await?;
+        let request = undelete_request(api, &task, &conditions).param("dry_run", is_dry_run);
 
-        // Use the client that ignores `--idempotency-key` and `--curl`, because this command sends many requests.
-        let client = api.auxiliary_client();
-        // `undelete` requires a typed body, but `.json` replaces it with the definition as it was exported.
-        let request = client
-            .tasks()
-            .undelete(&task.id, &TaskSpec::default(), &query)
-            .json(task.definition.clone())
-            .param("namespace", &task.namespace)
-            .param("dry_run", is_dry_run);
-
-        let mut result = send(request.clone()).await?;
-        if result.as_ref().is_err_and(|refused| refused.code == Code::Outdated) {
+        let mut response = send(request.clone()).await?;
+        if response.as_ref().is_err_and(|refusal| refusal.code == Code::Outdated) {
             // The task changed during the request, so let the node decide again.
-            result = send(request).await?;
+            response = send(request).await?;
         }
 
-        match result {
-            // An unknown task is an ordinary result of this route, so 404 means that the route itself is missing.
-            Err(refused) if refused.status == 404 => bail!("--undelete needs a cluster of release 0.4.0 or later"),
-            Err(refused) if affects_all_tasks(&refused) => {
-                let exit = refused.status.try_into().map_or(Exit::Failed, Exit::of);
-                let error = CliError::new(exit, format!("stopped at task {}: {}", task.id, refused.detail));
-                Err(error.next("remove the cause, and run the command again").into())
-            }
-            result => Ok(result),
+        if let Err(refusal) = &response {
+            check_other_tasks_can_succeed(refusal, &task)?;
         }
+        Ok(TaskResponse { task, response })
     }
+}
+
+/// A task of the export, with the node's response to the request to undo its delete.
+struct TaskResponse {
+    task: RevivableTask,
+    /// `Err` if the node has refused the request.
+    response: Result<Undeleted, Problem>,
+}
+
+/// Chooses the namespace whose tasks are revived, and tells the user. Returns `None` for all namespaces.
+///
+/// An export may have tasks of all namespaces, but a token that is limited to `token_namespace` can revive only those.
+/// So that is the default, unless the user has named another.
+fn select_namespace<'a>(api: &'a Api, token_namespace: Option<&'a str>) -> Option<&'a str> {
+    let namespace = api.requested_namespace().or(token_namespace)?;
+    complain(&format!("note: only the namespace {namespace} is selected"));
+    Some(namespace)
+}
+
+/// Builds the request that undoes the delete of `task`, if the `conditions` hold.
+fn undelete_request(api: &Api, task: &RevivableTask, conditions: &UndeleteQuery) -> Request<Undeleted> {
+    // The auxiliary client ignores `--idempotency-key` and `--curl`, which suit only a command with a single request.
+    let tasks = api.auxiliary_client().tasks();
+
+    // The client requires a typed body, but the definition must be sent exactly as it was exported. So pass a
+    // placeholder, and replace it with the raw JSON.
+    let placeholder_body = TaskSpec::default();
+    tasks
+        .undelete(&task.id, &placeholder_body, conditions)
+        .json(task.definition.clone())
+        .param("namespace", &task.namespace)
+}
+
+/// Fails if the node's `refusal` of `task` shows that it would refuse the remaining tasks too.
+fn check_other_tasks_can_succeed(refusal: &Problem, task: &RevivableTask) -> anyhow::Result<()> {
+    // An unknown task is an ordinary result of this route, so 404 means that the route itself is missing.
+    if refusal.status == 404 {
+        bail!("--undelete needs a cluster of release 0.4.0 or later");
+    }
+
+    if affects_all_tasks(refusal) {
+        let exit = refusal.status.try_into().map_or(Exit::Failed, Exit::of);
+        let error = CliError::new(exit, format!("stopped at task {}: {}", task.id, refusal.detail));
+        return Err(error.next("remove the cause, and run the command again").into());
+    }
+    Ok(())
 }
 
 /// Whether the node would reject the other tasks too, because the cluster is in trouble or the token lacks permission.
@@ -269,28 +298,38 @@ impl Report {
         print_task(&name, result_label, &response)
     }
 
-    /// Records anything in the node's `response` that the summary must warn of, or that fails the command. Warns at
-    /// once if the task `name` was revived without its unfinished runs.
+    /// Records what went wrong, or may have gone wrong, in undoing the delete of one task. `name` is the task's name
+    /// for messages.
     fn note_problems(&mut self, name: &str, task: &RevivableTask, response: &Undeleted) {
-        let has_record_of_delete = response.deleted_at.is_some();
-        match response.result {
-            // The task was not revived, for example because it was edited after the export.
-            UndeleteResult::Changed | UndeleteResult::Forgotten | UndeleteResult::Unknown => self.has_failures = true,
-            // Without a record of the delete, the node can restore only the exported definition.
-            UndeleteResult::Revived if !has_record_of_delete && task.has_open_work => {
-                complain(&format!(
-                    "warning: {name} had open runs or failures in the export, which are not restored"
-                ));
-            }
-            // Unlike a bulk delete, a delete by id was probably intended, so undoing it may be a mistake.
-            UndeleteResult::Revived if has_record_of_delete && !response.bulk => {
-                self.revived_after_delete_by_id += 1;
-            }
-            _ => {}
+        if is_failure(response.result) {
+            self.has_failures = true;
+        }
+        if response.result == UndeleteResult::Revived {
+            self.note_problems_of_revived_task(name, task, response);
         }
 
         // A run is in doubt if xcron cannot tell whether it did its work.
         self.runs_in_doubt += response.in_doubt;
+    }
+
+    /// Warns if a task has come back without its unfinished runs, and counts it if its delete may have been intended.
+    fn note_problems_of_revived_task(&mut self, name: &str, task: &RevivableTask, response: &Undeleted) {
+        // The cluster remembers a deleted task and its runs for a limited time. After that, the node can only create
+        // the task again from the definition in the export.
+        let is_created_from_export = response.deleted_at.is_none();
+        if is_created_from_export {
+            if task.has_open_work {
+                complain(&format!(
+                    "warning: {name} had open runs or failures in the export, which are not restored"
+                ));
+            }
+            return;
+        }
+
+        // Unlike a bulk delete, a delete by id was probably intended, so undoing it may be a mistake.
+        if !response.bulk {
+            self.revived_after_delete_by_id += 1;
+        }
     }
 
     /// Prints the totals and the warnings, and returns the exit code.
@@ -321,37 +360,60 @@ impl Report {
 
     /// Prints a count and advice for each kind of result that needs the user's attention.
     fn print_warnings(&self) {
-        let warnings = [
-            // A delete by id is usually intended, so undoing it may be a mistake. For example, a shop deletes an
-            // order's timeout task when the order is paid.
-            (
-                self.revived_after_delete_by_id,
-                "selected tasks that were deleted by their id, as a payment does",
-                "--only-bulk or a time window leaves them deleted",
-            ),
-            (
-                self.runs_in_doubt,
-                "runs in doubt",
-                "they are not sent again; 'xcron runs --failed' lists them to retry or resolve",
-            ),
-            (
-                self.count_of(UndeleteResult::Changed),
-                "tasks that were changed after the export",
-                "'xcron export --backup' has their last definition",
-            ),
-            // The cluster's record of these tasks has expired, so it cannot tell whether they ran or were deleted.
-            (
-                self.count_of(UndeleteResult::Forgotten),
-                "tasks that finished or were deleted too long ago to tell",
-                "--include-forgotten brings them back",
-            ),
-        ];
+        self.warn_of_revived_tasks();
+        self.warn_of_tasks_left_deleted();
+    }
 
-        for (count, subject, advice) in warnings {
-            if count > 0 {
-                complain(&format!("warning: {subject}: {count}; {advice}"));
-            }
-        }
+    /// Warns of what the user should check in the tasks that have come back.
+    fn warn_of_revived_tasks(&self) {
+        // Applications delete single tasks on purpose, so undoing that may be a mistake. The message's example is a
+        // shop that gets the payment for an order, and then deletes the task that would cancel the unpaid order.
+        warn_if_any(
+            self.revived_after_delete_by_id,
+            "selected tasks that were deleted by their id, as a payment does",
+            "--only-bulk or a time window leaves them deleted",
+        );
+
+        // A run is "in doubt" if xcron cannot tell whether it did its work. Sending it again could do that work twice.
+        warn_if_any(
+            self.runs_in_doubt,
+            "runs in doubt",
+            "they are not sent again; 'xcron runs --failed' lists them to retry or resolve",
+        );
+    }
+
+    /// Warns of the tasks that the node has not brought back, and says how to get them anyway.
+    fn warn_of_tasks_left_deleted(&self) {
+        // The export has an outdated definition of these tasks.
+        warn_if_any(
+            self.count_of(UndeleteResult::Changed),
+            "tasks that were changed after the export",
+            "'xcron export --backup' has their last definition",
+        );
+
+        // The cluster's record of these tasks has expired, so it cannot tell whether they ran or were deleted.
+        warn_if_any(
+            self.count_of(UndeleteResult::Forgotten),
+            "tasks that finished or were deleted too long ago to tell",
+            "--include-forgotten brings them back",
+        );
+    }
+}
+
+/// Whether the node has left a task deleted that the user probably wanted back. That fails the command.
+fn is_failure(result: UndeleteResult) -> bool {
+    // `Changed`: the task was edited after the export. `Forgotten`: the cluster's record of the task has expired.
+    // `Unknown`: a newer node has sent a result that this release does not know.
+    matches!(
+        result,
+        UndeleteResult::Changed | UndeleteResult::Forgotten | UndeleteResult::Unknown
+    )
+}
+
+/// Prints a warning about `count` things that `subject` describes, unless there are none.
+fn warn_if_any(count: u64, subject: &str, advice: &str) {
+    if count > 0 {
+        complain(&format!("warning: {subject}: {count}; {advice}"));
     }
 }
 

@@ -13,7 +13,7 @@ use serde::Serialize;
 use url::{Host, Url};
 
 use crate::exit::{CliError, Exit, usage};
-use crate::import::found::{Command, Found, SIGNED_WITH};
+use crate::import::found::{Command, ParsedJobs, SIGNED_WITH};
 use crate::online::Api;
 use xcron_types::limits::{LIVE_FIRES_MAX, WORKER_RUNS_MAX};
 use xcron_types::text::shell_word;
@@ -48,7 +48,7 @@ struct Settings<'a> {
 impl<'a> Settings<'a> {
     /// Builds the worker's settings for the jobs of `crontab`. The signing secret is a placeholder, so that the
     /// settings can be validated even if the real secret is unavailable.
-    fn with_placeholder_secret(worker_url: &str, crontab: &'a Found, api: &Api) -> anyhow::Result<Self> {
+    fn with_placeholder_secret(worker_url: &str, crontab: &'a ParsedJobs, api: &Api) -> anyhow::Result<Self> {
         let commands_by_job_id = crontab
             .jobs
             .iter()
@@ -257,13 +257,13 @@ async fn fetch_secret_command(api: &Api, file: &Path) -> String {
 }
 
 /// How many further commands can run at once because new tasks may overlap themselves.
-fn overlapping_runs(crontab: &Found) -> usize {
+fn overlapping_runs(crontab: &ParsedJobs) -> usize {
     let policies = crontab.jobs.iter().filter_map(|job| job.task.get("overlap"));
     policies.filter(|policy| **policy == "allow").count() * (LIVE_FIRES_MAX - 1)
 }
 
 /// Returns a warning if the worker file `text` has outgrown its `concurrency`, which may be the user's own choice.
-fn concurrency_warning(text: &str, crontab: &Found) -> Option<String> {
+fn concurrency_warning(text: &str, crontab: &ParsedJobs) -> Option<String> {
     let file: toml::Table = text.parse().ok()?;
     let allowed = match file.get("concurrency") {
         Some(value) => usize::try_from(value.as_integer()?).ok()?,
@@ -283,7 +283,12 @@ impl WorkerFile {
     /// If an earlier import has written `path`, the jobs are merged into that file.
     ///
     /// Fails if the worker would reject the settings, or if `path` is an existing file that no import wrote.
-    pub(super) async fn prepare(path: &Path, worker_url: &str, crontab: &Found, api: &Api) -> anyhow::Result<Self> {
+    pub(super) async fn prepare(
+        path: &Path,
+        worker_url: &str,
+        crontab: &ParsedJobs,
+        api: &Api,
+    ) -> anyhow::Result<Self> {
         let secret = read_signing_secret(api).await?;
 
         let mut settings = Settings::with_placeholder_secret(worker_url, crontab, api)?;

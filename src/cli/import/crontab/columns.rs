@@ -116,16 +116,24 @@ impl Columns {
             return None;
         }
 
-        // A user name would be followed by a whole command: a path, a `[ ... ]` test, or a known program.
-        let (second_word, _) = first_word(rest);
-        let precedes_command = rest.starts_with(['/', '[']) || (self.is_program)(second_word);
-        let may_be_user = || !(self.is_program)(word) || (self.is_account)(word);
-        if precedes_command && may_be_user() {
+        // A user name would be followed by a whole command.
+        if self.looks_like_command(rest) && !self.is_certainly_program(word) {
             return Some(format!(
                 "{word:?} is read as the program; if it is a user, pass --users"
             ));
         }
         None
+    }
+
+    /// Whether `text` starts as a command does: with a path, a `[ ... ]` test, or a program on this machine.
+    fn looks_like_command(self, text: &str) -> bool {
+        let (word, _) = first_word(text);
+        text.starts_with(['/', '[']) || (self.is_program)(word)
+    }
+
+    /// Whether this machine has a program called `word`, and no user account of that name.
+    fn is_certainly_program(self, word: &str) -> bool {
+        (self.is_program)(word) && !(self.is_account)(word)
     }
 }
 

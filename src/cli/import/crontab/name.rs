@@ -15,7 +15,7 @@ mod launchers;
 #[cfg(test)]
 mod tests;
 
-use launchers::{Launcher, Operands};
+use launchers::{Launcher, LauncherCall, Syntax};
 
 /// The name of a line in which no program is recognised.
 const UNNAMED: &str = "cron";
@@ -176,25 +176,37 @@ fn name_command(words: &[String], context: LineContext<'_>) -> Option<NameCandid
 /// Proposes a task name for the program at `path`, and rates how likely it is to be the main work of its crontab line.
 /// A script among the arguments can extend or replace the name.
 fn name_program(path: &str, arguments: &[String], context: LineContext<'_>) -> NameCandidate {
-    let program = file_name(path);
     let mut name = distinctive_file_name(path, context);
-    let mut relevance = relevance_of(path);
+    let Some(script) = name_script_argument(arguments, context) else {
+        let relevance = relevance_without_script(path);
+        return NameCandidate { name, relevance };
+    };
 
-    match name_script_argument(arguments, context) {
-        // A script as in `source env.sh` usually only sets variables, so it gets a low rank.
-        Some(script) if [".", "source"].contains(&program) => {
-            name = script.name;
-            relevance = Relevance::Utility;
-        }
-        // An unknown program may be a custom wrapper around the script, so name both.
-        Some(script) if relevance == Relevance::Main => name = with_detail(&name, Some(script.name)),
-        // An interpreter or wrapper without a script is rarely the main work, like `perl` in
-        // `perl -e 'sleep rand 60' && certbot renew`.
-        None if Launcher::find(program).is_some() => relevance = relevance.min(Relevance::Utility),
-        _ => {}
+    // A script as in `source env.sh` usually only sets variables, so it gets a low rating.
+    if [".", "source"].contains(&file_name(path)) {
+        return NameCandidate {
+            name: script.name,
+            relevance: Relevance::Utility,
+        };
     }
 
+    // A program that does the main work may be a custom wrapper around the script, so name both: `runner job.py`. A
+    // known tool merely handles the script as a file, as in `chmod +x job.py`.
+    let relevance = relevance_of(path);
+    if relevance == Relevance::Main {
+        name = with_detail(&name, Some(script.name));
+    }
     NameCandidate { name, relevance }
+}
+
+/// Rates a program that has no script among its arguments. An interpreter or wrapper is then rarely the main work, like
+/// `perl` in `perl -e 'sleep rand 60' && certbot renew`, so it is demoted to a utility.
+fn relevance_without_script(path: &str) -> Relevance {
+    let is_launcher = Launcher::find(file_name(path)).is_some();
+    match relevance_of(path) {
+        Relevance::Main | Relevance::Supporting if is_launcher => Relevance::Utility,
+        relevance => relevance,
+    }
 }
 
 /// Proposes a task name if `program` is a launcher: a program whose arguments name the real work. For example,
@@ -202,42 +214,62 @@ fn name_program(path: &str, arguments: &[String], context: LineContext<'_>) -> N
 ///
 /// Returns `None` if `program` is not a known launcher, or if its arguments are not understood.
 fn name_launched_command(program: &str, arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
-    // An unknown program is not rejected yet, because it may start a longer launcher name, such as `bundle exec`.
-    let launcher = Launcher::find(program);
-    let operands = launcher.map_or(arguments, |launcher| launcher.skip_options(arguments));
-    let (first, rest) = operands.split_first()?;
-
-    let with_subcommand = format!("{program} {first}");
-    if Launcher::find(&with_subcommand).is_some() {
-        return name_launched_command(&with_subcommand, rest, context);
+    let call = LauncherCall::parse(program, arguments)?;
+    if let Some(line) = line_passed_to_shell(&call) {
+        return name_line(line, context);
     }
 
-    let launcher = launcher?;
-    match launcher.operands {
-        // `sh -c LINE`
-        Operands::Shell(_) if is_dash_c_option(first) => name_line(rest.first()?, context),
-        // Give up at an unknown option. The next word might be a password, which must not appear in a name.
-        _ if first.starts_with('-') => None,
-        // `timeout 60 COMMAND` or `flock FILE -c LINE`. The `60` and `FILE` are the launcher's own operands.
-        Operands::Command(own_operand_count) | Operands::Shell(own_operand_count) => {
-            match launcher.skip_options(&operands[own_operand_count..]) {
-                [option, line, ..] if is_dash_c_option(option) => name_line(line, context),
-                command => name_command(command, context),
-            }
+    // Give up at an unknown option. The next word might be a password, which must not appear in a name.
+    let first_operand = call.operands.first()?;
+    if first_operand.starts_with('-') {
+        return None;
+    }
+
+    match call.syntax() {
+        // `timeout 60 COMMAND` or `flock FILE COMMAND`. The `60` and `FILE` are the launcher's own operands.
+        Syntax::Command(own_operand_count) | Syntax::Shell(own_operand_count) => {
+            name_wrapped_command(call.words_after_operands(own_operand_count), context)
         }
         // `ssh HOST LINE`
-        Operands::Remote => name_line(&launcher.skip_options(rest).join(" "), context),
-        // `rake db:backup`
-        Operands::Subcommand(words_max) => {
-            // In `docker run IMAGE job.py`, the script makes a better name than the image.
-            if program.ends_with(" run")
-                && let Some(script) = name_script_argument(rest, context)
-            {
-                return Some(script);
-            }
-            Some(name_subcommand(program, operands, words_max))
+        Syntax::Remote => {
+            let words_after_host = call.words_after_operands(1);
+            name_line(&words_after_host.join(" "), context)
+        }
+        // `rake db:backup` or `docker run IMAGE job.py`
+        Syntax::Subcommand(words_max) => {
+            let script = name_script_after_image(&call, context);
+            script.or_else(|| Some(name_subcommand(&call.name, call.operands, words_max)))
         }
     }
+}
+
+/// Returns the `LINE` of a call such as `sh -c LINE`.
+fn line_passed_to_shell<'a>(call: &LauncherCall<'a>) -> Option<&'a str> {
+    let is_shell = matches!(call.syntax(), Syntax::Shell(_));
+    match call.operands {
+        [option, line, ..] if is_shell && is_dash_c_option(option) => Some(line.as_str()),
+        _ => None,
+    }
+}
+
+/// Names the work that a wrapper such as `flock FILE` runs. The `words` after the wrapper are either a command, or
+/// `-c` and a line of shell.
+fn name_wrapped_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+    match words {
+        [option, line, ..] if is_dash_c_option(option) => name_line(line, context),
+        command => name_command(command, context),
+    }
+}
+
+/// Names the script in a call such as `docker run IMAGE job.py`, because it makes a better name than the image.
+/// Returns `None` if the launcher is not a `run` subcommand, or is given no script.
+fn name_script_after_image(call: &LauncherCall<'_>, context: LineContext<'_>) -> Option<NameCandidate> {
+    if !call.name.ends_with(" run") {
+        return None;
+    }
+
+    let (_image, arguments) = call.operands.split_first()?;
+    name_script_argument(arguments, context)
 }
 
 /// Names a command after its program and up to `operands_max` operands, as in `rake db:backup`.

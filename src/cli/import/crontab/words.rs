@@ -17,63 +17,111 @@ pub(in crate::import) struct SimpleCommand {
     pub(super) is_fallback: bool,
 }
 
+/// The smallest unit of a line of shell.
+enum Token {
+    Word(String),
+    /// A redirection such as `2>> errors.log`, with its target.
+    Redirection(String),
+    /// The operator `||`. The command after it runs only if the one before it fails.
+    OnFailure,
+    /// Any other character between two commands: `;`, `&`, `|` or a parenthesis. `&&` counts as two separators.
+    Separator,
+}
+
 /// Splits a line of shell into its simple commands, at operators such as `;`, `&&` and `|`. Nothing is expanded. The
 /// last command may be empty.
 pub(in crate::import) fn split(line: &str) -> Vec<SimpleCommand> {
     let mut letters = line.chars().peekable();
     let mut commands = Vec::new();
-    let mut command = SimpleCommand::default();
+    let mut current = SimpleCommand::default();
 
-    while let Some(&letter) = letters.peek() {
-        match letter {
-            '#' => break,
-            ' ' | '\t' => {
-                letters.next();
-            }
-            '<' | '>' => {
-                // Skip the whole operator, such as `>>` or `>&`, and the spaces before its target.
-                while letters.next_if(|next| "<>&| \t".contains(*next)).is_some() {}
-                command.redirections.push(read_word(&mut letters));
-            }
-            ';' | '&' | '|' | '(' | ')' => {
-                letters.next();
-                // `&>` redirects output, and does not end the command.
-                let is_redirection = letter == '&' && letters.peek() == Some(&'>');
-                if !is_redirection && !command.words.is_empty() {
-                    commands.push(take(&mut command));
-                }
-
-                // The command that follows `||` runs only after a failure.
-                if letter == '|' && letters.peek() == Some(&'|') {
-                    command.is_fallback = true;
-                }
-            }
-            _ => {
-                let word = read_word(&mut letters);
-                // The 2 in `2>file` belongs to the redirection.
-                let is_descriptor = word.parse::<u8>().is_ok() && matches!(letters.peek(), Some('<' | '>'));
-                if !is_descriptor {
-                    command.words.push(word);
-                }
+    while let Some(token) = read_token(&mut letters) {
+        match token {
+            Token::Word(word) => current.words.push(word),
+            Token::Redirection(target) => current.redirections.push(target),
+            Token::Separator => finish_command(&mut current, &mut commands),
+            Token::OnFailure => {
+                finish_command(&mut current, &mut commands);
+                current.is_fallback = true;
             }
         }
     }
 
-    commands.push(command);
+    commands.push(current);
     commands
+}
+
+/// Moves `current` into `commands`, and leaves an empty command in its place. Does nothing if it has no words yet.
+fn finish_command(current: &mut SimpleCommand, commands: &mut Vec<SimpleCommand>) {
+    if !current.words.is_empty() {
+        commands.push(take(current));
+    }
+}
+
+/// Reads the next token. Returns `None` at the end of the line, or at a comment.
+fn read_token(letters: &mut Letters<'_>) -> Option<Token> {
+    skip_any_of(" \t", letters);
+
+    let mut lookahead = letters.clone();
+    let first = lookahead.next()?;
+    let second = lookahead.next();
+
+    match (first, second) {
+        ('#', _) => None,
+        ('<' | '>', _) | ('&', Some('>')) => Some(read_redirection(letters)),
+        ('|', Some('|')) => {
+            letters.next();
+            letters.next();
+            Some(Token::OnFailure)
+        }
+        (';' | '&' | '|' | '(' | ')', _) => {
+            letters.next();
+            Some(Token::Separator)
+        }
+        _ => Some(read_word_or_numbered_redirection(letters)),
+    }
+}
+
+/// Reads a word. If that is the number of a file descriptor, like the 2 in `2>file`, reads its redirection instead.
+fn read_word_or_numbered_redirection(letters: &mut Letters<'_>) -> Token {
+    let word = read_word(letters);
+    let is_descriptor = word.parse::<u8>().is_ok() && matches!(letters.peek(), Some('<' | '>'));
+    if is_descriptor {
+        read_redirection(letters)
+    } else {
+        Token::Word(word)
+    }
+}
+
+/// Skips an operator such as `>>`, `>&` or `&>` and the spaces after it, and reads its target.
+fn read_redirection(letters: &mut Letters<'_>) -> Token {
+    skip_any_of("<>&| \t", letters);
+    Token::Redirection(read_word(letters))
+}
+
+/// Advances `letters` to the first character that is not in `characters`.
+fn skip_any_of(characters: &str, letters: &mut Letters<'_>) {
+    while letters.next_if(|next| characters.contains(*next)).is_some() {}
 }
 
 /// Reads one shell word, and removes its quotes and escapes. A substitution such as `$(date +%F)` is copied as it is.
 fn read_word(letters: &mut Letters<'_>) -> String {
+    const DELIMITERS: &str = " \t;&|)<>";
+
     let mut word = String::new();
-    while !is_end_of_word(&word, letters.clone())
-        && let Some(letter) = letters.next()
-    {
+    while let Some(&letter) = letters.peek() {
+        if DELIMITERS.contains(letter) && !is_ampersand_in_url(&word, letters.clone()) {
+            break;
+        }
+        letters.next();
+
         match letter {
             '\\' => word.extend(letters.next()),
             '\'' => word.extend(letters.by_ref().take_while(|next| *next != '\'')),
             '"' => read_double_quoted(letters, &mut word),
+            // Within a word, `(` is never plain text. It always opens a group, as in `$(date)` or `files=(a b)`.
             '(' | '`' => copy_substitution(letter, letters, &mut word),
+            // A brace is plain text, unless it opens a variable such as `${HOME}`.
             '{' if word.ends_with('$') => copy_substitution(letter, letters, &mut word),
             _ => word.push(letter),
         }
@@ -81,13 +129,12 @@ fn read_word(letters: &mut Letters<'_>) -> String {
     word
 }
 
-fn is_end_of_word(word: &str, mut rest: Letters<'_>) -> bool {
-    match rest.next() {
-        // People forget to quote URLs. The rest of a query may be a token, and must not be taken for a program.
-        Some('&') => !(rest.next().is_some_and(char::is_alphanumeric) && word.contains('?')),
-        Some(letter) => " \t;|)<>".contains(letter),
-        None => true,
-    }
+/// Whether `rest` starts with an `&` that continues the URL in `word_so_far`, as in `https://host/?a=1&token=2`.
+///
+/// People forget to quote such URLs. The rest of the query may be a secret, and must not be taken for a program.
+fn is_ampersand_in_url(word_so_far: &str, mut rest: Letters<'_>) -> bool {
+    let starts_parameter = rest.next() == Some('&') && rest.next().is_some_and(char::is_alphanumeric);
+    starts_parameter && word_so_far.contains('?')
 }
 
 fn read_double_quoted(letters: &mut Letters<'_>, word: &mut String) {

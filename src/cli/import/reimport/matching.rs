@@ -8,64 +8,69 @@ use std::collections::BTreeSet;
 use crate::exit::{CliError, Exit};
 use crate::import::crontab::{name, words};
 use crate::import::found::Job;
-use crate::import::reimport::{Existing, Reimport};
+use crate::import::reimport::{ImportedTask, Reimport};
 
-/// A rule that tests whether an existing task corresponds to a crontab job.
-///
-/// "Unchanged" means that the command and the schedule are the same. The digest is the end of the task's id: a hash of
-/// the line that created the task, and of its time zone.
-#[derive(Clone, Copy)]
-enum MatchRule {
-    /// The digest identifies the job, whichever crontab it was imported from.
-    UnchangedWithDigest,
-    UnchangedInSameZone,
-    UnchangedInAnyZone,
-    /// The first import ran in another time zone, which went into the digest.
-    UnchangedWithDigestOfKeptZone,
-    ScheduleEdited,
-    /// The command of a worker's task is stored only in the worker's file. If that file was lost or edited by hand, the
-    /// commands differ, and only the digest identifies the line.
-    DigestOnly,
-    MinorCommandEdit,
-    /// The user has confirmed with `--edited` that commands have changed.
-    ConfirmedCommandEdit,
+/// Tests whether a task is the one that an earlier import created for a crontab job.
+type MatchRule = fn(&Job, &ImportedTask, &Reimport<'_>) -> bool;
+
+const RULES_MOST_RELIABLE_FIRST: [MatchRule; 8] = [
+    is_unchanged_with_same_hash,
+    is_unchanged_in_same_zone,
+    is_unchanged_in_any_zone,
+    is_unchanged_with_hash_of_kept_zone,
+    is_schedule_edit,
+    has_only_same_hash,
+    is_minor_command_edit,
+    is_confirmed_command_edit,
+];
+
+/// Matches an unchanged line by the hash in its task's id. That hash covers the line and its time zone, so it
+/// identifies the task even if the crontab was imported under another name before.
+fn is_unchanged_with_same_hash(job: &Job, task: &ImportedTask, _import: &Reimport<'_>) -> bool {
+    has_same_command_and_schedule(job, task) && id_has_hash_of(task, job, job.zone())
 }
 
-impl MatchRule {
-    const MOST_RELIABLE_FIRST: [Self; 8] = [
-        Self::UnchangedWithDigest,
-        Self::UnchangedInSameZone,
-        Self::UnchangedInAnyZone,
-        Self::UnchangedWithDigestOfKeptZone,
-        Self::ScheduleEdited,
-        Self::DigestOnly,
-        Self::MinorCommandEdit,
-        Self::ConfirmedCommandEdit,
-    ];
+/// Matches an unchanged line whose task is in the same time zone. This rule goes before the one for any zone, because
+/// a crontab may have the same line twice, in different zones.
+fn is_unchanged_in_same_zone(job: &Job, task: &ImportedTask, import: &Reimport<'_>) -> bool {
+    is_unchanged_in_any_zone(job, task, import) && task.zone() == job.zone()
+}
 
-    /// Whether, by this rule, `task` is the task that an earlier import created for the crontab line `job`.
-    ///
-    /// The digest is the end of a task's id: a hash of the line and the time zone with which it was first imported.
-    fn matches(self, job: &Job, task: &Existing, import: &Reimport<'_>) -> bool {
-        let is_unchanged = || task.has_command(job) && task.has_schedule(job);
-        // A task keeps the time zone of its first import, unless the user names a new one.
-        let kept_zone = || import.zone_after_update(job, task);
+/// Matches a line and a task with the same command and schedule, unless the task is known to belong to another crontab.
+fn is_unchanged_in_any_zone(job: &Job, task: &ImportedTask, import: &Reimport<'_>) -> bool {
+    has_same_command_and_schedule(job, task) && may_be_from_this_crontab(task, import)
+}
 
-        match self {
-            Self::UnchangedWithDigest => is_unchanged() && has_digest(task, job, job.zone()),
-            Self::UnchangedInSameZone => {
-                is_unchanged() && may_be_from_this_crontab(task, import) && task.zone() == job.zone()
-            }
-            Self::UnchangedInAnyZone => is_unchanged() && may_be_from_this_crontab(task, import),
-            Self::UnchangedWithDigestOfKeptZone => is_unchanged() && has_digest(task, job, kept_zone()),
-            Self::ScheduleEdited => is_from_this_crontab(task, import) && task.has_command(job),
-            Self::DigestOnly => may_be_from_this_crontab(task, import) && has_digest(task, job, kept_zone()),
-            Self::MinorCommandEdit => {
-                may_be_command_edit(job, task, import) && is_minor_edit(&task.command, &job.command)
-            }
-            Self::ConfirmedCommandEdit => import.is_edited && may_be_command_edit(job, task, import),
-        }
-    }
+/// Matches an unchanged line that was first imported on a machine in another time zone. The hash in a task's id covers
+/// the line and its zone, so compute it with the zone that the task keeps, and not with this machine's.
+fn is_unchanged_with_hash_of_kept_zone(job: &Job, task: &ImportedTask, import: &Reimport<'_>) -> bool {
+    has_same_command_and_schedule(job, task) && id_has_hash_of(task, job, import.zone_after_update(job, task))
+}
+
+/// Matches a line whose command is the same, but whose schedule may have been edited. The task must certainly be from
+/// this crontab, because another crontab may run the same command at other times.
+fn is_schedule_edit(job: &Job, task: &ImportedTask, import: &Reimport<'_>) -> bool {
+    is_from_this_crontab(task, import) && task.has_command(job)
+}
+
+/// Matches a line by the hash in its task's id, without comparing the commands. The command of a worker's task is
+/// stored only in the worker's file, which may have been lost or edited by hand.
+fn has_only_same_hash(job: &Job, task: &ImportedTask, import: &Reimport<'_>) -> bool {
+    may_be_from_this_crontab(task, import) && id_has_hash_of(task, job, import.zone_after_update(job, task))
+}
+
+/// Matches a line whose command has changed only slightly, for example by an added `--quiet`.
+fn is_minor_command_edit(job: &Job, task: &ImportedTask, import: &Reimport<'_>) -> bool {
+    may_be_command_edit(job, task, import) && is_minor_edit(&task.command, &job.command)
+}
+
+/// Matches a line that runs the same script with any other arguments, if the user has confirmed that with `--edited`.
+fn is_confirmed_command_edit(job: &Job, task: &ImportedTask, import: &Reimport<'_>) -> bool {
+    import.is_edited && may_be_command_edit(job, task, import)
+}
+
+fn has_same_command_and_schedule(job: &Job, task: &ImportedTask) -> bool {
+    task.has_command(job) && task.has_schedule(job)
 }
 
 /// Finds the task of each crontab job, and removes it from `existing`. Returns one entry for each job, in order, which
@@ -74,14 +79,14 @@ impl MatchRule {
 /// Fails if it is unclear whether a job is new or edited, because a wrong guess would lose a job or run it twice.
 pub(super) fn take_matching_tasks(
     jobs: &[Job],
-    existing: &mut Vec<Existing>,
+    existing: &mut Vec<ImportedTask>,
     import: &Reimport<'_>,
-) -> anyhow::Result<Vec<Option<Existing>>> {
+) -> anyhow::Result<Vec<Option<ImportedTask>>> {
     // Try each rule on all jobs before the next rule, so that a weak match cannot take a task from a better one.
-    let mut tasks: Vec<Option<Existing>> = jobs.iter().map(|_| None).collect();
-    for rule in MatchRule::MOST_RELIABLE_FIRST {
+    let mut tasks: Vec<Option<ImportedTask>> = jobs.iter().map(|_| None).collect();
+    for rule_matches in RULES_MOST_RELIABLE_FIRST {
         for (job, task) in jobs.iter().zip(&mut tasks).filter(|(_, task)| task.is_none()) {
-            let position = existing.iter().position(|other| rule.matches(job, other, import));
+            let position = existing.iter().position(|other| rule_matches(job, other, import));
             *task = position.map(|position| existing.remove(position));
         }
     }
@@ -95,37 +100,37 @@ pub(super) fn take_matching_tasks(
     Ok(tasks)
 }
 
-fn ambiguous_edit_error(job: &Job, task: &Existing) -> CliError {
+fn ambiguous_edit_error(job: &Job, task: &ImportedTask) -> CliError {
     let message = format!(
         "{} may be an edit of task {}, or another job: it has the same script and schedule, but another command; \
          nothing was changed",
-        job.place, task.id
+        job.file_position, task.id
     );
     let remedy = "to replace the task's command, pass --edited (try it with --dry-run); \
                   to keep both, import the new line alone with another --source";
     CliError::new(Exit::Conflict, message).next(remedy)
 }
 
-/// Whether importing `job` in `zone` gives the digest in the task's id. The rest of an id depends on the release.
-fn has_digest(task: &Existing, job: &Job, zone: &str) -> bool {
+/// Whether importing `job` in `zone` gives the hash at the end of the task's id. The rest depends on the release.
+fn id_has_hash_of(task: &ImportedTask, job: &Job, zone: &str) -> bool {
     let identity = job.identity.as_ref();
     identity.is_some_and(|identity| task.id.ends_with(&identity.digest(zone)))
 }
 
 /// Whether the job and the task have the same crontab, schedule, user and script. Their arguments may differ.
-fn may_be_command_edit(job: &Job, task: &Existing, import: &Reimport<'_>) -> bool {
+fn may_be_command_edit(job: &Job, task: &ImportedTask, import: &Reimport<'_>) -> bool {
     is_from_this_crontab(task, import)
         && task.has_schedule(job)
         && task.has_user(job)
         && job.task["name"] == name::of(&task.command)
 }
 
-fn is_from_this_crontab(task: &Existing, import: &Reimport<'_>) -> bool {
+fn is_from_this_crontab(task: &ImportedTask, import: &Reimport<'_>) -> bool {
     task.source.as_deref() == Some(import.source)
 }
 
 /// Like [`is_from_this_crontab`], but also accepts a task of an earlier release, which did not record the crontab.
-fn may_be_from_this_crontab(task: &Existing, import: &Reimport<'_>) -> bool {
+fn may_be_from_this_crontab(task: &ImportedTask, import: &Reimport<'_>) -> bool {
     is_from_this_crontab(task, import) || task.source.is_none()
 }
 

@@ -1,8 +1,10 @@
 //! The programs whose arguments say what a crontab line really does, and how to get past their options.
 
-/// The kind of argument that follows a launcher's options.
+use std::borrow::Cow;
+
+/// What follows a launcher's options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operands {
+pub(super) enum Syntax {
     /// This many words, such as a lock file, and then a command or a script.
     Command(usize),
     /// Like [`Self::Command`], but the option `-c` introduces a line of shell.
@@ -13,15 +15,15 @@ pub(super) enum Operands {
     Subcommand(usize),
 }
 
-use Operands::{Command, Remote, Shell, Subcommand};
+use Syntax::{Command, Remote, Shell, Subcommand};
 
 const COMPOSE: &str = "-f= -p= --file= --project-name= --project-directory= --env-file= --profile=";
 const CONTAINER: &str = "-d -i -t -T --rm --init --no-deps --tty --interactive -e= -p= -u= -v= -w= --env= --env-file= \
                          --mount= --name= --net= --network= --user= --volume= --volumes-from= --workdir=";
 
-/// The launchers' names, operands and options. An option that takes a value ends in `=`.
+/// The launchers' names, syntax and options. An option that takes a value ends in `=`.
 #[rustfmt::skip]
-const LAUNCHERS: &[(&str, Operands, &str)] = &[
+const LAUNCHERS: &[(&str, Syntax, &str)] = &[
     ("!,{,if,then,elif,else,while,until,do,exec,command,nohup,busybox", Command(0), ""),
     ("chronic,cronic,run-one,nocache,setsid", Command(0), "-e -f -v -w"),
     ("env", Command(0), "- -i -u= -C="),
@@ -63,9 +65,61 @@ const LAUNCHERS: &[(&str, Operands, &str)] = &[
     ("systemctl,service,supervisorctl,invoke-rc.d,scrapy", Subcommand(2), "-q --quiet --user"),
 ];
 
+/// A command whose program is a launcher, such as `timeout -v 60 backup.sh`.
+pub(super) struct LauncherCall<'a> {
+    /// The launcher's name, which may have several words, such as `docker compose exec`.
+    pub(super) name: Cow<'a, str>,
+    /// The words after the launcher's name and its known options, such as `60 backup.sh`.
+    pub(super) operands: &'a [String],
+    launcher: Launcher,
+}
+
+impl<'a> LauncherCall<'a> {
+    /// Returns `None` if the command does not start with the name of a known launcher.
+    pub(super) fn parse(program: &'a str, mut arguments: &'a [String]) -> Option<Self> {
+        // Take the longest known name: `docker` grows to `docker compose`, and then to `docker compose exec`.
+        let mut name = Cow::Borrowed(program);
+        while let Some((longer_name, remaining_arguments)) = extend_name(&name, arguments) {
+            name = Cow::Owned(longer_name);
+            arguments = remaining_arguments;
+        }
+
+        let launcher = Launcher::find(&name)?;
+        Some(Self {
+            name,
+            operands: launcher.skip_options(arguments),
+            launcher,
+        })
+    }
+
+    pub(super) fn syntax(&self) -> Syntax {
+        self.launcher.syntax
+    }
+
+    /// The words after the first `count` operands, and after any known options that follow those.
+    pub(super) fn words_after_operands(&self, count: usize) -> &'a [String] {
+        self.launcher.skip_options(&self.operands[count..])
+    }
+}
+
+/// Appends the next argument to `name` if together they name a launcher, as `bundle` and `exec` do. Returns that longer
+/// name and the remaining arguments.
+fn extend_name<'a>(name: &str, arguments: &'a [String]) -> Option<(String, &'a [String])> {
+    // Options may stand between the two words, as in `docker compose -f app.yml exec`.
+    let words = match Launcher::find(name) {
+        Some(launcher) => launcher.skip_options(arguments),
+        None => arguments,
+    };
+    let (next_word, remaining_arguments) = words.split_first()?;
+
+    let longer_name = format!("{name} {next_word}");
+    let is_launcher = Launcher::find(&longer_name).is_some();
+    is_launcher.then_some((longer_name, remaining_arguments))
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Launcher {
-    pub(super) operands: Operands,
+    syntax: Syntax,
     options: &'static str,
 }
 
@@ -73,14 +127,14 @@ impl Launcher {
     /// Looks a launcher up by its name, which may end in a version, as `python3.12` does.
     pub(super) fn find(name: &str) -> Option<Self> {
         let name = name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
-        let &(_, operands, options) = LAUNCHERS
+        let &(_, syntax, options) = LAUNCHERS
             .iter()
             .find(|(names, ..)| names.split(',').any(|known| known == name))?;
-        Some(Self { operands, options })
+        Some(Self { syntax, options })
     }
 
     /// Skips the leading options, but stops at an unknown one: the word after it might be its value, and a password.
-    pub(super) fn skip_options(self, mut words: &[String]) -> &[String] {
+    fn skip_options(self, mut words: &[String]) -> &[String] {
         while let Some(length) = words.first().and_then(|word| self.option_word_count(word)) {
             words = words.get(length..).unwrap_or_default();
         }
