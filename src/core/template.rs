@@ -43,30 +43,34 @@ pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
 
 /// Collects the values for the placeholders of one run.
 fn values_of_run<'t>(task: &'t Task, state: &TaskState, fire: FireKey) -> Values<'t> {
-    // These inputs are pinned at the run's first attempt, so that every retry sends the same values.
-    let pinned = state.fixed(fire);
-    let last_success_ms = last_success_value_ms(task, fire, pinned.last_success_ms);
+    // The revision, last success and calendar version are fixed at the run's first attempt, so that every retry sends
+    // the same values.
+    let first_attempt = state.fixed(fire);
 
-    // A task without `period` gets dummy values, because validation refuses the period's placeholders for it.
-    let period = period_of_run(task, state, fire);
-    let (period_start_ms, period_end_ms) = period.as_ref().map_or((0, 0), |period| period.span_ms);
-
-    Values {
+    let mut values = Values {
         task: task.id.id(),
-        period: period.as_ref().map(|period| period.run.label()).unwrap_or_default(),
-        period_start_ms,
-        period_end_ms,
-        run: fire.id(task.id.key(), pinned.revision).to_string(),
-        due_ms: period.map_or(fire.due_ms, |period| period.due_ms),
-        last_success_ms,
+        run: fire.id(task.id.key(), first_attempt.revision).to_string(),
+        due_ms: fire.due_ms,
+        last_success_ms: last_success_or_fallback_ms(task, fire, first_attempt.last_success_ms),
         timezone: timezone_or_utc(&task.definition),
-        calendar: calendar_as_of(&task.definition, pinned.calendar_ms),
+        calendar: calendar_as_of(&task.definition, first_attempt.calendar_ms),
+        // A task without `period` keeps these dummy values. Validation refuses the period's placeholders for it.
+        period: String::new(),
+        period_start_ms: 0,
+        period_end_ms: 0,
+    };
+
+    if let Some(period) = period_of_run(task, state, fire) {
+        values.period = period.run.label();
+        (values.period_start_ms, values.period_end_ms) = period.span_ms;
+        values.due_ms = period.due_ms;
     }
+    values
 }
 
 /// The value of `{{last_success}}`: the start of the time range that the run should process, which ends at its due
 /// time. `recorded_ms` is the due time of the task's last successful run.
-fn last_success_value_ms(task: &Task, fire: FireKey, recorded_ms: Option<u64>) -> u64 {
+fn last_success_or_fallback_ms(task: &Task, fire: FireKey, recorded_ms: Option<u64>) -> u64 {
     // A backfill covers only the time since the previous due time, whatever has succeeded since.
     let range_start_ms = if fire.is_backfill() {
         previous_due_ms(task, fire.due_ms)
@@ -175,38 +179,74 @@ pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), Definiti
         return Err(Invalid::new(Fault::BadTemplate, message).into());
     }
 
-    let sample_values = sample_values(definition);
-    let mut count_so_far = 0;
-    let mut result = Ok(());
-
-    for_each_placeholder(callback, |field, escaping, source, parsed| {
-        count_so_far += 1;
-        let checked = match parsed {
-            Ok(placeholder) => check_placeholder(&placeholder, count_so_far, escaping, definition, &sample_values),
-            Err(message) => Err(PlaceholderError::Malformed(message)),
-        };
-
-        // Only the first error is reported.
-        if result.is_ok() {
-            result = checked.map_err(|error| error.in_field(field, source));
-        }
+    let mut checker = PlaceholderChecker::new(definition);
+    for_each_text(callback, |field, escaping, text| {
+        checker.check_text(field, escaping, text)
     });
-    result
+
+    match checker.first_error {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
-/// Visits each placeholder in the callback. `visit` gets the field's path, the escaping context, the placeholder's
-/// source text, and the result of parsing it.
-fn for_each_placeholder(
-    callback: &Callback,
-    mut visit: impl FnMut(&str, EscapeContext, &str, Result<Placeholder<'_>, String>),
-) {
-    for_each_text(callback, |field, escaping, template| {
-        for piece in pieces(template) {
-            if let Piece::Placeholder(source, parsed) = piece {
-                visit(field, escaping, source, parsed);
+/// Checks the placeholders in the texts of one task's callback.
+struct PlaceholderChecker<'d> {
+    definition: &'d Definition,
+    sample_values: Values<'static>,
+    /// The number of placeholders found so far, which may be at most [`PLACEHOLDERS_MAX`].
+    placeholder_count: usize,
+    first_error: Option<DefinitionError>,
+}
+
+impl<'d> PlaceholderChecker<'d> {
+    fn new(definition: &'d Definition) -> Self {
+        Self {
+            definition,
+            sample_values: sample_values(definition),
+            placeholder_count: 0,
+            first_error: None,
+        }
+    }
+
+    /// Counts and checks the placeholders in `text`, which belongs to the callback's `field`. Keeps the first error.
+    fn check_text(&mut self, field: &str, escaping: EscapeContext, text: &str) {
+        for piece in pieces(text) {
+            let Piece::Placeholder(source, parsed) = piece else {
+                continue;
+            };
+            self.placeholder_count += 1;
+
+            let result = match parsed {
+                Ok(placeholder) => self.check_placeholder(&placeholder, escaping),
+                Err(message) => Err(PlaceholderError::Malformed(message)),
+            };
+            if let Err(error) = result {
+                self.first_error.get_or_insert_with(|| error.in_field(field, source));
             }
         }
-    });
+    }
+
+    /// Checks that the task can have this placeholder, and that it can be evaluated with the sample values.
+    fn check_placeholder(
+        &self,
+        placeholder: &Placeholder<'_>,
+        escaping: EscapeContext,
+    ) -> Result<(), PlaceholderError> {
+        let sample = placeholder
+            .value(&self.sample_values)
+            .map_err(PlaceholderError::Malformed)?;
+        if self.placeholder_count > PLACEHOLDERS_MAX {
+            return Err(PlaceholderError::TooMany);
+        }
+
+        check_task_settings(placeholder, self.definition)?;
+
+        if escaping == EscapeContext::Header && !sample.is_ascii() {
+            return Err(PlaceholderError::NotAscii);
+        }
+        Ok(())
+    }
 }
 
 /// Values that stand in for those of a real run when placeholders are validated.
@@ -222,28 +262,6 @@ fn sample_values(definition: &Definition) -> Values<'static> {
         timezone: timezone_or_utc(definition),
         calendar: None,
     }
-}
-
-/// Checks that the task can have this placeholder, and that it can be evaluated with `sample_values`. `count_so_far` is
-/// the number of placeholders in the callback up to and including this one.
-fn check_placeholder(
-    placeholder: &Placeholder<'_>,
-    count_so_far: usize,
-    context: EscapeContext,
-    definition: &Definition,
-    sample_values: &Values<'_>,
-) -> Result<(), PlaceholderError> {
-    let sample = placeholder.value(sample_values).map_err(PlaceholderError::Malformed)?;
-    if count_so_far > PLACEHOLDERS_MAX {
-        return Err(PlaceholderError::TooMany);
-    }
-
-    check_task_settings(placeholder, definition)?;
-
-    if context == EscapeContext::Header && !sample.is_ascii() {
-        return Err(PlaceholderError::NotAscii);
-    }
-    Ok(())
 }
 
 /// Checks that the task has the settings that the placeholder needs, and none that conflict with it.

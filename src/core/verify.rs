@@ -95,20 +95,28 @@ fn majority_result<'c>(checks: &'c BTreeMap<NodeId, Checked>, voters: &BTreeSet<
     })
 }
 
-/// Judges a replica by comparing its digest with those of the other replicas. `None` if the checks are inconclusive.
+/// Judges a replica by comparing the digest of its rows, in `check`, with those of the other replicas. `checks` has
+/// each replica's result, and `majority` is the result that most voters share. `None` if they are inconclusive.
 fn compare_with_others(
     check: &Checked,
     majority: Option<&Checked>,
     checks: &BTreeMap<NodeId, Checked>,
     voters: &BTreeSet<NodeId>,
 ) -> Option<Integrity> {
-    if let Some(majority) = majority
-        && let Some(verdict) = compare_with_majority(check, majority)
-    {
-        return Some(verdict);
-    }
+    // The majority decides, unless its digest is not comparable (as from another log index), or differs but comes from
+    // another release.
+    let majority_verdict = majority.and_then(|majority| compare_with_majority(check, majority));
+    majority_verdict.or_else(|| judge_without_majority(check, checks, voters))
+}
 
-    // No majority decides, so any disagreement is only reported.
+/// Judges a replica on which no majority decides. `check` is its result, and `checks` has those of all replicas. `None`
+/// if they are inconclusive.
+fn judge_without_majority(
+    check: &Checked,
+    checks: &BTreeMap<NodeId, Checked>,
+    voters: &BTreeSet<NodeId>,
+) -> Option<Integrity> {
+    // It is unknown which side of a disagreement is right, so the replica is only reported.
     if checks.values().any(|other| contradicts(other, check)) {
         let index = check.index;
         return Some(Integrity::Disputed(format!(
@@ -116,7 +124,8 @@ fn compare_with_others(
         )));
     }
 
-    // Nobody disagrees. That counts only if every voter was compared, because a missing one might disagree.
+    // Nobody disagrees. That counts only if every voter has a digest for the same log index and algorithm, because a
+    // missing one might disagree.
     let are_all_voters_compared = voters
         .iter()
         .all(|voter| checks.get(voter).is_some_and(|other| are_comparable(check, other)));

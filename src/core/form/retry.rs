@@ -82,10 +82,16 @@ fn read_persistent(given: &Retry) -> Result<RetryPolicy, Invalid> {
 /// Refuses a persistent policy whose delays are so short that it would need more than [`PERSISTENT_ATTEMPTS_MAX`]
 /// attempts to reach its `max_age`.
 fn check_attempts_reach_max_age(policy: &RetryPolicy) -> Result<(), Invalid> {
-    let Some(delay_ms) = last_delay_if_attempts_run_out(policy) else {
-        return Ok(());
-    };
+    let backoff = simulate_backoff(policy);
+    if backoff.total_ms < total_delay_to_reach_max_age_ms(policy) {
+        return Err(delays_too_short_error(policy, backoff.final_delay_ms));
+    }
+    Ok(())
+}
 
+/// The error for a policy whose delays stop growing at `delay_ms`, too early to reach its `max_age`. It reads, for
+/// example: "`retry.factor` keeps the delays at 1s, so 65000 attempts would not last until ...".
+fn delays_too_short_error(policy: &RetryPolicy, delay_ms: u64) -> Invalid {
     // Blame the field that keeps the delays from growing.
     let field = if delay_ms == policy.delay_max_ms {
         "max_delay"
@@ -98,32 +104,38 @@ fn check_attempts_reach_max_age(policy: &RetryPolicy) -> Result<(), Invalid> {
         duration(policy.age_max_ms)
     );
     let valid_example = r#""factor":2,"max_delay":"1m","max_age":"3d""#;
-    Err(persistent_policy_error(field, &problem, valid_example))
+    persistent_policy_error(field, &problem, valid_example)
 }
 
-/// Simulates the policy's backoff. If [`PERSISTENT_ATTEMPTS_MAX`] attempts are used up before `max_age`, returns the
-/// delay that the backoff has reached by then, in milliseconds. Returns `None` if the attempts last long enough.
-fn last_delay_if_attempts_run_out(policy: &RetryPolicy) -> Option<u64> {
-    let needed_ms = total_delay_to_reach_max_age_ms(policy);
-    let mut elapsed_ms = 0;
+/// The delays, before jitter, of a run that uses all of its attempts.
+struct Backoff {
+    total_ms: u64,
+    /// The length at which the delays stop growing.
+    final_delay_ms: u64,
+}
+
+/// Adds up the policy's delays between [`PERSISTENT_ATTEMPTS_MAX`] attempts.
+fn simulate_backoff(policy: &RetryPolicy) -> Backoff {
+    let mut retries_left = PERSISTENT_ATTEMPTS_MAX - 1;
     let mut delay_ms = policy.first_delay_ms;
+    let mut total_ms = 0;
 
-    for retries_left in (1..PERSISTENT_ATTEMPTS_MAX).rev() {
-        // Delays never shrink, so all retries together take at least this long.
-        let total_ms = elapsed_ms + delay_ms * retries_left;
-        if total_ms >= needed_ms {
-            return None;
-        }
-
+    // Add the delays one by one for as long as they grow.
+    while retries_left > 0 {
         let next_delay_ms = (delay_ms * u64::from(policy.factor_percent) / 100).min(policy.delay_max_ms);
         if next_delay_ms == delay_ms {
-            // The delay has stopped growing, so the total cannot grow either.
             break;
         }
-        elapsed_ms += delay_ms;
+        total_ms += delay_ms;
         delay_ms = next_delay_ms;
+        retries_left -= 1;
     }
-    Some(delay_ms)
+
+    // All remaining retries have the same delay.
+    Backoff {
+        total_ms: total_ms + delay_ms * retries_left,
+        final_delay_ms: delay_ms,
+    }
 }
 
 /// The sum of delays, before jitter, that lasts until `max_age` on average.

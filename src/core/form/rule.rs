@@ -1,6 +1,6 @@
 //! Validates alert rules, and converts them between their API and stored forms.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::features::alerts::rule::{Conditions, Rule, RuleOption};
 use crate::form::callback::check_name;
@@ -21,42 +21,55 @@ const DEFAULT_DIGEST_MS: u64 = 60_000;
 
 /// Validates an alert rule and converts it to its stored form, with `now_ms` as its creation time.
 pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invalid> {
-    let AlertMatch {
-        labels: match_labels,
-        tasks,
-    } = given.matches;
-    if tasks.is_some() && !match_labels.is_empty() {
+    let selector = given.matches;
+    if selector.tasks.is_some() && !selector.labels.is_empty() {
         return Err(malformed("`match` must have either `labels` or `tasks`, not both"));
     }
 
-    let match_labels = labels(match_labels.into_iter().collect())?;
-    let tasks = match tasks {
-        Some(ids) => read_names("match.tasks", ids, RULE_TASKS_MAX)?,
-        None => Vec::new(),
-    };
-    let channels = read_names("channels", given.channels, RULE_CHANNELS_MAX)?;
-    let conditions = read_conditions(task_conditions_or_default(given.when))?;
-    let digest_ms = duration_within("digest", given.digest, SECOND_MS..=ALERT_DIGEST_MS_MAX)?;
-
     let mut rule = Rule {
-        labels: match_labels.into_iter().collect(),
-        tasks,
-        channels,
-        when: conditions,
-        digest_ms: digest_ms.unwrap_or(DEFAULT_DIGEST_MS),
+        labels: read_labels(selector.labels)?,
+        tasks: read_task_ids(selector.tasks)?,
+        channels: read_names("channels", given.channels, RULE_CHANNELS_MAX)?,
+        when: read_conditions(task_conditions_or_default(given.when))?,
+        digest_ms: read_digest_ms(given.digest)?,
         created_ms: now_ms,
         revision: 0,
     };
 
-    // The API has `cluster` and `incidents` in `when`, but they are stored as options of the rule.
-    let when = given.when.unwrap_or_default();
+    // Besides the conditions on tasks, the API's `when` can have options, which a rule stores separately.
+    if let Some(when) = &given.when {
+        set_options(&mut rule, when);
+    }
+    Ok(rule)
+}
+
+/// Validates `match.labels` by the same rules as a task's labels.
+fn read_labels(given: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Invalid> {
+    let valid_pairs = labels(Vec::from_iter(given))?;
+    Ok(BTreeMap::from_iter(valid_pairs))
+}
+
+/// Validates `match.tasks`. The result is empty if that field is omitted.
+fn read_task_ids(given: Option<Vec<String>>) -> Result<Vec<String>, Invalid> {
+    match given {
+        Some(ids) => read_names("match.tasks", ids, RULE_TASKS_MAX),
+        None => Ok(Vec::new()),
+    }
+}
+
+fn read_digest_ms(given: Option<Duration>) -> Result<u64, Invalid> {
+    let digest_ms = duration_within("digest", given, SECOND_MS..=ALERT_DIGEST_MS_MAX)?;
+    Ok(digest_ms.unwrap_or(DEFAULT_DIGEST_MS))
+}
+
+/// Copies the options `cluster` and `incidents` to the rule, where `when` sets them.
+fn set_options(rule: &mut Rule, when: &AlertConditions) {
     if let Some(is_enabled) = when.cluster {
         rule.set_option(RuleOption::Cluster, is_enabled);
     }
     if let Some(is_enabled) = when.incidents {
         rule.set_option(RuleOption::Incidents, is_enabled);
     }
-    Ok(rule)
 }
 
 /// Returns a rule's `when` without `cluster` and `incidents`, which are options rather than conditions on tasks.
@@ -128,30 +141,40 @@ fn read_names(field: &str, given: Vec<String>, count_max: usize) -> Result<Vec<S
 }
 
 /// Validates an alert rule's `when`, which must have at least one condition, and converts it to its stored form.
-fn read_conditions(mut given: AlertConditions) -> Result<Conditions, Invalid> {
-    // By default, a rule reports overdue runs if it reports failures. Store `overdue` only if it overrides that.
-    let default_overdue = given.failed.is_some();
-    if given.overdue == Some(default_overdue) {
-        given.overdue = None;
-    }
-
-    if given == AlertConditions::default() {
+fn read_conditions(given: AlertConditions) -> Result<Conditions, Invalid> {
+    if !enables_any_condition(given) {
         return Err(malformed(
             "`when` must have at least one of `failed`, `overdue`, `lost`, `skipped`, `late`, `running_longer_than` and `no_success_for`",
         ));
     }
 
-    let threshold_ms =
-        |field: &str, given| duration_within(field, given, ALERT_DURATION_MS_MIN..=ALERT_CONDITION_MS_MAX);
+    // By default, a rule reports overdue runs if it reports failures. Store `overdue` only if it overrides that.
+    let default_overdue = given.failed.is_some();
+    let overdue_override = given.overdue.filter(|overdue| *overdue != default_overdue);
+
     Ok(Conditions {
         failed_after: given.failed.map(failures_needed),
         skipped: given.skipped,
         lost: given.lost,
-        overdue: given.overdue,
-        late_ms: threshold_ms("when.late", given.late)?,
-        running_longer_than_ms: threshold_ms("when.running_longer_than", given.running_longer_than)?,
-        no_success_for_ms: threshold_ms("when.no_success_for", given.no_success_for)?,
+        overdue: overdue_override,
+        late_ms: read_threshold_ms("when.late", given.late)?,
+        running_longer_than_ms: read_threshold_ms("when.running_longer_than", given.running_longer_than)?,
+        no_success_for_ms: read_threshold_ms("when.no_success_for", given.no_success_for)?,
     })
+}
+
+/// Whether `when` turns on at least one condition.
+fn enables_any_condition(mut when: AlertConditions) -> bool {
+    // `"overdue": false` is not the default value, but it turns nothing on.
+    if when.overdue == Some(false) {
+        when.overdue = None;
+    }
+    when != AlertConditions::default()
+}
+
+/// Validates the duration after which a condition such as `when.late` alerts.
+fn read_threshold_ms(field: &str, given: Option<Duration>) -> Result<Option<u64>, Invalid> {
+    duration_within(field, given, ALERT_DURATION_MS_MIN..=ALERT_CONDITION_MS_MAX)
 }
 
 /// The number of failures after which a rule alerts: `when.failed.after`, or 1 by default.

@@ -79,7 +79,7 @@ pub fn decide_with<V: View>(
 ) -> Result<Decision, Undecided<V::Error>> {
     let decider = Decider {
         sends,
-        seen_calendar: Cell::new(None),
+        expected_calendar: Cell::new(None),
         request,
         key: request.id.key(),
         view,
@@ -154,6 +154,12 @@ fn definition_to_store<'d>(
     Ok(Cow::Owned(definition))
 }
 
+/// The definition to store for a new task. Rejects masked secrets (`***`), because there is no old definition to take
+/// their values from.
+fn validated_new_definition(definition: &Definition) -> Result<Definition, Rejection> {
+    Ok(definition_to_store(definition, None)?.into_owned())
+}
+
 /// The input of one decision.
 struct Decider<'d, V> {
     request: &'d Request,
@@ -164,8 +170,9 @@ struct Decider<'d, V> {
     /// When the request came. If the accepting node's clock is far from the leader's, the nearest time that the leader accepts.
     received_ms: u64,
     sends: Option<Sends>,
-    /// The calendar by which due times were computed, as it was first read.
-    seen_calendar: Cell<Option<SeenCalendar>>,
+    /// The version of the calendar from which due times were computed, as it was first read. An operation that sets a
+    /// due time is applied only if the calendar still has this version.
+    expected_calendar: Cell<Option<SeenCalendar>>,
 }
 
 type Decided<V> = Result<Decision, Undecided<<V as View>::Error>>;
@@ -175,12 +182,13 @@ impl<V: View> Decider<'_, V> {
     fn earlier_answer(&self, state: &TaskState) -> Option<Written> {
         let deleted = state.lifecycle.deletion_by(self.request.key).map(|deletion| Written {
             fired: self.sends.and(deletion.fired),
-            ..written(deletion.revision)
+            ..success_response(deletion.revision)
         });
-        deleted.or_else(|| Some(written(state.answer_to(self.request.key)?.revision)))
+        deleted.or_else(|| Some(success_response(state.answer_to(self.request.key)?.revision)))
     }
 
-    fn unrecorded_to_ms(&self) -> u64 {
+    /// Runs that were due up to this time may have been sent without being recorded yet.
+    fn in_flight_until_ms(&self) -> u64 {
         self.sends.map_or(u64::MAX, |sends| sends.unrecorded_to_ms)
     }
 
@@ -245,7 +253,7 @@ impl<V: View> Decider<'_, V> {
         };
         let written = Written {
             fired: deletion.fired,
-            ..written(0)
+            ..success_response(0)
         };
         if self.sends.is_none() || deletion.request == 0 {
             return Decision::Already(written);
@@ -271,18 +279,14 @@ impl<V: View> Decider<'_, V> {
             0 => Op::Create(create),
             delay_ms => Op::CreateDelayed(create, delay_ms),
         };
-        let made = Written {
-            is_new: true,
-            ..written(1)
-        };
-        Ok(Decision::Propose(op, made))
+        Ok(Decision::Propose(op, created_response(1)))
     }
 
     /// The same task again is a success: the first answer may have been lost.
     fn create_again(&self, definition: &Definition, state: &TaskState) -> Decided<V> {
         let old = self.read_task(state)?.definition;
         if definition_to_store(definition, Some(&old)).is_ok_and(|definition| definition.is_same(&old)) {
-            return Ok(Decision::Already(written(state.revision)));
+            return Ok(Decision::Already(success_response(state.revision)));
         }
         self.first_due(definition, self.at.now_ms)?;
         Err(Rejection::Taken.into())
@@ -303,7 +307,7 @@ impl<V: View> Decider<'_, V> {
             expire_ms: self.expire_ms(),
         };
         let Some(sends) = self.sends else {
-            return Ok(Decision::Propose(Op::Delete(delete), written(state.revision)));
+            return Ok(Decision::Propose(Op::Delete(delete), success_response(state.revision)));
         };
         let fired =
             fired::was_callback_sent(self.view, self.key, state, sends, self.at.now_ms).map_err(Undecided::View)?;
@@ -315,7 +319,7 @@ impl<V: View> Decider<'_, V> {
         };
         let written = Written {
             fired: Some(fired),
-            ..written(state.revision)
+            ..success_response(state.revision)
         };
         Ok(Decision::Propose(Op::Lifecycle(op), written))
     }
@@ -428,7 +432,8 @@ impl<V: View> Decider<'_, V> {
         })
     }
 
-    fn is_tracking(&self) -> Result<bool, Undecided<V::Error>> {
+    /// Whether the group has turned on run tracking, which it does once no replica runs release 0.2.0 or older.
+    fn group_supports_run_tracking(&self) -> Result<bool, Undecided<V::Error>> {
         self.view.is_tracking().map_err(Undecided::View)
     }
 
@@ -488,12 +493,27 @@ fn check_precondition(condition: Condition, revision: u32) -> Result<(), Rejecti
     }
 }
 
-fn written(revision: u32) -> Written {
+/// The response to a successful write, after which the task has this `revision`.
+fn success_response(revision: u32) -> Written {
     Written {
         revision,
         is_new: false,
         fired: None,
     }
+}
+
+/// The response to a write that creates a task with this `revision`.
+fn created_response(revision: u32) -> Written {
+    Written {
+        is_new: true,
+        ..success_response(revision)
+    }
+}
+
+/// Proposes an `update` of the task that must come before the client's request. Once it is applied, the leader decides
+/// the request again, so the client never gets this decision's response.
+fn update_then_decide_again(update: Op<'static>, state: &TaskState) -> Decision {
+    Decision::Propose(update, success_response(state.revision))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use crate::op::job::JobOp;
 use crate::op::period::Change;
 use crate::op::runs::RunsOp;
 use crate::op::tracking::TrackingOp;
-use crate::op::{LifecycleOp, Op};
+use crate::op::{AttemptResult, LifecycleOp, Op, Settle};
 use crate::release::Feature;
 use crate::stored;
 
@@ -20,6 +20,7 @@ impl Op<'_> {
     /// The feature that introduced this operation. Nodes of releases before that feature cannot decode the operation.
     fn feature(&self) -> Feature {
         match self {
+            // The operations of the first release.
             Self::Lead { .. }
             | Self::Create { .. }
             | Self::Replace { .. }
@@ -38,56 +39,93 @@ impl Op<'_> {
             | Self::Amend { .. }
             | Self::CreateDelayed { .. }
             | Self::ReplaceDelayed { .. } => Feature::Base,
-            Self::Edit(edit) => edit.feature(),
+
             Self::Trim { .. } => Feature::HistoryTrim,
             Self::Migrated { .. } => Feature::Migration,
-            // `Continuity` covers restores from a backup, which may withhold a run, and freezes of the cluster.
-            Self::Attempted(settle, _) if settle.result == crate::op::AttemptResult::Withheld => Feature::Continuity,
-            Self::Attempted(..) => Feature::Responses,
-            Self::Job(op) => match **op {
-                JobOp::Accept { .. }
-                | JobOp::Heartbeat { .. }
-                | JobOp::Finish { .. }
-                | JobOp::Late { .. }
-                | JobOp::Extend { .. }
-                | JobOp::TimeOut { .. }
-                | JobOp::Cancel { .. } => Feature::Jobs,
-            },
-            Self::Alert(op) => op.feature(),
-            // `Charging` counts stored output against a namespace's quota.
-            Self::Runs(RunsOp::DropOutput(_)) => Feature::Charging,
-            Self::Runs(RunsOp::Start | RunsOp::RemoveRuns { .. } | RunsOp::RemoveCounts { .. }) => Feature::Runs,
-            Self::Lifecycle(
-                LifecycleOp::Delete { .. }
-                | LifecycleOp::DeleteAgain { .. }
-                | LifecycleOp::Confirm { .. }
-                | LifecycleOp::Start { .. }
-                | LifecycleOp::Postpone { .. }
-                | LifecycleOp::Rearm { .. },
-            ) => Feature::Lifecycle,
-            Self::Lifecycle(LifecycleOp::Undelete(_)) => Feature::Undeletes,
-            Self::Calendar(op) => op.feature(),
-            // The wrapper itself came with calendars. Features are ordered by release, so `max` picks the newer one.
-            Self::With(_, wrapped) => wrapped.feature().max(Feature::Calendars),
-            Self::Period(op) => op.change.feature(),
             Self::Ledger(_) => Feature::Ledgers,
-            Self::Turn(_) => Feature::FlowTurns,
             Self::ChangeSchedule(..) => Feature::Tracking,
-            Self::Tracking(op) => match **op {
-                TrackingOp::Freeze(_) => Feature::Continuity,
-                TrackingOp::Park(_) | TrackingOp::Wake { .. } => Feature::Recovery,
-                TrackingOp::KeepCauses | TrackingOp::SaveOutput { .. } | TrackingOp::DropOutput { .. } => {
-                    Feature::JobOutput
-                }
-                TrackingOp::Start
-                | TrackingOp::Report(_)
-                | TrackingOp::Release { .. }
-                | TrackingOp::Resolve { .. }
-                | TrackingOp::Reindex { .. }
-                | TrackingOp::RaiseGeneration(_)
-                | TrackingOp::Position { .. }
-                | TrackingOp::Postpone { .. } => Feature::Tracking,
-            },
+            // A turn is a flow's rate-limit slot.
+            Self::Turn(_) => Feature::FlowTurns,
+            Self::Attempted(attempt_report, _) => attempt_report_feature(attempt_report),
+
+            // These are families of operations, whose members may have come with different features.
+            Self::Edit(op) => op.feature(),
+            Self::Job(op) => op.feature(),
+            Self::Alert(op) => op.feature(),
+            Self::Runs(op) => op.feature(),
+            Self::Lifecycle(op) => op.feature(),
+            Self::Calendar(op) => op.feature(),
+            Self::Period(op) => op.change.feature(),
+            Self::Tracking(op) => op.feature(),
+
+            // `With` wraps another operation, and came with calendars. `max` picks the newer of the two features.
+            Self::With(_, wrapped) => wrapped.feature().max(Feature::Calendars),
+        }
+    }
+}
+
+/// The feature that a node needs to read this report of an attempt in an [`Op::Attempted`].
+fn attempt_report_feature(report: &Settle) -> Feature {
+    // A run can be withheld after a restore from a backup, which belongs to `Continuity`.
+    if report.result == AttemptResult::Withheld {
+        Feature::Continuity
+    } else {
+        Feature::Responses
+    }
+}
+
+impl JobOp {
+    fn feature(&self) -> Feature {
+        match self {
+            Self::Accept { .. }
+            | Self::Heartbeat { .. }
+            | Self::Finish { .. }
+            | Self::Late { .. }
+            | Self::Extend { .. }
+            | Self::TimeOut { .. }
+            | Self::Cancel { .. } => Feature::Jobs,
+        }
+    }
+}
+
+impl RunsOp {
+    fn feature(&self) -> Feature {
+        match self {
+            Self::Start | Self::RemoveRuns { .. } | Self::RemoveCounts { .. } => Feature::Runs,
+            // `Charging` counts stored output against a namespace's quota.
+            Self::DropOutput(_) => Feature::Charging,
+        }
+    }
+}
+
+impl LifecycleOp<'_> {
+    fn feature(&self) -> Feature {
+        match self {
+            Self::Delete { .. }
+            | Self::DeleteAgain { .. }
+            | Self::Confirm { .. }
+            | Self::Start { .. }
+            | Self::Postpone { .. }
+            | Self::Rearm { .. } => Feature::Lifecycle,
+            Self::Undelete(_) => Feature::Undeletes,
+        }
+    }
+}
+
+impl TrackingOp {
+    fn feature(&self) -> Feature {
+        match self {
+            Self::Freeze(_) => Feature::Continuity,
+            Self::Park(_) | Self::Wake { .. } => Feature::Recovery,
+            Self::KeepCauses | Self::SaveOutput { .. } | Self::DropOutput { .. } => Feature::JobOutput,
+            Self::Start
+            | Self::Report(_)
+            | Self::Release { .. }
+            | Self::Resolve { .. }
+            | Self::Reindex { .. }
+            | Self::RaiseGeneration(_)
+            | Self::Position { .. }
+            | Self::Postpone { .. } => Feature::Tracking,
         }
     }
 }

@@ -156,15 +156,16 @@ pub(crate) enum NextDue {
 }
 
 impl TrackingOp {
-    /// The task whose unfinished runs this operation may end, delay or unblock. After applying the operation, the
-    /// caller records any new outcomes of that task.
+    /// Returns the task whose runs ("fires") may end when this operation is applied, so that the caller can check that
+    /// task for new outcomes afterwards.
     ///
-    /// `None` if the operation cannot have that effect. For example, `Resolve` concerns a run that has already ended.
+    /// `None` if the operation cannot end a run. For example, `Resolve` concerns a run that has already ended.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
             Self::Park(run) | Self::Wake { run, .. } => Some(run.key),
             Self::Report(report) => Some(report.ticket.key),
-            Self::Postpone { touch: request, .. } => Some(request.key),
+            // Postponing the next run records the due times that it passes as skipped runs.
+            Self::Postpone { touch, .. } => Some(touch.key),
             Self::Release { key, .. } => Some(*key),
             Self::Start
             | Self::Resolve { .. }

@@ -31,7 +31,11 @@ pub(super) fn caps(candidates: &[Candidate], groups: usize, replicas: usize) -> 
         *nodes_per_zone.entry(zone).or_default() += 1;
     }
 
-    if are_caps_useless(&nodes_per_zone, node_count, replicas) {
+    // Caps are pointless if no distribution can meet the limit per zone, or if an even one already does.
+    let has_oversized_zone = nodes_per_zone
+        .values()
+        .any(|nodes| is_oversized_zone(*nodes, node_count, replicas));
+    if !can_meet_zone_limit(&nodes_per_zone, replicas) || !has_oversized_zone {
         return None;
     }
 
@@ -44,22 +48,24 @@ fn replicas_per_zone_max(replicas: usize) -> usize {
     replicas / 2
 }
 
-/// Whether limiting the replicas per node is either unable or unnecessary to keep every zone below a majority of a
-/// group's `replicas`.
-fn are_caps_useless(nodes_per_zone: &BTreeMap<&str, usize>, node_count: usize, replicas: usize) -> bool {
-    let per_zone_max = replicas_per_zone_max(replicas);
-
-    // Limits cannot help if there are too few zones, or if a group does not fit with one replica per node.
+/// Whether the `replicas` of a group can be placed so that no zone holds a majority of them.
+fn can_meet_zone_limit(nodes_per_zone: &BTreeMap<&str, usize>, replicas: usize) -> bool {
+    // Nodes without a zone are listed under the empty name.
     let named_zones = nodes_per_zone.keys().filter(|zone| !zone.is_empty()).count();
+
+    // A zone can take one replica for each of its nodes, up to its limit.
+    let per_zone_max = replicas_per_zone_max(replicas);
     let placeable_replicas: usize = nodes_per_zone.values().map(|nodes| per_zone_max.min(*nodes)).sum();
 
-    // Limits are needed only if an even distribution gives some zone too much, which is the case if
-    // `nodes / node_count > per_zone_max / replicas`.
-    let has_oversized_zone = nodes_per_zone
-        .values()
-        .any(|nodes| nodes * replicas > per_zone_max * node_count);
+    named_zones >= ZONES_MIN && placeable_replicas >= replicas
+}
 
-    named_zones < ZONES_MIN || placeable_replicas < replicas || !has_oversized_zone
+/// Whether a zone would exceed its limit if all nodes held equally many replicas. For example, a zone with 2 of 4 nodes
+/// would hold half of the replicas, but may hold only 1 of each group's 3.
+fn is_oversized_zone(zone_nodes: usize, all_nodes: usize, replicas: usize) -> bool {
+    // This is `zone_nodes / all_nodes > limit / replicas`, multiplied out to avoid fractions.
+    let limit = replicas_per_zone_max(replicas);
+    zone_nodes * replicas > limit * all_nodes
 }
 
 /// Divides the replicas of all `groups` among the zones, in proportion to their nodes as far as the limit per zone

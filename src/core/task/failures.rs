@@ -45,11 +45,7 @@ impl TaskState {
 
     /// Closes the failure of `run`, and records the resolution so that a later failure of the same run is closed too.
     pub(crate) fn resolve(&mut self, run: RunRef, by: ResolvedBy, at_ms: u64, note: &str) {
-        // Failures that were too old or too many to keep are merged into one entry. Only a person can close that entry.
-        self.failed.retain(|failure| {
-            let is_other_run = failure.run() != run;
-            is_other_run || (failure.is_count() && by != ResolvedBy::Person)
-        });
+        self.failed.retain(|failure| !is_closed_by_resolution(failure, run, by));
 
         self.tracking.edit(|tracked| {
             if tracked.resolution(run).is_none() {
@@ -66,6 +62,17 @@ impl TaskState {
             }
         });
     }
+}
+
+/// Whether resolving `run` closes this open `failure`.
+fn is_closed_by_resolution(failure: &Outcome, run: RunRef, by: ResolvedBy) -> bool {
+    if failure.run() != run {
+        return false;
+    }
+
+    // Failures that were too old or too many to keep are merged into one entry. Only a person can close that entry.
+    let is_merged_entry = failure.is_count();
+    !is_merged_entry || by == ResolvedBy::Person
 }
 
 impl Outcome {

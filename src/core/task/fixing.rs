@@ -20,13 +20,20 @@ impl TaskState {
         known_ms.max(self.outcomes.iter().filter_map(Outcome::success_ms).max())
     }
 
-    /// The inputs for a run's placeholders, such as `{{last_success}}`. They are pinned at the run's first attempt, so
+    /// The inputs for a run's placeholders, such as `{{last_success}}`. They are fixed at the run's first attempt, so
     /// that retries send the same values. Before that attempt, returns the current inputs.
     pub fn fixed(&self, fire: FireKey) -> Fixed {
-        if let Some(pinned) = self.templated.pinned(key_across_retries(fire)) {
-            return pinned;
-        }
+        self.inputs_from_first_attempt(fire)
+            .unwrap_or_else(|| self.current_inputs(fire))
+    }
 
+    /// The placeholder inputs that were pinned at the run's first attempt. `None` if none are stored.
+    fn inputs_from_first_attempt(&self, fire: FireKey) -> Option<Fixed> {
+        self.templated.pinned(key_across_retries(fire))
+    }
+
+    /// The placeholder inputs that the run gets if its first attempt is made now.
+    fn current_inputs(&self, fire: FireKey) -> Fixed {
         // Business days come from the calendar as it was at the due time. A backfill's due time is in the past, so it
         // uses the calendar as it was when the backfill was queued.
         let calendar_ms = self.backfill_queued_ms(fire).unwrap_or(fire.due_ms);
@@ -58,20 +65,33 @@ impl TaskState {
     /// Pinning makes every retry of a run send the same values, even if `last_success` or the calendar changes in
     /// between.
     pub(crate) fn pin_template_inputs(&mut self, fire: FireKey, revision: u32) {
-        let has_placeholders = self.extract.is_template;
-        let is_result_notification = fire.trigger == Trigger::Result;
-        if !has_placeholders || is_result_notification {
+        if !self.run_has_placeholders(fire) {
             return;
         }
-
-        // If the task has only just started to use placeholders, its last success is recorded only among the recent
-        // outcomes. Save it before that outcome is dropped.
-        self.templated.note_success(self.last_success_ms());
+        self.save_last_success();
 
         let inputs = self.inputs_of_attempt(fire, revision);
+        self.store_inputs(fire, inputs);
+    }
+
+    /// Whether the run sends a callback with placeholders. The notification of a run's result has none.
+    fn run_has_placeholders(&self, fire: FireKey) -> bool {
+        let callback_has_placeholders = self.extract.is_template;
+        callback_has_placeholders && fire.trigger != Trigger::Result
+    }
+
+    /// Stores the time of the task's last success for `{{last_success}}`. If the task has only just started to use
+    /// placeholders, that time is known only from its recent outcomes, which are dropped after a while.
+    fn save_last_success(&mut self) {
+        self.templated.note_success(self.last_success_ms());
+    }
+
+    /// Stores the placeholder `inputs` of the run `fire`, in place of any that it had. Keeps those of other runs only
+    /// if they can still be retried.
+    fn store_inputs(&mut self, fire: FireKey, inputs: Fixed) {
         let run = key_across_retries(fire);
-        let runs_to_keep = self.retryable_runs_except(run);
-        self.templated.pin(run, inputs, &runs_to_keep);
+        let other_runs_to_keep = self.retryable_runs_except(run);
+        self.templated.pin(run, inputs, &other_runs_to_keep);
     }
 
     /// The placeholder inputs with which an attempt was sent under `revision`.

@@ -53,7 +53,7 @@ struct SecretParameter {
     /// The parameter's name, percent-decoded and in lower case.
     name: String,
     /// The byte range of the parameter's value in the URL.
-    value: Range<usize>,
+    value_range: Range<usize>,
 }
 
 /// Finds the secret parameters in the query of `url`, such as `token` in `/hook?page=2&token=abc`, with the position of
@@ -79,7 +79,7 @@ fn secrets(url: &str) -> Vec<SecretParameter> {
             let value_start = pair_end - value.len();
             secrets.push(SecretParameter {
                 name,
-                value: value_start..pair_end,
+                value_range: value_start..pair_end,
             });
         }
     }
@@ -98,7 +98,7 @@ fn secret_name(encoded: &str) -> Option<String> {
 
 /// The values of a URL's secret parameters, as they are written.
 pub fn values(url: &str) -> impl Iterator<Item = &str> {
-    secrets(url).into_iter().map(|secret| &url[secret.value])
+    secrets(url).into_iter().map(|secret| &url[secret.value_range])
 }
 
 fn is_hidden(value: &str) -> bool {
@@ -107,52 +107,56 @@ fn is_hidden(value: &str) -> bool {
 
 /// Replaces the value of each secret parameter in `url` with the result of `value`, which gets the parameter's name and
 /// current value.
-fn with_values<'v>(url: &'v str, mut value: impl FnMut(String, &'v str) -> &'v str) -> String {
+fn replace_secret_values<'v>(url: &'v str, mut value: impl FnMut(String, &'v str) -> &'v str) -> String {
     let mut new = String::with_capacity(url.len());
     let mut copied_until = 0;
     for secret in secrets(url) {
-        new += &url[copied_until..secret.value.start];
-        copied_until = secret.value.end;
-        new += value(secret.name, &url[secret.value]);
+        new += &url[copied_until..secret.value_range.start];
+        copied_until = secret.value_range.end;
+        new += value(secret.name, &url[secret.value_range]);
     }
     new + &url[copied_until..]
 }
 
 /// The URL with [`HIDDEN`] for each secret.
 pub fn masked(url: &str) -> String {
-    with_values(url, |_, _| HIDDEN)
+    replace_secret_values(url, |_, _| HIDDEN)
 }
 
 /// Whether any secret parameter of the URL is `***`, which means "keep the stored value".
 pub fn has_hidden(url: &str) -> bool {
-    secrets(url).into_iter().any(|secret| is_hidden(&url[secret.value]))
+    secrets(url)
+        .into_iter()
+        .any(|secret| is_hidden(&url[secret.value_range]))
 }
 
 /// Escapes literal `***` values in a stored URL, so that a client can send the URL back without them being taken for
 /// hidden secrets.
 pub fn literal(url: &str) -> String {
-    with_values(url, |_, value| if is_hidden(value) { ASTERISKS } else { value })
+    replace_secret_values(url, |_, value| if is_hidden(value) { ASTERISKS } else { value })
 }
 
 /// Replaces each `***` in the query of `url` with the secret that the same parameter has in the stored URL `old`. If a
 /// name is repeated, its values are matched in their order. The error is the name of the first hidden parameter that
 /// `old` lacks.
+///
+/// For example, `?page=2&token=***` becomes `?page=2&token=abc` if `old` has `?token=abc`.
 pub fn restored(url: &str, old: &str) -> Result<String, String> {
     let mut old_secrets = secrets(old);
     let mut first_missing = None;
 
-    let restored = with_values(url, |name, value| {
+    let restored = replace_secret_values(url, |name, value| {
         // A parameter uses up its stored value even if it is not hidden, so that repeated names stay aligned.
-        let stored = take_first_named(&mut old_secrets, &name);
+        let old_secret = take_first_named(&mut old_secrets, &name);
         if !is_hidden(value) {
             return value;
         }
-        if let Some(secret) = stored {
-            return &old[secret.value];
-        }
 
-        first_missing.get_or_insert(name);
-        value
+        let Some(old_secret) = old_secret else {
+            first_missing.get_or_insert(name);
+            return value;
+        };
+        &old[old_secret.value_range]
     });
 
     match first_missing {

@@ -2,8 +2,11 @@
 //! `schedule.after`).
 
 use crate::apply::View;
-use crate::intent::decide::{Decided, Decider, Decision, check_precondition, definition_to_store, written};
-use crate::intent::{Arming, Condition, Rejection, Written};
+use crate::intent::decide::{
+    Decided, Decider, Decision, check_precondition, created_response, definition_to_store, success_response,
+    validated_new_definition,
+};
+use crate::intent::{Arming, Condition, Rejection};
 use crate::op::{Create, LifecycleOp, Op, Rearm, Seen, Start};
 use crate::stored;
 use crate::target::{Target, target_in};
@@ -12,6 +15,9 @@ use crate::task::{Definition, Life, Schedule, Task, TaskState, Trigger};
 use xcron_types::json::malformed;
 use xcron_types::limits::TOUCH_BEFORE_MS;
 
+/// The options of a `PUT`, such as `restart` and `max_wait`.
+type PutOptions = Arming;
+
 /// Whether a restart finds the task still counting down.
 #[derive(Clone, Copy)]
 enum Countdown<'s> {
@@ -19,15 +25,33 @@ enum Countdown<'s> {
     Running(&'s TaskState),
 }
 
+impl Countdown<'_> {
+    /// When the first restart since the task's last run happened. `None` if there has been none.
+    fn first_restart_ms(self) -> Option<u64> {
+        match self {
+            Self::Running(state) => state.lifecycle.series_since_ms(state.next_due_ms),
+            Self::New => None,
+        }
+    }
+
+    /// The earliest time to which `max_wait` may move the run: now, or the run's due time if that has passed.
+    fn earliest_due_ms(self, now_ms: u64) -> u64 {
+        match self {
+            Self::Running(state) => now_ms.min(state.next_due_ms.unwrap_or(now_ms)),
+            Self::New => now_ms,
+        }
+    }
+}
+
 /// The effect of restarting a countdown on the task's runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RestartEffect {
     /// The next run moves to the new due time.
-    MoveRun,
+    MoveNextRun,
     /// The runs that are due still happen, and another follows at the new due time.
-    AddRun,
+    KeepDueRuns,
     /// The next run and all unfinished ones are cancelled, and a new one takes their place.
-    StartOver,
+    CancelAllRuns,
 }
 
 impl RestartEffect {
@@ -39,22 +63,31 @@ impl RestartEffect {
         let must_cancel_run = has_unfinished_run && !keeps_due_runs;
 
         if is_counting_down && !must_cancel_run {
-            Self::MoveRun
+            Self::MoveNextRun
         } else if keeps_due_runs {
-            Self::AddRun
+            Self::KeepDueRuns
         } else {
-            Self::StartOver
+            Self::CancelAllRuns
         }
     }
 
     /// The latest due time that an earlier run of the task occupies after a restart with this effect.
     fn last_used_due_ms(self, state: &TaskState) -> Option<u64> {
         match self {
-            Self::MoveRun => state.latest_due_ms(),
+            Self::MoveNextRun => state.latest_due_ms(),
             // The old next due time gets its run too.
-            Self::AddRun => state.latest_due_ms().max(state.next_due_ms),
+            Self::KeepDueRuns => state.latest_due_ms().max(state.next_due_ms),
             // A task that starts over gets new run ids, so it may reuse any due time.
-            Self::StartOver => None,
+            Self::CancelAllRuns => None,
+        }
+    }
+
+    /// The progress that the task must still have when the restart is applied, because the runs to keep were chosen
+    /// from it. `None` if no run is kept.
+    fn expected_progress(self, state: &TaskState) -> Option<Seen> {
+        match self {
+            Self::MoveNextRun | Self::KeepDueRuns => Some(Seen::of(state)),
+            Self::CancelAllRuns => None,
         }
     }
 }
@@ -63,8 +96,9 @@ impl RestartEffect {
 #[derive(Clone, Copy)]
 struct RestartPlan {
     effect: RestartEffect,
-    /// The new due time, and the time from which `max_wait` counts.
-    restarts: Restarts,
+    new_due_ms: u64,
+    /// The time of the first restart since the last run, from which `max_wait` counts.
+    first_restart_ms: u64,
 }
 
 impl Task {
@@ -76,53 +110,48 @@ impl Task {
 
 impl<V: View> Decider<'_, V> {
     /// Decides a `PUT` that creates a task. If a deleted task had the same id, `deleted` is its last revision.
-    ///
-    /// `options` are the request's parameters. With the option `restart`, the task is a debounce timer, which each
-    /// further `PUT` postpones.
     pub(super) fn create_or_revive(
         &self,
         definition: &Definition,
-        options: Arming,
+        options: PutOptions,
         deleted: Option<u32>,
     ) -> Decided<V> {
-        // Masked secrets (`***`) are rejected, because there is no old definition to take their values from.
-        let definition = definition_to_store(definition, None)?.into_owned();
-        let created_ms = self.created_ms()?;
+        let task = Task {
+            id: self.request.id.clone(),
+            definition: validated_new_definition(definition)?,
+            created_ms: self.created_ms()?,
+            revision: deleted.map_or(1, |revision| revision.saturating_add(1)),
+        };
 
-        let restart_series = if options.restarts {
-            Some(self.countdown_after_restart(&definition, options, Countdown::New)?)
+        // With the option `restart`, the task is a countdown that each further `PUT` postpones. This one starts it.
+        let countdown = if options.restarts {
+            Some(self.countdown_after_restart(&task.definition, options, Countdown::New)?)
         } else {
             None
         };
-        let due_ms = match restart_series {
-            Some(series) => series.due_ms,
-            None => self.first_due(&definition, created_ms)?,
+        let due_ms = match countdown {
+            Some(countdown) => countdown.due_ms,
+            None => self.first_due(&task.definition, task.created_ms)?,
         };
 
-        let task = Task {
-            id: self.request.id.clone(),
-            definition,
-            created_ms,
-            revision: deleted.map_or(1, |revision| revision.saturating_add(1)),
-        };
-        let start = Start {
-            create: Create {
-                key: self.key,
-                task: stored::encode_task(&task).into(),
-                due_ms,
-                target: task.callback_target(),
-                stamp: Some(self.idempotency_stamp()),
-            },
+        let op = LifecycleOp::Start(Start {
+            create: self.creation_of(&task, due_ms),
             delay_ms: self.jitter_offset_ms(&task.definition),
             revives: deleted,
-            series: restart_series,
-        };
+            series: countdown,
+        });
+        Ok(Decision::Propose(Op::Lifecycle(op), created_response(task.revision)))
+    }
 
-        let response = Written {
-            is_new: true,
-            ..written(task.revision)
-        };
-        Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Start(start)), response))
+    /// Builds the operation that stores the new `task`, first due at `due_ms`.
+    fn creation_of(&self, task: &Task, due_ms: u64) -> Create<'static> {
+        Create {
+            key: self.key,
+            task: stored::encode_task(task).into(),
+            due_ms,
+            target: task.callback_target(),
+            stamp: Some(self.idempotency_stamp()),
+        }
     }
 
     /// Decides a `PUT` on an existing task. It replaces the definition, and with the option `restart` also starts the
@@ -131,27 +160,27 @@ impl<V: View> Decider<'_, V> {
         &self,
         definition: &Definition,
         condition: Condition,
-        options: Arming,
+        options: PutOptions,
         state: &TaskState,
     ) -> Decided<V> {
         if options.restarts {
-            check_precondition(condition, state.revision)?;
-            self.reject_initial_state_on_existing(state)?;
-            return self.restart(definition, options, state);
+            return self.restart(definition, condition, options, state);
         }
 
-        Ok(match self.put(definition, condition, state)? {
+        match self.put(definition, condition, state)? {
             // The task already has this definition, but the request's idempotency key must still be stored. Otherwise
             // a retry of this request that arrives after a delete would create the task again.
-            Decision::Already(written) => {
-                let confirm = LifecycleOp::Confirm {
-                    key: self.key,
-                    revision: state.revision,
-                    stamp: self.idempotency_stamp(),
-                };
-                Decision::Propose(Op::Lifecycle(confirm), written)
-            }
-            changed @ Decision::Propose(..) => changed,
+            Decision::Already(response) => Ok(Decision::Propose(self.op_to_store_idempotency_key(state), response)),
+            change @ Decision::Propose(..) => Ok(change),
+        }
+    }
+
+    /// Builds the operation that stores the request's idempotency key, and leaves the task as it is.
+    fn op_to_store_idempotency_key(&self, state: &TaskState) -> Op<'static> {
+        Op::Lifecycle(LifecycleOp::Confirm {
+            key: self.key,
+            revision: state.revision,
+            stamp: self.idempotency_stamp(),
         })
     }
 
@@ -161,34 +190,46 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// Decides a `PUT` that restarts a task's countdown (the delay in `schedule.after`), as in debouncing.
-    fn restart(&self, definition: &Definition, options: Arming, state: &TaskState) -> Decided<V> {
+    fn restart(
+        &self,
+        definition: &Definition,
+        condition: Condition,
+        options: PutOptions,
+        state: &TaskState,
+    ) -> Decided<V> {
+        check_precondition(condition, state.revision)?;
+        self.reject_initial_state_on_existing(state)?;
         let old = self.read_task(state)?;
 
         // Masked secrets (`***`) keep their old values.
         let definition = &definition_to_store(definition, Some(&old.definition))?;
         let plan = self.plan_restart(&old, definition, options, state)?;
 
-        let only_due_time_changes = plan.effect == RestartEffect::MoveRun && old.definition.is_same(definition);
+        let only_due_time_changes = plan.effect == RestartEffect::MoveNextRun && old.definition.is_same(definition);
         if only_due_time_changes {
-            Ok(self.postpone_countdown(plan.restarts, state))
+            Ok(self.postpone_countdown(plan, state))
         } else {
             self.restart_as_new_revision(old, definition, plan, state)
         }
     }
 
-    /// Proposes to move a countdown's next run to the due time in `restarts`, without a new revision of the task.
-    fn postpone_countdown(&self, restarts: Restarts, state: &TaskState) -> Decision {
+    /// Proposes to move a countdown's next run to the due time in `plan`, without a new revision of the task.
+    fn postpone_countdown(&self, plan: RestartPlan, state: &TaskState) -> Decision {
         let postpone = LifecycleOp::Postpone {
             key: self.key,
             revision: state.revision,
             dues_past: state.dues_past,
-            series: restarts,
+            series: Restarts {
+                since_ms: plan.first_restart_ms,
+                due_ms: plan.new_due_ms,
+            },
             stamp: self.idempotency_stamp(),
         };
-        Decision::Propose(Op::Lifecycle(postpone), written(state.revision))
+        Decision::Propose(Op::Lifecycle(postpone), success_response(state.revision))
     }
 
-    /// Proposes to store `definition` as the task's next revision, and to restart its countdown according to `plan`.
+    /// Proposes to store `definition` as the task's next revision, and to restart its countdown (the delay in
+    /// `schedule.after`) according to `plan`.
     fn restart_as_new_revision(
         &self,
         old: Task,
@@ -196,32 +237,28 @@ impl<V: View> Decider<'_, V> {
         plan: RestartPlan,
         state: &TaskState,
     ) -> Decided<V> {
-        let RestartPlan { effect, restarts } = plan;
+        let expected_progress = plan.effect.expected_progress(state);
+        let replace = self.replacement(old, definition, plan.new_due_ms, expected_progress, state)?;
+        let response = success_response(replace.revision);
 
-        // A plan that keeps the task's runs is valid only if the task makes no progress before it is applied.
-        let expected_progress = match effect {
-            RestartEffect::MoveRun | RestartEffect::AddRun => Some(Seen::of(state)),
-            RestartEffect::StartOver => None,
-        };
-        let old_due_time_still_runs = effect == RestartEffect::AddRun && state.next_due_ms.is_some();
-
-        let rearm = Rearm {
-            replace: self.replacement(old, definition, (restarts.due_ms, expected_progress), state)?,
+        // The log calls a restart with a new revision `Rearm`.
+        let old_due_time_still_runs = plan.effect == RestartEffect::KeepDueRuns && state.next_due_ms.is_some();
+        let restart = LifecycleOp::Rearm(Rearm {
+            replace,
             delay_ms: self.jitter_offset_ms(definition),
             keeps_due: old_due_time_still_runs,
-            since_ms: restarts.since_ms,
-        };
-        let response = written(rearm.replace.revision);
-        Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Rearm(rearm)), response))
+            since_ms: plan.first_restart_ms,
+        });
+        Ok(Decision::Propose(Op::Lifecycle(restart), response))
     }
 
-    /// Plans the restart of a task's countdown (the delay in `schedule.after`): its new due time, and what happens to
-    /// its current runs.
+    /// Plans the restart of a task's countdown (the delay in `schedule.after`): its new due time, and whether its
+    /// current runs are moved, kept or cancelled.
     fn plan_restart(
         &self,
         old: &Task,
         definition: &Definition,
-        options: Arming,
+        options: PutOptions,
         state: &TaskState,
     ) -> Result<RestartPlan, Rejection> {
         let was_countdown = is_countdown(old, state);
@@ -230,18 +267,20 @@ impl<V: View> Decider<'_, V> {
         } else {
             Countdown::New
         };
-        let mut restarts = self.countdown_after_restart(definition, options, countdown)?;
+        let restarted = self.countdown_after_restart(definition, options, countdown)?;
 
-        // The option `max_wait` promises a run even if the restarts never stop. So with it, a restart must not cancel
-        // a run that is already due.
+        // The option `max_wait` promises a run even if the restarts never stop. So with it, a run that is already due
+        // is kept. Any other run is moved if that is still possible, and cancelled if not.
         let keeps_due_runs = was_countdown && options.max_wait_ms.is_some() && state.life == Life::Pending;
         let effect = RestartEffect::choose(countdown, keeps_due_runs, state);
 
         // A run's id is derived from its due time, so the new due time must be later than any already used.
-        if let Some(last_used_ms) = effect.last_used_due_ms(state) {
-            restarts.due_ms = restarts.due_ms.max(last_used_ms + 1);
-        }
-        Ok(RestartPlan { effect, restarts })
+        let first_unused_ms = effect.last_used_due_ms(state).map_or(0, |used_ms| used_ms + 1);
+        Ok(RestartPlan {
+            effect,
+            new_due_ms: restarted.due_ms.max(first_unused_ms),
+            first_restart_ms: restarted.since_ms,
+        })
     }
 
     /// Whether the task has a next run that cannot be sent before this decision is committed.
@@ -259,7 +298,7 @@ impl<V: View> Decider<'_, V> {
     fn countdown_after_restart(
         &self,
         definition: &Definition,
-        options: Arming,
+        options: PutOptions,
         countdown: Countdown<'_>,
     ) -> Result<Restarts, Rejection> {
         let Schedule::After { after_ms } = definition.schedule else {
@@ -268,16 +307,16 @@ impl<V: View> Decider<'_, V> {
         };
 
         let now_ms = self.at.now_ms;
-        let (old_due_ms, first_restart_ms) = match countdown {
-            Countdown::Running(state) => (state.next_due_ms, state.lifecycle.series_since_ms(state.next_due_ms)),
-            Countdown::New => (None, None),
+        let first_restart_ms = countdown.first_restart_ms().unwrap_or(now_ms);
+        let latest_allowed_ms = match options.max_wait_ms {
+            Some(max_wait_ms) => {
+                // The deadline may have passed already, but it must not move the run back into the past.
+                let deadline_ms = first_restart_ms.saturating_add(max_wait_ms);
+                deadline_ms.max(countdown.earliest_due_ms(now_ms))
+            }
+            None => u64::MAX,
         };
-        let first_restart_ms = first_restart_ms.unwrap_or(now_ms);
-        let max_wait_end_ms = first_restart_ms.saturating_add(options.max_wait_ms.unwrap_or(u64::MAX));
 
-        // `max_wait` may have ended already. It must not move the due time into the past, unless it was there before.
-        let earliest_allowed_ms = now_ms.min(old_due_ms.unwrap_or(now_ms));
-        let latest_allowed_ms = max_wait_end_ms.max(earliest_allowed_ms);
         let due_ms = now_ms.saturating_add(after_ms).min(latest_allowed_ms);
         Ok(Restarts {
             since_ms: first_restart_ms,

@@ -5,7 +5,7 @@
 
 use crate::apply::View;
 use crate::reason::Reason;
-use crate::task::{AttemptRecord, FireKey, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
+use crate::task::{AttemptRecord, FireKey, HistoryPage, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::DELETE_PAGES_MAX;
 use xcron_types::tasks::Fired;
@@ -51,21 +51,29 @@ pub(super) fn was_callback_sent<V: View>(
         return Ok(Fired::Yes);
     }
 
-    // An unfinished (live) run that a client has started, such as a manual one, may be in flight at any moment.
-    // `Trigger::Result` is the notification of a run's result, which xcron starts by itself.
-    let is_started_by_client = |live: &LiveFire| !matches!(live.fire.trigger, Trigger::Schedule | Trigger::Result);
-    if state.live.iter().any(is_started_by_client) {
+    // An unfinished (live) run outside the schedule, such as a manual one, may be in flight at any moment.
+    if state.live.iter().any(|run| is_unscheduled_callback(run.fire.trigger)) {
         return Ok(Fired::Maybe);
     }
 
-    let recent_history = SendHistory {
+    // Otherwise the answer is yes if the history shows a response to the current run, and no if it rules out a send.
+    let history = SendHistory {
         state,
         sends,
         now_ms,
         outcomes: state.outcomes.clone(),
         attempts: state.attempts.clone(),
     };
-    recent_history.read_pages_until_verdict(view, key)
+    history.was_current_run_sent(view, key)
+}
+
+/// Whether a run with this trigger sends the task's callback outside its schedule.
+fn is_unscheduled_callback(trigger: Trigger) -> bool {
+    match trigger {
+        Trigger::Manual | Trigger::Backfill | Trigger::Redrive(_) | Trigger::Period(_) => true,
+        // `Result` sends the notification of another run's result, not the callback.
+        Trigger::Schedule | Trigger::Result => false,
+    }
 }
 
 /// A task's state with the part of its history that was read.
@@ -79,37 +87,44 @@ struct SendHistory<'s> {
 }
 
 impl SendHistory<'_> {
-    /// Determines whether the task's callback was sent, reading as many older pages of its history as that takes.
-    /// Returns `Maybe` if a page that is needed cannot be read.
-    fn read_pages_until_verdict<V: View>(mut self, view: &V, key: TaskKey) -> Result<Fired, V::Error> {
-        // Pages are numbered from 0, oldest first, so read them backwards.
-        let state = self.state;
-        let mut page_number = state.pages.end;
-        loop {
-            let verdict = self.verdict();
-            let has_read_enough = page_number == 0 || self.covers_latest_run();
-            if has_read_enough || verdict == Fired::Yes {
+    /// Determines whether the task's current run was sent, reading as many older pages of its history as that takes.
+    /// Returns `Maybe` if a page that is needed is not available.
+    fn was_current_run_sent<V: View>(mut self, view: &V, key: TaskKey) -> Result<Fired, V::Error> {
+        let pages_newest_first = (0..self.state.pages.end).rev();
+        for page_number in pages_newest_first {
+            // Older pages cannot undo a `Yes`. Nor do they matter if they were written before the run was due.
+            let verdict = self.verdict_so_far();
+            if verdict == Fired::Yes || self.begins_before_current_run() {
                 return Ok(verdict);
             }
 
-            page_number -= 1;
-            let is_discarded = page_number < state.pages.first;
-            let exceeds_read_limit = state.pages.end - page_number > DELETE_PAGES_MAX;
-            if is_discarded || exceeds_read_limit {
-                return Ok(Fired::Maybe);
+            match self.read_page(view, key, page_number)? {
+                Some(page) => self.add_older_page(page),
+                None => return Ok(Fired::Maybe),
             }
-            let Some(page) = view.page(key, page_number)? else {
-                return Ok(Fired::Maybe);
-            };
-
-            // Prepend the outcomes, to keep them oldest first.
-            self.outcomes.splice(..0, page.outcomes);
-            self.attempts.extend(page.attempts);
         }
+        Ok(self.verdict_so_far())
+    }
+
+    /// Reads one page of the task's history. `None` if it was discarded, or is further back than a delete may read.
+    fn read_page<V: View>(&self, view: &V, key: TaskKey, number: u32) -> Result<Option<HistoryPage>, V::Error> {
+        let stored_pages = &self.state.pages;
+        let is_discarded = number < stored_pages.first;
+        let is_too_far_back = stored_pages.end - number > DELETE_PAGES_MAX;
+        if is_discarded || is_too_far_back {
+            return Ok(None);
+        }
+        view.page(key, number)
+    }
+
+    fn add_older_page(&mut self, page: HistoryPage) {
+        // Prepend the outcomes, to keep them oldest first.
+        self.outcomes.splice(..0, page.outcomes);
+        self.attempts.extend(page.attempts);
     }
 
     /// Whether the history read so far begins before the latest due time. Older pages then cannot concern that run.
-    fn covers_latest_run(&self) -> bool {
+    fn begins_before_current_run(&self) -> bool {
         let oldest = self.outcomes.first();
         oldest.is_some_and(|oldest| oldest.at_ms < self.latest_due_ms())
     }
@@ -123,34 +138,35 @@ impl SendHistory<'_> {
         dues.map(|fire| fire.due_ms).chain(next).max().unwrap_or(0)
     }
 
-    /// Whether the task's callback was sent, judging by the history read so far. The answer is `Yes` if any relevant
-    /// run was sent, `No` if none can have been, and otherwise `Maybe`.
-    fn verdict(&self) -> Fired {
-        let latest_ms = self.latest_due_ms();
+    /// Whether the task's callback was sent, judging by the history read so far: `Yes` if a run was certainly sent,
+    /// `No` if none can have been, and otherwise `Maybe`.
+    fn verdict_so_far(&self) -> Fired {
+        // A client that deletes a task asks about its current run, so runs that were due earlier do not count.
+        let current_due_ms = self.latest_due_ms();
+        let recorded_runs = self.any_run_was_sent_since(current_due_ms);
 
-        // A client that deletes a task asks about its current run. Earlier runs do not count, and neither do
-        // notifications of a run's result.
-        let is_relevant = |fire: FireKey| fire.due_ms >= latest_ms && fire.trigger != Trigger::Result;
-        let live = self.state.live.iter().filter(|live| is_relevant(live.fire));
-        let ended = self.outcomes.iter().filter(|outcome| is_relevant(outcome.fire));
+        // The next run has no record yet. It may have been sent at its due time, or at its original one if a client
+        // has moved it.
+        let next_run = match self.state.next_due_ms {
+            Some(due_ms) => self.was_sent_without_record(due_ms),
+            None => Fired::No,
+        };
+        let next_run_before_move = self.was_sent_before_rescheduling(current_due_ms);
 
-        let verdicts = live
-            .map(|live| self.unfinished_run_was_sent(live))
-            .chain(ended.map(|outcome| self.ended_run_was_sent(outcome)))
-            .chain(
-                self.state
-                    .next_due_ms
-                    .map(|due_ms| self.was_sent_without_record(due_ms)),
-            )
-            // A client may have moved the next run just as its old due time came.
-            .chain([self.was_sent_before_rescheduling(latest_ms)]);
+        any_sent([recorded_runs, next_run, next_run_before_move])
+    }
 
-        let strongest = verdicts.max_by_key(|verdict| match verdict {
-            Fired::No => 0,
-            Fired::Maybe => 1,
-            Fired::Yes => 2,
-        });
-        strongest.unwrap_or(Fired::Maybe)
+    /// Whether any unfinished or ended run that was due at `since_ms` or later has sent the callback.
+    fn any_run_was_sent_since(&self, since_ms: u64) -> Fired {
+        // The notification of a run's result is not the task's callback.
+        let is_relevant = |fire: FireKey| fire.due_ms >= since_ms && fire.trigger != Trigger::Result;
+        let unfinished = self.state.live.iter().filter(|run| is_relevant(run.fire));
+        let ended = self.outcomes.iter().filter(|run| is_relevant(run.fire));
+
+        any_sent([
+            any_sent(unfinished.map(|run| self.unfinished_run_was_sent(run))),
+            any_sent(ended.map(|run| self.ended_run_was_sent(run))),
+        ])
     }
 
     /// Whether a run with no recorded send may have been sent all the same, because the record is not committed yet.
@@ -193,33 +209,56 @@ impl SendHistory<'_> {
         self.any_attempt_was_sent(outcome.fire, outcome.attempts, !outcome.is_sent)
     }
 
-    /// Whether any of the `attempt_count` attempts of the run `fire` was sent, judging by their records.
+    /// Answers yes, no or maybe to whether any of the `attempt_count` attempts of the run `fire` was sent.
     ///
     /// An attempt is recorded only when it ends, so the last one may be in flight without a record. The caller sets
     /// `is_last_unsent` if it knows from the run's state that the last attempt was not sent.
     fn any_attempt_was_sent(&self, fire: FireKey, attempt_count: u16, is_last_unsent: bool) -> Fired {
-        let records = || self.attempts.iter().filter(move |record| record.fire == fire);
-
-        // A response, or a long job that the receiver started, proves that it got the request. `Reason::None` means
-        // that no response came.
-        let got_response = |record: &AttemptRecord| !matches!(record.reason, Reason::None(_));
-        if self.state.was_job(fire) || records().any(got_response) {
+        if self.has_proof_of_receipt(fire) {
             return Fired::Yes;
         }
 
-        let is_recorded = |number| records().any(|record| record.number == number);
-        let are_all_unsent =
-            is_last_unsent && (1..=attempt_count).all(is_recorded) && records().all(|record| !record.is_sent);
-        if are_all_unsent {
-            // No known attempt was sent, but the leader may have started one that is not counted yet.
-            self.was_sent_without_record(fire.due_ms)
-        } else {
-            Fired::Maybe
+        let is_known_unsent = is_last_unsent && self.are_all_recorded_as_unsent(fire, attempt_count);
+        if !is_known_unsent {
+            return Fired::Maybe;
         }
+
+        // None of those attempts was sent, but the leader may just have started another one.
+        self.was_sent_without_record(fire.due_ms)
+    }
+
+    /// Whether the receiver certainly got the run `fire`, because it started a long job for it or responded.
+    fn has_proof_of_receipt(&self, fire: FireKey) -> bool {
+        // `Reason::None` means that no response came.
+        let got_response = |record: &AttemptRecord| !matches!(record.reason, Reason::None(_));
+        self.state.was_job(fire) || self.records_of(fire).any(got_response)
+    }
+
+    /// Whether each of the `attempt_count` attempts of the run `fire` has a record, and no record shows a send.
+    fn are_all_recorded_as_unsent(&self, fire: FireKey, attempt_count: u16) -> bool {
+        let is_recorded = |number| self.records_of(fire).any(|record| record.number == number);
+        (1..=attempt_count).all(is_recorded) && self.records_of(fire).all(|record| !record.is_sent)
+    }
+
+    fn records_of(&self, fire: FireKey) -> impl Iterator<Item = &AttemptRecord> {
+        self.attempts.iter().filter(move |record| record.fire == fire)
     }
 }
 
 /// Whether the run was attempted or due by the time it ended. False if a client cancelled or skipped it in advance.
 fn has_come(outcome: &Outcome) -> bool {
     outcome.attempts > 0 || outcome.fire.due_ms <= outcome.at_ms
+}
+
+/// Combines the verdicts on several runs: `Yes` if any is `Yes`, else `Maybe` if any is `Maybe`, and else `No`.
+fn any_sent(verdicts: impl IntoIterator<Item = Fired>) -> Fired {
+    let mut combined = Fired::No;
+    for verdict in verdicts {
+        match verdict {
+            Fired::Yes => return Fired::Yes,
+            Fired::Maybe => combined = Fired::Maybe,
+            Fired::No => {}
+        }
+    }
+    combined
 }

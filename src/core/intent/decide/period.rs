@@ -5,7 +5,8 @@ use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{PeriodLedger, RestoredLedgers};
 use crate::features::periods::rule::PeriodRule;
 use crate::features::periods::{due, request};
-use crate::intent::decide::{Decided, Decider, Decision, Undecided, written};
+use crate::intent::decide::ledger::{exists_with_period, stored_ledger};
+use crate::intent::decide::{Decided, Decider, Decision, Undecided, success_response, update_then_decide_again};
 use crate::intent::{Intent, Rejection};
 use crate::op::Op;
 use crate::stored;
@@ -25,92 +26,139 @@ enum PeriodChange {
     Edited { had_first: bool },
 }
 
+/// Why a task stops using its ledger.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RetireCause {
+    PeriodRemoved,
+    TaskDeleted,
+}
+
 impl<V: View> Decider<'_, V> {
     /// Decides a request to run, retry or resolve periods: the days, weeks or months that a task processes.
     pub(super) fn decide_period_request(&self, state: &TaskState) -> Decided<V> {
         let task = self.read_task(state)?;
-        let latest_restore = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
-        let response = written(state.revision);
-
-        // A restore, an edit or a calendar change may have left the task's record of periods out of date. If so,
-        // propose its update instead. The leader then discards `response`, and decides the request again.
-        if let Some(update) = due::review(&task, state, latest_restore, self.at.now_ms) {
-            return Ok(Decision::Propose(update, response));
+        if let Some(update) = self.pending_ledger_update(&task, state)? {
+            return Ok(update_then_decide_again(update, state));
         }
 
-        // Runs that were due up to this time may have been sent without being recorded yet.
-        let in_flight_until_ms = self.unrecorded_to_ms();
         let intent = &self.request.intent;
-        match request::decide(intent, &task, state, self.idempotency_stamp(), in_flight_until_ms)? {
+        let needed_op = request::decide(
+            intent,
+            &task,
+            state,
+            self.idempotency_stamp(),
+            self.in_flight_until_ms(),
+        )?;
+
+        let response = success_response(state.revision);
+        match needed_op {
             Some(op) => Ok(Decision::Propose(op, response)),
             None => Ok(Decision::Already(response)),
         }
     }
 
+    /// The operation that brings the task's ledger (record of finished periods) up to date after a restore, an edit or
+    /// a calendar change. `None` if it is up to date.
+    fn pending_ledger_update(
+        &self,
+        task: &Task,
+        state: &TaskState,
+    ) -> Result<Option<Op<'static>>, Undecided<V::Error>> {
+        let latest_restore = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
+        Ok(due::review(task, state, latest_restore, self.at.now_ms))
+    }
+
     /// Checks `op`, the operation decided for a client's write, against the task's ledger, and adjusts it if needed.
     ///
-    /// The ledger records which periods (days, weeks or months) are done. It is kept when its task is deleted or loses
-    /// its `period` setting, so even a new task may find one in `stored`.
+    /// The ledger records which periods (days, weeks or months) are done. A task needs one while it has the `period`
+    /// setting. Afterwards the ledger is *retired*: it is kept, but starts no runs.
     pub(super) fn reconcile_with_ledger(
         &self,
         op: &mut Op<'_>,
         stored: Option<&TaskState>,
     ) -> Result<(), Undecided<V::Error>> {
-        let intent = self.intent_without_options();
-        let has_ledger = stored.and_then(TaskState::any_ledger).is_some();
-        let may_set_period = intent.period().is_some() || matches!(intent, Intent::Patch(..));
-        if !has_ledger && !may_set_period {
+        let may_involve_ledger = stored_ledger(stored).is_some() || self.request_may_set_period();
+        if !may_involve_ledger {
             return Ok(());
         }
 
-        let state_with_period = stored.filter(|state| state.life != Life::Deleted && state.ledger.is_some());
-        let had_period = state_with_period.is_some();
-
-        // Every period must run, whatever the schedule. So a schedule change cancels no run, and warns of none.
-        if had_period && let Op::ChangeSchedule(_, change) = op {
-            change.cancelled.clear();
-            change.notes.clear();
+        let old_with_period = stored.filter(|state| exists_with_period(state));
+        if old_with_period.is_some() {
+            // Every period must run, even if the schedule changes.
+            keep_all_runs(op);
         }
 
+        // If the task has `period` after this write, it needs a ledger.
         if let Some((task, rule)) = task_with_period(op) {
-            return self.prepare_task_with_period(op, task, rule, stored, had_period);
+            return self.set_up_ledger(op, task, rule, stored);
         }
-        if let Some(state) = state_with_period {
-            // The task has `period` now, and `op` may delete the task or remove the setting.
-            return self.prepare_if_retiring_ledger(op, state);
+
+        // If it had `period` only before this write, its ledger is retired.
+        let is_edit = op.task().is_some();
+        match old_with_period {
+            Some(old) if is_edit => self.prepare_to_retire_ledger(op, old, RetireCause::PeriodRemoved),
+            Some(old) if self.request_is_delete() => self.prepare_to_retire_ledger(op, old, RetireCause::TaskDeleted),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
-    /// Checks a task with the `period` setting `rule` against the ledger (record of finished periods) in `stored`. Then
-    /// rewrites `op`, which stores the task, so that it includes an initial ledger if the task needs one.
-    ///
-    /// `had_period` tells whether the task already exists with a `period` setting.
-    fn prepare_task_with_period(
+    /// Whether the request has a definition with `period`, or is a patch, which might add that setting.
+    fn request_may_set_period(&self) -> bool {
+        let intent = self.intent_without_options();
+        intent.period().is_some() || matches!(intent, Intent::Patch(..))
+    }
+
+    fn request_is_delete(&self) -> bool {
+        matches!(
+            self.intent_without_options(),
+            Intent::Delete(_) | Intent::DeleteIfUnsent(_)
+        )
+    }
+
+    /// Makes sure that a task with the `period` setting `rule` has a ledger (record of finished periods) once `op`
+    /// stores it. Fails if the setting conflicts with the task's `stored` state.
+    fn set_up_ledger(
         &self,
         op: &mut Op<'_>,
         mut task: Task,
         mut rule: Box<PeriodRule>,
         stored: Option<&TaskState>,
-        had_period: bool,
     ) -> Result<(), Undecided<V::Error>> {
-        // A change of unit, as from days to weeks, is allowed only if the old ledger can be discarded.
-        if let Some(ledger) = stored.and_then(TaskState::any_ledger)
-            && ledger.unit != rule.unit
-        {
-            self.check_unit_change(ledger, had_period)?;
-        }
+        self.check_period_unit(&rule, stored)?;
+
+        // A task from an export brings its own ledger, so `op` needs no change.
         if let Some(imported) = self.imported_ledger() {
-            // The definition carries a ledger from an export, so it needs no initial one.
             return self.check_import_conflict(imported, stored);
         }
 
-        rule.initial.ledger = self.initial_ledger_if_needed(&task, &rule, stored)?;
+        // Any other task continues with the stored ledger, or gets a new one as part of its definition.
+        self.check_if_adding_period(&rule, stored)?;
+        rule.initial.ledger = self.new_ledger_if_needed(&task, &rule, stored)?;
         task.definition.period = Some(rule);
-        if let Some(bytes) = op.task_mut() {
-            *bytes = stored::encode_task(&task).into();
-        }
+        replace_task_in(op, &task);
         Ok(())
+    }
+
+    /// Refuses a change of `period.unit`, as from days to weeks, unless the stored ledger can be discarded.
+    fn check_period_unit(&self, rule: &PeriodRule, stored: Option<&TaskState>) -> Result<(), Undecided<V::Error>> {
+        match stored_ledger(stored) {
+            Some(ledger) if ledger.unit != rule.unit => {
+                let is_in_use = stored.is_some_and(exists_with_period);
+                self.check_unit_change(ledger, is_in_use)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// If the `stored` task exists and has no `period` yet, checks that it can get that setting, `rule`, now.
+    fn check_if_adding_period(&self, rule: &PeriodRule, stored: Option<&TaskState>) -> Result<(), Rejection> {
+        match stored {
+            Some(old) if old.life != Life::Deleted && old.ledger.is_none() => {
+                let knows_first_period = rule.first.is_some() || reusable_ledger(rule, stored).is_some();
+                self.check_can_add_period(old, knows_first_period)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Fails if a ledger from an export contradicts the one that the task's id has here.
@@ -123,43 +171,34 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// Builds an empty ledger (record of finished periods), which tells a task at which period to start. `rule` is the
-    /// task's new `period` setting.
-    ///
-    /// Returns `None` if the task can continue with its `stored` ledger. Fails if an existing task cannot get `period`
-    /// now.
-    fn initial_ledger_if_needed(
+    /// task's new `period` setting. Returns `None` if the task can continue with its `stored` ledger.
+    fn new_ledger_if_needed(
         &self,
         task: &Task,
         rule: &PeriodRule,
         stored: Option<&TaskState>,
     ) -> Result<Option<Box<PeriodLedger>>, Undecided<V::Error>> {
-        let reusable_ledger = stored
-            .and_then(TaskState::any_ledger)
-            .filter(|ledger| ledger.unit == rule.unit);
+        let change = self.classify_period_change(stored)?;
 
-        let existing_task = stored.filter(|state| state.life != Life::Deleted);
-        let change = match existing_task {
-            None => PeriodChange::Added,
-            Some(task_without_period) if task_without_period.ledger.is_none() => {
-                let knows_first_period = rule.first.is_some() || reusable_ledger.is_some();
-                self.check_can_add_period(task_without_period, knows_first_period)?;
-                PeriodChange::Added
-            }
-            Some(state) => {
-                let old_rule = self.read_task(state)?.definition.period;
-                let had_first = old_rule.is_some_and(|old| old.first.is_some());
-                PeriodChange::Edited { had_first }
-            }
+        // Only a new ledger must start within the last ten years. So a task that keeps its ledger can still be edited
+        // once its `period.first` is older than that.
+        let keeps_ledger =
+            reusable_ledger(rule, stored).is_some_and(|ledger| !moves_ledger_start(rule, ledger, change));
+        if keeps_ledger {
+            return Ok(None);
+        }
+        self.initial_ledger(task.clone())
+    }
+
+    /// Whether a write with `period` adds that setting to the `stored` task, or edits the one that it has.
+    fn classify_period_change(&self, stored: Option<&TaskState>) -> Result<PeriodChange, Undecided<V::Error>> {
+        let Some(old) = stored.filter(|state| exists_with_period(state)) else {
+            return Ok(PeriodChange::Added);
         };
 
-        // Build a ledger only if it is needed, because that rejects a `period.first` that is too long ago. Otherwise an
-        // old task could no longer be edited.
-        let needs_new_start = reusable_ledger.is_none_or(|ledger| moves_ledger_start(rule, ledger, change));
-        if needs_new_start {
-            self.initial_ledger(task.clone())
-        } else {
-            Ok(None)
-        }
+        let old_rule = self.read_task(old)?.definition.period;
+        let had_first = old_rule.is_some_and(|rule| rule.first.is_some());
+        Ok(PeriodChange::Edited { had_first })
     }
 
     /// Refuses a definition whose `period.unit` is not that of the id's `ledger`, unless that ledger can be discarded.
@@ -175,39 +214,30 @@ impl<V: View> Decider<'_, V> {
         Err(Rejection::PeriodConflict(message.to_owned()).into())
     }
 
-    /// Prepares to retire a task's ledger (record of finished periods), if `op` deletes the task or removes its
-    /// `period`. A retired ledger is kept, but starts no more runs. `op` must not store a definition with `period`.
+    /// Prepares to retire a task's ledger (record of finished periods), because `op` deletes the task or removes its
+    /// `period`. A retired ledger is kept, but starts no more runs.
     ///
     /// If the ledger must be brought up to date first, replaces `op` with that update. The leader decides the client's
     /// request again once the update is applied.
-    fn prepare_if_retiring_ledger(&self, op: &mut Op<'_>, state: &TaskState) -> Result<(), Undecided<V::Error>> {
-        // Any definition that `op` stores lacks `period`.
-        let removes_period = op.task().is_some();
-        let is_delete = matches!(
-            self.intent_without_options(),
-            Intent::Delete(_) | Intent::DeleteIfUnsent(_)
-        );
-        if !removes_period && !is_delete {
-            return Ok(());
-        }
-
-        // Older releases discard the ledger instead of retiring it, which would lose its unfinished periods.
+    fn prepare_to_retire_ledger(
+        &self,
+        op: &mut Op<'_>,
+        state: &TaskState,
+        cause: RetireCause,
+    ) -> Result<(), Undecided<V::Error>> {
         let supports_retired_ledgers = self.view.keeps_ledgers().map_err(Undecided::View)?;
-        let conflict = |cause: &str| Rejection::PeriodConflict(format!("`period` cannot be removed while {cause}"));
-        if removes_period && !supports_retired_ledgers && state.ledger_has_work() {
-            return Err(conflict("a period is waiting, running or open").into());
-        }
-        if removes_period && state.is_running() {
-            return Err(conflict("the job of a period is running: wait for it, or cancel its run").into());
+        if cause == RetireCause::PeriodRemoved {
+            check_can_remove_period(state, supports_retired_ledgers)?;
         }
 
         // A retired ledger has no schedule, so it must first record the periods that have come due. After a restore
         // from a backup, it must also mark those that the old cluster may have run.
         let latest_restore = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
-        if supports_retired_ledgers
-            && let Some(update) = due::before_retiring(&self.read_task(state)?, state, latest_restore, self.at.now_ms)
-        {
-            *op = update;
+        if supports_retired_ledgers {
+            let task = self.read_task(state)?;
+            if let Some(update) = due::before_retiring(&task, state, latest_restore, self.at.now_ms) {
+                *op = update;
+            }
         }
         Ok(())
     }
@@ -288,6 +318,42 @@ fn task_with_period(op: &Op<'_>) -> Option<(Task, Box<PeriodRule>)> {
     let task = stored::decode_task(op.task()?).expect("a release reads what it writes");
     let rule = task.definition.period.clone()?;
     Some((task, rule))
+}
+
+/// Replaces the task that `op` stores with `task`. The caller must know that `op` stores one.
+fn replace_task_in(op: &mut Op<'_>, task: &Task) {
+    if let Some(encoded) = op.task_mut() {
+        *encoded = stored::encode_task(task).into();
+    }
+}
+
+/// If `op` changes a task's schedule, makes it cancel no unfinished run, and removes its warnings about runs.
+fn keep_all_runs(op: &mut Op<'_>) {
+    if let Op::ChangeSchedule(_, change) = op {
+        change.cancelled.clear();
+        change.notes.clear();
+    }
+}
+
+/// The stored ledger, if it has the same unit (days, weeks or months) as the `period` setting `rule`.
+fn reusable_ledger<'s>(rule: &PeriodRule, stored: Option<&'s TaskState>) -> Option<&'s PeriodLedger> {
+    stored_ledger(stored).filter(|ledger| ledger.unit == rule.unit)
+}
+
+/// Refuses to remove a task's `period` setting if that would lose unfinished work.
+fn check_can_remove_period(state: &TaskState, supports_retired_ledgers: bool) -> Result<(), Rejection> {
+    let conflict = |cause: &str| Rejection::PeriodConflict(format!("`period` cannot be removed while {cause}"));
+
+    // Older releases discard the ledger instead of retiring it, which would lose its unfinished periods.
+    if !supports_retired_ledgers && state.ledger_has_work() {
+        return Err(conflict("a period is waiting, running or open"));
+    }
+    if state.is_running() {
+        return Err(conflict(
+            "the job of a period is running: wait for it, or cancel its run",
+        ));
+    }
+    Ok(())
 }
 
 /// Whether the new `period.first` in `rule` changes the period at which the stored `ledger` starts or continues.

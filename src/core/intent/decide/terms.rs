@@ -6,27 +6,30 @@ use std::sync::Arc;
 use crate::apply::View;
 use crate::features::calendars::{CalendarCopy, CalendarId, catch_up};
 use crate::form::invalid::malformed;
-use crate::intent::decide::{Decider, Decision, Undecided, written};
+use crate::intent::decide::{Decider, Decision, Undecided, update_then_decide_again};
 use crate::intent::{Intent, Rejection};
 use crate::op::Op;
 use crate::op::calendar::{CalendarOp, SeenCalendar, Terms};
 use crate::op::tracking::TrackingOp;
-use crate::task::{Definition, InitialState, TaskState};
+use crate::task::{Definition, InitialState, Task, TaskState};
+use xcron_schedule::{Calendar, Timetable};
 
 impl<V: View> Decider<'_, V> {
     /// Decides whether a task's next due time must be recomputed before the client's write, because its calendar of
     /// business days has changed. Returns that update, or `None` if the write can go ahead.
     ///
-    /// Once the update is applied, the leader discards its response and decides the client's write again.
+    /// In both cases, it also makes the proposed operation depend on the calendar's current version.
     pub(super) fn decide_calendar_update(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
         if ignores_next_due_time(&self.request.intent) {
             return Ok(None);
         }
 
-        // Only a task that has a calendar, and a valid schedule that uses it, can be out of date.
+        // The state has a copy (extract) of the calendar's id, so a task without a calendar need not be read.
         let Some(calendar_id) = state.extract.calendar else {
             return Ok(None);
         };
+
+        // Only a valid schedule that uses business days can be out of date.
         let task = self.read_task(state)?;
         let Ok(Some(timetable)) = task.timetable() else {
             return Ok(None);
@@ -35,31 +38,50 @@ impl<V: View> Decider<'_, V> {
             return Ok(None);
         };
 
-        // Remember the calendar's version, which is the time of its last change. The operation that is decided will be
-        // refused if the calendar changes again before it is applied.
-        let seen = SeenCalendar {
-            id: calendar_id,
-            since_ms: business_days.calendar.since_ms,
-        };
-        self.seen_calendar.set(Some(seen));
+        let version = calendar_version(calendar_id, &business_days.calendar);
+        self.require_calendar_version(version);
 
+        let update = self.due_time_update(&task, &timetable, state, version);
+        Ok(update.map(|update| update_then_decide_again(update, state)))
+    }
+
+    /// The operation that recomputes a task's next due time for this `version` of its calendar. `None` if the task is
+    /// up to date.
+    fn due_time_update(
+        &self,
+        task: &Task,
+        timetable: &Timetable,
+        state: &TaskState,
+        version: SeenCalendar,
+    ) -> Option<Op<'static>> {
         // The new calendar may leave the task without a due time. It then finishes, and expires at this time.
-        let expire_ms = self.finished_expire_ms(&task, state);
-        let Some(update) = catch_up(self.key, &timetable, state, expire_ms) else {
-            return Ok(None);
-        };
-        let op = Op::Calendar(Box::new(CalendarOp::Move {
-            seen,
-            moves: vec![update],
-        }));
-        Ok(Some(Decision::Propose(op, written(state.revision))))
+        let expire_ms = self.finished_expire_ms(task, state);
+        let due_time_change = catch_up(self.key, timetable, state, expire_ms)?;
+
+        Some(Op::Calendar(Box::new(CalendarOp::Move {
+            seen: version,
+            moves: vec![due_time_change],
+        })))
+    }
+
+    /// Records that a due time from this decision may be stored only while the calendar still has this `version`.
+    fn require_calendar_version(&self, version: SeenCalendar) {
+        // Keep the version of the first read, so that a change between two reads is noticed too.
+        if !self.task_uses_calendar(version.id) {
+            self.expected_calendar.set(Some(version));
+        }
+    }
+
+    /// Whether this decision has already read the calendar `id` for its task. That includes the calendar of an existing
+    /// task, because an edit begins with [`Self::decide_calendar_update`].
+    fn task_uses_calendar(&self, id: CalendarId) -> bool {
+        self.expected_calendar.get().is_some_and(|version| version.id == id)
     }
 
     /// Reads the calendar of business days that `definition` names, and returns the definition with it attached. A
     /// definition without a calendar is returned unchanged.
     ///
-    /// Also records the calendar's version in `self.seen_calendar`, so that the client's write is not applied if the
-    /// calendar changes first.
+    /// The client's write is then applied only if that calendar has not changed in the meantime.
     pub(super) fn attach_calendar<'d>(
         &self,
         definition: &'d Definition,
@@ -67,28 +89,38 @@ impl<V: View> Decider<'_, V> {
         let Some(calendar_ref) = &definition.bounds.calendar else {
             return Ok(Cow::Borrowed(definition));
         };
+
         let id = CalendarId::of(self.request.id.namespace(), &calendar_ref.name);
-        let is_already_seen = self.seen_calendar.get().is_some_and(|seen| seen.id == id);
-
-        // A deleted calendar is accepted only for a task that already uses it. Such a calendar has been seen by now,
-        // because every edit first reads the calendar of the existing task.
-        let calendar = match CalendarCopy::read(self.view, id).map_err(Undecided::View)? {
-            Some(stored) if !stored.is_deleted || is_already_seen => stored.calendar,
-            _ => return Err(Rejection::UnknownCalendar(calendar_ref.name.clone()).into()),
+        let Some(calendar) = self.read_usable_calendar(id)? else {
+            return Err(Rejection::UnknownCalendar(calendar_ref.name.clone()).into());
         };
-
-        // Keep the version of the first read, so that a change between two reads is noticed too. A version is the time
-        // of the calendar's last change.
-        if !is_already_seen {
-            let since_ms = calendar.since_ms;
-            self.seen_calendar.set(Some(SeenCalendar { id, since_ms }));
-        }
+        self.require_calendar_version(calendar_version(id, &calendar));
 
         let mut definition = definition.clone();
         if let Some(calendar_ref) = &mut definition.bounds.calendar {
             calendar_ref.attached = Some(Arc::new(calendar));
         }
         Ok(Cow::Owned(definition))
+    }
+
+    /// Reads the calendar `id`. `None` if it is unknown or deleted, except that a task which already uses a deleted
+    /// calendar may keep it.
+    fn read_usable_calendar(&self, id: CalendarId) -> Result<Option<Calendar>, Undecided<V::Error>> {
+        match CalendarCopy::read(self.view, id).map_err(Undecided::View)? {
+            Some(stored) if !stored.is_deleted || self.task_uses_calendar(id) => Ok(Some(stored.calendar)),
+            _ => Ok(None),
+        }
+    }
+
+    /// The timetable of `definition` with its calendar, for a task that was created at `created_ms`. `None` for a
+    /// one-shot task. Rejects an invalid schedule.
+    pub(super) fn timetable_with_calendar(
+        &self,
+        definition: &Definition,
+        created_ms: u64,
+    ) -> Result<Option<Timetable>, Undecided<V::Error>> {
+        let timetable = self.attach_calendar(definition)?.timetable(self.seed(), created_ms);
+        Ok(timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?)
     }
 
     pub(super) fn initial_state(&self) -> Option<&InitialState> {
@@ -131,26 +163,40 @@ impl<V: View> Decider<'_, V> {
             return decision;
         };
 
-        let calendar_version = if sets_next_due_time(&op) {
-            self.seen_calendar.get()
+        let expected_calendar = if sets_next_due_time(&op) {
+            self.expected_calendar.get()
         } else {
             None
         };
-        let initial_state = match self.initial_state() {
-            Some(initial) if response.is_new => Some((initial.clone(), self.received_ms)),
-            _ => None,
-        };
-        if calendar_version.is_none() && initial_state.is_none() {
+        let initial_state = if response.is_new { self.initial_state() } else { None };
+        if expected_calendar.is_none() && initial_state.is_none() {
             return Decision::Propose(op, response);
         }
 
+        Decision::Propose(self.wrap_op(op, expected_calendar, initial_state), response)
+    }
+
+    /// Wraps `op` with the calendar version that it requires, and with the initial state of the task that it creates.
+    fn wrap_op(
+        &self,
+        op: Op<'static>,
+        calendar: Option<SeenCalendar>,
+        initial_state: Option<&InitialState>,
+    ) -> Op<'static> {
         let extras = Terms {
             key: self.key,
-            calendar: calendar_version,
-            outset: initial_state,
+            calendar,
+            outset: initial_state.map(|state| (state.clone(), self.received_ms)),
         };
-        let wrapped_op = Op::With(Box::new(extras), Box::new(op));
-        Decision::Propose(wrapped_op, response)
+        Op::With(Box::new(extras), Box::new(op))
+    }
+}
+
+/// Identifies the current version of the calendar `id` by the time of its last change.
+fn calendar_version(id: CalendarId, calendar: &Calendar) -> SeenCalendar {
+    SeenCalendar {
+        id,
+        since_ms: calendar.since_ms,
     }
 }
 

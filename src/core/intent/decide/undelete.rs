@@ -3,8 +3,9 @@
 use crate::apply::View;
 use crate::apply::failures::failure;
 use crate::features::undelete::cleared_state;
-use crate::intent::decide::{Decided, Decider, Decision, Undecided, definition_to_store, written};
-use crate::intent::{Rejection, Written};
+use crate::intent::Rejection;
+use crate::intent::decide::ledger::stored_ledger;
+use crate::intent::decide::{Decided, Decider, Decision, Undecided, created_response, validated_new_definition};
 use crate::op::{Continuation, LifecycleOp, Op, Undelete};
 use crate::reason::Reason;
 use crate::spent::skip_spent_due_times;
@@ -19,65 +20,90 @@ use xcron_types::limits::{CLOCK_OFFSET_MS_MAX, FAILED_MS_MAX, MISFIRE_MS_MIN};
 use xcron_types::tasks::Fired;
 
 impl<V: View> Decider<'_, V> {
-    /// Decides a request to undo the delete of a task. `checked` identifies that delete.
+    /// Decides a request to undo the delete of a task. `delete_to_undo` identifies that delete.
     ///
     /// The delete discarded the `definition`, so the client supplies it from an export. `tombstone` is the state that
     /// the delete left behind, or `None` if that has expired.
     pub(super) fn undelete(
         &self,
         definition: &Definition,
-        checked: CheckedDelete,
+        delete_to_undo: CheckedDelete,
         tombstone: Option<&TaskState>,
     ) -> Decided<V> {
         // Refuse if the task's id has been written since the delete.
-        if !checked.is_still_latest_write(tombstone) {
+        if !delete_to_undo.is_still_latest_write(tombstone) {
             let revision = tombstone.map_or(0, |state| state.revision);
             return Err(Rejection::Outdated { revision }.into());
         }
 
-        let now_ms = self.at.now_ms;
+        // Besides the task's settings, an exported definition has its progress, such as its creation time.
         let exported = exported_progress(definition);
-        let mut task = Task {
+        let now_ms = self.at.now_ms;
+        let task = Task {
             id: self.request.id.clone(),
-            // Fails on a hidden secret (`***`), because there is no old definition to take its value from.
-            definition: definition_to_store(definition, None)?.into_owned(),
+            definition: validated_new_definition(definition)?,
             created_ms: exported.created_ms.unwrap_or(now_ms).min(now_ms),
-            revision: checked.revision.saturating_add(1),
+            revision: delete_to_undo.revision.saturating_add(1),
         };
 
-        // A task with `period` has a ledger of its finished periods. The tombstone's is newer than the exported one.
-        let has_ledger = tombstone.is_some_and(|state| state.any_ledger().is_some());
-        if has_ledger && let Some(rule) = &mut task.definition.period {
-            rule.initial.ledger = None;
-        }
+        let response = created_response(task.revision);
+        let op = self.undelete_op_with_ledger(task, exported, delete_to_undo, tombstone)?;
 
-        let jitter_ms = self.jitter_offset_ms(&task.definition);
-        let continuation = self.plan_continuation(&task, exported, checked, tombstone, jitter_ms)?;
-        let mut op = Op::Lifecycle(LifecycleOp::Undelete(Box::new(Undelete {
-            key: self.key,
-            task: stored::encode_task(&task).into(),
-            target: task.callback_target(),
-            delay_ms: jitter_ms,
-            checked,
-            continuation,
-            stamp: self.idempotency_stamp(),
-            expire_ms: self.undeleted_expire_ms(&task.definition),
-        })));
-
-        // If the task has `period` but no ledger to continue, this adds an initial one to `op`.
-        if !has_ledger {
-            self.reconcile_with_ledger(&mut op, tombstone)?;
-        }
-
-        let response = Written {
-            is_new: true,
-            ..written(task.revision)
-        };
+        // As for any new task, the operation must fail if the calendar that gave its due time changes first.
         Ok(self.with_calendar_check_and_initial_state(Decision::Propose(op, response)))
     }
 
-    /// Plans where the schedule of an undeleted task continues. Starts from the `tombstone` that the delete left
-    /// behind, or from the `exported` progress if the tombstone has expired.
+    /// Builds the operation that brings `task` back, and chooses its ledger (record of finished periods) if it has the
+    /// `period` setting.
+    fn undelete_op_with_ledger(
+        &self,
+        mut task: Task,
+        exported: InitialState,
+        delete_to_undo: CheckedDelete,
+        tombstone: Option<&TaskState>,
+    ) -> Result<Op<'static>, Undecided<V::Error>> {
+        // Continue with the ledger that the delete left behind. It is newer than the exported one, so drop that.
+        if stored_ledger(tombstone).is_some() {
+            if let Some(rule) = &mut task.definition.period {
+                rule.initial.ledger = None;
+            }
+            return self.undelete_op(&task, exported, delete_to_undo, tombstone);
+        }
+
+        // Otherwise the task gets its ledger as a new task does: the exported one, or else an empty one.
+        let mut op = self.undelete_op(&task, exported, delete_to_undo, tombstone)?;
+        self.reconcile_with_ledger(&mut op, tombstone)?;
+        Ok(op)
+    }
+
+    /// Builds the operation that stores `task` again, and continues its schedule.
+    fn undelete_op(
+        &self,
+        task: &Task,
+        exported: InitialState,
+        delete_to_undo: CheckedDelete,
+        tombstone: Option<&TaskState>,
+    ) -> Result<Op<'static>, Undecided<V::Error>> {
+        let jitter_ms = self.jitter_offset_ms(&task.definition);
+        let continuation = self.plan_continuation(task, exported, delete_to_undo, tombstone, jitter_ms)?;
+
+        let undelete = Undelete {
+            key: self.key,
+            task: stored::encode_task(task).into(),
+            target: task.callback_target(),
+            delay_ms: jitter_ms,
+            checked: delete_to_undo,
+            continuation,
+            stamp: self.idempotency_stamp(),
+            expire_ms: self.undeleted_expire_ms(&task.definition),
+        };
+        Ok(Op::Lifecycle(LifecycleOp::Undelete(Box::new(undelete))))
+    }
+
+    /// Plans where the schedule of an undeleted task continues, starting from the `tombstone` that the delete left
+    /// behind. The `exported` progress supplies what a tombstone lacks, such as the last success.
+    ///
+    /// `delete_to_undo` has the revision and next due time from the export, for use if the tombstone has expired.
     fn plan_continuation(
         &self,
         task: &Task,
@@ -87,14 +113,11 @@ impl<V: View> Decider<'_, V> {
         jitter_ms: u64,
     ) -> Result<Continuation, Undecided<V::Error>> {
         let now_ms = self.at.now_ms;
-        let timetable = self
-            .attach_calendar(&task.definition)?
-            .timetable(self.seed(), task.created_ms);
-        let timetable = timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
+        let timetable = self.timetable_with_calendar(&task.definition, task.created_ms)?;
 
         let mut state = match tombstone {
             Some(tombstone) => tombstone.clone(),
-            None => assumed_tombstone(task, timetable.as_ref(), &exported, delete_to_undo, now_ms),
+            None => rebuild_tombstone_from_export(task, timetable.as_ref(), &exported, delete_to_undo, now_ms),
         };
         state.delay_ms = jitter_ms;
 
@@ -116,39 +139,61 @@ impl<V: View> Decider<'_, V> {
 }
 
 /// Builds a substitute for an expired tombstone (the state that a delete leaves behind), so that an undelete can be
-/// planned from the task's export alone.
-///
-/// The time of the real delete is unknown, so the task is treated as deleted just now. For example, if the export was
-/// next due on Monday and today is Wednesday, all runs since Monday count as possibly sent.
-fn assumed_tombstone(
+/// planned from the task's export alone. The time of the real delete is unknown, so it is taken to be now.
+fn rebuild_tombstone_from_export(
     task: &Task,
     timetable: Option<&Timetable>,
     exported: &InitialState,
     delete_to_undo: CheckedDelete,
     now_ms: u64,
 ) -> TaskState {
+    let unused_callback_target = Target::default();
+    let mut tombstone = TaskState::new(TaskState::NO_DUE, unused_callback_target);
+    tombstone.revision = delete_to_undo.revision;
+
+    // `begun` is the number of runs that count towards `max_runs`.
+    tombstone.begun = u64::from(exported.runs);
+
     // An export has no next due time for a one-shot task whose only run had already begun.
     let next_due_ms = delete_to_undo.exported_due_ms.or(begun_one_shot_due_ms(task, now_ms));
-
-    // Planning never looks at the callback's target.
-    let mut state = TaskState::new(TaskState::NO_DUE, Target::default());
-    state.revision = delete_to_undo.revision;
-    let runs_towards_max = u64::from(exported.runs);
-    state.begun = runs_towards_max;
-
-    // A future run that is not at the schedule's next time must have been moved by a client.
-    let is_in_future = next_due_ms.is_some_and(|due_ms| due_ms > now_ms);
-    let is_moved_by_client = is_in_future && timetable.is_some_and(|table| table.next_after(now_ms) != next_due_ms);
-    state.is_touched = is_moved_by_client;
-
-    // Record the next run as ended by the delete, as a real delete does. The planner finds its due time there.
     if let Some(due_ms) = next_due_ms {
-        let attempts = 0;
-        let cancelled = failure(&state, FireKey::scheduled(due_ms), attempts, (now_ms, Reason::Deleted));
-        state.outcomes.push(cancelled);
-        state.dues_past = 1;
+        // `is_touched` means that a client has moved the next run.
+        tombstone.is_touched = was_moved_by_client(due_ms, timetable, now_ms);
+        record_next_run_as_deleted(&mut tombstone, due_ms, now_ms);
     }
-    state
+    tombstone
+}
+
+/// Whether a client must have moved a task's next run to `due_ms`: it is in the future, but is not the timetable's next
+/// due time.
+fn was_moved_by_client(due_ms: u64, timetable: Option<&Timetable>, now_ms: u64) -> bool {
+    due_ms > now_ms && timetable.is_some_and(|table| table.next_after(now_ms) != Some(due_ms))
+}
+
+/// Records in a new `tombstone` that a delete at `now_ms` has ended the run due at `due_ms`, as a real delete does.
+fn record_next_run_as_deleted(tombstone: &mut TaskState, due_ms: u64, now_ms: u64) {
+    let attempts = 0;
+    let outcome = failure(
+        tombstone,
+        FireKey::scheduled(due_ms),
+        attempts,
+        (now_ms, Reason::Deleted),
+    );
+    tombstone.outcomes.push(outcome);
+
+    // The schedule has now passed this one due time.
+    tombstone.dues_past = 1;
+}
+
+/// Removes the run for the schedule's next due time from the runs that a delete has `cancelled`, and returns it. It is
+/// the last scheduled run in that list.
+fn take_next_run(cancelled: &mut Vec<Outcome>) -> Option<Outcome> {
+    let index = cancelled.iter().rposition(is_scheduled)?;
+    Some(cancelled.remove(index))
+}
+
+fn is_scheduled(run: &Outcome) -> bool {
+    run.fire.trigger == Trigger::Schedule
 }
 
 /// The due time of a one-shot task whose run has begun, and so was due by now at the latest. `None` for other tasks.
@@ -197,23 +242,14 @@ struct ContinuationPlanner<'t> {
 
 impl ContinuationPlanner<'_> {
     /// Plans how a task continues when its delete is undone: its next due time, its pause, and the outcomes of the runs
-    /// that the delete interrupted or made it miss.
-    ///
-    /// `self.state` begins as the state that the delete left behind. `exported` is the task's progress in the export
-    /// from which `definition` comes.
+    /// that the delete interrupted or made it miss. `exported` is the task's progress according to its export.
     fn plan(mut self, definition: &Definition, exported: InitialState) -> Continuation {
-        // Put back what the delete cleared.
-        let before_delete = cleared_state(&self.state);
-        self.state.pause = before_delete.pause;
-        self.state.tracking = before_delete.tracking;
-        self.restore_cancelled_runs(before_delete.runs, definition);
+        let last_success_ms = exported.last_success_ms;
+        self.restore_what_delete_removed(definition);
 
-        // Some deletes save no copy of what they clear. Only the export then knows whether the task was paused.
+        // Some deletes save no copy of what they remove. Only the export then knows whether the task was paused.
         if self.state.lifecycle.saved_for_undelete().is_none() {
-            let at_ms = self.assumed_pause_start_ms();
-            self.state.pause = exported
-                .pause
-                .map(|(until_ms, note)| PauseState { at_ms, until_ms, note });
+            self.restore_pause_from_export(exported);
         }
 
         // A task with `period` catches up on missed runs by itself, and a pause skips them.
@@ -221,13 +257,33 @@ impl ContinuationPlanner<'_> {
             self.apply_misfire_policy(definition.misfire.policy);
         }
 
+        self.into_continuation(last_success_ms)
+    }
+
+    /// Puts back the pause, the run tracking and the runs that the delete removed from the task's state.
+    fn restore_what_delete_removed(&mut self, definition: &Definition) {
+        let removed_by_delete = cleared_state(&self.state);
+        self.state.pause = removed_by_delete.pause;
+        self.state.tracking = removed_by_delete.tracking;
+        self.restore_cancelled_runs(removed_by_delete.runs, definition);
+    }
+
+    fn restore_pause_from_export(&mut self, exported: InitialState) {
+        let at_ms = self.assumed_pause_start_ms();
+        self.state.pause = exported
+            .pause
+            .map(|(until_ms, note)| PauseState { at_ms, until_ms, note });
+    }
+
+    /// Collects the parts of the planned state that the undelete stores.
+    fn into_continuation(self, last_success_ms: Option<u64>) -> Continuation {
         let is_moved_by_client = self.state.is_touched;
         Continuation {
             next_due_ms: self.state.next_due_ms,
             moved_from_ms: is_moved_by_client.then_some(self.state.moved_from_ms),
             dues_past: self.state.dues_past,
             begun: self.state.begun,
-            last_success_ms: exported.last_success_ms,
+            last_success_ms,
             pause: self.state.pause,
             outcomes: self.outcomes,
         }
@@ -248,33 +304,49 @@ impl ContinuationPlanner<'_> {
     /// A run that may have been sent before the delete is not repeated. It is recorded as in doubt, for a person to
     /// check.
     fn restore_cancelled_runs(&mut self, mut cancelled: Vec<Outcome>, definition: &Definition) {
-        let is_scheduled = |run: &Outcome| run.fire.trigger == Trigger::Schedule;
-        let next_index = cancelled.iter().rposition(is_scheduled);
-        let next_run = next_index.map(|index| cancelled.remove(index));
+        let next_run = take_next_run(&mut cancelled);
         let unfinished_runs = cancelled;
 
-        // With a fixed delay, the next run cannot have been sent while an earlier one was unfinished.
-        let next_run_was_blocked = definition.schedule.is_fixed_delay() && unfinished_runs.iter().any(is_scheduled);
-
-        // A task with `period` needs no outcomes here, because it has its own record of which work is in doubt.
-        let must_record_doubt = definition.period.is_none();
-        if must_record_doubt {
-            for run in unfinished_runs {
-                let run_count = 1;
-                self.record_in_doubt(run, run_count);
+        // A task with `period` has its own record of which work is in doubt, so only its next run needs restoring.
+        if definition.period.is_some() {
+            if let Some(run) = next_run {
+                self.restore_next_run(&run);
             }
+            return;
         }
 
-        let Some(next_run) = next_run else { return };
-        self.rewind_schedule_to(next_run.fire.due_ms);
+        // With a fixed delay, the next run cannot have been sent while an earlier one was unfinished.
+        let is_next_run_unsent = definition.schedule.is_fixed_delay() && unfinished_runs.iter().any(is_scheduled);
 
-        let is_next_run_in_doubt =
-            must_record_doubt && !next_run_was_blocked && self.may_have_been_sent_before_delete(&next_run);
-        if is_next_run_in_doubt {
-            self.advance_past_doubtful_runs(next_run);
+        for run in unfinished_runs {
+            let run_count = 1;
+            self.record_in_doubt(run, run_count);
+        }
+        match next_run {
+            Some(run) if is_next_run_unsent => self.restore_next_run(&run),
+            Some(run) => self.restore_next_run_unless_in_doubt(run),
+            None => {}
+        }
+    }
+
+    /// Makes `run`, which the delete cancelled, the task's next run again.
+    fn restore_next_run(&mut self, run: &Outcome) {
+        self.rewind_schedule_to(run.fire.due_ms);
+
+        // The run's date may have become a holiday in the meantime.
+        let deleted_ms = run.at_ms;
+        self.apply_calendar_changes_since(deleted_ms);
+    }
+
+    /// Like [`Self::restore_next_run`], but if the run may have been sent before the delete, records it as in doubt and
+    /// continues the schedule after it.
+    fn restore_next_run_unless_in_doubt(&mut self, run: Outcome) {
+        self.rewind_schedule_to(run.fire.due_ms);
+
+        if self.may_have_been_sent_before_delete(&run) {
+            self.advance_past_doubtful_runs(run);
         } else {
-            // The run stays next, but its date may have become a holiday in the meantime.
-            let deleted_ms = next_run.at_ms;
+            let deleted_ms = run.at_ms;
             self.apply_calendar_changes_since(deleted_ms);
         }
     }
@@ -335,8 +407,10 @@ impl ContinuationPlanner<'_> {
         }
     }
 
-    /// Records the due times that passed while a recurring task was deleted as skipped or failed, according to its
-    /// `misfire` policy, and moves its schedule past them.
+    /// Records the due times that passed while a recurring task was deleted as missed, and advances its schedule.
+    ///
+    /// For example, an hourly task that was next due at 09:00 is undeleted at 11:30. It has missed 09:00 and 10:00. The
+    /// latest due time, 11:00, still gets its run, unless the `policy` is `skip` and that run would be too late.
     fn apply_misfire_policy(&mut self, policy: MisfirePolicy) {
         let Some(next_due_ms) = self.state.next_due_ms else {
             return;
@@ -346,23 +420,30 @@ impl ContinuationPlanner<'_> {
             return;
         }
 
-        // If `next_due_ms` is still in the future, `later_count` is 0, and nothing is missed.
-        let (later_count, latest_ms) = self.count_dues_after(next_due_ms, self.now_ms);
+        // In the example, these are 2 and 11:00.
+        let (count_before_latest, latest_ms) = self.count_dues_after(next_due_ms, self.now_ms);
 
-        // The latest due time still gets its run, unless the policy is `skip` and the run would start too late.
-        let jitter_ms = self.state.delay_ms;
-        let skips_latest = policy == MisfirePolicy::Skip && latest_ms + jitter_ms + MISFIRE_MS_MIN < self.now_ms;
-        let missed_count = if skips_latest { later_count + 1 } else { later_count };
-        if missed_count == 0 {
-            return;
+        if policy == MisfirePolicy::Skip && self.is_too_late_to_run(latest_ms) {
+            let count_with_latest = count_before_latest + 1;
+            self.record_missed(next_due_ms, count_with_latest, policy);
+            self.advance_schedule(count_with_latest, self.next_due_after(latest_ms));
+        } else if count_before_latest > 0 {
+            self.record_missed(next_due_ms, count_before_latest, policy);
+            self.advance_schedule(count_before_latest, self.next_due_at_or_after(latest_ms));
         }
+    }
 
-        let missed = missed_outcome(&self.state, next_due_ms, missed_count, policy, self.now_ms);
-        self.outcomes.push(missed);
+    /// Whether the run due at `due_ms` would start so late that it counts as a misfire.
+    fn is_too_late_to_run(&self, due_ms: u64) -> bool {
+        // A run starts after the task's jitter, which the state stores as `delay_ms`.
+        let planned_start_ms = due_ms + self.state.delay_ms;
+        planned_start_ms + MISFIRE_MS_MIN < self.now_ms
+    }
 
-        // Continuing from just before the latest due time makes it the next one.
-        let continue_after_ms = if skips_latest { latest_ms } else { latest_ms - 1 };
-        self.advance_schedule(missed_count, self.next_due_after(continue_after_ms));
+    /// Records `count` consecutive due times, starting with `first_due_ms`, as missed.
+    fn record_missed(&mut self, first_due_ms: u64, count: u64, policy: MisfirePolicy) {
+        let outcome = missed_outcome(&self.state, first_due_ms, count, policy, self.now_ms);
+        self.outcomes.push(outcome);
     }
 
     /// Counts the due times after `next_ms` whose runs could start by `until_ms`. Returns the count and the latest due
@@ -379,6 +460,10 @@ impl ContinuationPlanner<'_> {
     fn next_due_after(&self, after_ms: u64) -> Option<u64> {
         let table = self.timetable?;
         skip_spent_due_times(table, &self.state, table.following(after_ms, self.state.begun))
+    }
+
+    fn next_due_at_or_after(&self, from_ms: u64) -> Option<u64> {
+        self.next_due_after(from_ms - 1)
     }
 
     fn advance_schedule(&mut self, passed: u64, next_due_ms: Option<u64>) {

@@ -3,7 +3,9 @@
 
 use crate::apply::View;
 use crate::form::read;
-use crate::intent::decide::{Decided, Decider, Decision, Undecided, check_precondition, definition_to_store, written};
+use crate::intent::decide::{
+    Decided, Decider, Decision, Undecided, check_precondition, definition_to_store, success_response,
+};
 use crate::intent::{Condition, Rejection};
 use crate::op::{Amend, Op, Replace, Seen};
 use crate::stored;
@@ -33,7 +35,7 @@ impl<V: View> Decider<'_, V> {
         }
         self.reject_initial_state_on_existing(state)?;
         if is_same {
-            return Ok(Decision::Already(written(state.revision)));
+            return Ok(Decision::Already(success_response(state.revision)));
         }
         self.update(task, definition, state, true)
     }
@@ -49,7 +51,7 @@ impl<V: View> Decider<'_, V> {
             check_precondition(condition, state.revision)?;
         }
         if is_same {
-            return Ok(Decision::Already(written(state.revision)));
+            return Ok(Decision::Already(success_response(state.revision)));
         }
         self.update(task, patched, state, has_schedule)
     }
@@ -86,7 +88,7 @@ impl<V: View> Decider<'_, V> {
                     .max(FAILED_MS_MAX),
             ),
         };
-        Decision::Propose(Op::Amend(amend), written(task.revision))
+        Decision::Propose(Op::Amend(amend), success_response(task.revision))
     }
 
     /// The next due time of a new revision, and the progress for which it was decided if that goes on. It does if the schedule stays.
@@ -157,8 +159,9 @@ impl<V: View> Decider<'_, V> {
     }
 
     fn replace(&self, old: Task, definition: &Definition, due: (u64, Option<Seen>), state: &TaskState) -> Decided<V> {
-        let replace = self.replacement(old, definition, due, state)?;
-        let written = written(replace.revision);
+        let (due_ms, expected_progress) = due;
+        let replace = self.replacement(old, definition, due_ms, expected_progress, state)?;
+        let written = success_response(replace.revision);
         let op = match self.jitter_offset_ms(definition) {
             0 => Op::Replace(replace),
             delay_ms => Op::ReplaceDelayed(replace, delay_ms),
@@ -166,12 +169,14 @@ impl<V: View> Decider<'_, V> {
         Ok(Decision::Propose(op, written))
     }
 
-    /// `due`: the first due time of the new revision; and the state that it was decided for, if the task's progress goes on.
+    /// Builds the operation that stores `definition` as the task's next revision, first due at `due_ms`. With
+    /// `expected_progress`, it is applied only if the task's schedule has made no progress since this decision.
     pub(super) fn replacement(
         &self,
         old: Task,
         definition: &Definition,
-        due: (u64, Option<Seen>),
+        due_ms: u64,
+        expected_progress: Option<Seen>,
         state: &TaskState,
     ) -> Result<Replace<'static>, Rejection> {
         let passed = self.due_times_passed_in_pause(&old, state)?;
@@ -180,11 +185,11 @@ impl<V: View> Decider<'_, V> {
             key: task.id.key(),
             task: stored::encode_task(&task).into(),
             revision: task.revision,
-            due_ms: due.0,
+            due_ms,
             target: target_in(task.id.other_namespace(), &definition.callback.url),
             passed,
             stamp: self.idempotency_stamp(),
-            seen: due.1,
+            seen: expected_progress,
         })
     }
 }

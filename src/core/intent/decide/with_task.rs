@@ -4,7 +4,7 @@
 use crate::apply::View;
 use crate::features::periods::{notes, request};
 use crate::form::invalid::malformed;
-use crate::intent::decide::{Decided, Decider, Decision, Undecided, is_past, written};
+use crate::intent::decide::{Decided, Decider, Decision, Undecided, is_past, success_response};
 use crate::intent::{Intent, Rejection, When, Written, dues_to_backfill};
 use crate::op::ledger::Action;
 use crate::op::tracking::TrackingOp;
@@ -68,12 +68,12 @@ impl<V: View> Decider<'_, V> {
             note: note.to_owned(),
             stamp: self.idempotency_stamp(),
         });
-        Ok(Decision::Propose(op, written(state.revision)))
+        Ok(Decision::Propose(op, success_response(state.revision)))
     }
 
     fn resume(&self, state: &TaskState) -> Decided<V> {
         if state.pause.is_none() {
-            return Ok(Decision::Already(written(state.revision)));
+            return Ok(Decision::Already(success_response(state.revision)));
         }
         let op = Op::Resume(Resume {
             key: self.key,
@@ -82,7 +82,7 @@ impl<V: View> Decider<'_, V> {
             stamp: self.idempotency_stamp(),
             expire_ms: self.finished_expire_ms(&self.read_task(state)?, state),
         });
-        Ok(Decision::Propose(op, written(state.revision)))
+        Ok(Decision::Propose(op, success_response(state.revision)))
     }
 
     fn run(&self, state: &TaskState) -> Decided<V> {
@@ -95,7 +95,7 @@ impl<V: View> Decider<'_, V> {
             revision: state.revision,
             stamp: self.idempotency_stamp(),
         });
-        Ok(Decision::Propose(op, written(state.revision)))
+        Ok(Decision::Propose(op, success_response(state.revision)))
     }
 
     fn touch(&self, when: When, state: &TaskState) -> Decided<V> {
@@ -146,7 +146,7 @@ impl<V: View> Decider<'_, V> {
             op,
             Written {
                 is_new,
-                ..written(state.revision)
+                ..success_response(state.revision)
             },
         ))
     }
@@ -158,7 +158,7 @@ impl<V: View> Decider<'_, V> {
         before_ms: u64,
         state: &TaskState,
     ) -> Result<Option<(u64, u64)>, Undecided<V::Error>> {
-        if !state.is_recurring() || state.has_fixed_delay() || !self.is_tracking()? {
+        if !state.is_recurring() || state.has_fixed_delay() || !self.group_supports_run_tracking()? {
             return Ok(None);
         }
         // Counting takes time, and a touch may go a century ahead.
@@ -178,7 +178,7 @@ impl<V: View> Decider<'_, V> {
         let to_ms = to_ms.min(self.at.now_ms).min(next_ms.unwrap_or(u64::MAX));
         let dues_ms = dues_to_backfill(&task, from_ms, to_ms).map_err(Rejection::BadSchedule)?;
         if dues_ms.is_empty() {
-            return Ok(Decision::Already(written(state.revision)));
+            return Ok(Decision::Already(success_response(state.revision)));
         }
         room_for(dues_ms.len(), state)?;
         let op = Op::Backfill(Backfill {
@@ -187,7 +187,7 @@ impl<V: View> Decider<'_, V> {
             dues_ms,
             stamp: self.idempotency_stamp(),
         });
-        Ok(Decision::Propose(op, written(state.revision)))
+        Ok(Decision::Propose(op, success_response(state.revision)))
     }
 
     fn position(&self, due_ms: u64, restarts_since_ms: Option<u64>, state: &TaskState) -> Decided<V> {
@@ -195,7 +195,7 @@ impl<V: View> Decider<'_, V> {
             && state.lifecycle.series_since_ms(state.next_due_ms) == restarts_since_ms;
         // A repeated import must not undo what has happened since the first.
         if is_there || state.dues_past > 0 || state.is_touched || state.life != Life::Pending {
-            return Ok(Decision::Already(written(state.revision)));
+            return Ok(Decision::Already(success_response(state.revision)));
         }
         if due_ms <= self.at.now_ms {
             return Err(self.past().into());
@@ -213,7 +213,10 @@ impl<V: View> Decider<'_, V> {
             due_ms,
             restarts_since_ms,
         };
-        Ok(Decision::Propose(Op::Tracking(Box::new(op)), written(state.revision)))
+        Ok(Decision::Propose(
+            Op::Tracking(Box::new(op)),
+            success_response(state.revision),
+        ))
     }
 
     fn open_failure(&self, id: FireId, state: &TaskState) -> Result<Outcome, Rejection> {
@@ -239,7 +242,7 @@ impl<V: View> Decider<'_, V> {
 
     fn resolve(&self, id: FireId, note: &str, state: &TaskState) -> Decided<V> {
         if let Some(&run) = self.retrying(id, state) {
-            if state.may_be_in_flight(&run, self.at.now_ms, self.unrecorded_to_ms()) {
+            if state.may_be_in_flight(&run, self.at.now_ms, self.in_flight_until_ms()) {
                 return Err(Rejection::Firing.into());
             }
             let expire_ms = self.finished_expire_ms(&self.read_task(state)?, state);
@@ -250,7 +253,7 @@ impl<V: View> Decider<'_, V> {
             };
             return Ok(Decision::Propose(
                 action.on(self.key, self.idempotency_stamp()),
-                written(state.revision),
+                success_response(state.revision),
             ));
         }
         let op = TrackingOp::Resolve {
@@ -259,13 +262,16 @@ impl<V: View> Decider<'_, V> {
             note: note.to_owned(),
             stamp: self.idempotency_stamp(),
         };
-        Ok(Decision::Propose(Op::Tracking(Box::new(op)), written(state.revision)))
+        Ok(Decision::Propose(
+            Op::Tracking(Box::new(op)),
+            success_response(state.revision),
+        ))
     }
 
     fn redrive(&self, id: FireId, state: &TaskState) -> Decided<V> {
         if let Some(run) = self.retrying(id, state) {
             let op = request::retry_now(self.key, state, run, self.idempotency_stamp())?;
-            return Ok(Decision::Propose(op, written(state.revision)));
+            return Ok(Decision::Propose(op, success_response(state.revision)));
         }
         let (key, failed) = (self.key, self.open_failure(id, state)?);
         if failed.is_count() {
@@ -286,7 +292,7 @@ impl<V: View> Decider<'_, V> {
             let windows = undone.filter(|fire| !fire.is_backfill() && fire.trigger != Trigger::Result);
             if let Some(due_ms) = windows.map(|fire| fire.due_ms).max()
                 && due_ms > failed.fire.due_ms
-                && self.is_tracking()?
+                && self.group_supports_run_tracking()?
             {
                 return Err(Rejection::Narrower { due_ms }.into());
             }
@@ -299,7 +305,7 @@ impl<V: View> Decider<'_, V> {
             fired_revision: failed.revision,
             stamp: self.idempotency_stamp(),
         });
-        Ok(Decision::Propose(op, written(state.revision)))
+        Ok(Decision::Propose(op, success_response(state.revision)))
     }
 
     fn skip_next(&self, state: &TaskState) -> Decided<V> {
@@ -331,7 +337,7 @@ impl<V: View> Decider<'_, V> {
             stamp: self.idempotency_stamp(),
             expire_ms: self.finished_expire_ms(&task, state),
         });
-        Ok(Decision::Propose(op, written(state.revision)))
+        Ok(Decision::Propose(op, success_response(state.revision)))
     }
 }
 

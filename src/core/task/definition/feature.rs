@@ -65,22 +65,23 @@ impl Schedule {
             Self::Manual => Feature::Schedules,
         };
 
-        // The first release knew only the classic Linux cron syntax.
-        let mut cron_expressions = self.lines().chain(exclude.iter().filter_map(Exclusion::line));
-        let has_newer_syntax =
-            *dialect != Dialect::Linux || !cron_expressions.all(|(expression, _timezone)| is_classic(expression));
-
-        // It also had no time zone for the whole schedule, and no exclusions that keep the `timezone` field while the
-        // main expression overrides it with a `CRON_TZ=` prefix.
-        let has_newer_timezone = timezone.is_some() || self.has_exclusion_in_overridden_timezone(bounds);
+        // In the first release, only a cron expression could have a time zone, and its exclusions shared that zone.
+        let has_separate_timezone = timezone.is_some() || self.has_exclusion_in_overridden_timezone(bounds);
 
         Feature::newest([
             kind,
             Feature::FixedDelay.used_if(self.is_fixed_delay()),
-            Feature::Schedules.used_if(has_newer_syntax),
-            Feature::Schedules.used_if(has_newer_timezone),
+            Feature::Schedules.used_if(self.has_newer_cron_syntax(exclude, *dialect)),
+            Feature::Schedules.used_if(has_separate_timezone),
             Feature::Calendars.used_if(calendar.is_some()),
         ])
+    }
+
+    /// Whether this schedule or its `exclusions` go beyond classic Linux cron syntax, which is all that the first
+    /// release knew.
+    fn has_newer_cron_syntax(&self, exclusions: &[Exclusion], dialect: Dialect) -> bool {
+        let mut cron_lines = self.lines().chain(exclusions.iter().filter_map(Exclusion::line));
+        dialect != Dialect::Linux || cron_lines.any(|(expression, _timezone)| !is_classic(expression))
     }
 }
 
@@ -89,8 +90,9 @@ impl Callback {
     pub(crate) fn feature(&self) -> Feature {
         let Self {
             secret_headers,
-            handling,
-            url: _,
+            url,
+            on_result,
+            handling: optional_settings,
             method: _,
             headers: _,
             body: _,
@@ -98,16 +100,20 @@ impl Callback {
             content_type: _,
             timeout_ms: _,
             success: _,
-            on_result: _,
             sign_with: _,
         } = self;
 
         // In a URL, `***` stands for a stored secret. Release 0.1.0 would take it literally.
-        let has_secrets = !secret_headers.is_empty() || self.urls().any(|(_, url)| secret::has_hidden(url));
+        let has_secrets = !secret_headers.is_empty()
+            || secret::has_hidden(url)
+            || on_result
+                .as_ref()
+                .is_some_and(|notification| secret::has_hidden(&notification.url));
+        let secrets_feature = Feature::SecretMarks.used_if(has_secrets);
 
-        // `handling` has the optional settings, such as response capture, long jobs and placeholders.
-        let options_feature = handling.as_deref().map_or(Feature::Base, Handling::feature);
-        options_feature.max(Feature::SecretMarks.used_if(has_secrets))
+        // The optional settings include response capture, long jobs and placeholders.
+        let settings_feature = optional_settings.as_deref().map_or(Feature::Base, Handling::feature);
+        Feature::newest([secrets_feature, settings_feature])
     }
 }
 
