@@ -13,7 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::batch::{BatchBytes, QueuedRun};
+use self::batch::{BatchBytes, WaitingRun};
 use self::outcomes::PendingOutcome;
 use self::throttle::Throttle;
 use crate::features::jobs::{JobCounts, ReportUrls};
@@ -73,9 +73,9 @@ mod busy;
 mod calendar;
 mod count;
 mod enqueue;
-mod fired;
 mod jobs;
 mod late;
+mod loaded_task;
 mod outcomes;
 mod pacing;
 mod persistent;
@@ -188,7 +188,7 @@ struct Inner {
     searches: Searches,
     /// When this dispatcher was created, by the monotonic clock.
     started_ms: u64,
-    queues: Mutex<Queues<Target, QueuedRun>>,
+    queues: Mutex<Queues<Target, WaitingRun>>,
     outbox: Mutex<Outbox<PendingOutcome>>,
     /// Notified when held outcomes have been recorded.
     write_finished: Notify,

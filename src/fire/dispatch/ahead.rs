@@ -236,10 +236,10 @@ impl Dispatcher {
     /// Counts the runs that are due between `now_ms` and `to_ms` in each Raft group that this node leads.
     fn upcoming_runs(&self, now_ms: u64, to_ms: u64) -> impl Iterator<Item = UpcomingRuns> {
         let first_group = GroupId(0);
-        let schedulers = self.0.parts.windows.all_from(first_group);
+        let windows = self.0.parts.windows.all_from(first_group);
 
-        schedulers.flat_map(move |(group, scheduler)| {
-            let counts_if_leader = scheduler.with(|timers| timers.upcoming(now_ms, to_ms));
+        windows.flat_map(move |(group, window)| {
+            let counts_if_leader = window.with(|timers| timers.upcoming(now_ms, to_ms));
             let counts = counts_if_leader.unwrap_or_default();
             counts.into_iter().map(move |count| UpcomingRuns::new(group, &count))
         })

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::dispatch::attempt_report::{AttemptReport, Blocked, NextStep, Requeue};
-use crate::dispatch::fired::{Fired, Settled};
+use crate::dispatch::loaded_task::{AttemptOutcome, LoadedTask};
 use crate::dispatch::read::Step;
 use crate::dispatch::record::is_acceptance;
 use crate::dispatch::{Dispatcher, Queued, REQUEUE_MS};
@@ -34,7 +34,7 @@ impl Dispatcher {
         &self,
         group: &Group,
         fire: Queued,
-        first: Box<Fired>,
+        first: Box<LoadedTask>,
     ) -> Result<AttemptReport, Requeue> {
         let mut first = Some(first);
         for _ in 0..=LIVE_FIRES_MAX {
@@ -59,28 +59,28 @@ impl Dispatcher {
             } else {
                 None
             };
-            let settle = match attempt.skip {
+            let outcome = match attempt.skip {
                 Some(reason) => self.skip_record(fire, &task, attempt, reason).into(),
                 None => match self.attempt(group, fire, &task, attempt).await {
-                    Ok(settle) => settle,
+                    Ok(outcome) => outcome,
                     Err(next_step) => return Ok(AttemptReport::without_outcome(next_step)),
                 },
             };
             // The target may have ended the task. Then nothing else is due.
-            if is_last || settle.settle.result.ends_task() {
+            if is_last || outcome.settle.result.ends_task() {
                 // The request counts for its flow's concurrency until the job does.
-                if settle.job.is_some() && self.0.queues.lock().needs_permit(fire.target) {
-                    let is_recorded = self.report(group, fire, Some(&settle)).await;
+                if outcome.job.is_some() && self.0.queues.lock().needs_permit(fire.target) {
+                    let is_recorded = self.report(group, fire, Some(&outcome)).await;
                     return is_recorded.then(AttemptReport::default).ok_or(Requeue);
                 }
                 return Ok(AttemptReport {
-                    may_delay_write: task.may_delay_write(&settle),
-                    outcome: Some(settle),
+                    may_delay_write: task.may_delay_write(&outcome),
+                    outcome: Some(outcome),
                     next_step: NextStep::Nothing,
                     at_most_once_guard: claim,
                 });
             }
-            if !self.report(group, fire, Some(&settle)).await {
+            if !self.report(group, fire, Some(&outcome)).await {
                 return Err(Requeue);
             }
             if attempt.skip.is_none() && self.0.queues.lock().is_metered(fire.target) {
@@ -92,7 +92,13 @@ impl Dispatcher {
     }
 
     /// Whether the attempt may start: returns the current time, or what happens to the task instead. Claims an at-most-once fire.
-    async fn admit(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Result<u64, NextStep> {
+    async fn admit(
+        &self,
+        group: &Group,
+        fire: Queued,
+        task: &LoadedTask,
+        attempt: DueAttempt,
+    ) -> Result<u64, NextStep> {
         if self.0.is_stopping.load(Ordering::SeqCst) {
             return Err(NextStep::Nothing);
         }
@@ -113,7 +119,7 @@ impl Dispatcher {
         &self,
         group: &Group,
         fire: Queued,
-        task: &Fired,
+        task: &LoadedTask,
         attempt: DueAttempt,
     ) -> Result<u64, NextStep> {
         loop {
@@ -135,8 +141,8 @@ impl Dispatcher {
     }
 
     fn may_start(&self, fire: Queued) -> bool {
-        let shared = self.0.parts.windows.of(fire.group);
-        shared.with(|window| window.may_start(&fire.ticket())) == Some(true)
+        let window = self.0.parts.windows.of(fire.group);
+        window.with(|window| window.may_start(&fire.ticket())) == Some(true)
     }
 
     /// Checks whether an attempt may be made now. Returns the current time.
@@ -154,7 +160,7 @@ impl Dispatcher {
     }
 
     /// The same check again, for directly before the first byte: connecting may have taken seconds.
-    fn may_send(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> MaySend {
+    fn may_send(&self, group: &Group, fire: Queued, task: &LoadedTask, attempt: DueAttempt) -> MaySend {
         let (dispatcher, group, at_most_once) = (self.clone(), group.clone(), task.at_most_once);
         Box::new(move || {
             if dispatcher.release_connect_permit(fire) {
@@ -179,9 +185,9 @@ impl Dispatcher {
         &self,
         group: &Group,
         fire: Queued,
-        task: &Fired,
+        task: &LoadedTask,
         attempt: DueAttempt,
-    ) -> Result<Settled, NextStep> {
+    ) -> Result<AttemptOutcome, NextStep> {
         // This comes before the claim. While a name server has not answered, the task leaves its permit to others and comes back
         // later.
         if !self.0.parts.deliver.is_ready_for(&task.id, &task.url).await {
@@ -211,12 +217,12 @@ impl Dispatcher {
                         1,
                     );
                     self.count_run(fire.target, (task, attempt), ended);
-                    let settled = self.decide_outcome(group, fire, task, attempt, ended);
+                    let outcome = self.decide_outcome(group, fire, task, attempt, ended);
                     let job = task.job.filter(|_| is_acceptance(&answer));
-                    return Ok(Settled {
+                    return Ok(AttemptOutcome {
                         captured,
                         job,
-                        ..settled
+                        ..outcome
                     });
                 }
                 Delivered::NotTried(limit) => {
@@ -239,7 +245,7 @@ impl Dispatcher {
         &self,
         group: &Group,
         fire: Queued,
-        (task, attempt): (&Fired, DueAttempt),
+        (task, attempt): (&LoadedTask, DueAttempt),
         learned: Learned,
     ) -> NextStep {
         match self.look(fire, attempt, || group.may_fire()) {
@@ -251,7 +257,7 @@ impl Dispatcher {
         }
     }
 
-    fn note_reachability(&self, task: &Fired, delivered: Delivered) {
+    fn note_reachability(&self, task: &LoadedTask, delivered: Delivered) {
         let has_failed = match delivered {
             Delivered::Ended {
                 answer: TargetAnswer::None { kind },
@@ -271,7 +277,7 @@ impl Dispatcher {
     pub(super) async fn deliver(
         &self,
         fire: Queued,
-        (task, attempt): (&Fired, DueAttempt),
+        (task, attempt): (&LoadedTask, DueAttempt),
         request: Attempt,
         extras: Extras,
         may_send: MaySend,

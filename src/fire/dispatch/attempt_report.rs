@@ -2,7 +2,7 @@
 //! attempts have been made or have been blocked.
 
 use crate::dispatch::Queued;
-use crate::dispatch::fired::Settled;
+use crate::dispatch::loaded_task::AttemptOutcome;
 use xcron_cluster::raft::FireGuard;
 use xcron_core::apply::{DueEntry, TimerKind, timers_of};
 use xcron_core::task::TaskState;
@@ -14,7 +14,7 @@ pub(super) struct Requeue;
 #[derive(Default)]
 pub(super) struct AttemptReport {
     /// The outcome of the task's last attempt, which has yet to be written to the Raft log.
-    pub(super) outcome: Option<Settled>,
+    pub(super) outcome: Option<AttemptOutcome>,
     pub(super) next_step: NextStep,
     /// A guard that counts an at-most-once run as in progress after its claim (the log entry written before sending).
     /// The guard is held until the outcome is recorded, so that a stopping node waits for the outcome.
@@ -39,9 +39,9 @@ pub(super) enum NextStep {
     Nothing,
     /// The task is not due yet, so these timers go back into the window (the in-memory part of the due index).
     PutBack(Vec<(u64, DueEntry)>),
-    /// The task has further attempts that are due, so it is queued again.
+    /// The task cannot proceed now, so it is tried again after `REQUEUE_MS` (500 ms).
     Requeue,
-    /// The task waits for one of its earlier runs, whose next step is at this time, in milliseconds since the Unix epoch.
+    /// The task is tried again at this time, in milliseconds since the Unix epoch, or without delay for `AT_ONCE`.
     Defer(u64),
     /// The receiver was busy, so the task keeps its place at the front of the queue.
     Busy,
@@ -58,7 +58,8 @@ pub(super) enum Blocked {
 }
 
 impl Blocked {
-    /// Returns the next step for a task whose attempt may not start now: drop the task, wait for its timer, or queue it again.
+    /// Returns the next step for a task whose attempt may not start now: drop the task, wait for its timer, or try
+    /// again later.
     pub(super) fn next_step(self, fire: Queued, state: &TaskState) -> NextStep {
         match self {
             Self::Ended => NextStep::Nothing,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::enqueue::FlowKey;
-use crate::dispatch::fired::Fired;
+use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::outcomes::{ActiveRun, REVISIT_AT_ONCE};
 use crate::dispatch::read::Step;
 use crate::dispatch::{Dispatcher, Pressure, Queued};
@@ -33,7 +33,7 @@ const RUNS_OF_A_BURST: usize = 64;
 
 /// A run that waits in its flow's queue, with what is known about the batches that it can join.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct QueuedRun {
+pub(super) struct WaitingRun {
     pub(super) run: Queued,
     /// When the run became due, in milliseconds since the Unix epoch.
     pub(super) due_ms: u64,
@@ -46,11 +46,11 @@ enum BatchKind {
     /// The run's task has not been read yet.
     Unknown,
     Unbatchable,
-    /// The run can only join a batch whose [`Fired::request_settings`] settings have this hash.
+    /// The run can only join a batch whose [`LoadedTask::request_settings`] settings have this hash.
     Only(u64),
 }
 
-impl QueuedRun {
+impl WaitingRun {
     pub(super) fn new(run: Queued, due_ms: u64) -> Self {
         let batch_kind = if run.is_result {
             BatchKind::Unbatchable
@@ -64,7 +64,7 @@ impl QueuedRun {
         }
     }
 
-    /// Creates the run that a Raft group's scheduler has handed out under `ticket`.
+    /// Creates the run that a Raft group's window has handed out under `ticket`.
     fn from_ticket(group: GroupId, ticket: Ticket, due_ms: u64) -> Self {
         Self::new(Queued::new(group, ticket), due_ms)
     }
@@ -74,7 +74,7 @@ impl QueuedRun {
     }
 }
 
-impl Fired {
+impl LoadedTask {
     /// Returns the request settings that must be equal for runs of one flow to share a batch.
     fn request_settings(&self) -> impl Hash + Eq {
         (
@@ -133,7 +133,7 @@ enum JoinResult {
     /// The run has joined the batch, or has turned out to have nothing to send.
     Accepted,
     /// The run does not fit, and must go back to its queue.
-    Rejected(QueuedRun),
+    Rejected(WaitingRun),
 }
 
 /// A batch that is being gathered.
@@ -141,7 +141,7 @@ struct OpenBatch {
     /// The run with which the batch began. The request uses its concurrency permit.
     first_run: Queued,
     /// The task of `first_run`, whose request settings all members must share.
-    first_task: Box<Fired>,
+    first_task: Box<LoadedTask>,
     namespace: Arc<str>,
     members: Vec<Member>,
     /// The lowest `batch.max` among the tasks in the batch.
@@ -156,7 +156,7 @@ struct OpenBatch {
 
 impl OpenBatch {
     /// Creates a batch without members, whose size already allows for `first_run`.
-    fn new(first_run: Queued, first_task: &Fired, candidate_count: usize, bytes_max: usize) -> Self {
+    fn new(first_run: Queued, first_task: &LoadedTask, candidate_count: usize, bytes_max: usize) -> Self {
         Self {
             first_run,
             first_task: Box::new(first_task.clone()),
@@ -176,12 +176,12 @@ impl OpenBatch {
 
     /// How many runs the batch may have once `task` has joined: the lowest `batch.max` among its tasks. Returns 0 if
     /// `task` allows no batches.
-    fn runs_max_with(&self, task: &Fired) -> usize {
+    fn runs_max_with(&self, task: &LoadedTask) -> usize {
         self.runs_max.min(task.batch_max.unwrap_or(0).into())
     }
 
     /// Whether `task` allows a batch with this many runs, and sends the same kind of request as the first task.
-    fn suits(&self, task: &Fired) -> bool {
+    fn suits(&self, task: &LoadedTask) -> bool {
         self.members.len() < self.runs_max_with(task) && task.request_settings() == self.first_task.request_settings()
     }
 }
@@ -196,9 +196,9 @@ struct DueRunSearch {
 }
 
 impl DueRunSearch {
-    /// Takes up to `count_max` of the runs from one Raft group's `scheduler`, and returns the tickets that identify
+    /// Takes up to `count_max` of the runs from one Raft group's `window`, and returns the tickets that identify
     /// them. Takes none if this node does not lead the group.
-    fn take_from(&self, scheduler: &GroupWindow, count_max: usize) -> Vec<Ticket> {
+    fn take_from(&self, window: &GroupWindow, count_max: usize) -> Vec<Ticket> {
         let take_due = |timers: &mut Window| {
             let tickets = timers.take_due_of(self.flow, self.now_ms, count_max, self.per_group_max);
             // A namespace may keep only so many flows waiting in memory, so count this one. Being over that limit does
@@ -206,11 +206,11 @@ impl DueRunSearch {
             let _is_within_limit = timers.admit(self.flow, &self.namespace);
             tickets
         };
-        let tickets = scheduler.with(take_due).unwrap_or_default();
+        let tickets = window.with(take_due).unwrap_or_default();
 
         if !tickets.is_empty() {
-            // The scheduler may now need to load more of the flow's timers from disk.
-            scheduler.wake();
+            // The group's loop may now need to load more of the flow's timers from disk.
+            window.wake();
         }
         tickets
     }
@@ -224,15 +224,15 @@ impl Dispatcher {
     pub(super) fn take_batch_candidates(
         &self,
         first_run: Queued,
-        first_task: &Fired,
+        first_task: &LoadedTask,
         member_count: usize,
-    ) -> Vec<QueuedRun> {
+    ) -> Vec<WaitingRun> {
         let parts = &self.0.parts;
         let flow = first_run.flow();
         let batch_kind = first_task.batch_kind();
         let room = usize::from(first_task.batch_max.unwrap_or(0)).saturating_sub(member_count);
 
-        let may_join = |run: &QueuedRun| run.batch_kind == BatchKind::Unknown || run.batch_kind == batch_kind;
+        let may_join = |run: &WaitingRun| run.batch_kind == BatchKind::Unknown || run.batch_kind == batch_kind;
         let mut candidates = self.0.queues.lock().take_for_batch(flow, room, may_join);
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
             // The clock is not trusted at the moment, so it cannot tell which other runs are due.
@@ -257,16 +257,16 @@ impl Dispatcher {
     /// after another, starting with `first_group`.
     fn add_unqueued_candidates(
         &self,
-        candidates: &mut Vec<QueuedRun>,
+        candidates: &mut Vec<WaitingRun>,
         wanted: usize,
         search: &DueRunSearch,
         first_group: GroupId,
     ) {
-        for (group, scheduler) in self.0.parts.windows.all_from(first_group) {
+        for (group, window) in self.0.parts.windows.all_from(first_group) {
             let missing_count = wanted - candidates.len();
-            let due_runs = search.take_from(scheduler, missing_count);
+            let due_runs = search.take_from(window, missing_count);
 
-            let to_candidate = |due_run: Ticket| QueuedRun::from_ticket(group, due_run, search.now_ms);
+            let to_candidate = |due_run: Ticket| WaitingRun::from_ticket(group, due_run, search.now_ms);
             candidates.extend(due_runs.into_iter().map(to_candidate));
             if candidates.len() >= wanted {
                 break;
@@ -276,7 +276,12 @@ impl Dispatcher {
 
     /// Sends a started run of `task` in one request with those `candidates` that fit, and records each run's outcome.
     /// The other candidates return to their queue.
-    pub(super) async fn gather_and_send_batch(&self, active: ActiveRun, task: Box<Fired>, candidates: Vec<QueuedRun>) {
+    pub(super) async fn gather_and_send_batch(
+        &self,
+        active: ActiveRun,
+        task: Box<LoadedTask>,
+        candidates: Vec<WaitingRun>,
+    ) {
         // The whole request uses the concurrency permit of this one run.
         let permit_holder = active.run;
         let flow = permit_holder.flow();
@@ -311,7 +316,7 @@ impl Dispatcher {
     }
 
     /// Puts runs back at the front of their flow's queue, and starts as many as the limits allow.
-    fn return_to_queue(&self, flow: FlowKey, runs: Vec<QueuedRun>) {
+    fn return_to_queue(&self, flow: FlowKey, runs: Vec<WaitingRun>) {
         if !runs.is_empty() {
             self.0.queues.lock().put_first(flow, runs);
             self.wake_flow_limiter();
@@ -334,7 +339,7 @@ impl Dispatcher {
     }
 
     /// Adds the candidates that can share the batch's request. Returns the others, which must go back to their queue.
-    async fn fill_batch(&self, batch: &mut OpenBatch, mut candidates: Vec<QueuedRun>) -> Vec<QueuedRun> {
+    async fn fill_batch(&self, batch: &mut OpenBatch, mut candidates: Vec<WaitingRun>) -> Vec<WaitingRun> {
         let mut rejected = Vec::new();
         let mut tried_count = 0;
 
@@ -364,7 +369,7 @@ impl Dispatcher {
     }
 
     /// Reads the task of a queued run, and accepts the run for the batch if it can share the request and there is room.
-    async fn try_join(&self, batch: &mut OpenBatch, candidate: QueuedRun) -> JoinResult {
+    async fn try_join(&self, batch: &mut OpenBatch, candidate: WaitingRun) -> JoinResult {
         if batch.is_full || candidate.batch_kind == BatchKind::Unbatchable {
             return JoinResult::Rejected(candidate);
         }
@@ -389,14 +394,14 @@ impl Dispatcher {
     }
 
     /// Loads the run's task. Returns `None` if it was deleted, or cannot be read or used at the moment.
-    fn load_task_if_usable(&self, run: Queued) -> Option<Box<Fired>> {
+    fn load_task_if_usable(&self, run: Queued) -> Option<Box<LoadedTask>> {
         let group = self.0.parts.groups.get(run.group)?;
         self.load_task(&group, run).ok().flatten()
     }
 
     /// Reserves the bytes for one run of `task`, both in the batch's request and in the memory budget that all of the
     /// namespace's batches share. Returns `false`, and reserves nothing, if either lacks the room.
-    fn try_reserve_bytes(&self, batch: &mut OpenBatch, task: &Fired) -> bool {
+    fn try_reserve_bytes(&self, batch: &mut OpenBatch, task: &LoadedTask) -> bool {
         let bytes = item_bytes(&task.id, &task.body);
         if !batch.has_room_for(bytes) {
             return false;
@@ -410,7 +415,7 @@ impl Dispatcher {
     }
 
     /// Starts a run of `task`, and adds it to the batch if it has an attempt to send.
-    async fn start_and_add_run(&self, batch: &mut OpenBatch, run: Queued, task: Box<Fired>) {
+    async fn start_and_add_run(&self, batch: &mut OpenBatch, run: Queued, task: Box<LoadedTask>) {
         batch.runs_max = batch.runs_max_with(&task);
 
         let Some(active) = self.activate(run) else {
@@ -425,7 +430,7 @@ impl Dispatcher {
 
     /// Turns the next due attempt of the run's `task` into a batch member. If there is nothing to send now, finishes
     /// the run and returns `None`.
-    async fn prepare_member(&self, active: ActiveRun, task: Box<Fired>) -> Option<Member> {
+    async fn prepare_member(&self, active: ActiveRun, task: Box<LoadedTask>) -> Option<Member> {
         let action = self.decide_step(&active.group, active.run, &task).await;
 
         match action {
@@ -449,7 +454,7 @@ impl Dispatcher {
     fn member_unless_skipped(
         &self,
         active: ActiveRun,
-        task: Box<Fired>,
+        task: Box<LoadedTask>,
         attempt: DueAttempt,
         is_only_due_attempt: bool,
     ) -> Option<Member> {
@@ -468,7 +473,7 @@ impl Dispatcher {
         Some(Member::new(active, task, attempt, afterwards))
     }
 
-    /// Finishes a run that sends no request: records any outcome in `report`, and hands the task back to its scheduler.
+    /// Finishes a run that sends no request: records any outcome in `report`, and hands the task back to its window.
     fn finish_unsent(&self, active: ActiveRun, report: AttemptReport) {
         // Only a busy queue delays the writing of outcomes, so `Calm` has this one written at once.
         self.record_and_release(active, Ok(report), Pressure::Calm);

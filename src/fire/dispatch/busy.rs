@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::dispatch::batch::QueuedRun;
-use crate::dispatch::fired::Fired;
+use crate::dispatch::batch::WaitingRun;
+use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::{Dispatcher, Queued};
 use crate::queues::{LoadSignal, Reaction};
 use xcron_core::flow::timers_flow_of;
@@ -16,7 +16,7 @@ use xcron_outbound::deliver::BusyRule;
 /// Otherwise a hung application would keep an advance from ever ending.
 const TEST_CLOCK_STREAK_MAX: u32 = 36;
 
-impl Fired {
+impl LoadedTask {
     /// Whether a busy response can leave no trace. An at-most-once run and a job have state in the log, and a misfire
     /// policy could skip a run that seems never to have been sent.
     fn may_wait_while_busy(&self) -> bool {
@@ -28,7 +28,7 @@ impl Fired {
 impl Dispatcher {
     /// Chooses how the task's receiver can say that it is busy, which postpones the run without using up an attempt.
     /// For a transactional timer a plain 429 is enough, whereas other tasks also need the header `xcron-busy`.
-    pub(super) fn busy_rule(&self, flow: Target, task: &Fired) -> BusyRule {
+    pub(super) fn busy_rule(&self, flow: Target, task: &LoadedTask) -> BusyRule {
         if task.batch_max.is_some() || !task.may_wait_while_busy() {
             return BusyRule::Never;
         }
@@ -70,7 +70,7 @@ impl Dispatcher {
         self.0
             .queues
             .lock()
-            .put_first(run.target, vec![QueuedRun::new(run, due_ms)]);
+            .put_first(run.target, vec![WaitingRun::new(run, due_ms)]);
         true
     }
 }

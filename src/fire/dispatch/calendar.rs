@@ -1,6 +1,6 @@
 //! Checks before each attempt that a task has the present version of its calendar (doc/design/schedules.md#calendars).
 
-use crate::dispatch::fired::Fired;
+use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::read::Step;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
@@ -44,7 +44,7 @@ fn freshness_of(loaded: SeenCalendar, group: &Group, generation: u64, now_ms: u6
     }
 }
 
-impl Fired {
+impl LoadedTask {
     /// Returns the calendar version in effect when the task was read, or `None` if the task has no calendar.
     pub(super) fn calendar(&self) -> Option<SeenCalendar> {
         let id = self.state.extract.calendar?;
@@ -62,7 +62,7 @@ impl Dispatcher {
         &self,
         group: &Group,
         run: Queued,
-        task: &Fired,
+        task: &LoadedTask,
         now_ms: u64,
     ) -> Option<Step> {
         // A task without a calendar needs no check.
@@ -82,7 +82,7 @@ impl Dispatcher {
 
     /// Returns the change that brings the task's due time in line with its calendar, or `None` if none has to be
     /// written.
-    async fn needed_rescheduling(&self, key: TaskKey, task: &Fired, now_ms: u64) -> Option<Move> {
+    async fn needed_rescheduling(&self, key: TaskKey, task: &LoadedTask, now_ms: u64) -> Option<Move> {
         let rescheduling = self.recompute_due_time(key, task, now_ms).await?;
         let state = &task.state;
         let keeps_due_time =
@@ -98,7 +98,7 @@ impl Dispatcher {
 
     /// Computes the task's next due time under the present version of its calendar, on a blocking thread if that takes
     /// long. Yields `None` if the task is already up to date.
-    fn recompute_due_time(&self, key: TaskKey, task: &Fired, now_ms: u64) -> impl Future<Output = Option<Move>> {
+    fn recompute_due_time(&self, key: TaskKey, task: &LoadedTask, now_ms: u64) -> impl Future<Output = Option<Move>> {
         // If the calendar leaves no further run, the task ends and is kept until this time.
         let expire_ms = now_ms.saturating_add(task.retention_ms);
         let reschedule = move |timetable: &Option<Timetable>, state: &TaskState| {

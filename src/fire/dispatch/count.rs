@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::fired::{Ended, Fired};
+use crate::dispatch::loaded_task::{EndedAttempt, LoadedTask};
 use crate::metrics::AnswerClass;
 use crate::queues::{LoadSignal, Reaction};
 use crate::speeds::Responded;
@@ -19,11 +19,11 @@ impl Dispatcher {
     pub(super) fn measure_request(
         &self,
         target: Target,
-        (task, attempt): (&Fired, DueAttempt),
+        (task, attempt): (&LoadedTask, DueAttempt),
         (answer, is_sent, learned): (TargetAnswer, bool, Learned),
         (began, began_ms): (Duration, u64),
         runs: u64,
-    ) -> Ended {
+    ) -> EndedAttempt {
         // Not from the wall clock: it may have jumped since.
         let took = self.0.parts.clock.monotonic().saturating_sub(began);
         self.0
@@ -66,7 +66,7 @@ impl Dispatcher {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let at_ms = began_ms + millis(took);
         self.0.recorder.lock().count_request(at_ms, target);
-        Ended {
+        EndedAttempt {
             answer,
             is_sent,
             was_stale: learned.was_stale,
@@ -79,7 +79,7 @@ impl Dispatcher {
     }
 
     /// Counts the attempt of one run.
-    pub(super) fn count_run(&self, target: Target, (task, attempt): (&Fired, DueAttempt), ended: Ended) {
+    pub(super) fn count_run(&self, target: Target, (task, attempt): (&LoadedTask, DueAttempt), ended: EndedAttempt) {
         let (parts, began_ms) = (&self.0.parts, ended.at_ms - ended.took_ms);
         let lateness_ms = began_ms.saturating_sub(attempt.since_ms(&task.state, began_ms));
         parts.metrics.attempted(lateness_ms, attempt.attempt);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use crate::dispatch::batch::QueuedRun;
+use crate::dispatch::batch::WaitingRun;
 use crate::dispatch::{Dispatcher, Queued};
 use crate::queues::FlowOwner;
 use crate::window::Next;
@@ -90,15 +90,15 @@ impl Dispatcher {
     /// Queues due runs of one Raft group for sending, and starts as many as the limits allow. Each run comes with the
     /// time at which it became due.
     pub(crate) fn queue_due(&self, group: &Group, runs: impl Iterator<Item = (Queued, u64)>) -> Result<(), StoreError> {
-        let mut runs: Vec<_> = runs.map(|(run, due_ms)| QueuedRun::new(run, due_ms)).collect();
-        let scheduler = self.0.parts.windows.of(group.id());
+        let mut runs: Vec<_> = runs.map(|(run, due_ms)| WaitingRun::new(run, due_ms)).collect();
+        let window = self.0.parts.windows.of(group.id());
         let now_ms = self.0.parts.trusted_clock.best_ms();
 
         let FlowLookup { flows, deleted_runs } = self.look_up_flows(group, &runs)?;
 
         // Discard the runs whose tasks no longer exist.
         for run in &deleted_runs {
-            release_unstarted(scheduler, run, now_ms);
+            release_unstarted(window, run, now_ms);
         }
         runs.retain(|queued| !deleted_runs.contains(&queued.run));
 
@@ -110,27 +110,33 @@ impl Dispatcher {
     ///
     /// A namespace may keep only a limited number of flows waiting in memory. The runs of further flows either start at
     /// once or are evicted, to be reloaded from disk later.
-    fn enqueue_and_start(&self, group: GroupId, runs: &[QueuedRun], flows: &BTreeMap<FlowKey, FlowFacts>, now_ms: u64) {
-        let scheduler = self.0.parts.windows.of(group);
-        let flows_without_room = reserve_room_for_flows(scheduler, flows);
+    fn enqueue_and_start(
+        &self,
+        group: GroupId,
+        runs: &[WaitingRun],
+        flows: &BTreeMap<FlowKey, FlowFacts>,
+        now_ms: u64,
+    ) {
+        let window = self.0.parts.windows.of(group);
+        let flows_without_room = reserve_room_for_flows(window, flows);
 
         self.push_to_queues(runs, flows);
         self.start_allowed();
 
         for (flow, namespace) in flows_without_room {
-            let is_of_group = |queued: &QueuedRun| queued.run.group == group;
+            let is_of_group = |queued: &WaitingRun| queued.run.group == group;
             let unstarted = self.0.queues.lock().withdraw(flow, is_of_group);
             for queued in unstarted {
-                drop_until_reloaded(scheduler, &queued.run, namespace, now_ms);
+                drop_until_reloaded(window, &queued.run, namespace, now_ms);
             }
         }
     }
 
     /// Looks up each flow that occurs in `runs`. Also lists the runs whose tasks it finds to be deleted.
-    fn look_up_flows(&self, group: &Group, runs: &[QueuedRun]) -> Result<FlowLookup, StoreError> {
+    fn look_up_flows(&self, group: &Group, runs: &[WaitingRun]) -> Result<FlowLookup, StoreError> {
         let mut lookup = FlowLookup::default();
 
-        for QueuedRun { run, .. } in runs {
+        for WaitingRun { run, .. } in runs {
             let Entry::Vacant(new_flow) = lookup.flows.entry(run.flow()) else {
                 // An earlier run belongs to the same flow.
                 continue;
@@ -157,7 +163,7 @@ impl Dispatcher {
     }
 
     /// Appends each run to the queue of its flow. `flows` must have an entry for each of those flows.
-    fn push_to_queues(&self, runs: &[QueuedRun], flows: &BTreeMap<FlowKey, FlowFacts>) {
+    fn push_to_queues(&self, runs: &[WaitingRun], flows: &BTreeMap<FlowKey, FlowFacts>) {
         let mut queues = self.0.queues.lock();
         let mut throttled_count = 0;
 
@@ -189,14 +195,14 @@ impl Dispatcher {
     }
 }
 
-/// Reserves room for each flow in a Raft group's `scheduler`, which holds only a limited number of flows per namespace.
+/// Reserves room for each flow in a Raft group's `window`, which holds only a limited number of flows per namespace.
 /// Returns the flows that got no room, each with its namespace.
 fn reserve_room_for_flows<'f>(
-    scheduler: &GroupWindow,
+    window: &GroupWindow,
     flows: &'f BTreeMap<FlowKey, FlowFacts>,
 ) -> Vec<(FlowKey, &'f Arc<str>)> {
     let mut flows_without_room = Vec::new();
-    scheduler.with(|timers| {
+    window.with(|timers| {
         for (flow, facts) in flows {
             let namespace = &facts.owner.namespace;
             let has_got_room = timers.admit(*flow, namespace);
@@ -208,15 +214,15 @@ fn reserve_room_for_flows<'f>(
     flows_without_room
 }
 
-/// Tells a Raft group's `scheduler` that the dispatcher has given the run up, without scheduling another try.
-pub(super) fn release_unstarted(scheduler: &GroupWindow, run: &Queued, now_ms: u64) {
-    scheduler.released(&run.ticket(), Next::Nothing, now_ms);
+/// Tells a Raft group's `window` that the dispatcher has given the run up, without scheduling another try.
+pub(super) fn release_unstarted(window: &GroupWindow, run: &Queued, now_ms: u64) {
+    window.released(&run.ticket(), Next::Nothing, now_ms);
 }
 
-/// Drops a run from memory, and has its Raft group's `scheduler` read it from disk again later.
-fn drop_until_reloaded(scheduler: &GroupWindow, run: &Queued, namespace: &Arc<str>, now_ms: u64) {
-    scheduler.with(|timers| timers.drop_waiting(&run.ticket(), namespace));
-    release_unstarted(scheduler, run, now_ms);
+/// Drops a run from memory, and has its Raft group's `window` read it from disk again later.
+fn drop_until_reloaded(window: &GroupWindow, run: &Queued, namespace: &Arc<str>, now_ms: u64) {
+    window.with(|timers| timers.drop_waiting(&run.ticket(), namespace));
+    release_unstarted(window, run, now_ms);
 }
 
 /// Derives the namespace and host of the run's flow from its `task`, and any parent flow whose limits also apply.

@@ -1,6 +1,6 @@
 //! Dispatcher support for long jobs: builds report URLs, times out overdue jobs, and publishes events when jobs end.
 
-use crate::dispatch::fired::Fired;
+use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::record::keeps_failed;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
@@ -26,7 +26,7 @@ impl Dispatcher {
     pub(super) fn job_report_headers(
         &self,
         run: Queued,
-        task: &Fired,
+        task: &LoadedTask,
         attempt: DueAttempt,
         now_ms: u64,
     ) -> Option<Box<ReportTo>> {
@@ -246,7 +246,13 @@ impl JobHost for Dispatcher {
 }
 
 /// Builds the ticket that identifies a long job's `attempt`, which starts at `now_ms`, in the job's reports.
-fn job_ticket(task_key: TaskKey, task: &Fired, attempt: DueAttempt, time_limits: JobTerms, now_ms: u64) -> JobTicket {
+fn job_ticket(
+    task_key: TaskKey,
+    task: &LoadedTask,
+    attempt: DueAttempt,
+    time_limits: JobTerms,
+    now_ms: u64,
+) -> JobTicket {
     // The URL must outlast the request, the job, and the time in which a late report is still accepted.
     let url_lifetime_ms = task.timeout_ms + time_limits.timeout_ms + REPORT_LATE_MS_MAX;
 

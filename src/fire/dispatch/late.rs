@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use parking_lot::Mutex;
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::fired::Fired;
+use crate::dispatch::loaded_task::LoadedTask;
 use xcron_cluster::router::KnownDirectory;
 use xcron_core::features::overdue::late::{FinishedRun, LateWork};
 use xcron_core::task::FireKey;
@@ -31,11 +31,11 @@ impl Dispatcher {
     }
 
     /// Adds a run to the health report if it has finished after its deadline, unless that delay was already reported.
-    pub(super) fn note_if_late(&self, task: &Fired, fire: FireKey, finished_ms: u64) {
+    pub(super) fn note_if_late(&self, task: &LoadedTask, fire: FireKey, finished_ms: u64) {
         let mut run = FinishedRun::new(&task.id, &task.state, fire, finished_ms);
         run.created_ms = task.created_ms;
         run.overdue_after_ms = task.overdue_after_ms;
-        run.task = task.whole_task.as_deref();
+        run.task = task.stored_task.as_deref();
         let Some(delay_ms) = run.unreported_delay_ms() else {
             return;
         };

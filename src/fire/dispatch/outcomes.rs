@@ -1,5 +1,5 @@
-//! Tracks a run from its start until its task is released, that is, handed back to the Raft group's scheduler: its
-//! window of in-memory timers.
+//! Tracks a run from its start until its task is released, that is, handed back to the Raft group's window, which
+//! holds the group's timers in memory.
 //!
 //! A queued run becomes `ActiveRun` when it starts, and `PendingOutcome` once it has an outcome to record. The task is
 //! released after the log write, or at once if there is no outcome. For example, after a 200 response the task stays
@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue};
 use crate::dispatch::enqueue::release_unstarted;
-use crate::dispatch::fired::Settled;
+use crate::dispatch::loaded_task::AttemptOutcome;
 use crate::dispatch::responses::push_attempt;
 use crate::dispatch::{Dispatcher, Pressure, Queued, REQUEUE_MS};
 use crate::outbox::{Outbox, TICK};
@@ -30,7 +30,7 @@ pub(super) const REVISIT_AT_ONCE: NextStep = NextStep::Defer(AT_ONCE);
 
 impl AttemptReport {
     /// A report whose `outcome` must be written to the log before the task takes its `next_step`.
-    pub(super) fn with_outcome(outcome: impl Into<Settled>, next_step: NextStep) -> Self {
+    pub(super) fn with_outcome(outcome: impl Into<AttemptOutcome>, next_step: NextStep) -> Self {
         Self {
             outcome: Some(outcome.into()),
             ..Self::without_outcome(next_step)
@@ -58,9 +58,9 @@ impl ActiveRun {
 }
 
 impl Queued {
-    /// Translates the dispatcher's decision about this run's task (`next_step`) into an instruction for the scheduler
-    /// (a [`Next`]), which needs an exact time and a timer for any further try.
-    fn scheduler_instruction(&self, next_step: NextStep, now_ms: u64) -> Next {
+    /// Translates the dispatcher's decision about this run's task (`next_step`) into an instruction (a [`Next`]) for
+    /// the window, which holds the timers in memory. It needs an exact time and a timer for any further try.
+    fn window_instruction(&self, next_step: NextStep, now_ms: u64) -> Next {
         let target = self.flow();
         let kind = self.timer_kind_for_next_try();
 
@@ -68,7 +68,7 @@ impl Queued {
             NextStep::Nothing => Next::Nothing,
             // Nothing was due yet, so the task waits for its own timers again.
             NextStep::PutBack(stored_timers) => Next::PutBack(stored_timers),
-            // `AT_ONCE` is no real time. Use exactly `now_ms`, because the scheduler is woken only for a due task.
+            // `AT_ONCE` is no real time. Use exactly `now_ms`, because the group's loop is woken only for a due task.
             NextStep::Defer(AT_ONCE) => Next::Defer(now_ms, DueEntry { kind, target }),
             // Wait at least a millisecond, so that a time in the past cannot cause a busy loop.
             NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
@@ -91,7 +91,7 @@ impl Queued {
 /// A run whose last outcome is not recorded yet.
 pub(super) struct PendingOutcome {
     active: ActiveRun,
-    record: Settled,
+    record: AttemptOutcome,
     next_step: NextStep,
     _at_most_once_guard: Option<FireGuard>,
 }
@@ -107,20 +107,20 @@ impl Dispatcher {
     /// Marks a queued run as started, so that shutdown and leadership transfer wait for it. Gives the run up and
     /// returns `None` if its task was deleted or updated, or this node no longer leads its Raft group.
     pub(super) fn activate(&self, run: Queued) -> Option<ActiveRun> {
-        let scheduler = self.0.parts.windows.of(run.group);
+        let window = self.0.parts.windows.of(run.group);
 
-        let has_started = try_mark_started(scheduler, &run);
+        let has_started = try_mark_started(window, &run);
         if has_started && let Some(group) = self.0.parts.groups.get(run.group) {
             self.0.active.fetch_add(1, Ordering::SeqCst);
             return Some(ActiveRun::new(run, group));
         }
 
-        release_unstarted(scheduler, &run, self.0.parts.trusted_clock.best_ms());
+        release_unstarted(window, &run, self.0.parts.trusted_clock.best_ms());
         None
     }
 
     /// Finishes a run. If `report` has an outcome, passes it to a background writer, which writes it to the Raft log
-    /// and then hands the task back to its scheduler. Otherwise hands the task back at once.
+    /// and then hands the task back to its window. Otherwise hands the task back at once.
     ///
     /// `pressure` says how busy the run's queue is, which decides whether the write may be delayed.
     pub(super) fn record_and_release(
@@ -178,7 +178,7 @@ impl Dispatcher {
         }
     }
 
-    /// Tells the in-memory schedule of the run's group that the request has ended, so that another run can take its
+    /// Tells the window of the run's Raft group that the request has ended, so that another run can take its
     /// place in the queue. The task itself stays busy until its outcome is written. With a backlog, the queue is
     /// refilled only once it has room for many runs.
     fn make_room_for_next_run(&self, outcome: &PendingOutcome, has_backlog: bool) {
@@ -265,12 +265,12 @@ impl Dispatcher {
 
     /// Whether a client has begun to wait for one of the Raft group's outcomes since the last call.
     fn read_and_clear_waiting_client_flag(&self, group: GroupId) -> bool {
-        let scheduler = self.0.parts.windows.of(group);
-        scheduler.take_awaited()
+        let window = self.0.parts.windows.of(group);
+        window.take_awaited()
     }
 
     /// Writes run outcomes of one Raft group to its log, in as many entries as they need. Then publishes them to event
-    /// subscribers, and hands their tasks back to the scheduler.
+    /// subscribers, and hands their tasks back to the window.
     async fn write_outcomes(&self, mut outcomes: Vec<PendingOutcome>) {
         while let Some(first) = outcomes.first() {
             let group = first.active.group.clone();
@@ -290,7 +290,7 @@ impl Dispatcher {
         }
     }
 
-    /// Publishes the `outcomes` of a committed log entry, and hands their tasks back to the scheduler. `replies` has
+    /// Publishes the `outcomes` of a committed log entry, and hands their tasks back to the window. `replies` has
     /// the state machine's reply to each of the entry's operations.
     fn publish_and_release(&self, group: &Group, outcomes: impl Iterator<Item = PendingOutcome>, replies: &[Reply]) {
         let now_ms = self.0.parts.trusted_clock.best_ms();
@@ -307,7 +307,7 @@ impl Dispatcher {
         }
     }
 
-    /// Discards the `outcomes`, and has the scheduler try their tasks again after a pause.
+    /// Discards the `outcomes`, and has the window try their tasks again after a pause.
     fn requeue_tasks(&self, outcomes: impl Iterator<Item = PendingOutcome>) {
         let now_ms = self.0.parts.trusted_clock.best_ms();
         for outcome in outcomes {
@@ -321,15 +321,15 @@ impl Dispatcher {
         self.tell_settled(group, &outcome.record);
     }
 
-    /// Hands a run's task back to the scheduler of its Raft group, and stops counting the run as active. `next_step`
+    /// Hands a run's task back to the window of its Raft group, and stops counting the run as active. `next_step`
     /// decides when, if at all, the task is tried again.
     fn release_task(&self, active: ActiveRun, next_step: NextStep, now_ms: u64) {
         let run = active.run;
-        let instruction = run.scheduler_instruction(next_step, now_ms);
+        let instruction = run.window_instruction(next_step, now_ms);
 
-        // The scheduler knows the run by the ticket under which it handed the run out.
-        let scheduler = self.0.parts.windows.of(run.group);
-        scheduler.released(&run.ticket(), instruction, now_ms);
+        // The window knows the run by the ticket under which it handed the run out.
+        let window = self.0.parts.windows.of(run.group);
+        window.released(&run.ticket(), instruction, now_ms);
         self.deactivate(active);
     }
 
@@ -342,10 +342,10 @@ impl Dispatcher {
     }
 }
 
-/// Marks a run as started in its Raft group's `scheduler`. Returns `false` if the run's task has changed, or this node
+/// Marks a run as started in its Raft group's `window`. Returns `false` if the run's task has changed, or this node
 /// no longer leads the group.
-fn try_mark_started(scheduler: &GroupWindow, run: &Queued) -> bool {
-    let has_started_if_leader = scheduler.with(|timers| timers.begin(&run.ticket()));
+fn try_mark_started(window: &GroupWindow, run: &Queued) -> bool {
+    let has_started_if_leader = window.with(|timers| timers.begin(&run.ticket()));
     has_started_if_leader.unwrap_or(false)
 }
 

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::batch::QueuedRun;
+use crate::dispatch::batch::WaitingRun;
 use crate::dispatch::enqueue::FlowKey;
-use crate::dispatch::fired::Fired;
+use crate::dispatch::loaded_task::LoadedTask;
 use crate::queues::Queues;
 use xcron_core::target::Target;
 use xcron_outbound::deliver::{Pacing, Precedence};
@@ -34,7 +34,7 @@ impl Dispatcher {
     }
 
     /// Builds the inputs that the adaptive limit on concurrent requests to a host needs for one attempt of `task`.
-    pub(super) fn pacing(&self, flow: FlowKey, task: &Fired) -> Pacing {
+    pub(super) fn pacing(&self, flow: FlowKey, task: &LoadedTask) -> Pacing {
         // This rule says which responses mean that the receiver is busy.
         let busy_rule = self.busy_rule(flow, task);
 
@@ -55,7 +55,7 @@ impl Dispatcher {
 ///
 /// A flow with few requests in flight gets priority, so that it does not wait behind another flow's burst. It loses
 /// that priority if its receiver has stopped responding.
-fn precedence_of(flow: FlowKey, queues: &Queues<FlowKey, QueuedRun>) -> Precedence {
+fn precedence_of(flow: FlowKey, queues: &Queues<FlowKey, WaitingRun>) -> Precedence {
     if queues.has_own_concurrency_limit(flow) {
         return Precedence::Exempt;
     }

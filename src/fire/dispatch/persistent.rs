@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::fired::{Ended, Fired};
+use crate::dispatch::loaded_task::{EndedAttempt, LoadedTask};
 use crate::recovery::{ROUND_INTERVAL_MS, ResponseKind};
 use xcron_core::features::recovery::{park, route_of};
 use xcron_core::op::{AttemptResult, Settle};
@@ -23,8 +23,8 @@ impl Dispatcher {
     /// can find it later.
     pub(super) fn note_attempt_and_park(
         &self,
-        task: &Fired,
-        attempt: Ended,
+        task: &LoadedTask,
+        attempt: EndedAttempt,
         log_record: &mut Settle,
     ) -> Option<Box<ParkedRun>> {
         if !task.retry.is_persistent() {
@@ -45,7 +45,7 @@ impl Dispatcher {
 
     /// Passes the attempt in `log_record` to the recovery logic, as evidence of whether the endpoint `route` works.
     /// Returns `true` if the attempt has failed and should be retried soon, regardless of its backoff.
-    fn report_to_recovery(&self, route: Route, task: &Fired, log_record: &Settle) -> bool {
+    fn report_to_recovery(&self, route: Route, task: &LoadedTask, log_record: &Settle) -> bool {
         let task_key = log_record.of.key;
         let run_key = log_record.of.fire;
 
@@ -150,7 +150,7 @@ impl Dispatcher {
 
 /// The time before which even an early retry may not follow `attempt`. It respects the receiver's `Retry-After`, and
 /// gives a receiver that has timed out a pause.
-fn earliest_allowed_retry_ms(attempt: Ended) -> u64 {
+fn earliest_allowed_retry_ms(attempt: EndedAttempt) -> u64 {
     let ended_ms = attempt.at_ms;
     let delay_ms_min = attempt.answer.persistent_rest_ms(attempt.elapsed_ms);
     ended_ms + delay_ms_min

@@ -146,8 +146,8 @@ impl Dispatcher {
     /// Returns the Raft group's timers between `now_ms` and `to_ms` that no earlier prefetch has covered, and marks
     /// them as covered.
     fn take_new_timers(&self, group: GroupId, now_ms: u64, to_ms: u64) -> NewTimers {
-        let scheduler = self.0.parts.windows.of(group);
-        let new_timers_if_leader = scheduler.with(|timers| match timers.begin_prepare(now_ms, to_ms) {
+        let window = self.0.parts.windows.of(group);
+        let new_timers_if_leader = window.with(|timers| match timers.begin_prepare(now_ms, to_ms) {
             Some(uncovered) => NewTimers::ToLoad(uncovered),
             None => NewTimers::NothingDue,
         });

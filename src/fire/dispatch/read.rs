@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue, put_back};
-use crate::dispatch::fired::Fired;
+use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::{Dispatcher, Queued};
 use crate::window::Window;
 use xcron_cluster::raft::Group;
@@ -36,7 +36,7 @@ impl Step {
 impl Dispatcher {
     /// Loads the run's task and state. Returns `None` if the task was deleted, and `Requeue` if it cannot be used
     /// right now.
-    pub(super) fn load_task(&self, group: &Group, run: Queued) -> Result<Option<Box<Fired>>, Requeue> {
+    pub(super) fn load_task(&self, group: &Group, run: Queued) -> Result<Option<Box<LoadedTask>>, Requeue> {
         let convert = |stored, state, was_prefetched| self.convert_task(run, stored, state, was_prefetched);
 
         match group.store().for_attempt(run.key, self.0.prepared_bytes_max, convert) {
@@ -48,7 +48,7 @@ impl Dispatcher {
         }
     }
 
-    /// Converts a stored task into a [`Fired`], which holds everything that its attempts need, with this node's
+    /// Converts a stored task into a [`LoadedTask`], which holds everything that its attempts need, with this node's
     /// defaults filled in. `was_prefetched` means that the task came from the cache, which a metric counts.
     fn convert_task(
         &self,
@@ -56,7 +56,7 @@ impl Dispatcher {
         stored: Task,
         state: TaskState,
         was_prefetched: bool,
-    ) -> Result<Box<Fired>, Requeue> {
+    ) -> Result<Box<LoadedTask>, Requeue> {
         let parts = &self.0.parts;
         if stored.revision != state.revision {
             // The task was updated between the reads of its definition and of its state.
@@ -77,8 +77,8 @@ impl Dispatcher {
 
         // Filling in placeholders, and computing the periods (such as days) that a task must process, both need the
         // stored task. Only such tasks keep a copy of it.
-        let needs_whole_task = stored.definition.callback.is_template() || state.ledger.is_some();
-        let whole_task = needs_whole_task.then(|| Box::new(stored.clone()));
+        let needs_stored_task = stored.definition.callback.is_template() || state.ledger.is_some();
+        let stored_task = needs_stored_task.then(|| Box::new(stored.clone()));
 
         let definition = stored.definition;
         let callback = &definition.callback;
@@ -90,7 +90,7 @@ impl Dispatcher {
             Some(("content-type".to_owned(), callback.content_type().to_owned()))
         };
 
-        Ok(Box::new(Fired {
+        Ok(Box::new(LoadedTask {
             id: stored.id,
             created_ms: stored.created_ms,
             response_rules,
@@ -115,22 +115,22 @@ impl Dispatcher {
             at_most_once: definition.delivery == Delivery::AtMostOnce,
             sign_with: definition.callback.sign_with.map(Into::into),
             on_result: definition.callback.on_result.map(|on_result| on_result.url.into()),
-            whole_task,
+            stored_task,
             state,
         }))
     }
 
     /// Adds the periods (days, weeks or months to process) that have come due to the task's ledger, its record of which
     /// periods are done. Returns the step to take instead of an attempt, or `None` if the ledger needs no change.
-    async fn record_due_periods(&self, group: &Group, task: &Fired, now_ms: u64) -> Option<Step> {
+    async fn record_due_periods(&self, group: &Group, task: &LoadedTask, now_ms: u64) -> Option<Step> {
         // After a restore from a backup, the old cluster may already have run some periods. The search below needs to
         // know of such a restore.
         let Ok(restore_marker) = RestoredLedgers::read(group.store().as_ref()) else {
             return Some(Step::retry_later());
         };
         let namespace = task.id.namespace();
-        // A task with a ledger always has `whole_task`.
-        let stored = task.whole_task.as_deref()?;
+        // A task with a ledger always has `stored_task`.
+        let stored = task.stored_task.as_deref()?;
 
         let open_due_periods = move |task: &Task, state: &TaskState| open_due(task, state, restore_marker, now_ms);
         let op = if is_far_behind(&task.state, now_ms) {
@@ -155,7 +155,7 @@ impl Dispatcher {
     ///
     /// May first write to the Raft log to bring the task's state up to date. The rare paths are boxed, to keep this
     /// future small.
-    pub(super) async fn decide_step(&self, group: &Group, run: Queued, task: &Fired) -> Step {
+    pub(super) async fn decide_step(&self, group: &Group, run: Queued, task: &LoadedTask) -> Step {
         let Some(now_ms) = self.0.parts.trusted_clock.wall_ms() else {
             return Step::retry_later();
         };
@@ -209,7 +209,7 @@ impl Dispatcher {
     }
 
     /// Ends an at-most-once run whose attempt has left no outcome, so that nobody knows whether it was sent.
-    fn report_abandoned_claim(&self, group: &Group, run: Queued, task: &Fired, claim: &LiveFire) -> AttemptReport {
+    fn report_abandoned_claim(&self, group: &Group, run: Queued, task: &LoadedTask, claim: &LiveFire) -> AttemptReport {
         if let Some(report) = self.failure_after_restore(group, run, task, DueAttempt::of(claim, &task.state)) {
             return report;
         }
@@ -222,7 +222,7 @@ impl Dispatcher {
     /// long.
     pub(super) fn find_due_attempts(
         &self,
-        task: &Fired,
+        task: &LoadedTask,
         rules: &Rules,
         able_to_send_since_ms: u64,
         now_ms: u64,
@@ -247,7 +247,7 @@ impl Dispatcher {
 
     /// Decides whether to make the first of the `due` attempts of the run's `task` now. If nothing is to be sent, the
     /// result says what to record, and when to look at the task again.
-    fn first_due_step(&self, group: &Group, run: Queued, task: &Fired, due: &DueNow) -> Step {
+    fn first_due_step(&self, group: &Group, run: Queued, task: &LoadedTask, due: &DueNow) -> Step {
         let Some(&attempt) = due.attempts.first() else {
             // Nothing is due: the run must wait, the clock was set back, or another node has already recorded the
             // outcome.
@@ -277,7 +277,7 @@ impl Dispatcher {
     }
 
     /// Whether an attempt that appears to be due must wait, because it is not yet certain that it should be made.
-    fn must_postpone(&self, task: &Fired, attempt: DueAttempt) -> bool {
+    fn must_postpone(&self, task: &LoadedTask, attempt: DueAttempt) -> bool {
         // A task with a ledger processes periods, such as days. Its schedule starts no runs directly: each due time
         // must first be added to the ledger as a period, which the next try does.
         if task.state.ledger.is_some() && attempt.fire.trigger == Trigger::Schedule {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use url::Url;
 
-use crate::dispatch::fired::{Ended, Fired, Settled};
+use crate::dispatch::loaded_task::{AttemptOutcome, EndedAttempt, LoadedTask};
 use crate::dispatch::responses::push_attempt;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::{Group, ProposeError};
@@ -36,11 +36,11 @@ impl Dispatcher {
         &self,
         group: &Group,
         fire: Queued,
-        task: &Fired,
+        task: &LoadedTask,
         attempt: DueAttempt,
-        ended: Ended,
-    ) -> Settled {
-        let (Ended { answer, is_sent, .. }, at_ms) = (ended, ended.at_ms);
+        ended: EndedAttempt,
+    ) -> AttemptOutcome {
+        let (EndedAttempt { answer, is_sent, .. }, at_ms) = (ended, ended.at_ms);
         let parts = &self.0.parts;
         let tried = Tried {
             attempt: attempt.attempt,
@@ -107,14 +107,14 @@ impl Dispatcher {
         self.log_failure(task, &settle);
 
         let parked = self.note_attempt_and_park(task, ended, &mut settle);
-        Settled {
+        AttemptOutcome {
             parked,
             ..settle.into()
         }
     }
 
     /// The report of a due time that is skipped without an attempt.
-    pub(super) fn skip_record(&self, fire: Queued, task: &Fired, attempt: DueAttempt, reason: Reason) -> Settle {
+    pub(super) fn skip_record(&self, fire: Queued, task: &LoadedTask, attempt: DueAttempt, reason: Reason) -> Settle {
         let at_ms = self.0.parts.trusted_clock.best_ms();
         Settle {
             attempt: 0,
@@ -123,7 +123,7 @@ impl Dispatcher {
     }
 
     /// The report of a fire that was claimed and has no report.
-    pub(super) fn unknown(&self, fire: Queued, task: &Fired, claimed: &LiveFire) -> Settle {
+    pub(super) fn unknown(&self, fire: Queued, task: &LoadedTask, claimed: &LiveFire) -> Settle {
         let claimed = DueAttempt::of(claimed, &task.state);
         let at_ms = self.0.parts.trusted_clock.best_ms();
         // Also if an edit has made the task at least once since: the run was promised one request at most.
@@ -138,7 +138,7 @@ impl Dispatcher {
 
     /// What is reported of a claim under which no attempt was begun, since a client has stopped the fire meanwhile: if it is still due,
     /// as after a pause that was ended at once, it is claimed again.
-    pub(super) fn released(&self, fire: Queued, task: &Fired, attempt: DueAttempt) -> Settle {
+    pub(super) fn released(&self, fire: Queued, task: &LoadedTask, attempt: DueAttempt) -> Settle {
         let at_ms = self.0.parts.trusted_clock.best_ms();
         Settle {
             // The clock may have been set back since the claim.
@@ -150,7 +150,7 @@ impl Dispatcher {
     }
 
     /// Logs a failed fire, with a limit for each target.
-    fn log_failure(&self, task: &Fired, settle: &Settle) {
+    fn log_failure(&self, task: &LoadedTask, settle: &Settle) {
         if !matches!(
             settle.result,
             AttemptResult::Failed | AttemptResult::Stop | AttemptResult::Unknown
@@ -191,22 +191,22 @@ impl Dispatcher {
 
     /// Writes the outcome to the log, if there is one. `false` if it may not be in the log. The task is then tried again, and a
     /// fire that is still open is repeated with the same id.
-    pub(super) async fn report(&self, group: &Group, fire: Queued, settled: Option<&Settled>) -> bool {
-        let Some(settled) = settled else { return true };
+    pub(super) async fn report(&self, group: &Group, fire: Queued, outcome: Option<&AttemptOutcome>) -> bool {
+        let Some(outcome) = outcome else { return true };
         let mut ops = EncodedOps::default();
-        push_attempt(&mut ops, settled, self.0.parts.nodes.may_record(group));
+        push_attempt(&mut ops, outcome, self.0.parts.nodes.may_record(group));
         let Some(replies) = self.propose_with_retries(group, fire, &ops).await else {
             return false;
         };
 
         self.note_reply(fire, replies[0]);
-        self.tell_settled(group, settled);
+        self.tell_settled(group, outcome);
         true
     }
 
-    pub(super) fn tell_settled(&self, group: &Group, settled: &Settled) {
+    pub(super) fn tell_settled(&self, group: &Group, outcome: &AttemptOutcome) {
         if self.0.events.is_heard() {
-            let Settle { of, at_ms, reason, .. } = settled.settle;
+            let Settle { of, at_ms, reason, .. } = outcome.settle;
             self.tell(group, (of.key, of.fire), of.expected_ms, (at_ms, Some(reason)));
         }
     }
@@ -259,7 +259,7 @@ impl Dispatcher {
     }
 
     /// Resumes a task whose pause has ended by itself. `false` if the pause has not ended, or if this could not be recorded.
-    pub(super) async fn resume(&self, group: &Group, fire: Queued, task: &Fired, now_ms: u64) -> bool {
+    pub(super) async fn resume(&self, group: &Group, fire: Queued, task: &LoadedTask, now_ms: u64) -> bool {
         let until_ms = task.state.pause.as_ref().and_then(|pause| pause.until_ms);
         if until_ms.is_none_or(|until_ms| until_ms > now_ms) {
             return false;
@@ -303,8 +303,8 @@ impl Dispatcher {
             self.0.parts.metrics.stale.inc();
         }
         if reply != Reply::Done {
-            let shared = self.0.parts.windows.of(fire.group);
-            shared.with(|window| window.note_unrecorded(&fire.ticket()));
+            let window = self.0.parts.windows.of(fire.group);
+            window.with(|window| window.note_unrecorded(&fire.ticket()));
         }
     }
 
@@ -339,11 +339,11 @@ pub(super) fn is_acceptance(answer: &TargetAnswer) -> bool {
 }
 
 /// The `webhook-id` of the fire.
-fn fire_id(task: &Fired, Settle { of, .. }: &Settle) -> FireId {
+fn fire_id(task: &LoadedTask, Settle { of, .. }: &Settle) -> FireId {
     task.state.run(of.fire).id(of.key)
 }
 
-fn log_span(task: &Fired, settle: &Settle) {
+fn log_span(task: &LoadedTask, settle: &Settle) {
     tracing::debug!(
         target: "xcron::spans",
         task = task.id.as_str(),
@@ -365,7 +365,7 @@ pub(super) fn keeps_failed(group: &Group) -> bool {
 }
 
 /// A report that no byte was sent and the due is skipped, for others to be made of.
-fn report_of(fire: Queued, task: &Fired, attempt: DueAttempt, reason: Reason, at_ms: u64) -> Settle {
+fn report_of(fire: Queued, task: &LoadedTask, attempt: DueAttempt, reason: Reason, at_ms: u64) -> Settle {
     Settle {
         of: fire_ref(fire, task.state.revision, attempt),
         attempt: attempt.attempt,

@@ -1,7 +1,7 @@
 //! Decides whether to capture a response, and which log operation records an attempt.
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::fired::{Fired, Settled};
+use crate::dispatch::loaded_task::{AttemptOutcome, LoadedTask};
 use xcron_core::op::job::JobOp;
 use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{EncodedOps, Op, Settle};
@@ -11,7 +11,7 @@ use xcron_types::task::Capture;
 
 impl Dispatcher {
     /// Returns the task's settings for reading a response, without the report URL that a long job needs.
-    pub(super) fn extras(&self, task: &Fired) -> Extras {
+    pub(super) fn extras(&self, task: &LoadedTask) -> Extras {
         // Capture nothing on a nearly full disk, whose remaining space is reserved for outcomes and deletes.
         let has_room = self.0.parts.space.takes_more();
         let reading = Reading {
@@ -30,18 +30,18 @@ impl Dispatcher {
 }
 
 /// Adds the operations that record an attempt to a log entry. Returns `false` if the entry is full.
-pub(super) fn push_attempt(ops: &mut EncodedOps, settled: &Settled, may_store_responses: bool) -> bool {
-    let park = settled
+pub(super) fn push_attempt(ops: &mut EncodedOps, outcome: &AttemptOutcome, may_store_responses: bool) -> bool {
+    let park = outcome
         .parked
         .as_deref()
         .map(|run| Op::Tracking(Box::new(TrackingOp::Park(*run))));
-    ops.push_with(&attempt_op(settled, may_store_responses), park.as_ref())
+    ops.push_with(&attempt_op(outcome, may_store_responses), park.as_ref())
 }
 
 /// Builds the log operation for an attempt, in a format that every node can read. `may_store_responses` means that no
 /// node runs release 0.1.0, which cannot read captured responses.
-fn attempt_op(attempt: &Settled, may_store_responses: bool) -> Op<'static> {
-    let Settled {
+fn attempt_op(attempt: &AttemptOutcome, may_store_responses: bool) -> Op<'static> {
+    let AttemptOutcome {
         settle: outcome,
         captured,
         job: accepted_job,

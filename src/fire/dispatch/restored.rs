@@ -2,7 +2,7 @@
 //! run is either sent with a header that warns the receiver, or recorded as failed without being sent.
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
-use crate::dispatch::fired::Fired;
+use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::outcomes::AT_ONCE;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
@@ -29,7 +29,7 @@ impl Dispatcher {
     pub(super) fn with_restore_header<'t>(
         &self,
         mut request: Attempt,
-        runs: impl IntoIterator<Item = (&'t Fired, DueAttempt)>,
+        runs: impl IntoIterator<Item = (&'t LoadedTask, DueAttempt)>,
     ) -> Attempt {
         let restored = self.0.restored.read();
         let Some(restored) = restored.as_ref() else {
@@ -56,7 +56,7 @@ impl Dispatcher {
         &self,
         group: &Group,
         run: Queued,
-        task: &Fired,
+        task: &LoadedTask,
         now_ms: u64,
     ) -> Option<AttemptReport> {
         if !self.old_cluster_may_have_sent(task, task.state.next_due_ms?) {
@@ -78,7 +78,7 @@ impl Dispatcher {
     }
 
     /// Whether this cluster was restored from a backup, and the old one may still have been running at `due_ms`.
-    fn old_cluster_may_have_sent(&self, task: &Fired, due_ms: u64) -> bool {
+    fn old_cluster_may_have_sent(&self, task: &LoadedTask, due_ms: u64) -> bool {
         // `marks` can also flag one-shots that are due later, which may have been deleted but cannot have been sent.
         let includes_later_one_shots = false;
         match &*self.0.restored.read() {
@@ -96,7 +96,7 @@ impl Dispatcher {
         &self,
         group: &Group,
         run: Queued,
-        task: &Fired,
+        task: &LoadedTask,
         attempt: DueAttempt,
     ) -> Option<AttemptReport> {
         let failure_kind = self.failure_imposed_by_restore(task, attempt)?;
@@ -135,7 +135,7 @@ impl Dispatcher {
 
     /// Returns the result that a restore imposes on the attempt, if any. A first attempt is judged by its scheduled
     /// time.
-    fn failure_imposed_by_restore(&self, task: &Fired, mut attempt: DueAttempt) -> Option<AttemptResult> {
+    fn failure_imposed_by_restore(&self, task: &LoadedTask, mut attempt: DueAttempt) -> Option<AttemptResult> {
         let restored = self.0.restored.read();
         let restored = restored.as_ref()?;
 
@@ -149,7 +149,7 @@ impl Dispatcher {
 }
 
 /// Returns the backup's time if the original cluster may have sent or deleted the attempt's run since then.
-fn backup_ms_if_in_doubt(restored: &Restored, task: &Fired, attempt: DueAttempt) -> Option<u64> {
+fn backup_ms_if_in_doubt(restored: &Restored, task: &LoadedTask, attempt: DueAttempt) -> Option<u64> {
     let is_one_shot = task.rules.timetable.is_none();
     restored.marks(task.created_ms, is_one_shot, attempt.fire.due_ms)
 }

@@ -5,17 +5,17 @@
 use std::sync::atomic::Ordering;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue};
-use crate::dispatch::batch::QueuedRun;
-use crate::dispatch::fired::Fired;
+use crate::dispatch::batch::WaitingRun;
+use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::outcomes::ActiveRun;
 use crate::dispatch::{Dispatcher, Pressure, Queued};
 
 /// A fire that holds a permit to be in flight, with its task.
 struct Started {
     active: ActiveRun,
-    task: Result<Option<Box<Fired>>, Requeue>,
+    task: Result<Option<Box<LoadedTask>>, Requeue>,
     /// If it opens a batch: the fires that may join it.
-    others: Vec<QueuedRun>,
+    others: Vec<WaitingRun>,
 }
 
 impl Dispatcher {
@@ -56,7 +56,7 @@ impl Dispatcher {
     fn pop(&self) -> Option<Queued> {
         let now = self.0.parts.clock.monotonic();
         let mut queues = self.0.queues.lock();
-        if let Some((_, QueuedRun { run: fire, .. })) = queues.pop_at(now) {
+        if let Some((_, WaitingRun { run: fire, .. })) = queues.pop_at(now) {
             if self.0.parts.lacks_files {
                 self.0.connecting.lock().insert(fire.id());
             }

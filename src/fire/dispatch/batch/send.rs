@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::enqueue::FlowKey;
-use crate::dispatch::fired::{Ended, Fired, Settled};
+use crate::dispatch::loaded_task::{AttemptOutcome, EndedAttempt, LoadedTask};
 use crate::dispatch::outcomes::{ActiveRun, REVISIT_AT_ONCE};
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_core::batch::{self, Item};
@@ -38,7 +38,7 @@ type Refusals = Mutex<Vec<bool>>;
 /// One run of a batch.
 pub(super) struct Member {
     active: ActiveRun,
-    task: Box<Fired>,
+    task: Box<LoadedTask>,
     attempt: DueAttempt,
     id: FireId,
     /// The task's next step once this run's outcome is recorded.
@@ -117,7 +117,7 @@ impl OutgoingBatch {
 }
 
 impl Member {
-    pub(super) fn new(active: ActiveRun, task: Box<Fired>, attempt: DueAttempt, next_step: NextStep) -> Self {
+    pub(super) fn new(active: ActiveRun, task: Box<LoadedTask>, attempt: DueAttempt, next_step: NextStep) -> Self {
         let id = task.state.run(attempt.fire).id(active.run.key);
         Self {
             active,
@@ -144,12 +144,12 @@ impl Member {
         self.attempt.attempt > 1
     }
 
-    fn task_and_attempt(&self) -> (&Fired, DueAttempt) {
+    fn task_and_attempt(&self) -> (&LoadedTask, DueAttempt) {
         (&*self.task, self.attempt)
     }
 
     /// Finishes a run that was sent, with the `outcome` to write to the Raft log.
-    fn into_report(self, outcome: Settled) -> (ActiveRun, AttemptReport) {
+    fn into_report(self, outcome: AttemptOutcome) -> (ActiveRun, AttemptReport) {
         // During a burst, the write may be delayed if the task has nothing more to do.
         let has_nothing_more_to_do = matches!(self.next_step, NextStep::Nothing);
         let may_delay_write = has_nothing_more_to_do && self.task.may_delay_write(&outcome);
@@ -278,7 +278,7 @@ impl Dispatcher {
         exchange: &Exchange,
         answer: TargetAnswer,
         is_sent: bool,
-    ) -> Ended {
+    ) -> EndedAttempt {
         let flow = batch.permit_holder.flow();
         let first_attempt = batch.members[0].task_and_attempt();
         let result = (answer, is_sent, exchange.connection_info);

@@ -77,8 +77,8 @@ impl Dispatcher {
             verdicts
         };
 
-        let scheduler = parts.windows.of(group.id());
-        let verdicts_if_leader = scheduler.with(check_runs);
+        let window = parts.windows.of(group.id());
+        let verdicts_if_leader = window.with(check_runs);
         verdicts_if_leader.unwrap_or_else(|| vec![Verdict::Refused; runs.len()])
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::batch::send::Member;
-use crate::dispatch::fired::{Ended, Fired, Settled};
+use crate::dispatch::loaded_task::{AttemptOutcome, EndedAttempt, LoadedTask};
 use xcron_core::retry::TargetAnswer;
 use xcron_core::task::{BodyFault, Captured};
 use xcron_outbound::deliver::{Batched, Reading};
@@ -13,7 +13,7 @@ use xcron_types::task::Capture;
 /// The receiver's response to a whole batch, or the failure to get one.
 pub(super) struct BatchResponse<'a> {
     /// The status or network error with which the request ended, and its timing.
-    pub(super) ended: Ended,
+    pub(super) ended: EndedAttempt,
     /// The runs that the body lists as failed.
     pub(super) rejected_runs: Option<&'a Batched>,
     /// The response, as captured for the history.
@@ -47,7 +47,7 @@ impl Dispatcher {
     }
 
     /// Derives one run's outcome from the response to its whole batch, and counts its attempt in the metrics.
-    pub(super) fn count_and_decide_outcome(&self, member: &Member, response: &BatchResponse<'_>) -> Settled {
+    pub(super) fn count_and_decide_outcome(&self, member: &Member, response: &BatchResponse<'_>) -> AttemptOutcome {
         let run = member.active.run;
         let (task, attempt) = member.task_and_attempt();
 
@@ -78,7 +78,7 @@ impl BatchResponse<'_> {
     }
 
     /// Returns how the request has ended for one run: as for the whole batch, unless the run has a `rejection`.
-    fn result_for_run(&self, rejection: Option<BodyFault>) -> Ended {
+    fn result_for_run(&self, rejection: Option<BodyFault>) -> EndedAttempt {
         let mut result = self.ended;
         if rejection.is_some() {
             result.answer = self.ended.answer.rejected();
@@ -88,7 +88,7 @@ impl BatchResponse<'_> {
 
     /// Copies the captured response for the history of one run, and notes that run's own `rejection` in the copy.
     /// Returns `None` if nothing was captured, or if the run's `task` does not keep such a response.
-    fn copy_for_history(&self, task: &Fired, rejection: Option<BodyFault>) -> Option<Box<Captured>> {
+    fn copy_for_history(&self, task: &LoadedTask, rejection: Option<BodyFault>) -> Option<Box<Captured>> {
         if !self.is_kept_by(task, rejection) {
             return None;
         }
@@ -107,7 +107,7 @@ impl BatchResponse<'_> {
 
     /// Whether the task's `capture` setting keeps this response in the history. A task keeps all responses, none, or
     /// only those of failed runs.
-    fn is_kept_by(&self, task: &Fired, rejection: Option<BodyFault>) -> bool {
+    fn is_kept_by(&self, task: &LoadedTask, rejection: Option<BodyFault>) -> bool {
         let rules = &task.response_rules;
         let is_run_rejected = rejection.is_some();
 

@@ -20,9 +20,9 @@ use xcron_outbound::deliver::{Attempt, Reading};
 use xcron_runtime::searches::Searches;
 use xcron_types::id::TaskId;
 
-/// A task that is being fired: the parts of its definition that this needs, and its state.
+/// A task that has been read for its attempts: the parts of its definition that they need, and its state.
 #[derive(Clone)]
-pub(super) struct Fired {
+pub(super) struct LoadedTask {
     pub(super) id: TaskId,
     pub(super) rules: Rules,
     pub(super) created_ms: u64,
@@ -48,16 +48,16 @@ pub(super) struct Fired {
     pub(super) sign_with: Option<Arc<str>>,
     /// Where outcomes are told.
     pub(super) on_result: Option<Arc<str>>,
-    /// The whole task, if it has placeholders or `period`.
-    pub(super) whole_task: Option<Box<Task>>,
+    /// The task as it is stored. Kept only if it has placeholders or `period`.
+    pub(super) stored_task: Option<Box<Task>>,
     pub(super) state: TaskState,
 }
 
-impl Fired {
+impl LoadedTask {
     /// The task with the request of this fire: that of its callback, or that which tells `on_result` of an outcome.
     pub(super) async fn requesting(mut self: Box<Self>, fire: FireKey, searches: &Searches) -> Box<Self> {
         if fire.trigger != Trigger::Result {
-            if let Some(task) = self.whole_task.as_ref().filter(|_| self.state.extract.is_template) {
+            if let Some(task) = self.stored_task.as_ref().filter(|_| self.state.extract.is_template) {
                 let render = move |task: &Task, state: &TaskState| template::render(task, state, fire);
                 let callback = searches
                     .patiently(self.id.namespace(), (&**task, &self.state), render)
@@ -111,11 +111,11 @@ impl Fired {
         }
     }
 
-    /// Whether the outcome of an attempt may wait for the end of a burst: it is that of a plain one-shot that was delivered. Nothing but
-    /// a reader waits for it, and a crash only repeats the request.
-    pub(super) fn may_delay_write(&self, settled: &Settled) -> bool {
+    /// Whether the outcome of an attempt may wait for the end of a burst: it is that of a plain one-shot that was
+    /// delivered. Nothing but a reader waits for it, and a crash only repeats the request.
+    pub(super) fn may_delay_write(&self, outcome: &AttemptOutcome) -> bool {
         let is_plain = self.rules.timetable.is_none() && self.on_result.is_none() && !self.at_most_once;
-        is_plain && settled.job.is_none() && settled.settle.result == AttemptResult::Delivered
+        is_plain && outcome.job.is_none() && outcome.settle.result == AttemptResult::Delivered
     }
 
     /// Whether the misfire policy would skip this attempt if it were later. While a clock is held, it may be.
@@ -151,7 +151,7 @@ impl Fired {
 
 /// An attempt that has ended.
 #[derive(Clone, Copy)]
-pub(super) struct Ended {
+pub(super) struct EndedAttempt {
     pub(super) answer: TargetAnswer,
     /// Whether a byte of the request may have been sent.
     pub(super) is_sent: bool,
@@ -164,8 +164,9 @@ pub(super) struct Ended {
     pub(super) elapsed_ms: u64,
 }
 
-/// What the log is told of an attempt.
-pub(super) struct Settled {
+/// The outcome of an attempt, to be written to the Raft log.
+pub(super) struct AttemptOutcome {
+    /// The attempt's number, result and times, in the log's format.
     pub(super) settle: Settle,
     pub(super) captured: Option<Box<Captured>>,
     /// Set if the receiver has accepted a long job.
@@ -174,7 +175,7 @@ pub(super) struct Settled {
     pub(super) parked: Option<Box<ParkedRun>>,
 }
 
-impl From<Settle> for Settled {
+impl From<Settle> for AttemptOutcome {
     fn from(settle: Settle) -> Self {
         Self {
             settle,
