@@ -199,7 +199,7 @@ impl Dispatcher {
             let may_send = self.may_send(group, fire, task, attempt);
             let extras = Extras {
                 report_to: self.job_report_headers(fire, task, attempt, now_ms),
-                ..self.extras(task)
+                ..self.response_settings(task)
             };
             let request = self.with_restore_header(task.request(fire, attempt, now_ms), [(task, attempt)]);
             let ((delivered, captured), learned) = self.deliver(fire, (task, attempt), request, extras, may_send).await;

@@ -63,15 +63,19 @@ impl Blocked {
     pub(super) fn next_step(self, fire: Queued, state: &TaskState) -> NextStep {
         match self {
             Self::Ended => NextStep::Nothing,
-            Self::Early => put_back(fire, state),
+            Self::Early => NextStep::wait_for_stored_timers(fire, state),
             Self::Unsure => NextStep::Requeue,
         }
     }
 }
 
-/// Returns the step that restores the task's timers of the same kind as `fire`: those for runs, or those for result callbacks.
-pub(super) fn put_back(fire: Queued, state: &TaskState) -> NextStep {
-    let is_its = |entry: &DueEntry| entry.kind != TimerKind::Job && fire.is_result == (entry.kind == TimerKind::Result);
-    let entries = timers_of(state).into_iter().filter(|(_, entry)| is_its(entry));
-    NextStep::PutBack(entries.collect())
+impl NextStep {
+    /// The step that makes the task wait for the timers in its `state` again. Covers only the timers of the same kind
+    /// as `run`: those for callbacks, or those for notifications to `on_result`.
+    pub(super) fn wait_for_stored_timers(run: Queued, state: &TaskState) -> Self {
+        let is_same_kind =
+            |entry: &DueEntry| entry.kind != TimerKind::Job && run.is_result == (entry.kind == TimerKind::Result);
+        let entries = timers_of(state).into_iter().filter(|(_, entry)| is_same_kind(entry));
+        Self::PutBack(entries.collect())
+    }
 }

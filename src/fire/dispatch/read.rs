@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue, put_back};
+use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue};
 use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::{Dispatcher, Queued};
 use crate::window::Window;
@@ -10,7 +10,8 @@ use xcron_cluster::raft::Group;
 use xcron_core::due::{DueAttempt, DueNow, Rules, due_attempts, due_results};
 use xcron_core::features::periods::due::{is_far_behind, open_due};
 use xcron_core::features::periods::ledger::RestoredLedgers;
-use xcron_core::task::{Delivery, JobTerms, LiveFire, MisfirePolicy, Task, TaskState, Trigger};
+use xcron_core::op::Op;
+use xcron_core::task::{Callback, Delivery, JobTerms, LiveFire, MisfirePolicy, Task, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, Reading};
 
 /// The dispatcher's next action for a task.
@@ -48,8 +49,10 @@ impl Dispatcher {
         }
     }
 
-    /// Converts a stored task into a [`LoadedTask`], which holds everything that its attempts need, with this node's
-    /// defaults filled in. `was_prefetched` means that the task came from the cache, which a metric counts.
+    /// Converts a stored task into the form that attempts use. Fails with `Requeue`, which means "try again shortly",
+    /// if this node cannot run the task now.
+    ///
+    /// `was_prefetched` means that the task was read into a cache before its due time.
     fn convert_task(
         &self,
         run: Queued,
@@ -57,13 +60,14 @@ impl Dispatcher {
         state: TaskState,
         was_prefetched: bool,
     ) -> Result<Box<LoadedTask>, Requeue> {
-        let parts = &self.0.parts;
-        if stored.revision != state.revision {
-            // The task was updated between the reads of its definition and of its state.
+        let was_edited_between_reads = stored.revision != state.revision;
+        if was_edited_between_reads {
             return Err(Requeue);
         }
-        if stored.definition.callback.has_sealed() {
-            // This node lacks the key that decrypts the task's secret headers.
+
+        // Reading a task decrypts its secret headers. Any that are still encrypted need a key that this node lacks.
+        let has_encrypted_headers = stored.definition.callback.has_sealed();
+        if has_encrypted_headers {
             self.log_not_tried(LocalLimit::HeaderKey);
             return Err(Requeue);
         }
@@ -72,91 +76,109 @@ impl Dispatcher {
             tracing::error!(task = stored.id.as_str(), %error, "this release cannot read a stored schedule");
             Requeue
         })?;
-        let cache_hits = was_prefetched.into();
-        parts.metrics.prepared.add(cache_hits);
 
-        // Filling in placeholders, and computing the periods (such as days) that a task must process, both need the
-        // stored task. Only such tasks keep a copy of it.
-        let needs_stored_task = stored.definition.callback.is_template() || state.ledger.is_some();
-        let stored_task = needs_stored_task.then(|| Box::new(stored.clone()));
+        let prefetch_hit_counter = &self.0.parts.metrics.prepared;
+        prefetch_hit_counter.add(was_prefetched.into());
+
+        Ok(self.build_loaded_task(run, stored, state, schedule_rules))
+    }
+
+    /// Takes from a stored task the settings that its attempts need, and fills in this node's defaults for those that
+    /// the task does not set.
+    fn build_loaded_task(&self, run: Queued, stored: Task, state: TaskState, schedule_rules: Rules) -> Box<LoadedTask> {
+        let defaults = &self.0.parts;
+        let stored_task = copy_if_needed_later(&stored, &state);
 
         let definition = stored.definition;
-        let callback = &definition.callback;
-        let default_capture = parts.capture;
-        let response_rules = Reading::of(callback, default_capture);
-        let content_type = if callback.body.is_empty() {
+        let callback = definition.callback;
+        let response_rules = Reading::of(&callback, defaults.capture);
+        let content_type = content_type_header(&callback);
+        let batch_max = if run.is_result_notification() {
+            // A notification to the task's `on_result` URL is never batched.
             None
         } else {
-            Some(("content-type".to_owned(), callback.content_type().to_owned()))
+            callback.batch_max()
         };
+        // If the task repeats after a short fixed delay, the default backoff is capped at about that delay.
+        let default_retry = || defaults.retry.for_fixed_delay(definition.schedule.fixed_delay_ms());
+        let retry = definition.retry.unwrap_or_else(default_retry);
 
-        Ok(Box::new(LoadedTask {
+        Box::new(LoadedTask {
             id: stored.id,
             created_ms: stored.created_ms,
             response_rules,
             job: callback.completion().map(JobTerms::from),
-            // A notification to the task's `on_result` URL is never batched.
-            batch_max: if run.is_result { None } else { callback.batch_max() },
+            batch_max,
             rules: schedule_rules,
-            retention_ms: definition.retention_ms.unwrap_or(parts.retention_ms),
-            url: definition.callback.url.into(),
+            retention_ms: definition.retention_ms.unwrap_or(defaults.retention_ms),
+            url: callback.url.into(),
             flow: definition.flow,
             labels: definition.labels,
             overdue_after_ms: definition.overdue_after_ms,
-            method: definition.callback.method,
-            headers: definition.callback.headers.into_iter().chain(content_type).collect(),
-            body: Bytes::from(definition.callback.body),
-            timeout_ms: definition.callback.timeout_ms,
-            success: definition.callback.success,
-            // If the task repeats after a short fixed delay, the default backoff is capped at about that delay.
-            retry: definition
-                .retry
-                .unwrap_or_else(|| parts.retry.for_fixed_delay(definition.schedule.fixed_delay_ms())),
+            method: callback.method,
+            headers: callback.headers.into_iter().chain(content_type).collect(),
+            body: Bytes::from(callback.body),
+            timeout_ms: callback.timeout_ms,
+            success: callback.success,
+            retry,
             at_most_once: definition.delivery == Delivery::AtMostOnce,
-            sign_with: definition.callback.sign_with.map(Into::into),
-            on_result: definition.callback.on_result.map(|on_result| on_result.url.into()),
+            sign_with: callback.sign_with.map(Into::into),
+            on_result: callback.on_result.map(|on_result| on_result.url.into()),
             stored_task,
             state,
-        }))
+        })
     }
 
     /// Adds the periods (days, weeks or months to process) that have come due to the task's ledger, its record of which
     /// periods are done. Returns the step to take instead of an attempt, or `None` if the ledger needs no change.
     async fn record_due_periods(&self, group: &Group, task: &LoadedTask, now_ms: u64) -> Option<Step> {
-        // After a restore from a backup, the old cluster may already have run some periods. The search below needs to
-        // know of such a restore.
-        let Ok(restore_marker) = RestoredLedgers::read(group.store().as_ref()) else {
+        // If this cluster was restored from a backup, the update must allow for periods that the old one may have run.
+        let Ok(last_restore) = RestoredLedgers::read(group.store().as_ref()) else {
             return Some(Step::retry_later());
         };
-        let namespace = task.id.namespace();
-        // A task with a ledger always has `stored_task`.
-        let stored = task.stored_task.as_deref()?;
 
-        let open_due_periods = move |task: &Task, state: &TaskState| open_due(task, state, restore_marker, now_ms);
-        let op = if is_far_behind(&task.state, now_ms) {
-            // Catching up on many periods is slow, so wait for the namespace's turn on the blocking thread.
-            let stored = stored.clone();
-            let state = task.state.clone();
-            let permit = self.searches().turn(namespace).await;
-            permit.run(move || open_due_periods(&stored, &state)).await?
-        } else {
-            // Try on this thread first, and move to the blocking thread only if the search takes long.
-            let input = (stored, &task.state);
-            self.searches().patiently(namespace, input, open_due_periods).await?
-        };
+        let update_if_needed = self.compute_ledger_update(task, last_restore, now_ms).await;
+        let update = update_if_needed?;
 
-        match group.propose_waiting(&op).await {
+        match group.propose_waiting(&update).await {
             Ok(_) => Some(Step::ReloadTask),
             Err(_) => Some(Step::retry_later()),
         }
     }
 
+    /// Returns the log operation that adds the task's due periods to its ledger, or `None` if there is nothing to
+    /// change. A slow computation runs on the blocking thread, so that it does not delay other callbacks.
+    async fn compute_ledger_update(
+        &self,
+        task: &LoadedTask,
+        last_restore: RestoredLedgers,
+        now_ms: u64,
+    ) -> Option<Op<'static>> {
+        // This is set for every task that has a ledger.
+        let stored = task.stored_task.as_deref()?;
+        let compute = move |task: &Task, state: &TaskState| open_due(task, state, last_restore, now_ms);
+        let blocking_thread = self.searches();
+        let namespace = task.id.namespace();
+
+        if is_far_behind(&task.state, now_ms) {
+            // Catching up on many periods is known to be slow, so wait for the namespace's turn on that thread.
+            let stored = stored.clone();
+            let state = task.state.clone();
+            let turn = blocking_thread.turn(namespace).await;
+            turn.run(move || compute(&stored, &state)).await
+        } else {
+            // `patiently` tries on this thread first, and moves to the blocking one only if that takes too long.
+            let input = (stored, &task.state);
+            blocking_thread.patiently(namespace, input, compute).await
+        }
+    }
+
     /// Decides what to do next for a due task: make an attempt, read the task again, or finish without sending.
     ///
-    /// May first write to the Raft log to bring the task's state up to date. The rare paths are boxed, to keep this
-    /// future small.
+    /// May first write to the Raft log to bring the task's state up to date.
     pub(super) async fn decide_step(&self, group: &Group, run: Queued, task: &LoadedTask) -> Step {
         let Some(now_ms) = self.0.parts.trusted_clock.wall_ms() else {
+            // The clock is not trusted at the moment.
             return Step::retry_later();
         };
         // Due times that passed before this node could send count as missed.
@@ -165,47 +187,56 @@ impl Dispatcher {
             return Step::SendNothing(AttemptReport::default());
         };
 
-        // A notification to the task's `on_result` URL does not depend on the schedule, so it skips these checks.
-        if !run.is_result {
-            if let Some(claim) = task.state.claimed() {
-                // A claim is logged before an at-most-once attempt, and cleared by its outcome. No task is read while
-                // its attempt is running, so this attempt has ended without an outcome.
-                return Step::SendNothing(self.report_abandoned_claim(group, run, task, claim));
-            }
-
-            if task.state.extract.calendar.is_some()
-                && let Some(step) = Box::pin(self.apply_calendar_changes(group, run, task, now_ms)).await
-            {
-                return step;
-            }
-
-            // `resume` does nothing until the pause has reached its end time.
-            let has_resumed = task.state.pause.is_some() && Box::pin(self.resume(group, run, task, now_ms)).await;
-            if has_resumed {
-                return Step::ReloadTask;
-            }
-
-            if task.state.ledger.is_some()
-                && let Some(step) = Box::pin(self.record_due_periods(group, task, now_ms)).await
-            {
-                return step;
-            }
+        // A notification to the task's `on_result` URL does not depend on the state of the task's schedule.
+        let is_notification = run.is_result_notification();
+        if !is_notification && let Some(step) = self.bring_state_up_to_date(group, run, task, now_ms).await {
+            return step;
         }
 
-        // After a restore from a backup, the old cluster may already have sent this run.
+        // After a restore from a backup, the old cluster may already have sent this run. This rare check is boxed, to
+        // keep the future small.
         if task.at_most_once
             && let Some(report) = Box::pin(self.missed_run_failure_after_restore(group, run, task, now_ms)).await
         {
             return Step::SendNothing(report);
         }
 
-        let due = if run.is_result {
+        let due = if is_notification {
             due_results(&task.state, now_ms)
         } else {
             self.find_due_attempts(task, &task.rules, able_to_send_since_ms, now_ms)
                 .await
         };
         self.first_due_step(group, run, task, &due)
+    }
+
+    /// Handles the first change that the task's state needs before an attempt, and returns the step that follows it.
+    /// `None` means that the state is up to date. The rare paths are boxed, to keep this future small.
+    async fn bring_state_up_to_date(&self, group: &Group, run: Queued, task: &LoadedTask, now_ms: u64) -> Option<Step> {
+        // An at-most-once attempt stores a claim before it sends, and its outcome removes the claim. So a claim that is
+        // found here belongs to an attempt that was cut off, for example by a crash.
+        if let Some(claim) = task.state.claimed() {
+            return Some(Step::SendNothing(self.report_abandoned_claim(group, run, task, claim)));
+        }
+
+        let uses_calendar = task.state.extract.calendar.is_some();
+        if uses_calendar && let Some(step) = Box::pin(self.apply_calendar_changes(group, run, task, now_ms)).await {
+            return Some(step);
+        }
+
+        let is_paused = task.state.pause.is_some();
+        if is_paused {
+            let has_resumed = Box::pin(self.resume_if_pause_has_ended(group, run, task, now_ms)).await;
+            if has_resumed {
+                return Some(Step::ReloadTask);
+            }
+        }
+
+        let processes_periods = task.state.ledger.is_some();
+        if processes_periods {
+            return Box::pin(self.record_due_periods(group, task, now_ms)).await;
+        }
+        None
     }
 
     /// Ends an at-most-once run whose attempt has left no outcome, so that nobody knows whether it was sent.
@@ -245,21 +276,20 @@ impl Dispatcher {
         self.0.parts.windows.of(run.group).with(note_firing)?
     }
 
-    /// Decides whether to make the first of the `due` attempts of the run's `task` now. If nothing is to be sent, the
-    /// result says what to record, and when to look at the task again.
+    /// Decides whether to make the first of the task's `due` attempts now. If nothing is to be sent, the result says
+    /// what to record, and when to look at the task again.
     fn first_due_step(&self, group: &Group, run: Queued, task: &LoadedTask, due: &DueNow) -> Step {
         let Some(&attempt) = due.attempts.first() else {
-            // Nothing is due: the run must wait, the clock was set back, or another node has already recorded the
-            // outcome.
-            let revisit = match due.waits_until_ms {
+            let next_step = match due.waits_until_ms {
+                // The run waits for an earlier run of the task.
                 Some(until_ms) => NextStep::Defer(until_ms),
-                // Wait for the task's stored timers again.
-                None => put_back(run, &task.state),
+                // Nothing is due after all, for example because the clock was set back.
+                None => NextStep::wait_for_stored_timers(run, &task.state),
             };
-            return Step::SendNothing(AttemptReport::without_outcome(revisit));
+            return Step::SendNothing(AttemptReport::without_outcome(next_step));
         };
 
-        if self.must_postpone(task, attempt) {
+        if needs_period_recorded_first(task, attempt) || self.may_be_missed_after_clock_jump(task, attempt) {
             return Step::retry_later();
         }
         // After a restore from a backup, some runs are recorded as failed instead of being sent.
@@ -267,26 +297,46 @@ impl Dispatcher {
             return Step::SendNothing(report);
         }
 
-        // With the misfire policy `all`, every missed due time gets a run, so more runs may be due after this attempt.
-        let runs_every_missed = task.rules.misfire.policy == MisfirePolicy::All;
-        let is_only_due_attempt = due.attempts.len() == 1 && due.waits_until_ms.is_none() && !runs_every_missed;
         Step::Due {
             attempt,
-            is_only_due_attempt,
+            // This saves the caller from reading the task again after the attempt, to look for more.
+            is_only_due_attempt: has_single_due_attempt(task, due),
         }
     }
 
-    /// Whether an attempt that appears to be due must wait, because it is not yet certain that it should be made.
-    fn must_postpone(&self, task: &LoadedTask, attempt: DueAttempt) -> bool {
-        // A task with a ledger processes periods, such as days. Its schedule starts no runs directly: each due time
-        // must first be added to the ledger as a period, which the next try does.
-        if task.state.ledger.is_some() && attempt.fire.trigger == Trigger::Schedule {
-            return true;
-        }
-
-        // The trusted clock does not follow a large jump of the system clock at once. Meanwhile the real time may be
-        // so much later that this run ought to be skipped as missed.
+    /// Whether the system clock has jumped, so that the attempt may really be late enough to be skipped as missed. The
+    /// trusted clock follows a large jump only after a while, and until then the real time is uncertain.
+    fn may_be_missed_after_clock_jump(&self, task: &LoadedTask, attempt: DueAttempt) -> bool {
+        let is_skipped_if_late = task.depends_on_time(attempt);
         let has_unconfirmed_clock_jump = || self.0.parts.trusted_clock.hold().is_some();
-        task.depends_on_time(attempt) && has_unconfirmed_clock_jump()
+        is_skipped_if_late && has_unconfirmed_clock_jump()
     }
+}
+
+/// Copies the task if it has placeholders to fill in, or periods (such as days) to compute. Both need all of the task.
+fn copy_if_needed_later(task: &Task, state: &TaskState) -> Option<Box<Task>> {
+    let is_needed = task.definition.callback.is_template() || state.ledger.is_some();
+    is_needed.then(|| Box::new(task.clone()))
+}
+
+/// Returns the callback's `content-type` header, or `None` if it has no body.
+fn content_type_header(callback: &Callback) -> Option<(String, String)> {
+    if callback.body.is_empty() {
+        return None;
+    }
+    Some(("content-type".to_owned(), callback.content_type().to_owned()))
+}
+
+/// Whether the attempt comes straight from the schedule of a task that processes periods, such as days. Such a task
+/// must first record each due time as a period in its ledger, which the next try does.
+fn needs_period_recorded_first(task: &LoadedTask, attempt: DueAttempt) -> bool {
+    task.state.ledger.is_some() && attempt.fire.trigger == Trigger::Schedule
+}
+
+/// Whether `due` has exactly one attempt, and the task is sure to have nothing else due after it.
+fn has_single_due_attempt(task: &LoadedTask, due: &DueNow) -> bool {
+    let has_waiting_run = due.waits_until_ms.is_some();
+    // With the misfire policy `all`, every missed due time gets a run, but `due` lists only the first of them.
+    let may_have_more_missed_runs = task.rules.misfire.policy == MisfirePolicy::All;
+    due.attempts.len() == 1 && !has_waiting_run && !may_have_more_missed_runs
 }

@@ -259,7 +259,13 @@ impl Dispatcher {
     }
 
     /// Resumes a task whose pause has ended by itself. `false` if the pause has not ended, or if this could not be recorded.
-    pub(super) async fn resume(&self, group: &Group, fire: Queued, task: &LoadedTask, now_ms: u64) -> bool {
+    pub(super) async fn resume_if_pause_has_ended(
+        &self,
+        group: &Group,
+        fire: Queued,
+        task: &LoadedTask,
+        now_ms: u64,
+    ) -> bool {
         let until_ms = task.state.pause.as_ref().and_then(|pause| pause.until_ms);
         if until_ms.is_none_or(|until_ms| until_ms > now_ms) {
             return false;

@@ -6,26 +6,28 @@ use xcron_core::op::job::JobOp;
 use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{EncodedOps, Op, Settle};
 use xcron_core::reason::Reason;
-use xcron_outbound::deliver::{Extras, Reading};
+use xcron_outbound::deliver::Extras;
 use xcron_types::task::Capture;
 
 impl Dispatcher {
-    /// Returns the task's settings for reading a response, without the report URL that a long job needs.
-    pub(super) fn extras(&self, task: &LoadedTask) -> Extras {
-        // Capture nothing on a nearly full disk, whose remaining space is reserved for outcomes and deletes.
-        let has_room = self.0.parts.space.takes_more();
-        let reading = Reading {
-            capture: if has_room {
-                task.response_rules.capture
-            } else {
-                Capture::Never
-            },
-            ..task.response_rules.clone()
-        };
+    /// Returns the settings that tell the HTTP client how to check the task's response, and whether to capture its
+    /// body. For a long job, the caller still has to set `report_to`.
+    pub(super) fn response_settings(&self, task: &LoadedTask) -> Extras {
+        let mut response_rules = task.response_rules.clone();
+        // The last free space is reserved for outcomes and deletes.
+        if self.is_disk_nearly_full() {
+            response_rules.capture = Capture::Never;
+        }
+
         Extras {
-            reading,
+            reading: response_rules,
             report_to: None,
         }
+    }
+
+    fn is_disk_nearly_full(&self) -> bool {
+        let accepts_new_data = self.0.parts.space.takes_more();
+        !accepts_new_data
     }
 }
 
@@ -38,37 +40,35 @@ pub(super) fn push_attempt(ops: &mut EncodedOps, outcome: &AttemptOutcome, may_s
     ops.push_with(&attempt_op(outcome, may_store_responses), park.as_ref())
 }
 
-/// Builds the log operation for an attempt, in a format that every node can read. `may_store_responses` means that no
-/// node runs release 0.1.0, which cannot read captured responses.
-fn attempt_op(attempt: &AttemptOutcome, may_store_responses: bool) -> Op<'static> {
-    let AttemptOutcome {
-        settle: outcome,
-        captured,
-        job: accepted_job,
-        ..
-    } = attempt;
+/// Builds the log operation that records an attempt's `outcome`, in a format that every node can read.
+/// `may_store_responses` means that no node runs release 0.1.0, which cannot read captured responses.
+fn attempt_op(outcome: &AttemptOutcome, may_store_responses: bool) -> Op<'static> {
+    // Every format contains this record of the attempt's number, result and times.
+    let settle = outcome.settle.clone();
 
     // The receiver has accepted a long job, whose time limits are `terms`. No older format is needed, because such
     // tasks can only be created once every node understands job operations.
-    if let Some(terms) = *accepted_job {
+    if let Some(terms) = outcome.job {
         return Op::Job(Box::new(JobOp::Accept {
-            settle: outcome.clone(),
-            captured: captured.clone(),
+            settle,
+            captured: outcome.captured.clone(),
             terms,
         }));
     }
-    if may_store_responses {
-        return Op::Attempted(outcome.clone(), captured.clone());
-    }
 
-    // `Op::Settle` is the older form of `Op::Attempted`, without the response. Release 0.1.0 also lacks the reason
-    // `Rejected` (a success status whose body reports a failure), so record only the status.
-    let reason = match outcome.reason {
-        Reason::Rejected(status) => Reason::Http(status),
-        reason => reason,
-    };
-    Op::Settle(Settle {
-        reason,
-        ..outcome.clone()
-    })
+    if may_store_responses {
+        Op::Attempted(settle, outcome.captured.clone())
+    } else {
+        op_for_first_release(settle)
+    }
+}
+
+/// Builds the operation with which release 0.1.0 records an attempt. It has no captured response.
+fn op_for_first_release(mut settle: Settle) -> Op<'static> {
+    // That release lacks the reason `Rejected` (a success status whose body reports a failure), so keep only the
+    // status.
+    if let Reason::Rejected(status) = settle.reason {
+        settle.reason = Reason::Http(status);
+    }
+    Op::Settle(settle)
 }

@@ -1,9 +1,9 @@
 //! After a restore from a backup, handles the runs that the original cluster may have sent since that backup. Such a
 //! run is either sent with a header that warns the receiver, or recorded as failed without being sent.
 
-use crate::dispatch::attempt_report::{AttemptReport, NextStep};
+use crate::dispatch::attempt_report::AttemptReport;
 use crate::dispatch::loaded_task::LoadedTask;
-use crate::dispatch::outcomes::AT_ONCE;
+use crate::dispatch::outcomes::REVISIT_AT_ONCE;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
 use xcron_core::directory::Restored;
@@ -59,22 +59,28 @@ impl Dispatcher {
         task: &LoadedTask,
         now_ms: u64,
     ) -> Option<AttemptReport> {
-        if !self.old_cluster_may_have_sent(task, task.state.next_due_ms?) {
+        let next_due_ms = task.state.next_due_ms?;
+        if !self.old_cluster_may_have_sent(task, next_due_ms) {
             return None;
         }
 
-        // Find the oldest past due time. The task's own policy for missed runs might skip it, so search with a policy
-        // that runs every missed due time, however old.
-        let mut rules = task.rules.clone();
-        rules.misfire.policy = MisfirePolicy::All;
-        rules.misfire.grace_ms = None;
+        let attempt = self.first_due_attempt_including_missed(task, now_ms).await?;
+        self.failure_after_restore(group, run, task, attempt)
+    }
 
-        // This makes every past due time count as missed.
-        let able_to_send_since_ms = now_ms;
+    /// Returns the attempt that the task would make first if it never skipped a missed due time. For example, for an
+    /// hourly task that has missed 09:00, 10:00 and 11:00, this is the attempt for 09:00.
+    async fn first_due_attempt_including_missed(&self, task: &LoadedTask, now_ms: u64) -> Option<DueAttempt> {
+        let mut never_skipping = task.rules.clone();
+        never_skipping.misfire.policy = MisfirePolicy::All;
+        never_skipping.misfire.grace_ms = None;
+
+        // The misfire policy applies to the due times before this time, which must be all the past ones.
+        let missed_before_ms = now_ms;
         let due = self
-            .find_due_attempts(task, &rules, able_to_send_since_ms, now_ms)
+            .find_due_attempts(task, &never_skipping, missed_before_ms, now_ms)
             .await;
-        self.failure_after_restore(group, run, task, *due.attempts.first()?)
+        due.attempts.first().copied()
     }
 
     /// Whether this cluster was restored from a backup, and the old one may still have been running at `due_ms`.
@@ -99,28 +105,37 @@ impl Dispatcher {
         task: &LoadedTask,
         attempt: DueAttempt,
     ) -> Option<AttemptReport> {
-        let failure_kind = self.failure_imposed_by_restore(task, attempt)?;
+        let result = self.failure_imposed_by_restore(task, attempt)?;
         // A notification to the task's `on_result` URL is always sent, and a skipped run sends nothing anyway.
-        let is_notification = run.is_result;
-        if is_notification || attempt.skip.is_some() {
+        if run.is_result_notification() || attempt.skip.is_some() {
             return None;
         }
 
-        // Start from the record of a skipped run, which supplies the run's identity and times.
-        let skip_record = self.skip_record(run, task, attempt, Reason::Unknown);
-        let failure = Settle {
-            attempt: attempt.attempt,
-            result: self.result_readable_by_all_nodes(group, failure_kind),
-            // This flag means "may have been sent", here by the cluster from which the backup was taken.
-            is_sent: true,
-            expire_ms: skip_record
-                .expire_ms
-                .max(skip_record.at_ms + self.0.parts.failed_retention_ms),
-            ..skip_record
-        };
+        let result = self.result_readable_by_all_nodes(group, result);
+        let failure = self.failure_record_without_request(run, task, attempt, result);
+        // Look at the task again without delay, because it may have further runs that are due.
+        Some(AttemptReport::with_outcome(failure, REVISIT_AT_ONCE))
+    }
 
-        // The task may have further runs that are due.
-        Some(AttemptReport::with_outcome(failure, NextStep::Defer(AT_ONCE)))
+    /// Builds the log record of an attempt that a restore has failed with `result`, without a request being made.
+    fn failure_record_without_request(
+        &self,
+        run: Queued,
+        task: &LoadedTask,
+        attempt: DueAttempt,
+        result: AttemptResult,
+    ) -> Settle {
+        // A skipped run makes no request either, so its record already has the right identity and times.
+        let mut record = self.skip_record(run, task, attempt, Reason::Unknown);
+        record.attempt = attempt.attempt;
+        record.result = result;
+        // The flag means "may have been sent", here by the cluster from which the backup was taken.
+        record.is_sent = true;
+
+        // Keep the task long enough for a user to notice the failure.
+        let keep_until_ms = record.at_ms + self.0.parts.failed_retention_ms;
+        record.expire_ms = record.expire_ms.max(keep_until_ms);
+        record
     }
 
     /// Replaces `result` by a plain failure while some node may run a release that cannot read `Withheld`. A group that

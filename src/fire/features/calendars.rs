@@ -9,6 +9,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::features::calendars::sweep::Progress;
+use crate::features::task_page::{FIRST_PAGE, TaskPage};
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::KnownDirectory;
 use xcron_cluster::router::alerts::alert_rows;
@@ -41,8 +43,6 @@ const STEP_TASKS: usize = 256;
 
 /// The empty key prefix, which selects all rows of a kind.
 const ALL_ROWS: &[u8] = &[];
-/// The position at which a scan of an index begins.
-const FIRST_PAGE: &[u8] = &[];
 
 pub struct CalendarParts {
     pub groups: Groups,
@@ -126,8 +126,8 @@ impl Leader {
             }
 
             // Reschedule the tasks of changed calendars one page at a time, without a pause between pages.
-            let has_more_tasks = rescheduler.reschedule_next_pages(self, &copies).await?;
-            if has_more_tasks {
+            let progress = rescheduler.reschedule_next_pages(self, &copies).await?;
+            if progress == Progress::MorePages {
                 continue;
             }
 
@@ -135,7 +135,7 @@ impl Leader {
             let has_recent_change = copies
                 .values()
                 .any(|copy| now_ms < copy.calendar.since_ms + RECENT_CHANGE_MS);
-            let expects_work = has_proposed_updates || has_recent_change || rescheduler.needs_another_scan();
+            let expects_work = has_proposed_updates || has_recent_change || progress == Progress::NeedsAnotherScan;
             let interval = self.parts.poll_interval(expects_work);
             wait_for_change(&mut settings_updates, &settings, interval).await;
         }
@@ -159,14 +159,9 @@ impl Leader {
 
             if copy.is_deleted {
                 self.remove_calendar_if_unused(key, copy).await?;
-            } else if copy.calendar.version < directory.calendar_version {
-                // The directory is newer than the copy and lacks the calendar, so the calendar was deleted. An update
-                // without days marks it as such.
-                updates.push(CalendarUpdate {
-                    key: key.clone(),
-                    version: directory.calendar_version,
-                    days: None,
-                });
+            } else if is_directory_newer_than(directory, copy) {
+                // An older directory could also lack the calendar because it has not heard of its creation yet.
+                updates.push(update_marking_deleted(key, directory));
             }
         }
 
@@ -191,18 +186,10 @@ impl Leader {
 
     /// Returns one page of the tasks that use a calendar, and the position of the next page, if any.
     fn tasks_of(&self, id: CalendarId, from: &[u8]) -> Result<(Vec<TaskKey>, Option<Vec<u8>>), StoreError> {
-        // `None` means that a facet is too common to be indexed, which happens only for target facets.
-        let Some(rows) = self
-            .group
-            .store()
-            .with_facet_bounded(Facet::Label(id.label()), from, STEP_TASKS + 1)?
-        else {
-            return Ok((Vec::new(), None));
-        };
-        // One extra row was read, at which the next page starts.
-        let next = rows.found.get(STEP_TASKS).map(|(position, _)| position.clone());
-        let keys = rows.found.iter().take(STEP_TASKS).map(|(_, key)| *key);
-        Ok((keys.collect(), next.or(rows.stopped_at)))
+        let uses_calendar = Facet::Label(id.label());
+        let page = TaskPage::of_facet(self.group.store(), uses_calendar, from, STEP_TASKS)?;
+        let keys = page.keys().collect();
+        Ok((keys, page.next_start))
     }
 
     /// Commits a calendar operation. A failure is ignored, because a later round finds the same work.
@@ -225,6 +212,22 @@ fn updates_for_outdated_copies(directory: &Directory, copies: &BTreeMap<String, 
         }
     }
     updates
+}
+
+/// Whether the `directory` includes a later change than the one that produced `copy`. All calendars share one rising
+/// version number: the directory stores its latest value, and a calendar the value at its own last change.
+fn is_directory_newer_than(directory: &Directory, copy: &CalendarCopy) -> bool {
+    directory.calendar_version > copy.calendar.version
+}
+
+/// Returns the update that marks a group's copy of the calendar `key` as deleted.
+fn update_marking_deleted(key: &str, directory: &Directory) -> CalendarUpdate {
+    CalendarUpdate {
+        key: key.to_owned(),
+        version: directory.calendar_version,
+        // An update without days means a deletion.
+        days: None,
+    }
 }
 
 /// Waits until the calendars or alert rules differ from those in `known`, or `interval` has passed.

@@ -14,7 +14,9 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 
+use crate::features::earliest;
 use crate::features::periods::silence::SilentParents;
+use crate::features::task_page::{FIRST_PAGE, TaskPage};
 use crate::metrics::Metrics;
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::{Router, answer_as_parent};
@@ -158,24 +160,36 @@ impl Leader {
         Ok(())
     }
 
-    /// Finds the tasks whose waiting periods may have become ready, and starts those that have. These are the tasks
-    /// whose parents have changed, those with a recheck due, and those with new periods.
+    /// Performs one polling round, which starts the periods that no longer have to wait for a parent task. For example,
+    /// a report can process 2 March once its parent, the export, has finished 2 March.
     async fn check_waiting_periods(&mut self, round: u64, applied_index: u64, now_ms: u64) -> Result<(), StoreError> {
-        let questions = self.select_questions_to_repeat(round);
-        let mut answers = self.ask_parents(questions).await;
+        // Caches which dates the parents have finished. The checks below add any that they need and do not find.
+        let mut parent_progress = self.poll_watched_parents(round).await;
 
-        let mut tasks_to_check = self.take_children_to_check(&answers, round);
+        let mut tasks_to_check = self.take_children_to_check(&parent_progress, round);
         tasks_to_check.extend(self.take_due_rechecks(now_ms));
-        // Only a new log entry can add periods that no leader has checked yet.
-        if self.searched_at_index != Some(applied_index) {
-            self.searched_at_index = Some(applied_index);
-            tasks_to_check.extend(tasks_in_index(self.group.store(), UNCHECKED).await?);
-        }
+        tasks_to_check.extend(self.find_tasks_with_new_periods(applied_index).await?);
 
         for chunk in Vec::from_iter(tasks_to_check).chunks(TASKS_AT_ONCE) {
-            self.start_ready_periods(chunk, &mut answers, now_ms).await?;
+            self.start_ready_periods(chunk, &mut parent_progress, now_ms).await?;
         }
         Ok(())
+    }
+
+    /// Asks the parent tasks that have blocked a period so far whether they have now finished the dates that it needs.
+    async fn poll_watched_parents(&mut self, round: u64) -> ParentAnswers {
+        let questions = self.select_questions_to_repeat(round);
+        self.ask_parents(questions).await
+    }
+
+    /// Returns the tasks that have waiting periods which no leader has checked yet. Only a new log entry can add such
+    /// periods, so this finds none if `applied_index` is the same as in the last call.
+    async fn find_tasks_with_new_periods(&mut self, applied_index: u64) -> Result<Vec<TaskKey>, StoreError> {
+        if self.searched_at_index == Some(applied_index) {
+            return Ok(Vec::new());
+        }
+        self.searched_at_index = Some(applied_index);
+        tasks_in_index(self.group.store(), UNCHECKED).await
     }
 
     /// Publishes the metrics of unfinished periods. Counts them again only if a log entry has been applied since.
@@ -248,57 +262,57 @@ impl Leader {
         questions
     }
 
-    /// Returns the child tasks whose parent's answer has changed, and stops watching those questions. Checking the
-    /// children adds back the questions that are still needed.
+    /// Returns the waiting child tasks whose parent task has given a different answer than before, and stops polling
+    /// for them. Checking a child resumes the polling if it still has to wait.
+    ///
+    /// A question asks whether a parent has finished certain dates, as in "has the export finished 2 March?".
     fn take_children_to_check(&mut self, answers: &ParentAnswers, round: u64) -> BTreeSet<TaskKey> {
-        // Occasionally recheck every waiting child task, even if its parent's answer is unchanged. This ends the
-        // polling for children that were deleted, or whose periods a user has marked as resolved.
-        let rechecks_all = round.is_multiple_of(ROUNDS_PER_FULL_CHECK);
-        let needs_check = |question: &Question, watched: &mut WatchedQuestion| {
-            rechecks_all || answers.get(question).is_some_and(|answer| *answer != watched.answer)
-        };
+        // Occasionally check every waiting child, even if its parent's answer is unchanged. This ends the polling for
+        // children that were deleted, or whose periods a user has marked as resolved.
+        let checks_all = round.is_multiple_of(ROUNDS_PER_FULL_CHECK);
 
+        self.stop_watching(|question, watched| {
+            checks_all || answers.get(question).is_some_and(|answer| *answer != watched.answer)
+        })
+    }
+
+    /// Removes the questions to parent tasks for which `should_stop` holds from those that are polled. Returns the
+    /// child tasks that were waiting for their answers.
+    fn stop_watching(&mut self, should_stop: impl Fn(&Question, &WatchedQuestion) -> bool) -> BTreeSet<TaskKey> {
         let mut children = BTreeSet::new();
         for namespace_questions in self.watched.values_mut() {
-            for (_, watched) in namespace_questions.extract_if(.., needs_check) {
+            let removed = namespace_questions.extract_if(.., |question, watched| should_stop(question, watched));
+            for (_, watched) in removed {
                 children.extend(watched.children);
             }
         }
-        self.watched.retain(|_, remaining| !remaining.is_empty());
 
+        // Forget the namespaces that have no question left.
+        self.watched.retain(|_, questions| !questions.is_empty());
         children
     }
 
-    /// Starts the waiting periods of these tasks whose parents are done, and watches the parents of the others.
+    /// Checks the waiting periods of the tasks `keys`. A period starts if the task's parents (the tasks in its `needs`)
+    /// have finished the dates that it depends on. Otherwise this arranges for the task to be checked again.
     ///
-    /// `answers` caches the parents' answers for this round, and gains those that these tasks need.
+    /// `parent_progress` caches which dates the parents have finished, and gains the entries that these tasks need.
     async fn start_ready_periods(
         &mut self,
         keys: &[TaskKey],
-        answers: &mut ParentAnswers,
+        parent_progress: &mut ParentAnswers,
         now_ms: u64,
     ) -> Result<(), StoreError> {
-        let views = self.read_tasks_and_ask_parents(keys, answers, now_ms).await?;
+        let views = self.read_tasks_and_ask_parents(keys, parent_progress, now_ms).await?;
 
         let mut changed_keys = Vec::new();
         let mut ops = Vec::new();
         for view in views {
             let key = view.task.id.key();
-            let decision = decide_periods(&self.group, &view, answers, now_ms)?;
+            let decision = decide_periods(&self.group, &view, parent_progress, now_ms)?;
 
-            for question in decision.blocked_by {
-                let answer = answers[&question].clone();
-                self.watch_question(view.task.id.namespace(), key, question, answer);
-            }
-
-            // Some parent has not responded, so try again in the next round.
-            if !decision.unanswered.is_empty() {
-                self.rechecks.insert((AT_ONCE_MS, key));
-            }
-            // A period that still waits at this time raises an alert.
-            if let Some(alert_ms) = decision.alert_ms {
-                self.rechecks.insert((alert_ms, key));
-            }
+            self.schedule_rechecks(key, &decision);
+            let namespace = view.task.id.namespace();
+            self.watch_blocking_parents(namespace, key, decision.blocked_by, parent_progress);
             if let Some(op) = decision.op {
                 changed_keys.push(key);
                 ops.push(op);
@@ -309,7 +323,38 @@ impl Leader {
         Ok(())
     }
 
-    /// Reads those of the tasks that exist, and adds to `answers` what they still need to know from their parents.
+    /// Schedules the further checks that a task needs after the `decision` about its waiting periods, even if none of
+    /// its parent tasks makes progress.
+    fn schedule_rechecks(&mut self, key: TaskKey, decision: &Judged) {
+        let has_silent_parent = !decision.unanswered.is_empty();
+        if has_silent_parent {
+            // Try again in the next round.
+            self.rechecks.insert((AT_ONCE_MS, key));
+        }
+
+        // A period that still waits at this time raises an alert.
+        if let Some(alert_ms) = decision.alert_ms {
+            self.rechecks.insert((alert_ms, key));
+        }
+    }
+
+    /// Keeps asking the `child`'s parent tasks the `questions` that they have answered with "not finished yet", so that
+    /// the child is checked again when an answer changes.
+    fn watch_blocking_parents(
+        &mut self,
+        namespace: &str,
+        child: TaskKey,
+        questions: BTreeSet<Question>,
+        answers: &ParentAnswers,
+    ) {
+        for question in questions {
+            let answer = answers[&question].clone();
+            self.watch_question(namespace, child, question, answer);
+        }
+    }
+
+    /// Reads those of the tasks `keys` that exist. Also asks their parents (the tasks in their `needs`) about the dates
+    /// that they wait for, as in "has the export finished 2 March?", and adds the replies to `answers`.
     async fn read_tasks_and_ask_parents(
         &mut self,
         keys: &[TaskKey],
@@ -323,7 +368,9 @@ impl Leader {
             let Some(view) = read_task(&self.group, *key)? else {
                 continue;
             };
-            // Namespaces take turns at background work, so that a large one cannot hold up the others.
+
+            // Namespaces take turns at background work, so that a large one cannot hold up the others. The read above
+            // has to come first, because a key does not tell its namespace.
             let _turn = self.group.turn(view.task.id.namespace()).await;
             questions.extend(unanswered_questions(&view, answers, now_ms));
             views.push(view);
@@ -369,7 +416,7 @@ impl Leader {
             let Some(state) = store.state(key)? else { continue };
             if let Some(ledger) = state.ledger {
                 count += ledger.open().count() as u64;
-                oldest_ms = oldest_ms.into_iter().chain(ledger.oldest_open_ms()).min();
+                oldest_ms = earliest(oldest_ms, ledger.oldest_open_ms());
             }
             tokio::task::yield_now().await;
         }
@@ -431,48 +478,40 @@ fn decide_periods(
 /// [`BLOCKED`]. Yields between pages.
 async fn tasks_in_index(store: &GroupStore, internal_label: u64) -> Result<Vec<TaskKey>, StoreError> {
     let mut keys = Vec::new();
-    let mut from = Vec::new();
+    let mut from = FIRST_PAGE.to_vec();
 
-    // Read one extra row, at which the next page starts. Labels are always indexed, so the store never returns `None`.
-    while let Some(page) = store.with_facet_bounded(Facet::Label(internal_label), &from, TASKS_AT_ONCE + 1)? {
-        keys.extend(page.found.iter().take(TASKS_AT_ONCE).map(|(_, key)| *key));
+    loop {
+        let page = TaskPage::of_facet(store, Facet::Label(internal_label), &from, TASKS_AT_ONCE)?;
+        keys.extend(page.keys());
 
-        let extra_row = page.found.get(TASKS_AT_ONCE).map(|(position, _)| position.clone());
-        let Some(next) = extra_row.or(page.stopped_at) else {
-            break;
+        let Some(next_start) = page.next_start else {
+            return Ok(keys);
         };
-        from = next;
+        from = next_start;
         tokio::task::yield_now().await;
     }
-
-    Ok(keys)
 }
 
 /// Checks every period that waits for a parent task, and starts those that are ready. Used while advancing the test
 /// clock, in place of the leaders' polling.
+///
+/// Returns whether any task has changed, and when a period that still waits will next raise an alert. The clock has to
+/// stop at that time.
 pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<PeriodCheck, StoreError> {
     let mut commits = Vec::new();
     let mut next_alert_ms = None;
-    let mut answers = ParentAnswers::new();
+    // Caches which dates the parents have finished, because many tasks may wait for the same ones.
+    let mut parent_progress = ParentAnswers::new();
 
     for group in groups.with_tasks().collect::<Vec<_>>() {
-        // Take the tasks that are known to wait for a parent, and those that no leader has checked yet.
-        let mut keys = BTreeSet::new();
-        keys.extend(tasks_in_index(group.store(), BLOCKED).await?);
-        keys.extend(tasks_in_index(group.store(), UNCHECKED).await?);
-
-        for key in keys {
+        for key in tasks_with_waiting_periods(group.store()).await? {
             let Some(view) = read_task(&group, key)? else { continue };
-            answer_from_local_parents(groups, &view, &mut answers, now_ms)?;
+            answer_from_local_parents(groups, &view, &mut parent_progress, now_ms)?;
 
-            let decision = decide_periods(&group, &view, &answers, now_ms)?;
-            next_alert_ms = next_alert_ms.into_iter().chain(decision.alert_ms).min();
+            let decision = decide_periods(&group, &view, &parent_progress, now_ms)?;
+            next_alert_ms = earliest(next_alert_ms, decision.alert_ms);
             if let Some(op) = decision.op {
-                let group = group.clone();
-                commits.push(async move {
-                    let commit_result = group.propose_waiting(&op).await;
-                    commit_result.is_ok()
-                });
+                commits.push(try_commit(group.clone(), op));
             }
         }
     }
@@ -482,6 +521,19 @@ pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<PeriodChec
         has_changed,
         next_alert_ms,
     })
+}
+
+/// Returns the tasks that are known to wait for a parent task, and those whose periods no leader has checked yet.
+async fn tasks_with_waiting_periods(store: &GroupStore) -> Result<BTreeSet<TaskKey>, StoreError> {
+    let mut keys = BTreeSet::new();
+    keys.extend(tasks_in_index(store, BLOCKED).await?);
+    keys.extend(tasks_in_index(store, UNCHECKED).await?);
+    Ok(keys)
+}
+
+/// Proposes `op` to the group's Raft log, and returns whether it was committed.
+async fn try_commit(group: Group, op: Op<'static>) -> bool {
+    group.propose_waiting(&op).await.is_ok()
 }
 
 /// Adds to `answers` what the task still needs to know from its parents, by reading them from this node's stores. A

@@ -1,8 +1,8 @@
 //! A Raft group leader's search for overdue work: runs and periods that are still not done some time after their due
 //! time. The search raises the alerts, and keeps the counts for the health report and the metric of overdue work.
 //!
-//! Several indexes list tasks that may be overdue. Each is scanned in its own repeated pass, with the same budget of
-//! tasks per second as the scans in `sweep.rs`. A million stuck timers make one pass take minutes, so meanwhile the
+//! Several indexes list tasks that may be overdue. Each is scanned again and again, with the same budget of
+//! tasks per second as the scans in `sweep.rs`. A million stuck timers make one scan take minutes, so meanwhile the
 //! leader also reads the oldest due runs, the recurring tasks, and the tasks of each namespace that has an alert rule
 //! for overdue work.
 
@@ -10,11 +10,13 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::mem::take;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::features::alerts::leader::Leader;
 use crate::features::alerts::sweep::{NamespaceScans, STEP_INTERVAL, read_index_page, recurring_tasks};
+use crate::features::earliest;
 use xcron_cluster::raft::{Group, Groups};
-use xcron_cluster::router::survey::{GroupSurvey, IndexPosition, SurveyedTask, Surveys, WorkIndex};
+use xcron_cluster::router::survey::{GroupSurvey, IndexPosition, SurveyedTask, Surveys, WorkCandidate, WorkIndex};
 use xcron_core::features::alerts::rules::RuleSet;
 use xcron_core::features::overdue::assess::OverdueContext;
 use xcron_core::features::overdue::findings::WorkSummary;
@@ -22,7 +24,7 @@ use xcron_core::op::Op;
 use xcron_core::op::alert::{AlertOp, OverdueReport};
 use xcron_core::release::Feature;
 use xcron_core::secondary_index::Facet;
-use xcron_storage::store::StoreError;
+use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::HealthFinding;
 use xcron_types::id::{GroupId, TaskKey};
 use xcron_types::limits::ALERT_SWEEP_TASKS_PER_SECOND;
@@ -32,7 +34,7 @@ use xcron_types::limits::ALERT_SWEEP_TASKS_PER_SECOND;
 const PAUSE_PER_SCAN_STEP: u64 = 5;
 const PAUSE_STEPS_MAX: u64 = 30;
 /// A scan of an index that has taken this many steps may reach some overdue tasks too late.
-const SLOW_PASS_STEPS: u64 = 5;
+const SLOW_SCAN_STEPS: u64 = 5;
 const STEPS_PER_MINUTE: u64 = 60;
 /// Number of evenly spaced moments within one step interval over which the groups' searches are spread.
 const STAGGER_SLOTS: u16 = 64;
@@ -44,95 +46,96 @@ const ITEMS_PER_TASK: usize = 32;
 /// A run that was due this recently cannot be overdue, so the start of a burst is not read.
 const TOO_RECENT_TO_BE_OVERDUE_MS: u64 = 999;
 
-#[derive(Default)]
-struct Pass {
-    /// Where the pass resumes in the index. `None` between passes.
+/// The repeated scan of one index that lists unfinished work. It reads one page in each step of the search, and pauses
+/// at the end of the index.
+struct IndexScan {
+    index: WorkIndex,
+    /// Where the next page starts. `None` during the pause between two scans.
     position: Option<IndexPosition>,
-    /// The iteration of the search loop in which the current scan of the index began, or in which the next scan begins.
+    /// The step in which the current scan began, or in which the next one begins.
     first_step: u64,
-    /// Start time of the pass. Runs due later are ignored, so that new runs cannot prolong the pass for ever.
+    /// When the current scan began.
     began_ms: u64,
 }
 
-impl Pass {
-    fn is_due(&self, step_number: u64) -> bool {
-        self.first_step <= step_number
+impl IndexScan {
+    fn new(index: WorkIndex) -> Self {
+        Self {
+            index,
+            position: None,
+            first_step: 0,
+            began_ms: 0,
+        }
     }
 
-    /// Sets when the scan that has ended in step `step_number` begins again. A longer scan gets a longer pause.
-    fn schedule_restart(&mut self, step_number: u64) {
-        let steps_taken = (step_number - self.first_step).max(1);
-        let pause_steps = PAUSE_STEPS_MAX.min(PAUSE_PER_SCAN_STEP * steps_taken);
-        self.first_step = step_number + pause_steps;
+    fn is_pausing(&self, step_number: u64) -> bool {
+        step_number < self.first_step
+    }
+
+    fn has_more_pages(&self) -> bool {
+        self.position.is_some()
     }
 
     fn is_slow(&self, step_number: u64) -> bool {
-        self.position.is_some() && step_number - self.first_step >= SLOW_PASS_STEPS
+        self.has_more_pages() && step_number - self.first_step >= SLOW_SCAN_STEPS
+    }
+
+    /// Reads up to `limit` more entries of the index. After the last page, the next call starts over.
+    fn read_next_page(
+        &mut self,
+        store: &GroupStore,
+        now_ms: u64,
+        limit: usize,
+    ) -> Result<Vec<WorkCandidate>, StoreError> {
+        let is_first_page = self.position.is_none();
+        if is_first_page {
+            self.began_ms = now_ms;
+        }
+
+        // The cutoff is fixed for the whole scan, so that runs that come due meanwhile cannot prolong it for ever.
+        let due_before_ms = self.began_ms.saturating_sub(TOO_RECENT_TO_BE_OVERDUE_MS);
+        let from = self.position.take().unwrap_or_default();
+        let (entries, next_page) = self.index.read(store, &from, due_before_ms, limit)?;
+        self.position = next_page;
+        Ok(entries)
+    }
+
+    /// Pauses after a scan that has ended in step `step_number`. A longer scan gets a longer pause.
+    fn start_pause(&mut self, step_number: u64) {
+        let steps_taken = (step_number - self.first_step).max(1);
+        let pause_steps = PAUSE_STEPS_MAX.min(PAUSE_PER_SCAN_STEP * steps_taken);
+        self.first_step = step_number + pause_steps;
     }
 }
 
 struct Search<'l> {
     leader: &'l Leader,
+    /// Counts the steps of the search, of which there is about one per second.
+    step_number: u64,
     recurring_position: Option<Vec<u8>>,
     namespace_scans: NamespaceScans,
 }
 
-/// Searches the leader's group for overdue work, one bounded step each second, until the store fails.
-///
-/// Each index that lists unfinished work is scanned in a repeated pass of its own, one page per step.
+/// Searches the leader's Raft group for overdue work until the store fails. Takes one step each second, which checks a
+/// bounded number of tasks.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
-    let parts = &leader.shared.parts;
     let mut search = Search::new(leader);
-    let mut passes = WorkIndex::ALL.map(|index| (index, Pass::default()));
-    let mut step_number = 0_u64;
+    let mut scans = WorkIndex::ALL.map(IndexScan::new);
 
-    // Stagger the groups, so that their combined scans do not delay a run.
-    let GroupId(group_number) = leader.group.id();
-    let slot = group_number % STAGGER_SLOTS;
-    tokio::time::sleep(STEP_INTERVAL * u32::from(slot) / u32::from(STAGGER_SLOTS)).await;
-
+    tokio::time::sleep(start_delay(leader.group.id())).await;
     loop {
         tokio::time::sleep(STEP_INTERVAL).await;
-        if search.would_delay_callbacks() {
-            continue;
-        }
-
-        step_number += 1;
-        if step_number.is_multiple_of(STEPS_PER_MINUTE) {
-            search.expire_spot_check_findings();
-        }
-
-        // A step needs a trusted clock, a pass that is not pausing, and the cluster settings, which `context` holds.
-        let Some(now_ms) = parts.trusted_clock.wall_ms() else {
-            continue;
-        };
-        if !passes.iter().any(|(_, pass)| pass.is_due(step_number)) {
-            continue;
-        }
-        let Some(context) = parts.router.surveys().overdue_context(now_ms) else {
-            continue;
-        };
-
-        let mut reporter = Reporter::new(&leader.group, context, rules_to_report(leader)?);
-        for (index, pass) in &mut passes {
-            if pass.is_due(step_number) {
-                search
-                    .inspect_next_page(*index, pass, step_number, &mut reporter)
-                    .await?;
-            }
-        }
-
-        let has_slow_pass = passes.iter().any(|(_, pass)| pass.is_slow(step_number));
-        let keys = search.choose_spot_checks(has_slow_pass, &reporter)?;
-        search.spot_check(keys, &mut reporter).await?;
-
-        reporter.propose().await;
-        search.publish_metric();
-
-        for _ in 0..search.extra_steps_spent(&reporter) {
-            tokio::time::sleep(STEP_INTERVAL).await;
+        if !search.would_delay_callbacks() {
+            search.take_step(&mut scans).await?;
         }
     }
+}
+
+/// Returns a delay of less than one step that depends on the group's number. It keeps a node's groups from all
+/// searching at the same moment, which could delay a run.
+fn start_delay(GroupId(group_number): GroupId) -> Duration {
+    let slot = group_number % STAGGER_SLOTS;
+    STEP_INTERVAL * u32::from(slot) / u32::from(STAGGER_SLOTS)
 }
 
 /// Returns the rules for which the search raises alerts. There are none until every node can read such alerts.
@@ -152,6 +155,7 @@ impl<'l> Search<'l> {
     fn new(leader: &'l Leader) -> Self {
         Self {
             leader,
+            step_number: 0,
             recurring_position: None,
             namespace_scans: NamespaceScans::default(),
         }
@@ -164,17 +168,64 @@ impl<'l> Search<'l> {
         parts.groups.is_in_burst() && !parts.trusted_clock.is_frozen()
     }
 
+    /// Checks the next page of each index for overdue work, and some further tasks that the scans could miss. Then
+    /// raises the alerts and updates the metric.
+    async fn take_step(&mut self, scans: &mut [IndexScan]) -> Result<(), StoreError> {
+        self.advance_step_number();
+        let Some(context) = self.context_if_ready(scans) else {
+            return Ok(());
+        };
+
+        let leader = self.leader;
+        let mut checker = TaskChecker::new(&leader.group, context, rules_to_report(leader)?);
+        for scan in &mut *scans {
+            if !scan.is_pausing(self.step_number) {
+                self.check_next_page(scan, &mut checker).await?;
+            }
+        }
+        let further_tasks = self.choose_spot_checks(scans, &checker)?;
+        self.spot_check(further_tasks, &mut checker).await?;
+
+        checker.write_pending_alerts().await;
+        self.publish_metric();
+
+        self.rest_after_checking(checker.unfinished_items_checked).await;
+        Ok(())
+    }
+
+    /// Counts a new step. Once a minute, also drops the old findings of spot checks.
+    fn advance_step_number(&mut self) {
+        self.step_number += 1;
+        if self.step_number.is_multiple_of(STEPS_PER_MINUTE) {
+            self.expire_spot_check_findings();
+        }
+    }
+
+    /// Returns the time and the cluster settings by which this step judges what is overdue. Returns `None` if the clock
+    /// is not trusted, all scans are pausing, or the settings are not loaded yet.
+    fn context_if_ready(&self, scans: &[IndexScan]) -> Option<OverdueContext> {
+        let parts = &self.leader.shared.parts;
+        let now_ms = parts.trusted_clock.wall_ms()?;
+        if scans.iter().all(|scan| scan.is_pausing(self.step_number)) {
+            return None;
+        }
+        parts.router.surveys().overdue_context(now_ms)
+    }
+
     /// This group's share of the tasks that the node may read in one step.
     fn tasks_per_step(&self) -> usize {
         self.leader.group.part_of(ALERT_SWEEP_TASKS_PER_SECOND)
     }
 
-    /// Returns how many further steps' worth of work the `reporter` has done, so that the search can pause that long.
-    /// A task with many unfinished runs or periods costs more than its one read.
-    fn extra_steps_spent(&self, reporter: &Reporter<'_>) -> u64 {
+    /// Sleeps for one step per step's worth of work that it took to check `item_count` unfinished runs and periods.
+    /// This limits the search's load even if single tasks have thousands of them.
+    async fn rest_after_checking(&self, item_count: usize) {
         let items_per_step = ITEMS_PER_TASK * self.tasks_per_step();
-        let steps_spent = reporter.unfinished_items_checked / items_per_step;
-        PAUSE_STEPS_MAX.min(steps_spent as u64)
+        let steps_spent = item_count / items_per_step;
+
+        for _ in 0..PAUSE_STEPS_MAX.min(steps_spent as u64) {
+            tokio::time::sleep(STEP_INTERVAL).await;
+        }
     }
 
     fn update_health_findings(&self, change: impl FnOnce(&mut GroupSurvey)) {
@@ -182,59 +233,46 @@ impl<'l> Search<'l> {
         change(surveys.entry(self.leader.group.id()).or_default());
     }
 
-    /// Checks the next page of an index for overdue work. At the end of the index, publishes the findings for the
-    /// health report and schedules the next pass. `step_number` counts the iterations of the search loop.
-    async fn inspect_next_page(
-        &mut self,
-        index: WorkIndex,
-        pass: &mut Pass,
-        step_number: u64,
-        reporter: &mut Reporter<'_>,
-    ) -> Result<(), StoreError> {
-        let is_first_page = pass.position.is_none();
-        if is_first_page {
-            pass.began_ms = reporter.context.now_ms;
-        }
-
-        // The cutoff is fixed for the whole pass, so that new runs cannot prolong it for ever.
-        let from = pass.position.take().unwrap_or_default();
-        let due_before_ms = pass.began_ms.saturating_sub(TOO_RECENT_TO_BE_OVERDUE_MS);
-        let (candidates, next) = index.read(self.leader.group.store(), &from, due_before_ms, self.tasks_per_step())?;
-        let is_complete = next.is_none();
+    /// Checks the tasks on the next page of an index for overdue work, and collects their findings for the health
+    /// report. After the last page, publishes the findings of the whole scan, and pauses the scan.
+    async fn check_next_page(&self, scan: &mut IndexScan, checker: &mut TaskChecker<'_>) -> Result<(), StoreError> {
+        let store = self.leader.group.store();
+        let entries = scan.read_next_page(store, checker.context.now_ms, self.tasks_per_step())?;
 
         let mut findings = Vec::new();
-        for candidate in candidates {
-            // A task can have several index entries, but must be counted at only one of them.
-            let is_counted_here = |task: &SurveyedTask| index.counts(candidate, task);
-            findings.extend(reporter.inspect(candidate.key, is_counted_here).await?);
+        for entry in entries {
+            if let Some(problems) = checker.check(entry.key).await? {
+                // A task can have entries in several indexes, but the health report must count it only once.
+                let is_first_entry_of_task = scan.index.counts(entry, &problems.task);
+                if is_first_entry_of_task {
+                    findings.extend(problems.findings);
+                }
+            }
         }
 
-        self.update_health_findings(|results| {
-            let partial = results.partial.entry(index).or_default();
-            for finding in findings {
-                partial.add(finding);
-            }
-            if is_complete {
-                results.complete.insert(index, take(partial));
-            }
-        });
-
-        if is_complete {
-            pass.schedule_restart(step_number);
+        self.update_health_findings(|results| add_page_findings(results, scan, findings));
+        if !scan.has_more_pages() {
+            scan.start_pause(self.step_number);
         }
-        pass.position = next;
         Ok(())
     }
 
-    /// Chooses the tasks to check in this step in addition to the regular scans of the indexes.
+    /// Chooses the tasks to check in this step in addition to the regular `scans` of the indexes.
     ///
-    /// These always include some recurring tasks, whose overdue work the indexes do not always list. While a scan is
-    /// slow, they also include the urgent tasks that it would reach too late.
-    fn choose_spot_checks(&mut self, has_slow_pass: bool, reporter: &Reporter<'_>) -> Result<Vec<TaskKey>, StoreError> {
+    /// These always include some recurring tasks, whose overdue work the indexes do not always list. While a backlog
+    /// makes a scan slow, they also include the urgent tasks that it would reach too late.
+    fn choose_spot_checks(
+        &mut self,
+        scans: &[IndexScan],
+        checker: &TaskChecker<'_>,
+    ) -> Result<Vec<TaskKey>, StoreError> {
         let limit = self.tasks_per_step().div_ceil(SPOT_CHECK_DIVISOR);
         let mut keys = self.next_recurring_tasks(limit)?;
-        if has_slow_pass {
-            self.add_oldest_and_alerting_tasks(&mut keys, limit, reporter)?;
+
+        if scans.iter().any(|scan| scan.is_slow(self.step_number)) {
+            let longest_due = self.longest_due_tasks(checker.context.now_ms, limit)?;
+            keys.extend(longest_due.iter().map(|entry| entry.key));
+            keys.extend(self.next_tasks_with_overdue_rules(&checker.rules, limit)?);
         }
         Ok(keys)
     }
@@ -248,30 +286,30 @@ impl<'l> Search<'l> {
         Ok(keys)
     }
 
-    /// Adds to `keys` the tasks to check for overdue work right away, while a backlog makes the full scan slow. These
-    /// are the tasks that have been due longest, and the next tasks of the namespaces that have an alert rule for
-    /// overdue work. Each kind gets about `limit`.
-    fn add_oldest_and_alerting_tasks(
-        &mut self,
-        keys: &mut Vec<TaskKey>,
-        limit: usize,
-        reporter: &Reporter<'_>,
-    ) -> Result<(), StoreError> {
-        let store = self.leader.group.store();
-        let (oldest, _) = WorkIndex::Due.read(store, &IndexPosition::default(), reporter.context.now_ms, limit)?;
-        keys.extend(oldest.iter().map(|candidate| candidate.key));
-
-        let overdue_rules = reporter.rules.rules.iter().filter(|rule| rule.when.reports_overdue());
-        let namespaces = overdue_rules.map(|rule| rule.namespace.as_str()).collect();
-        keys.extend(self.namespace_scans.next_pages(store, &namespaces, limit)?);
-        Ok(())
+    /// Returns up to `limit` of the tasks that have been due longest. They are the first page of the due index, which
+    /// lists the group's timers by time.
+    fn longest_due_tasks(&self, now_ms: u64, limit: usize) -> Result<Vec<WorkCandidate>, StoreError> {
+        let index_start = IndexPosition::default();
+        let (oldest, _next_page) = WorkIndex::Due.read(self.leader.group.store(), &index_start, now_ms, limit)?;
+        Ok(oldest)
     }
 
-    /// Checks tasks for overdue work outside the regular passes, and adds their findings to the health report.
-    async fn spot_check(&self, keys: Vec<TaskKey>, reporter: &mut Reporter<'_>) -> Result<(), StoreError> {
-        let wants_findings = |_: &SurveyedTask| true;
+    /// Returns about `limit` tasks of the namespaces that have an alert rule for overdue work. Each call continues
+    /// where the previous one has stopped, so that repeated calls cycle through all their tasks.
+    fn next_tasks_with_overdue_rules(&mut self, rules: &RuleSet, limit: usize) -> Result<Vec<TaskKey>, StoreError> {
+        let overdue_rules = rules.rules.iter().filter(|rule| rule.when.reports_overdue());
+        let namespaces = overdue_rules.map(|rule| rule.namespace.as_str()).collect();
+        self.namespace_scans
+            .next_pages(self.leader.group.store(), &namespaces, limit)
+    }
+
+    /// Checks tasks for overdue work outside the regular scans, and adds their findings to the health report.
+    async fn spot_check(&self, keys: Vec<TaskKey>, checker: &mut TaskChecker<'_>) -> Result<(), StoreError> {
         for key in keys {
-            for finding in reporter.inspect(key, wants_findings).await? {
+            let Some(problems) = checker.check(key).await? else {
+                continue;
+            };
+            for finding in problems.findings {
                 self.update_health_findings(|results| {
                     let [this_minute, _] = &mut results.sighted;
                     this_minute.add(finding);
@@ -306,10 +344,23 @@ impl<'l> Search<'l> {
     }
 }
 
+/// Adds the `findings` of the page that `scan` has just read to those of its earlier pages. After the last page, they
+/// all replace the findings of the previous scan of that index.
+fn add_page_findings(results: &mut GroupSurvey, scan: &IndexScan, findings: Vec<HealthFinding>) {
+    let found_so_far = results.partial.entry(scan.index).or_default();
+    for finding in findings {
+        found_so_far.add(finding);
+    }
+
+    if !scan.has_more_pages() {
+        results.complete.insert(scan.index, take(found_so_far));
+    }
+}
+
 fn overdue_count(survey: &GroupSurvey) -> u64 {
     let mut overdue = 0;
     for (index, partial) in &survey.partial {
-        // The pass in progress may already have found more than the last complete one.
+        // The scan in progress may already have found more than the last complete one.
         let last_complete = survey.complete.get(index).map_or(0, WorkSummary::overdue);
         overdue += partial.overdue().max(last_complete);
     }
@@ -325,68 +376,76 @@ impl Drop for Search<'_> {
     }
 }
 
-/// Collects the overdue work found in one search step, and proposes it as alert events.
-struct Reporter<'g> {
+/// A task that has something to show in the health report, such as overdue work or open failures.
+struct TaskProblems {
+    task: SurveyedTask,
+    /// Never empty.
+    findings: Vec<HealthFinding>,
+}
+
+/// Checks tasks for overdue work during one step of the search, and collects the alerts that this raises.
+struct TaskChecker<'g> {
     group: &'g Group,
     context: OverdueContext,
     rules: Arc<RuleSet>,
-    report: OverdueReport,
-    /// Tasks already handled in this step. A task can be in several indexes, but must be reported only once.
-    seen: BTreeSet<TaskKey>,
-    /// Number of runs and periods assessed, which is charged to the step's budget.
+    /// The alerts that are not written to the Raft log yet.
+    pending_alerts: OverdueReport,
+    checked_tasks: BTreeSet<TaskKey>,
+    /// Number of unfinished runs and periods checked, as a measure of the step's cost.
     unfinished_items_checked: usize,
 }
 
-impl<'g> Reporter<'g> {
+impl<'g> TaskChecker<'g> {
     fn new(group: &'g Group, context: OverdueContext, rules: Arc<RuleSet>) -> Self {
         Self {
             group,
             context,
             rules,
-            report: OverdueReport::default(),
-            seen: BTreeSet::new(),
+            pending_alerts: OverdueReport::default(),
+            checked_tasks: BTreeSet::new(),
             unfinished_items_checked: 0,
         }
     }
 
-    /// Checks a task for overdue work, and adds that work to the pending alerts in `self.report`. If that report is
-    /// full, first writes it to the Raft log.
-    ///
-    /// Returns the task's findings for the health report, or an empty list if `wants_findings` rejects the task.
-    async fn inspect(
-        &mut self,
-        key: TaskKey,
-        wants_findings: impl FnOnce(&SurveyedTask) -> bool,
-    ) -> Result<Vec<HealthFinding>, StoreError> {
-        if self.report.is_full() {
-            self.propose().await;
+    /// Checks one task, and adds alerts for its overdue work to the pending ones. Returns the task's problems, or
+    /// `None` if it is healthy or does not exist.
+    async fn check(&mut self, key: TaskKey) -> Result<Option<TaskProblems>, StoreError> {
+        if self.pending_alerts.is_full() {
+            self.write_pending_alerts().await;
         }
 
         let Some(task) = SurveyedTask::read(self.group.store(), key, self.context.now_ms).await? else {
-            return Ok(Vec::new());
+            return Ok(None);
         };
-        let assessment = task.assess(&self.context);
-        // Count the effort, so that the caller can pause after expensive tasks.
-        let unfinished_runs_and_periods = assessment.owed_count();
-        self.unfinished_items_checked += unfinished_runs_and_periods;
-
-        // Several indexes may list the same task, but it must be reported only once.
-        let is_first_visit = self.seen.insert(key);
-        if is_first_visit {
-            assessment.report(key, &self.rules, &mut self.report);
+        let findings = self.assess_and_queue_alerts(key, &task);
+        if findings.is_empty() {
+            return Ok(None);
         }
-
-        let findings = assessment.findings();
-        if findings.is_empty() || !wants_findings(&task) {
-            return Ok(Vec::new());
-        }
-        Ok(findings)
+        Ok(Some(TaskProblems { task, findings }))
     }
 
-    /// Writes the collected report to the log. A failure is ignored, because the next pass finds the same work.
-    async fn propose(&mut self) {
-        if !self.report.is_empty() {
-            let op = Op::Alert(Box::new(AlertOp::ReportOverdue(take(&mut self.report))));
+    /// Works out which of the task's work is overdue, and adds alerts for it to the pending ones. Returns the task's
+    /// entries for the health report.
+    fn assess_and_queue_alerts(&mut self, key: TaskKey, task: &SurveyedTask) -> Vec<HealthFinding> {
+        let assessment = task.assess(&self.context);
+
+        // The search rests after a step that has checked many unfinished runs and periods.
+        let unfinished_item_count = assessment.owed_count();
+        self.unfinished_items_checked += unfinished_item_count;
+
+        // Several indexes may list the same task, but it must raise its alerts only once.
+        let is_first_check = self.checked_tasks.insert(key);
+        if is_first_check {
+            assessment.report(key, &self.rules, &mut self.pending_alerts);
+        }
+
+        assessment.findings()
+    }
+
+    /// Writes the pending alerts to the Raft log. A failure is ignored, because the next scan finds the same work.
+    async fn write_pending_alerts(&mut self) {
+        if !self.pending_alerts.is_empty() {
+            let op = Op::Alert(Box::new(AlertOp::ReportOverdue(take(&mut self.pending_alerts))));
             let _ = self.group.propose_waiting(&op).await;
         }
     }
@@ -400,42 +459,80 @@ pub(crate) async fn report_now(
     now_ms: u64,
     until_ms: u64,
 ) -> Result<Option<u64>, StoreError> {
-    // There is no context until this node has loaded the cluster settings.
-    let Some(context) = health_checks.overdue_context(now_ms) else {
+    // A context holds a time and the cluster settings. There is none until this node has loaded the settings.
+    let Some(before_jump) = health_checks.overdue_context(now_ms) else {
         return Ok(None);
     };
-    let Some(context_after_jump) = health_checks.overdue_context(until_ms) else {
+    let Some(after_jump) = health_checks.overdue_context(until_ms) else {
         return Ok(None);
     };
 
-    let rules = Arc::new(RuleSet::of(&context.directory));
+    let rules = Arc::new(RuleSet::of(&before_jump.directory));
     if !rules.rules.iter().any(|rule| rule.when.reports_overdue()) {
         return Ok(None);
     }
 
-    let mut next_ms = None;
+    let mut next_deadline_ms = None;
     for group in groups.with_tasks().collect::<Vec<_>>() {
-        let mut reporter = Reporter::new(&group, context.clone(), rules.clone());
-        for key in all_candidates(&group, until_ms)? {
-            let Some(task) = SurveyedTask::read(group.store(), key, until_ms).await? else {
-                continue;
-            };
-
-            // Assess the task as of `until_ms`, to include the deadlines of runs that come due during the jump.
-            let after_jump = task.assess(&context_after_jump);
-            let first_deadline_ms = after_jump.next_report_ms(now_ms);
-            next_ms = next_ms.into_iter().chain(first_deadline_ms).min();
-
-            // Work that is overdue now is also overdue after the jump, so other tasks need no check at `now_ms`.
-            if after_jump.overdue_count() > 0 {
-                let wants_health_findings = |_: &SurveyedTask| false;
-                reporter.inspect(key, wants_health_findings).await?;
-            }
-        }
-        reporter.propose().await;
+        let mut checker = TaskChecker::new(&group, before_jump.clone(), rules.clone());
+        let group_deadline_ms = check_group_before_jump(&mut checker, &after_jump).await?;
+        next_deadline_ms = earliest(next_deadline_ms, group_deadline_ms);
+        checker.write_pending_alerts().await;
     }
+    Ok(next_deadline_ms)
+}
 
-    Ok(next_ms)
+/// Has the `checker` collect alerts for its Raft group's overdue work, before the test clock jumps to the time of
+/// `after_jump`. Returns the next time at which more of the group's work becomes overdue.
+async fn check_group_before_jump(
+    checker: &mut TaskChecker<'_>,
+    after_jump: &OverdueContext,
+) -> Result<Option<u64>, StoreError> {
+    let group = checker.group;
+    let jump_from_ms = checker.context.now_ms;
+
+    let mut next_deadline_ms = None;
+    for key in all_candidates(group, after_jump.now_ms)? {
+        let Some(forecast) = forecast_task(group, key, jump_from_ms, after_jump).await? else {
+            continue;
+        };
+        next_deadline_ms = earliest(next_deadline_ms, forecast.next_deadline_ms);
+
+        // A task that is not overdue even after the jump cannot be overdue before it.
+        if forecast.is_overdue_after_jump {
+            checker.check(key).await?;
+        }
+    }
+    Ok(next_deadline_ms)
+}
+
+/// What would become of a task if the test clock jumped and none of its work got done.
+struct Forecast {
+    /// The first time after the start of the jump at which the task has something new to report.
+    next_deadline_ms: Option<u64>,
+    is_overdue_after_jump: bool,
+}
+
+/// Forecasts a task for a jump of the test clock from `jump_from_ms` to the time of `after_jump`. Returns `None` if the
+/// task would have neither unfinished nor failed work.
+///
+/// For example, the clock jumps from 10:00 to 12:00. A run that is due at 10:30 would become overdue at 10:45.
+async fn forecast_task(
+    group: &Group,
+    key: TaskKey,
+    jump_from_ms: u64,
+    after_jump: &OverdueContext,
+) -> Result<Option<Forecast>, StoreError> {
+    let Some(task) = SurveyedTask::read(group.store(), key, after_jump.now_ms).await? else {
+        return Ok(None);
+    };
+
+    // An assessment covers only the runs that are due by its time, so make it for the end of the jump.
+    let assessment = task.assess(after_jump);
+    Ok(Some(Forecast {
+        next_deadline_ms: assessment.next_report_ms(jump_from_ms),
+        is_overdue_after_jump: assessment.overdue_count() > 0,
+    }))
 }
 
 /// Reads the group's indexes to their ends, and returns every task that could become overdue by `until_ms`.

@@ -2,6 +2,8 @@
 //! removes the rows of deleted rules. Also forwards alert events to their namespace's home group, the one Raft group
 //! that sends that namespace's messages.
 
+use std::cmp::Ordering;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -12,7 +14,7 @@ use xcron_cluster::router::alerts::alert_rows;
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::features::alerts::incidents::IncidentLog;
-use xcron_core::features::alerts::rows::{Collected, Mailbox, Outbox, OutboxId, SentMessages};
+use xcron_core::features::alerts::rows::{BatchNumber, Collected, Mailbox, Outbox, OutboxId, SentMessages};
 use xcron_core::features::alerts::rules::{RuleSet, home_of};
 use xcron_core::features::alerts::shared::{Addressed, EventInbox, SharedOp, SharedOutbox};
 use xcron_core::op::alert::AlertOp;
@@ -25,6 +27,27 @@ const OUTBOXES_AT_ONCE: usize = 32;
 /// How long the alert rules stored in a Raft group may be newer than this node's copy of the directory (the replicated
 /// cluster settings). After that, the directory's leader is asked for the current rules.
 const AHEAD_MAX: Duration = Duration::from_secs(3);
+
+/// How the alert rules stored in a Raft group relate to those in this node's copy of the cluster settings.
+enum RulesStatus {
+    InSync,
+    /// The settings have newer, different rules.
+    GroupIsBehind,
+    /// The group has a higher version, or other rules under the same version.
+    GroupIsAhead,
+}
+
+impl RulesStatus {
+    /// Compares the rules `stored` in a group with the `wanted` ones from the cluster settings.
+    fn of(stored: &RuleSet, wanted: &RuleSet) -> Self {
+        match stored.version.cmp(&wanted.version) {
+            // Any change of the cluster settings raises `wanted.version`, so equal rules can have different versions.
+            Ordering::Less | Ordering::Equal if stored.rules == wanted.rules => Self::InSync,
+            Ordering::Less => Self::GroupIsBehind,
+            Ordering::Equal | Ordering::Greater => Self::GroupIsAhead,
+        }
+    }
+}
 
 pub(super) struct Relay<'l> {
     leader: &'l Leader,
@@ -60,36 +83,29 @@ impl<'l> Relay<'l> {
         Ok(())
     }
 
-    /// Updates the alert rules stored in this Raft group from the directory (the replicated cluster settings), and
-    /// removes the queued events and other rows that deleted rules have left. Returns whether the group or the
-    /// directory has any rules.
+    /// Updates the alert rules stored in this Raft group from the cluster settings, and removes the queued events and
+    /// other rows that deleted rules have left. Returns whether the group or the settings have any rules.
     pub async fn sync_rules(&mut self) -> Result<bool, StoreError> {
-        let shared = &self.leader.shared;
-        let mut stored = self.leader.rules()?;
-        let Some(wanted) = shared.cluster_rules() else {
+        let leader = self.leader;
+        let stored = leader.rules()?;
+        let Some(wanted) = leader.shared.cluster_rules() else {
             // This node has not loaded the cluster settings yet.
             return Ok(!stored.rules.is_empty());
         };
         let has_rules = !stored.rules.is_empty() || !wanted.rules.is_empty();
 
-        if !shared.parts.router.supports_alerts() {
-            let now = shared.parts.clock.monotonic();
-            let is_within_log_rate = || shared.log_limit.line("release", now).is_some();
-            if has_rules && is_within_log_rate() {
-                tracing::warn!("alerts are delayed while a node has an older release or sets downgrade_to");
+        let all_nodes_support_alerts = leader.shared.parts.router.supports_alerts();
+        if !all_nodes_support_alerts {
+            if has_rules {
+                warn_of_older_release(leader);
             }
             return Ok(has_rules);
         }
 
-        let is_known_in_sync = self.versions_known_in_sync == Some((stored.version, wanted.version));
-        if !is_known_in_sync {
-            self.replace_rules_if_outdated(&stored, &wanted).await;
-            stored = self.leader.rules()?;
-        }
-
-        // Clean up once per version, and only after the stored rules have caught up.
-        let needs_cleanup = self.cleaned_up_version != Some(stored.version) && stored.rules == wanted.rules;
-        if needs_cleanup {
+        let stored = self.update_stored_rules(stored, &wanted).await?;
+        // Which rows are unneeded is known only once the stored rules have caught up.
+        let is_cleaned_up = self.cleaned_up_version == Some(stored.version);
+        if !is_cleaned_up && stored.rules == wanted.rules {
             let has_removed_all = self.remove_unneeded_alert_rows(&stored).await?;
             if has_removed_all {
                 self.cleaned_up_version = Some(stored.version);
@@ -99,49 +115,77 @@ impl<'l> Relay<'l> {
         Ok(has_rules)
     }
 
-    /// Replaces the rules `stored` in this group if they differ from the cluster-wide rules, `wanted`.
-    async fn replace_rules_if_outdated(&mut self, stored: &RuleSet, wanted: &RuleSet) {
-        let parts = &self.leader.shared.parts;
-        let now = parts.clock.monotonic();
-        // Taking the value resets it. It is put back below only while this group keeps waiting.
-        let ahead_since = self.ahead_since.take().unwrap_or(now);
-
-        if stored.version <= wanted.version && stored.rules == wanted.rules {
-            // Any change of the cluster settings raises `wanted.version`, so equal rules can have different versions.
-            // Remember the pair, to avoid comparing the rules again.
-            self.versions_known_in_sync = Some((stored.version, wanted.version));
-            return;
+    /// Tries to make the rules `stored` in this Raft group equal to the `wanted` ones from the cluster settings.
+    /// Returns the rules that the group stores afterwards.
+    async fn update_stored_rules(
+        &mut self,
+        stored: Arc<RuleSet>,
+        wanted: &RuleSet,
+    ) -> Result<Arc<RuleSet>, StoreError> {
+        // Do not compare all rules again while neither side has changed.
+        let versions = (stored.version, wanted.version);
+        if self.versions_known_in_sync == Some(versions) {
+            return Ok(stored);
         }
 
-        // If `wanted` is not newer than `stored`, this node's copy of the cluster settings is probably behind. Give it
-        // some time to catch up.
-        let may_settings_lag = stored.version >= wanted.version;
-        if may_settings_lag && now < ahead_since + AHEAD_MAX {
+        match RulesStatus::of(&stored, wanted) {
+            RulesStatus::InSync => {
+                self.ahead_since = None;
+                self.versions_known_in_sync = Some(versions);
+            }
+            RulesStatus::GroupIsBehind => {
+                self.ahead_since = None;
+                let op = AlertOp::SetRules {
+                    rules: wanted.clone(),
+                    // The rules replace any lower version.
+                    replaces: None,
+                };
+                self.propose_rules(op).await;
+            }
+            RulesStatus::GroupIsAhead => self.wait_for_settings_or_roll_back(&stored).await,
+        }
+        self.leader.rules()
+    }
+
+    /// Handles `stored` rules that are ahead of this node's copy of the cluster settings.
+    ///
+    /// Usually that copy only lags, so the calls do nothing at first. If the group is still ahead after `AHEAD_MAX`, a
+    /// disaster recovery may have rolled the settings back, and the group has to follow.
+    async fn wait_for_settings_or_roll_back(&mut self, stored: &RuleSet) {
+        let now = self.leader.shared.parts.clock.monotonic();
+        let ahead_since = self.ahead_since.unwrap_or(now);
+
+        if now < ahead_since + AHEAD_MAX {
             self.ahead_since = Some(ahead_since);
+        } else {
+            self.ahead_since = None;
+            self.adopt_rules_of_settings_leader(stored).await;
+        }
+    }
+
+    /// Replaces the `stored` rules by those of the node that leads the cluster settings, even if their version is
+    /// lower. That is safe, because that node's response includes every edit made so far.
+    async fn adopt_rules_of_settings_leader(&self, stored: &RuleSet) {
+        let Some(current) = self.leader.shared.parts.router.newest_rules().await else {
+            // That node has not responded. A later call asks again.
+            return;
+        };
+        if current == *stored {
             return;
         }
 
-        let op = if may_settings_lag {
-            // The group's rules have stayed newer than this node's cluster settings, perhaps because a disaster
-            // recovery rolled the settings back. Ask the settings' leader, and accept its rules even if their version
-            // is lower. They cannot be stale, because they are read after `stored`.
-            let Some(rules) = parts.router.newest_rules().await.filter(|newest| newest != stored) else {
-                return;
-            };
-            AlertOp::SetRules {
-                rules,
-                // Compare and swap. Without `replaces`, only a higher version is accepted.
-                replaces: Some(stored.version),
-            }
-        } else {
-            AlertOp::SetRules {
-                rules: wanted.clone(),
-                replaces: None,
-            }
+        let op = AlertOp::SetRules {
+            rules: current,
+            // Compare and swap: the operation has no effect if the group's rules have changed meanwhile.
+            replaces: Some(stored.version),
         };
+        self.propose_rules(op).await;
+    }
 
+    /// Proposes an operation that sets this group's rules. A failure is only logged, because the next sync retries.
+    async fn propose_rules(&self, op: AlertOp) {
         let group = self.leader.group.id();
-        if let Err(failed) = parts.router.propose_alert(group, op).await {
+        if let Err(failed) = self.leader.shared.parts.router.propose_alert(group, op).await {
             tracing::debug!(group = group.0, ?failed, "cannot update the alert rules; retrying");
         }
     }
@@ -150,11 +194,7 @@ impl<'l> Relay<'l> {
     async fn remove_unneeded_alert_rows(&self, rules: &RuleSet) -> Result<bool, StoreError> {
         let store = self.leader.group.store();
 
-        // A restore into a different number of groups leaves rule copies that belonged to the old groups.
-        // A row's `home` is the key that assigns it to a group, and each group has one such key of its own.
-        let mut unneeded = keys(alert_rows::<RuleSet>(store, ALL_ROWS).await?);
-        unneeded.retain(|row| row.home != store.home());
-
+        let mut unneeded = rule_copies_of_other_groups(store).await?;
         add_rows_of_deleted_rules(&mut unneeded, store, rules).await?;
         add_rows_of_namespaces_without_rules(&mut unneeded, store, rules).await?;
         add_orphaned_mailboxes(&mut unneeded, store, rules).await?;
@@ -197,6 +237,28 @@ impl<'l> Relay<'l> {
         }
         Ok(())
     }
+}
+
+/// Warns that some node cannot handle alerts yet, unless this warning was logged recently.
+fn warn_of_older_release(leader: &Leader) {
+    const WARNING_KEY: &str = "release";
+
+    let rate_limiter = &leader.shared.log_limit;
+    let now = leader.shared.parts.clock.monotonic();
+    let may_log = rate_limiter.line(WARNING_KEY, now).is_some();
+    if may_log {
+        tracing::warn!("alerts are delayed while a node has an older release or sets downgrade_to");
+    }
+}
+
+/// Returns the keys of the surplus copies of the alert rules in this Raft group's store.
+///
+/// Each group stores one copy, whose key contains the group's `home`. But restoring a backup of 8 groups into 4 leaves
+/// each new group with the copies of two old ones.
+async fn rule_copies_of_other_groups(store: &GroupStore) -> Result<Vec<AuxKey>, StoreError> {
+    let mut copies = keys(alert_rows::<RuleSet>(store, ALL_ROWS).await?);
+    copies.retain(|copy| copy.home != store.home());
+    Ok(copies)
 }
 
 /// Adds to `unneeded` the keys of the rows that belong to a rule that is no longer in `rules`.
@@ -304,43 +366,63 @@ async fn forward_rule_outbox(leader: &Leader, id: OutboxId) -> Result<(), StoreE
 /// Forwards one batch of alert events from the outbox that a namespace's rules share to the Raft group that sends the
 /// namespace's messages. The batch stays in the outbox until that group has committed it.
 async fn forward_shared_outbox(leader: &Leader, outbox_key: AuxKey) -> Result<(), StoreError> {
-    let parts = &leader.shared.parts;
-
-    // Seal the next batch, unless one is left from an earlier try. Sealing freezes the batch's events and numbers the
-    // batch, so that the destination can recognise a repeated transfer.
-    let read_sealed = || -> Result<_, StoreError> {
-        let outbox = leader.group.store().row::<SharedOutbox>(&outbox_key)?;
-        Ok(outbox.and_then(|outbox| outbox.sealed))
-    };
-    if read_sealed()?.is_none() {
-        leader
-            .propose(AlertOp::Shared(SharedOp::Seal(outbox_key.clone())))
-            .await;
-    }
-    let Some((number, mut events)) = read_sealed()? else {
+    let Some((number, mut events)) = seal_next_shared_batch(leader, &outbox_key).await? else {
         return Ok(());
     };
 
     let rules = leader.rules()?;
     drop_events_of_deleted_rules(&mut events, &rules);
 
-    // The outbox's key has two parts: `order` is the name of its namespace, and `home` assigns it to this group.
-    let namespace = String::from_utf8_lossy(&outbox_key.order).into_owned();
-    let source = outbox_key.home;
-    let destination = parts.groups.group_of(home_of(&namespace));
+    let has_arrived = transfer_shared_batch(leader, &outbox_key, number, events).await;
+    if has_arrived {
+        let remove_batch = SharedOp::Acknowledge(outbox_key, number);
+        leader.propose(AlertOp::Shared(remove_batch)).await;
+    }
+    Ok(())
+}
+
+/// Returns the batch to forward from a shared outbox: one that is left from an earlier try, or else a newly sealed one.
+/// Sealing freezes the batch's events and numbers the batch, so that the destination can recognise a repeated transfer.
+async fn seal_next_shared_batch(
+    leader: &Leader,
+    outbox_key: &AuxKey,
+) -> Result<Option<(BatchNumber, Addressed)>, StoreError> {
+    let read_sealed = || -> Result<_, StoreError> {
+        let outbox = leader.group.store().row::<SharedOutbox>(outbox_key)?;
+        Ok(outbox.and_then(|outbox| outbox.sealed))
+    };
+
+    if read_sealed()?.is_none() {
+        let seal = SharedOp::Seal(outbox_key.clone());
+        leader.propose(AlertOp::Shared(seal)).await;
+    }
+    read_sealed()
+}
+
+/// Adds a batch of `events` to its namespace's inbox, in the Raft group that sends the namespace's messages. Returns
+/// whether that group has committed it.
+async fn transfer_shared_batch(leader: &Leader, outbox_key: &AuxKey, number: BatchNumber, events: Addressed) -> bool {
+    let parts = &leader.shared.parts;
+
+    // An outbox is stored under its namespace's name, and a key that stands for the group that raised its events.
+    let AuxKey {
+        order: namespace_bytes,
+        home: source_group_key,
+        ..
+    } = outbox_key;
+    let namespace = String::from_utf8_lossy(namespace_bytes).into_owned();
+
+    // The hash of the namespace's name decides which group sends its messages.
+    let namespace_hash = home_of(&namespace);
+    let destination = parts.groups.group_of(namespace_hash);
+
     let collect = SharedOp::Collect {
         namespace,
-        source,
+        source: *source_group_key,
         number,
         events,
     };
-
-    let has_arrived = parts.router.propose_alert(destination, AlertOp::Shared(collect)).await == Ok(true);
-    if has_arrived {
-        let acknowledge = SharedOp::Acknowledge(outbox_key, number);
-        leader.propose(AlertOp::Shared(acknowledge)).await;
-    }
-    Ok(())
+    parts.router.propose_alert(destination, AlertOp::Shared(collect)).await == Ok(true)
 }
 
 /// Removes the deleted rules from each event's list of rules, and drops the events that have no rule left.

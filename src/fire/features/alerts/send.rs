@@ -2,7 +2,6 @@
 //! the namespace's rules. Each channel sends one message at a time, independently of other channels.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -18,7 +17,8 @@ use xcron_core::features::alerts::message::AlertMessage;
 use xcron_core::features::alerts::rows::{Mailbox, SendFailure};
 use xcron_core::features::alerts::rules::{GroupRule, RuleSet};
 use xcron_core::features::alerts::sending::{
-    MessageEnd, Pacer, after_failure, failed, is_digest_due, is_failure_outdated, next_to_send,
+    MessageEnd, Pacer, after_failure as assess_failure, failed as failure_record, is_digest_due, is_failure_outdated,
+    next_to_send,
 };
 use xcron_core::features::alerts::shared::{EventInbox, SharedOp};
 use xcron_core::op::alert::AlertOp;
@@ -60,7 +60,7 @@ struct Sender<'l> {
     sends: JoinSet<()>,
     /// For each namespace, the earliest monotonic time at which its newly arrived alert events may next be distributed
     /// to its channels.
-    next_distribution: BTreeMap<String, Duration>,
+    distribution_paused_until: BTreeMap<String, Duration>,
     /// For each mailbox (one rule's unsent events for one channel), the monotonic time since which its message has been
     /// delayed to collect more events about overdue work.
     message_delayed_since: BTreeMap<AuxKey, Duration>,
@@ -73,7 +73,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         leader,
         channel_states: BTreeMap::new(),
         sends: JoinSet::new(),
-        next_distribution: BTreeMap::new(),
+        distribution_paused_until: BTreeMap::new(),
         message_delayed_since: BTreeMap::new(),
     };
 
@@ -99,30 +99,36 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 impl Sender<'_> {
     /// Distributes new alert events from each namespace's inbox to its mailboxes, one per rule and channel. Returns
     /// whether any inbox had events.
+    ///
+    /// To limit the rate of writes, a namespace pauses after each distribution. Its events wait in the inbox meanwhile.
     async fn move_new_events_to_mailboxes(&mut self) -> Result<bool, StoreError> {
         let leader = self.leader;
         let rules = leader.rules()?;
         let now = leader.shared.parts.clock.monotonic();
-        // Only the namespaces that are still pausing after their last distribution keep an entry.
-        self.next_distribution.retain(|_, at| *at > now);
+        self.forget_ended_pauses(now);
 
         let mut inboxes = alert_rows::<EventInbox>(leader.group.store(), ALL_ROWS).await?;
-        inboxes.retain(|(_, inbox)| !inbox.events.0.is_empty());
+        inboxes.retain(|(_, inbox)| has_events(inbox));
 
         let mut proposals = Vec::new();
-        for (row, inbox) in &inboxes {
-            // The row's sort key is the name of its namespace.
-            let namespace = String::from_utf8_lossy(&row.order).into_owned();
-            let Entry::Vacant(next_distribution) = self.next_distribution.entry(namespace.clone()) else {
+        for (inbox_key, inbox) in &inboxes {
+            let namespace = namespace_of_inbox(inbox_key);
+            let is_pausing = self.distribution_paused_until.contains_key(&namespace);
+            if is_pausing {
                 continue;
-            };
-            next_distribution.insert(now + pause_after_distribution(&rules, &namespace, inbox));
+            }
 
+            let pause = pause_after_distribution(&rules, &namespace, inbox);
+            self.distribution_paused_until.insert(namespace.clone(), now + pause);
             proposals.push(leader.propose(AlertOp::Shared(SharedOp::Distribute(namespace))));
         }
 
         join_all(proposals).await;
         Ok(!inboxes.is_empty())
+    }
+
+    fn forget_ended_pauses(&mut self, now: Duration) {
+        self.distribution_paused_until.retain(|_, until| *until > now);
     }
 
     /// Starts a send on each alert channel that is ready for one. Returns whether any mailbox (one rule's stored events
@@ -136,11 +142,14 @@ impl Sender<'_> {
             let key = mailbox.id.channel_key();
             by_channel.entry(key).or_default().push(mailbox);
         }
+        // Forget the channels that no longer have a mailbox.
         self.channel_states.retain(|key, _| by_channel.contains_key(key));
 
         let cluster_settings = self.leader.shared.directory();
         for (key, mailboxes) in &by_channel {
-            self.update_channel(key, mailboxes, cluster_settings.as_deref());
+            let channel_state = self.channel_states.entry(key.clone()).or_default();
+            channel_state.update_failing_gauge(self.leader, mailboxes);
+            self.start_send_if_ready(key, mailboxes, cluster_settings.as_deref());
         }
 
         let mut mailboxes = by_channel.values().flatten();
@@ -157,14 +166,15 @@ impl Sender<'_> {
         }
     }
 
-    /// Updates the alert channel's failure metric, and starts sending its next message if it may send one now.
-    /// `mailboxes` are the channel's outgoing queues, one per alert rule.
-    fn update_channel(&mut self, key: &str, mailboxes: &[Mailbox], cluster_settings: Option<&Directory>) {
+    /// Starts sending the next message of the alert channel `key` in the background, if the channel is idle and may
+    /// send one now. `mailboxes` are the channel's outgoing queues, one per alert rule.
+    fn start_send_if_ready(&mut self, key: &str, mailboxes: &[Mailbox], cluster_settings: Option<&Directory>) {
         let leader = self.leader;
         let parts = &leader.shared.parts;
 
-        let channel_state = self.channel_states.entry(key.to_owned()).or_default();
-        channel_state.update_failing_gauge(leader, mailboxes);
+        let Some(channel_state) = self.channel_states.get_mut(key) else {
+            return;
+        };
         if channel_state.sending.is_some() {
             return;
         }
@@ -286,6 +296,16 @@ impl Sender<'_> {
     }
 }
 
+fn has_events(inbox: &EventInbox) -> bool {
+    let events_with_rule_ids = &inbox.events.0;
+    !events_with_rule_ids.is_empty()
+}
+
+/// Returns the namespace that owns an inbox. Its name is the sort key (`order`) under which the inbox is stored.
+fn namespace_of_inbox(inbox_key: &AuxKey) -> String {
+    String::from_utf8_lossy(&inbox_key.order).into_owned()
+}
+
 /// Returns how long a namespace waits before it distributes alert events again. Distributing the `inbox` writes one
 /// mailbox for each channel of each rule that has events, so the pause keeps those writes within their rate limit.
 fn pause_after_distribution(rules: &RuleSet, namespace: &str, inbox: &EventInbox) -> Duration {
@@ -364,7 +384,15 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
     let label = if result.is_ok() { "sent" } else { "failed" };
     parts.metrics.alert_messages.inc(label);
 
-    let op = op_for_send_result(&leader, &channel_key, &channel, &mailbox, message, result, at_ms);
+    let attempt = SendAttempt {
+        channel_key: &channel_key,
+        channel: &channel,
+        mailbox: &mailbox,
+        message,
+        at_ms,
+        can_close: all_nodes_support_close(&leader),
+    };
+    let op = attempt.op_for_result(result);
     leader.propose(op).await;
 }
 
@@ -373,71 +401,93 @@ fn all_nodes_support_close(leader: &Leader) -> bool {
     leader.shared.parts.router.supports(Feature::Charging)
 }
 
-/// Returns the Raft log operation that records the `result` of sending an alert `message` from `mailbox`. Also logs
-/// failures and recoveries for the operator.
-fn op_for_send_result(
-    leader: &Leader,
-    channel_key: &str,
-    channel: &Channel,
-    mailbox: &Mailbox,
-    message: &AlertMessage,
-    result: Result<Receipt, NotSent>,
+/// A finished attempt to send the alert `message` from `mailbox`.
+struct SendAttempt<'a> {
+    channel_key: &'a str,
+    channel: &'a Channel,
+    mailbox: &'a Mailbox,
+    message: &'a AlertMessage,
+    /// When the attempt ended.
     at_ms: u64,
-) -> AlertOp {
-    let rule = message.rule.as_str();
+    /// Whether every node can read [`AlertOp::Close`], which ends a message that was not fully delivered.
+    can_close: bool,
+}
 
-    // Giving up on a message needs `AlertOp::Close`, which old nodes cannot read. While there are such nodes, a partial
-    // delivery counts as sent, and every failure is retried.
-    let can_give_up = all_nodes_support_close(leader);
-    let give_up = |ending| AlertOp::Close {
-        mailbox: mailbox.id.clone(),
-        message: Some(message.id),
-        at_ms,
-        ending,
-    };
+impl SendAttempt<'_> {
+    /// Returns the Raft log operation that records the attempt's `result`. Also logs failures and recoveries for the
+    /// operator.
+    fn op_for_result(&self, result: Result<Receipt, NotSent>) -> AlertOp {
+        match result {
+            // While some node is too old to record a partial delivery, it counts as a full one.
+            Ok(receipt) if self.can_close && receipt.is_partial => self.op_for_partial_delivery(receipt.reply),
+            Ok(_) => self.op_for_delivery(),
+            Err(error) => self.op_for_failure(error),
+        }
+    }
 
-    match result {
-        Ok(receipt) if can_give_up && receipt.is_partial => {
-            let reply = receipt.reply;
+    /// Returns the operation that marks the message as sent. Logs if this ends a failure of the channel.
+    fn op_for_delivery(&self) -> AlertOp {
+        if self.mailbox.failure.is_some() {
+            let rule = self.message.rule.as_str();
+            tracing::info!(channel = self.channel_key, rule, "an alert channel works again");
+        }
+        AlertOp::Sent {
+            mailbox: self.mailbox.id.clone(),
+            message: self.message.id,
+            at_ms: self.at_ms,
+        }
+    }
+
+    /// Returns the operation for a mail that has reached only some recipients. It is not retried, because those would
+    /// get it twice. The mail server's `reply` is stored as a failure, so that the channel is shown as failing.
+    fn op_for_partial_delivery(&self, reply: String) -> AlertOp {
+        tracing::warn!(
+            channel = self.channel_key,
+            rule = self.message.rule.as_str(),
+            reply,
+            "the mail server refused some recipients of an alert"
+        );
+
+        // The refusal is no lasting fault of the channel, and does not continue an earlier series of failures.
+        let error = NotSent::transient(reply);
+        let previous_failure = None;
+        let failure = failure_record(previous_failure, self.channel, error, self.at_ms);
+        self.op_to_close_message(MessageEnd::Partly(failure))
+    }
+
+    /// Returns the operation that records a failed attempt, and either schedules a retry or gives the message up. While
+    /// some node is too old to record the latter, every failure is retried.
+    fn op_for_failure(&self, error: NotSent) -> AlertOp {
+        let rule = self.message.rule.as_str();
+        let (failure, reason_to_give_up) = assess_failure(self.mailbox, self.channel, error, self.at_ms);
+
+        if self.can_close
+            && let Some(ending) = reason_to_give_up
+        {
             tracing::warn!(
-                channel = channel_key,
+                channel = self.channel_key,
                 rule,
-                reply,
-                "the mail server refused some recipients of an alert"
+                cause = failure.cause.as_str(),
+                "cannot send an alert; later ones no longer wait for it"
             );
-            let previous_failure = None;
-            let failure = failed(previous_failure, channel, NotSent::transient(reply), at_ms);
-            give_up(MessageEnd::Partly(failure))
+            return self.op_to_close_message(ending);
         }
-        Ok(_) => {
-            if mailbox.failure.is_some() {
-                tracing::info!(channel = channel_key, rule, "an alert channel works again");
-            }
-            AlertOp::Sent {
-                mailbox: mailbox.id.clone(),
-                message: message.id,
-                at_ms,
-            }
+
+        log_retry(self.channel_key, rule, &failure);
+        AlertOp::NotSent {
+            mailbox: self.mailbox.id.clone(),
+            message: self.message.id,
+            failure,
         }
-        Err(error) => {
-            let (failure, reason_to_give_up) = after_failure(mailbox, channel, error, at_ms);
-            if can_give_up && let Some(ending) = reason_to_give_up {
-                let cause = failure.cause.as_str();
-                tracing::warn!(
-                    channel = channel_key,
-                    rule,
-                    cause,
-                    "cannot send an alert; later ones no longer wait for it"
-                );
-                give_up(ending)
-            } else {
-                log_retry(channel_key, rule, &failure);
-                AlertOp::NotSent {
-                    mailbox: mailbox.id.clone(),
-                    message: message.id,
-                    failure,
-                }
-            }
+    }
+
+    /// Returns the operation that takes the message out of its mailbox, although it was not fully delivered.
+    fn op_to_close_message(&self, ending: MessageEnd) -> AlertOp {
+        AlertOp::Close {
+            mailbox: self.mailbox.id.clone(),
+            message: Some(self.message.id),
+            at_ms: self.at_ms,
+            ending,
         }
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::features::alerts::leader::Leader;
+use crate::features::task_page::{FIRST_PAGE, TaskPage};
 use xcron_core::apply::View;
 use xcron_core::features::alerts::conditions::Look;
 use xcron_core::features::alerts::rule::Conditions;
@@ -21,10 +22,10 @@ use xcron_core::features::alerts::shared::SharedOp;
 use xcron_core::features::periods::coarse::coarsened;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::release::Feature;
-use xcron_core::secondary_index::{Facet, id_text, periodic};
+use xcron_core::secondary_index::{Facet, periodic};
 use xcron_core::task::{Task, TaskState};
-use xcron_storage::store::{GroupStore, Indexed, StoreError};
-use xcron_types::id::{DEFAULT, TaskKey};
+use xcron_storage::store::{GroupStore, StoreError};
+use xcron_types::id::TaskKey;
 use xcron_types::limits::{ALERT_SWEEP_PAUSE_MS_MAX, ALERT_SWEEP_TASKS_PER_SECOND};
 
 mod late;
@@ -93,8 +94,8 @@ impl<P> IndexScan<P> {
 }
 
 impl IndexScan<()> {
-    /// Records a step of a scan that keeps its position elsewhere.
-    fn note_step(&mut self, is_unfinished: bool, now_ms: u64) {
+    /// Records a read by a scan that keeps its position elsewhere. If that scan is finished, its pause begins.
+    fn record_read(&mut self, is_unfinished: bool, now_ms: u64) {
         self.next = is_unfinished.then_some(());
         self.last_step_ms = Some(now_ms);
     }
@@ -102,9 +103,9 @@ impl IndexScan<()> {
 
 /// The scans that find the tasks to check for time-based alert conditions.
 struct CandidateScans {
-    /// Only times the scan for late runs. `late_runs` keeps its position.
-    late: IndexScan<()>,
-    late_runs: late::LateRuns,
+    /// Decides when `late_scan` reads, and when it pauses.
+    late_scan_pacing: IndexScan<()>,
+    late_scan: late::LateRuns,
     running: IndexScan<Vec<u8>>,
     recurring: IndexScan<Vec<u8>>,
     by_namespace: NamespaceScans,
@@ -113,8 +114,8 @@ struct CandidateScans {
 impl CandidateScans {
     fn new() -> Self {
         Self {
-            late: IndexScan::new(),
-            late_runs: late::LateRuns::default(),
+            late_scan_pacing: IndexScan::new(),
+            late_scan: late::LateRuns::default(),
             running: IndexScan::new(),
             recurring: IndexScan::new(),
             by_namespace: NamespaceScans::default(),
@@ -136,7 +137,7 @@ impl CandidateScans {
 
         // All namespaces share the scans above, so one namespace's backlog could delay the alerts of the others. While
         // a scan takes several steps, also scan each namespace's tasks separately.
-        if self.late.is_unfinished() || self.running.is_unfinished() || self.recurring.is_unfinished() {
+        if self.late_scan_pacing.is_unfinished() || self.running.is_unfinished() || self.recurring.is_unfinished() {
             let namespaces = namespaces_with(rules, |when| {
                 when.late_ms.or(when.running_longer_than_ms).or(when.no_success_for_ms)
             });
@@ -145,7 +146,8 @@ impl CandidateScans {
         Ok(candidates)
     }
 
-    /// Returns the next tasks whose runs are late enough for some `late` rule, or none while this scan pauses.
+    /// Continues the scan for late runs, and returns about `limit` tasks that are late enough for some `late` rule.
+    /// Returns none during the pause between two scans, or if there is no such rule.
     async fn next_late_tasks(
         &mut self,
         store: &GroupStore,
@@ -153,18 +155,21 @@ impl CandidateScans {
         limit: usize,
         now_ms: u64,
     ) -> Result<Vec<TaskKey>, StoreError> {
-        let threshold_ms = rules.shortest_ms(|when| when.late_ms);
-        if !self.late.should_read_page(threshold_ms, now_ms) {
+        // With rules for "late by 20 s" and "late by 5 min", every run that is 20 s late is a candidate.
+        let shortest_lateness_ms = rules.shortest_ms(|when| when.late_ms);
+        if !self.late_scan_pacing.should_read_page(shortest_lateness_ms, now_ms) {
             return Ok(Vec::new());
         }
 
         let namespaces = namespaces_with(rules, |when| when.late_ms);
-        let due_before_ms = now_ms.saturating_sub(threshold_ms.unwrap_or(0));
+        let due_before_ms = now_ms.saturating_sub(shortest_lateness_ms.unwrap_or(0));
         let keys = self
-            .late_runs
+            .late_scan
             .next_candidates(store, &namespaces, due_before_ms, limit)
             .await?;
-        self.late.note_step(self.late_runs.has_more(), now_ms);
+
+        // The scan pauses only once it has nothing more to read.
+        self.late_scan_pacing.record_read(self.late_scan.has_more(), now_ms);
         Ok(keys)
     }
 
@@ -266,30 +271,31 @@ impl NamespaceScans {
         namespaces: &BTreeSet<&str>,
         limit: usize,
     ) -> Result<Vec<TaskKey>, StoreError> {
-        let positions = std::mem::take(&mut self.resume_positions);
-        let share = limit.div_ceil(namespaces.len().max(1));
-
+        let page_size = limit.div_ceil(namespaces.len().max(1));
         let mut keys = Vec::new();
+        let mut next_positions = BTreeMap::new();
+
         for &namespace in namespaces {
-            // Ids in the default namespace are indexed without a namespace. An empty id gives the prefix of all ids.
-            let indexed_namespace = if namespace == DEFAULT { None } else { Some(namespace) };
-            let id_prefix = id_text(indexed_namespace, "");
-            let from = positions.get(namespace).map(Vec::as_slice).unwrap_or_default();
+            let from = match self.resume_positions.get(namespace) {
+                Some(position) => position.as_slice(),
+                None => FIRST_PAGE,
+            };
+            let page = TaskPage::of_namespace(store, namespace, from, page_size)?;
+            keys.extend(page.keys());
 
-            // Read one extra row, at which the next page starts.
-            let page = store.with_ids_bounded(&id_prefix, from, share + 1)?;
-            keys.extend(page.found.iter().take(share).map(|(_, key)| *key));
-
-            if let Some(next) = next_page_start(page, share) {
-                self.resume_positions.insert(namespace.to_owned(), next);
+            // After its last page a namespace has no position, so the next call reads its first page.
+            if let Some(position) = page.next_start {
+                next_positions.insert(namespace.to_owned(), position);
             }
         }
+
+        self.resume_positions = next_positions;
         Ok(keys)
     }
 }
 
-/// Reads up to `limit` tasks that the secondary index lists under the key `facet`, such as "has a running job". Starts
-/// at `from`, or else at the beginning.
+/// Reads up to `limit` of the tasks that have a property (`facet`), such as a running job. Starts at the index position
+/// `from`, or else at the beginning.
 ///
 /// Returns their keys, and the position of the next page if there is one.
 pub(super) fn read_index_page(
@@ -298,21 +304,10 @@ pub(super) fn read_index_page(
     from: Option<Vec<u8>>,
     limit: usize,
 ) -> Result<CandidatePage<Vec<u8>>, StoreError> {
-    // Read one extra row, at which the next page starts.
-    let Some(rows) = store.with_facet_bounded(facet, &from.unwrap_or_default(), limit + 1)? else {
-        // The store does not index a facet that too many tasks share. This never applies to those used for alerts.
-        return Ok((Vec::new(), None));
-    };
-
-    let keys = rows.found.iter().take(limit).map(|(_, key)| *key).collect();
-    Ok((keys, next_page_start(rows, limit)))
-}
-
-/// Returns where the next page starts, given the result of reading `page_size + 1` rows. `None` after the last page.
-fn next_page_start(rows: Indexed, page_size: usize) -> Option<Vec<u8>> {
-    let extra_row = rows.found.get(page_size).map(|(position, _)| position.clone());
-    // The store may also have stopped early, after skipping too many deleted rows.
-    extra_row.or(rows.stopped_at)
+    let from = from.unwrap_or_default();
+    let page = TaskPage::of_facet(store, facet, &from, limit)?;
+    let keys = page.keys().collect();
+    Ok((keys, page.next_start))
 }
 
 /// The key under which the secondary index lists all recurring tasks.
@@ -323,25 +318,43 @@ pub(super) fn recurring_tasks() -> Facet {
 /// Returns the log operation that raises time-based alerts for the task, or `None` if no rule has anything new to
 /// report.
 fn alert_op_for(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Result<Option<AlertOp>, StoreError> {
-    // Check for a request in flight before reading the state, so that a request that ends in between is not missed.
-    let is_sending = has_request_in_flight(leader, key);
-    let observation = Look { at_ms, is_sending };
-
+    // Observe before reading the state, so that a request that ends in between is not missed.
+    let observation = observe_task(leader, key, at_ms);
     let store = leader.group.store();
     let Some(state) = store.state(key)? else {
         return Ok(None);
     };
 
-    let has_new_alert = |rule: &GroupRule, created_ms| {
-        let unreported_conditions = rule.overdue(key, &state, observation, created_ms);
-        !unreported_conditions.is_empty()
-    };
-    if read_task_if_any_rule(store, key, rules, has_new_alert)?.is_some() {
+    if exceeds_unreported_limit(store, rules, key, &state, observation)? {
         // Each replica raises the alerts when it applies this, by repeating the check with the same observation.
         return Ok(Some(AlertOp::Inspect(key, observation)));
     }
 
+    // That check reports a lack of success only after the task's next due time. This is too late for a task that is due
+    // too rarely.
     alert_op_if_scheduled_too_rarely(leader, rules, key, &state, at_ms)
+}
+
+/// Records what only the leader knows about a task: the time of the check, and whether a request is in flight.
+fn observe_task(leader: &Leader, key: TaskKey, at_ms: u64) -> Look {
+    let is_sending = has_request_in_flight(leader, key);
+    Look { at_ms, is_sending }
+}
+
+/// Whether the task exceeds a time limit of some rule, such as "late by 20 s", which that rule has not reported yet.
+fn exceeds_unreported_limit(
+    store: &GroupStore,
+    rules: &RuleSet,
+    key: TaskKey,
+    state: &TaskState,
+    observation: Look,
+) -> Result<bool, StoreError> {
+    let has_new_alert = |rule: &GroupRule, created_ms| {
+        let newly_exceeded_limits = rule.overdue(key, state, observation, created_ms);
+        !newly_exceeded_limits.is_empty()
+    };
+    let task_if_alerting = read_task_if_any_rule(store, key, rules, has_new_alert)?;
+    Ok(task_if_alerting.is_some())
 }
 
 fn has_request_in_flight(leader: &Leader, key: TaskKey) -> bool {
@@ -360,25 +373,37 @@ fn alert_op_if_scheduled_too_rarely(
     state: &TaskState,
     at_ms: u64,
 ) -> Result<Option<AlertOp>, StoreError> {
-    // Only tasks that process periods, such as days, have a ledger. Nodes without the feature `Incidents` cannot read
-    // `InspectCoarse`.
-    if state.ledger.is_none() || !leader.shared.parts.router.supports(Feature::Incidents) {
+    let processes_periods = state.ledger.is_some();
+    let can_all_nodes_read_op = || leader.shared.parts.router.supports(Feature::Incidents);
+    if !processes_periods || !can_all_nodes_read_op() {
         return Ok(None);
     }
 
-    let lacks_success = |rule: &GroupRule, created_ms| {
-        let unreported_conditions = rule.without_success(key, state, at_ms, created_ms);
-        !unreported_conditions.is_empty()
-    };
-    let Some(task) = read_task_if_any_rule(leader.group.store(), key, rules, lacks_success)? else {
+    let is_alert_due = |rule: &GroupRule, created_ms| lacks_success_for_too_long(rule, key, state, at_ms, created_ms);
+    let Some(task) = read_task_if_any_rule(leader.group.store(), key, rules, is_alert_due)? else {
         return Ok(None);
     };
-
-    let is_scheduled_too_rarely = coarsened(&task, state).is_some();
-    if !is_scheduled_too_rarely {
+    if !is_due_less_often_than_its_period(&task, state) {
         return Ok(None);
     }
-    Ok(Some(AlertOp::Shared(SharedOp::InspectCoarse { key, at_ms })))
+
+    // This makes each replica check `no_success_for` without waiting for the task's next due time.
+    let check_now = SharedOp::InspectCoarse { key, at_ms };
+    Ok(Some(AlertOp::Shared(check_now)))
+}
+
+/// Whether at `at_ms` the task has gone without a success for longer than the `rule` allows, and the rule has not
+/// reported that yet. Time before the task's creation, at `created_ms`, does not count.
+fn lacks_success_for_too_long(rule: &GroupRule, key: TaskKey, state: &TaskState, at_ms: u64, created_ms: u64) -> bool {
+    let newly_exceeded_limits = rule.without_success(key, state, at_ms, created_ms);
+    !newly_exceeded_limits.is_empty()
+}
+
+/// Whether an edit has made the task due less often than once per period, probably by mistake.
+fn is_due_less_often_than_its_period(task: &Task, state: &TaskState) -> bool {
+    // For example, this is `Some(7)` for daily periods and a weekly schedule.
+    let periods_per_due_time_if_several = coarsened(task, state);
+    periods_per_due_time_if_several.is_some()
 }
 
 /// Returns the task if `raises_alert` holds for some rule, given the task's creation time in milliseconds.

@@ -27,37 +27,35 @@ pub(super) struct ExpiryWarnings {
 
 impl ExpiryWarnings {
     /// Raises a weekly alert while the calendar is about to expire or has expired, if a task of this group uses it.
-    ///
-    /// A calendar expires at its `valid_until`. Without that date, it expires before a year for which nobody has
-    /// entered holidays yet.
     pub(super) async fn warn_if_expiring(
         &mut self,
         leader: &Leader,
         copy: &CalendarCopy,
         now_ms: u64,
     ) -> Result<(), StoreError> {
-        let is_due = now_ms >= copy.warned_ms + REMINDER_MS && runs_out_after(&copy.calendar.days, now_ms).is_some();
-        if !is_due {
+        let has_warned_this_week = now_ms < copy.warned_ms + REMINDER_MS;
+        if has_warned_this_week || !expires_soon_or_has_expired(copy, now_ms) {
             return Ok(());
         }
 
         let store = leader.group.store();
-        let calendar_version = version_of(copy);
-        if !can_replicas_read_warning(store, copy) || count_tasks_using(store, calendar_version.id)? == 0 {
+        let calendar = version_of(copy);
+        if may_have_replica_too_old_for_warning(store, copy) || count_tasks_using(store, calendar.id)? == 0 {
             return Ok(());
         }
 
         // The alert goes to the rules that match a task using the calendar. Finding such tasks is expensive, so search
         // at most once an hour, unless the calendar or the rules have changed.
         let alert_rules = stored_alert_rules(store)?;
-        if !self.try_start_search(calendar_version, alert_rules.version, now_ms) {
+        let may_search = self.try_start_search(calendar, alert_rules.version, now_ms);
+        if !may_search {
             return Ok(());
         }
 
-        let (namespace, _) = parts_of(&copy.key);
-        let tasks = matching_tasks(leader, namespace, calendar_version.id, alert_rules.rules).await?;
+        let (namespace, _name) = parts_of(&copy.key);
+        let tasks = matching_tasks(leader, namespace, calendar.id, alert_rules.rules).await?;
         if !tasks.is_empty() {
-            leader.propose(warning_op(copy, calendar_version, tasks, now_ms)).await;
+            leader.propose(warning_op(copy, calendar, tasks, now_ms)).await;
         }
         Ok(())
     }
@@ -76,11 +74,21 @@ impl ExpiryWarnings {
     }
 }
 
-/// Whether every replica of the group can read the log operation that warns of this calendar's expiry.
-fn can_replicas_read_warning(store: &GroupStore, copy: &CalendarCopy) -> bool {
-    // A calendar without `valid_until` needs `WarnOfMissingYear`, which is new in release 0.4.0. Older releases cannot
-    // read the operation that starts ledgers either, so a group that has applied that one has no older replica.
-    copy.calendar.days.valid_until.is_some() || store.has_started_ledgers()
+/// Whether the last day that the calendar covers is near or past. That day is its `valid_until`. Without that date, it
+/// is the 31 December before a year for which nobody has entered holidays yet.
+fn expires_soon_or_has_expired(copy: &CalendarCopy, now_ms: u64) -> bool {
+    let last_day_if_near_or_past = runs_out_after(&copy.calendar.days, now_ms);
+    last_day_if_near_or_past.is_some()
+}
+
+/// Whether some replica of the group may run a release that cannot read the log operation that warns of this
+/// calendar's expiry.
+fn may_have_replica_too_old_for_warning(store: &GroupStore, copy: &CalendarCopy) -> bool {
+    // A calendar without `valid_until` needs `WarnOfMissingYear`, which is new in release 0.4.0.
+    let needs_new_operation = copy.calendar.days.valid_until.is_none();
+    // Older releases cannot read the operation that starts ledgers either, so a group that has applied that one has no
+    // older replica.
+    needs_new_operation && !store.has_started_ledgers()
 }
 
 /// Returns the log operation that warns of the calendar's expiry, to the alert rules that match `tasks`.

@@ -8,7 +8,6 @@ use xcron_core::features::calendars::{CalendarCopy, CalendarId, catch_up};
 use xcron_core::features::periods::due::review;
 use xcron_core::features::periods::ledger::RestoredLedgers;
 use xcron_core::flow::parts_of;
-use xcron_core::op::Op;
 use xcron_core::op::calendar::{CalendarOp, Move, SeenCalendar};
 use xcron_core::task::{Task, TaskState, TaskView};
 use xcron_storage::store::{GroupStore, StoreError};
@@ -18,52 +17,57 @@ use xcron_types::id::TaskKey;
 /// delayed.
 const TASKS_AT_ONCE: usize = 8;
 
+/// What remains to be done after one page of each changed calendar's tasks has been rescheduled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Progress {
+    Done,
+    /// Some calendar has further pages of tasks.
+    MorePages,
+    /// All pages are done, but some tasks are still outdated, for example because they changed during the scan.
+    NeedsAnotherScan,
+}
+
 /// Scan progress for each calendar that still has tasks scheduled under an older version.
 #[derive(Default)]
 pub(super) struct Rescheduler {
     resume_positions: BTreeMap<CalendarId, Vec<u8>>,
-    needs_another_scan: bool,
 }
 
 impl Rescheduler {
-    /// Reschedules one page of tasks for each changed calendar. Returns whether any scan is unfinished.
+    /// Reschedules one page of tasks for each changed calendar, and returns what remains to be done.
     pub(super) async fn reschedule_next_pages(
         &mut self,
         leader: &Leader,
         calendars: &BTreeMap<String, CalendarCopy>,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<Progress, StoreError> {
         let store = leader.group.store();
-        let mut positions = std::mem::take(&mut self.resume_positions);
-        self.needs_another_scan = false;
+        let mut next_positions = BTreeMap::new();
+        let mut has_left_outdated_tasks = false;
 
         for (calendar_key, copy) in calendars {
-            let version = version_of(copy);
-            if !has_outdated_tasks(store, version)? {
+            let calendar = version_of(copy);
+            if !has_outdated_tasks(store, calendar)? {
                 continue;
             }
 
-            // Namespaces take turns at background work, so that a large one cannot hold up the others.
-            let (namespace, _) = parts_of(calendar_key);
-            let turn = leader.group.turn(namespace).await;
-            let from = positions.remove(&version.id).unwrap_or_default();
-            let (keys, next) = leader.tasks_of(version.id, &from)?;
-            reschedule_tasks(leader, version, &keys).await?;
-            drop(turn);
-
-            if let Some(next) = next {
-                self.resume_positions.insert(version.id, next);
+            let (namespace, _name) = parts_of(calendar_key);
+            let from = self.resume_positions.remove(&calendar.id).unwrap_or_default();
+            if let Some(next_page) = reschedule_page(leader, namespace, calendar, &from).await? {
+                next_positions.insert(calendar.id, next_page);
             } else {
-                // The scan is finished, but it has skipped any tasks that changed meanwhile.
-                self.needs_another_scan |= has_outdated_tasks(store, version)?;
+                // That was the last page, but the scan has skipped any tasks that changed meanwhile.
+                has_left_outdated_tasks |= has_outdated_tasks(store, calendar)?;
             }
         }
+        self.resume_positions = next_positions;
 
-        Ok(!self.resume_positions.is_empty())
-    }
-
-    /// Returns whether a finished scan left outdated tasks, because they changed during the scan.
-    pub(super) fn needs_another_scan(&self) -> bool {
-        self.needs_another_scan
+        if !self.resume_positions.is_empty() {
+            Ok(Progress::MorePages)
+        } else if has_left_outdated_tasks {
+            Ok(Progress::NeedsAnotherScan)
+        } else {
+            Ok(Progress::Done)
+        }
     }
 }
 
@@ -72,7 +76,25 @@ pub(super) fn has_outdated_tasks(store: &GroupStore, version: SeenCalendar) -> R
     Ok(store.facet_count(version.id.users())? != store.facet_count(version.id.users_as_of(version.since_ms))?)
 }
 
-/// Moves the tasks' next due times to those under this `version` of their calendar, in one log entry.
+/// Reschedules the page of the `calendar`'s tasks that starts at `from`. Returns where the next page starts, or `None`
+/// after the last page.
+async fn reschedule_page(
+    leader: &Leader,
+    namespace: &str,
+    calendar: SeenCalendar,
+    from: &[u8],
+) -> Result<Option<Vec<u8>>, StoreError> {
+    // Namespaces take turns at background work, so that a large one cannot hold up the others.
+    let _turn = leader.group.turn(namespace).await;
+    let (keys, next_page) = leader.tasks_of(calendar.id, from)?;
+    reschedule_tasks(leader, calendar, &keys).await?;
+    Ok(next_page)
+}
+
+/// Brings the tasks in line with this `version` of their calendar.
+///
+/// A task's periods (the days, weeks or months that it must process) are updated in a log entry of their own. The new
+/// due times of all tasks share one entry. If that write fails, the tasks stay outdated, and a later scan finds them.
 async fn reschedule_tasks(leader: &Leader, version: SeenCalendar, keys: &[TaskKey]) -> Result<(), StoreError> {
     let mut moves = Vec::new();
     for chunk in keys.chunks(TASKS_AT_ONCE) {
@@ -80,11 +102,7 @@ async fn reschedule_tasks(leader: &Leader, version: SeenCalendar, keys: &[TaskKe
             let Some(TaskView { task, state }) = read_task_if_outdated(leader.group.store(), version, key)? else {
                 continue;
             };
-
-            // The calendar may also decide which periods (days, weeks or months) the task must process.
-            if let Some(op) = op_to_update_periods(leader, &task, &state)? {
-                leader.group.commit(op).await;
-            }
+            update_periods(leader, &task, &state).await?;
             moves.extend(recompute_due_time(&leader.parts, key, &task, &state).await);
         }
         tokio::task::yield_now().await;
@@ -121,15 +139,20 @@ fn read_task_if_outdated(
     Ok(Some(TaskView { task, state }))
 }
 
-/// Returns the operation that updates the task's ledger (its record of periods), if it has one that is outdated.
-fn op_to_update_periods(leader: &Leader, task: &Task, state: &TaskState) -> Result<Option<Op<'static>>, StoreError> {
+/// Updates the task's ledger (its record of periods), if it has one that is outdated. A failed write is ignored,
+/// because the dispatcher makes the same update before the task's next attempt.
+async fn update_periods(leader: &Leader, task: &Task, state: &TaskState) -> Result<(), StoreError> {
     if state.ledger.is_none() {
-        return Ok(None);
+        return Ok(());
     }
 
     // After a restore from a backup, the update must allow for periods that the old cluster may have run.
     let last_restore = RestoredLedgers::read(leader.group.store().as_ref())?;
-    Ok(review(task, state, last_restore, leader.parts.trusted_clock.best_ms()))
+    let update_if_outdated = review(task, state, last_restore, leader.parts.trusted_clock.best_ms());
+    if let Some(update) = update_if_outdated {
+        leader.group.commit(update).await;
+    }
+    Ok(())
 }
 
 /// Computes the task's next due time under the present version of its calendar, on a blocking thread if that takes

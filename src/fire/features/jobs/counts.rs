@@ -28,15 +28,18 @@ pub fn count_jobs(group: &Group, flow: Option<Target>) -> u64 {
     counts.take_while(|tasks| *tasks > 0).sum()
 }
 
+/// Identifies a flow by its [`index_key`].
+type FlowIndexKey = Facet;
+
 /// The key under which the secondary index counts the flow's tasks that have a running job.
-fn index_key(flow: Target) -> Facet {
+fn index_key(flow: Target) -> FlowIndexKey {
     Facet::job(Some(flow), 0)
 }
 
-/// The group and flow pairs whose cached job count is out of date. A flow is identified by its [`index_key`].
+/// The group and flow pairs whose cached job count is out of date.
 #[derive(Debug, Default)]
 pub(crate) struct ChangedJobs {
-    stale: Mutex<BTreeSet<(GroupId, Facet)>>,
+    stale: Mutex<BTreeSet<(GroupId, FlowIndexKey)>>,
 }
 
 impl ChangedJobs {
@@ -62,8 +65,8 @@ struct Leadership {
 pub(crate) struct JobCounts {
     groups: Groups,
     changed: Arc<ChangedJobs>,
-    /// The watched flows, by [`index_key`].
-    flows: BTreeMap<Facet, FlowJobs>,
+    /// The flows whose jobs are counted.
+    flows: BTreeMap<FlowIndexKey, FlowJobs>,
     /// The groups whose jobs are counted.
     led_groups: BTreeMap<GroupId, Leadership>,
 }
@@ -100,22 +103,24 @@ impl JobCounts {
     /// Refreshes the cached numbers of running jobs, per flow and Raft group, that log entries or leadership changes
     /// have made stale. `now_us` is monotonic.
     pub(crate) fn update(&mut self, now_us: u64) {
-        let mut stale = std::mem::take(&mut *self.changed.stale.lock());
+        let mut to_recount = std::mem::take(&mut *self.changed.stale.lock());
         if self.flows.is_empty() {
             self.led_groups.clear();
             return;
         }
 
-        self.track_led_groups(&mut stale, now_us);
+        self.note_led_groups(&mut to_recount, now_us);
         self.forget_lost_groups(now_us);
-        for (group_id, flow_key) in stale {
+        for (group_id, flow_key) in to_recount {
             self.recount(group_id, flow_key);
         }
     }
 
-    /// Records which groups this node leads now. Adds all flows of each newly led group to `stale`, because their jobs
-    /// may have changed under another leader.
-    fn track_led_groups(&mut self, stale: &mut BTreeSet<(GroupId, Facet)>, now_us: u64) {
+    /// Adds the Raft groups that this node leads to `led_groups`, or renews their time there. Lost groups are left to
+    /// [`Self::forget_lost_groups`].
+    ///
+    /// Adds each flow of a newly led group to `to_recount`, because its jobs may have changed under another leader.
+    fn note_led_groups(&mut self, to_recount: &mut BTreeSet<(GroupId, FlowIndexKey)>, now_us: u64) {
         for group in self.groups.with_tasks() {
             let Some(lead) = group.leads() else { continue };
             let leadership = Leadership {
@@ -124,9 +129,10 @@ impl JobCounts {
             };
             let previous = self.led_groups.insert(group.id(), leadership);
 
+            // The generation rises with each new leader, so this also notices a group that was lost and won back.
             let is_newly_led = previous.is_none_or(|previous| previous.generation != lead.generation);
             if is_newly_led {
-                stale.extend(self.flows.keys().map(|flow_key| (group.id(), *flow_key)));
+                to_recount.extend(self.flows.keys().map(|flow_key| (group.id(), *flow_key)));
             }
         }
     }
@@ -144,7 +150,7 @@ impl JobCounts {
     }
 
     /// Reads a flow's number of running jobs from a group's store, if both the flow and the group are being counted.
-    fn recount(&mut self, group_id: GroupId, flow_key: Facet) {
+    fn recount(&mut self, group_id: GroupId, flow_key: FlowIndexKey) {
         if self.led_groups.contains_key(&group_id)
             && let Some(jobs) = self.flows.get_mut(&flow_key)
             && let Some(group) = self.groups.get(group_id)

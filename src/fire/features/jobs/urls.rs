@@ -10,6 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use xcron_core::op::job::JobTicket;
 use xcron_core::stored;
+use xcron_core::task::JobTerms;
 use xcron_outbound::deliver::ReportTo;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::id::Namespace;
@@ -33,23 +34,20 @@ pub struct ReportUrls {
 }
 
 impl ReportUrls {
-    /// Builds the headers that tell the receiver of a long job where and when to report. If `namespace` is given, it is
-    /// put in the URL's token, so that the reports count towards that namespace's limits. Pass one only if every node
-    /// supports `Feature::Charging`, because other nodes cannot read such a token.
+    /// Builds the headers that tell the receiver of a long job where and when to report.
+    ///
+    /// If `namespace` is given, it is put in the URL's token, so that the reports count towards that namespace's
+    /// limits. Pass one only if every node supports `Feature::Charging`, because other nodes cannot read such a token.
     pub fn headers_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> ReportTo {
+        // The addresses at which receivers reach this cluster, such as `https://xcron.example`.
         let origins = (self.origins)();
         let preferred_origin = origins.first().map_or("", String::as_str);
-
-        let terms = ticket.terms;
-        let timeout = (JOB_TIMEOUT, terms.timeout_ms.div_ceil(1_000).to_string());
-        let heartbeat = terms
-            .heartbeat_ms
-            .map(|every_ms| (JOB_HEARTBEAT, (every_ms / 1_000).to_string()));
+        let token = self.token_in(namespace, ticket);
 
         ReportTo {
-            url: format!("{preferred_origin}{REPORTS_PATH}{}", self.token_in(namespace, ticket)),
+            url: format!("{preferred_origin}{REPORTS_PATH}{token}"),
             origins: origins.join(","),
-            others: [timeout].into_iter().chain(heartbeat).collect(),
+            others: time_limit_headers(ticket.terms),
         }
     }
 
@@ -93,11 +91,23 @@ impl ReportUrls {
     }
 }
 
+/// Returns the headers with a job's timeout and, if it has one, its heartbeat interval, both in whole seconds.
+fn time_limit_headers(limits: JobTerms) -> Vec<(&'static str, String)> {
+    // Round up, so that the receiver does not stop a job that still has time.
+    let timeout_seconds = limits.timeout_ms.div_ceil(1_000);
+    // Round down, so that the receiver's heartbeats are not late.
+    let heartbeat_seconds = limits.heartbeat_ms.map(|interval_ms| interval_ms / 1_000);
+
+    let timeout = (JOB_TIMEOUT, timeout_seconds.to_string());
+    let heartbeat = heartbeat_seconds.map(|seconds| (JOB_HEARTBEAT, seconds.to_string()));
+    [timeout].into_iter().chain(heartbeat).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use xcron_core::op::Skipped;
-    use xcron_core::task::{FireKey, JobTerms};
+    use xcron_core::task::FireKey;
     use xcron_types::id::TaskKey;
 
     const OLD: &str = "the old key of this cluster";

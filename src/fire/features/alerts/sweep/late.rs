@@ -18,28 +18,30 @@ const ROWS_AT_ONCE: usize = 512;
 /// Sorts before all other task keys.
 const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
 
+/// A timer's place in the due index: its time and its task.
 type Position = (u64, TaskKey);
+
+/// The hash that identifies a flow: a set of tasks of one namespace that share a queue.
+type FlowKey = Target;
 
 #[derive(Default)]
 pub(super) struct LateRuns {
     /// Where the current pass resumes in the due index. `None` between passes.
     next: Option<Position>,
-    /// Where each namespace reached its quota of tasks in the previous pass, and so resumes in this one.
-    resume_from: BTreeMap<String, Position>,
-    /// Where each namespace has reached its quota in this pass.
-    quota_reached_at: BTreeMap<String, Position>,
-    flow_namespaces: BTreeMap<Target, String>,
+    bookmarks: Bookmarks,
+    flow_namespaces: FlowNamespaces,
 }
 
 impl LateRuns {
+    /// Whether the current pass is unfinished, or has left some timers to the next pass.
     pub(super) fn has_more(&self) -> bool {
-        self.next.is_some() || !self.quota_reached_at.is_empty()
+        self.next.is_some() || !self.bookmarks.stopped_at.is_empty()
     }
 
-    /// Returns up to about `limit` more tasks of the given `namespaces` that were due before `before_ms`.
+    /// Continues the pass over the stored timers, and returns up to about `limit` tasks of the given `namespaces` that
+    /// were due before `before_ms`. The namespaces share `limit` equally.
     ///
-    /// One pass over the stored timers may take many calls. The namespaces share `limit` equally. A namespace that
-    /// exceeds its quota is skipped for the rest of the pass, and continues from that timer in the next pass.
+    /// Each call does a bounded amount of reading, so one pass may take many calls.
     pub(super) async fn next_candidates(
         &mut self,
         store: &GroupStore,
@@ -50,52 +52,47 @@ impl LateRuns {
         if self.next.is_none() {
             self.start_pass(store);
         }
-        // Bound the size of this cache.
-        if self.flow_namespaces.len() > WATCHED_FLOWS_MAX {
-            self.flow_namespaces.clear();
-        }
+        self.flow_namespaces.clear_if_too_large();
 
-        let quota_per_namespace = limit.div_ceil(namespaces.len().max(1));
-        let mut by_namespace = BTreeMap::<&str, Vec<TaskKey>>::new();
-
-        // Bound the work of one call. Reading a task costs as much as reading `ALERT_SWEEP_ROWS_PER_TASK` timers.
-        let mut cost = 0;
-        while cost < limit * ALERT_SWEEP_ROWS_PER_TASK
+        let mut selection = Selection::new(namespaces, limit);
+        let mut budget = ReadBudget::worth_tasks(limit);
+        while !budget.is_used_up()
             && let Some(timers) = self.read_next_page(store, before_ms)?
         {
-            cost += ROWS_AT_ONCE;
-
-            for (at_ms, key, timer) in timers {
-                if !matches!(timer.kind, TimerKind::Fire | TimerKind::Retry) {
-                    continue;
-                }
-
-                // A timer names its flow (its task's queue), but not its namespace.
-                let flow = timer.target;
-                if !self.flow_namespaces.contains_key(&flow) {
-                    cost += ALERT_SWEEP_ROWS_PER_TASK;
-                    self.cache_flow_namespace(store, flow, key)?;
-                }
-
-                let position = (at_ms, key);
-                if let Some(namespace) = self.namespace_to_check(flow, position, namespaces) {
-                    let keys = by_namespace.entry(namespace).or_default();
-                    if keys.len() < quota_per_namespace {
-                        keys.push(key);
-                    } else {
-                        self.quota_reached_at.insert(namespace.to_owned(), position);
-                    }
-                }
-            }
+            budget.charge_page_of_timers();
+            self.select_from_page(store, timers, &mut selection, &mut budget)?;
             tokio::task::yield_now().await;
         }
 
-        Ok(by_namespace.into_values().flatten().collect())
+        Ok(selection.into_keys())
+    }
+
+    /// Offers the task of each timer that starts an attempt to the `selection`.
+    fn select_from_page(
+        &mut self,
+        store: &GroupStore,
+        timers: Vec<Due>,
+        selection: &mut Selection<'_>,
+        budget: &mut ReadBudget,
+    ) -> Result<(), StoreError> {
+        for (at_ms, key, timer) in timers {
+            let starts_attempt = matches!(timer.kind, TimerKind::Fire | TimerKind::Retry);
+            if !starts_attempt {
+                continue;
+            }
+
+            // A timer names its flow (its task's queue), but not its namespace.
+            let flow = timer.target;
+            if let Some(namespace) = self.flow_namespaces.get_or_read(store, flow, key, budget)? {
+                selection.offer(namespace, (at_ms, key), &mut self.bookmarks);
+            }
+        }
+        Ok(())
     }
 
     /// Starts a pass at the earliest timer. Each namespace resumes where it reached its quota in the last pass.
     fn start_pass(&mut self, store: &GroupStore) {
-        self.resume_from = std::mem::take(&mut self.quota_reached_at);
+        self.bookmarks.resume_from = std::mem::take(&mut self.bookmarks.stopped_at);
         let no_timer_before_ms = store.low_water_ms();
         self.next = Some((no_timer_before_ms, LOWEST_KEY));
     }
@@ -114,31 +111,133 @@ impl LateRuns {
         page.found.truncate(ROWS_AT_ONCE);
         Ok(Some(page.found))
     }
+}
 
-    /// Caches the namespace of `flow`, by reading one of its tasks.
-    fn cache_flow_namespace(&mut self, store: &GroupStore, flow: Target, task: TaskKey) -> Result<(), StoreError> {
-        if let Some(id) = store.state(task)?.and_then(|state| state.extract.id) {
-            self.flow_namespaces.insert(flow, id.namespace().to_owned());
-        }
-        Ok(())
-    }
+/// Spreads a namespace's backlog of late timers over several passes.
+///
+/// For example, a namespace with a quota of 100 reaches it at its 101st timer. The rest of this pass skips the
+/// namespace, and the next pass skips its first 100 timers.
+#[derive(Default)]
+struct Bookmarks {
+    /// Where each namespace reached its quota in the previous pass, and so resumes in this one.
+    resume_from: BTreeMap<String, Position>,
+    /// Where each namespace has reached its quota in this pass.
+    stopped_at: BTreeMap<String, Position>,
+}
 
-    /// Returns the namespace of the flow's timer at `position`, or `None` if this pass skips that timer. It does so
-    /// outside `namespaces`, if an earlier pass has covered the timer, or if the namespace has used up its quota.
-    fn namespace_to_check<'n>(
-        &self,
-        flow: Target,
-        position: Position,
-        namespaces: &BTreeSet<&'n str>,
-    ) -> Option<&'n str> {
-        let flow_namespace = self.flow_namespaces.get(&flow)?;
-        let namespace = *namespaces.get(flow_namespace.as_str())?;
-
+impl Bookmarks {
+    /// Whether the current pass skips the namespace's timer at `position`.
+    fn should_skip(&self, namespace: &str, position: Position) -> bool {
         let resume_position = self.resume_from.get(namespace);
         let was_in_earlier_pass = resume_position.is_some_and(|resumed| position < *resumed);
-        if was_in_earlier_pass || self.quota_reached_at.contains_key(namespace) {
-            return None;
+        let is_left_to_next_pass = self.stopped_at.contains_key(namespace);
+        was_in_earlier_pass || is_left_to_next_pass
+    }
+
+    /// Leaves the namespace's timers from `position` on to the next pass.
+    fn leave_rest_to_next_pass(&mut self, namespace: &str, position: Position) {
+        self.stopped_at.insert(namespace.to_owned(), position);
+    }
+}
+
+/// The late tasks that one call of [`LateRuns::next_candidates`] has selected so far.
+struct Selection<'n> {
+    /// The namespaces that have a `late` rule.
+    namespaces: &'n BTreeSet<&'n str>,
+    quota_per_namespace: usize,
+    keys_by_namespace: BTreeMap<&'n str, Vec<TaskKey>>,
+}
+
+impl<'n> Selection<'n> {
+    /// An empty selection, in which the `namespaces` share `limit` equally.
+    fn new(namespaces: &'n BTreeSet<&'n str>, limit: usize) -> Self {
+        Self {
+            namespaces,
+            quota_per_namespace: limit.div_ceil(namespaces.len().max(1)),
+            keys_by_namespace: BTreeMap::new(),
         }
-        Some(namespace)
+    }
+
+    /// Selects the task of the timer at `position`, if its namespace wants alerts and is within its quota. If the quota
+    /// is used up, sets a bookmark instead, so that the next pass continues from this timer.
+    fn offer(&mut self, timer_namespace: &str, position: Position, bookmarks: &mut Bookmarks) {
+        let Some(&namespace) = self.namespaces.get(timer_namespace) else {
+            // The namespace has no `late` rule.
+            return;
+        };
+        if bookmarks.should_skip(namespace, position) {
+            return;
+        }
+
+        let selected = self.keys_by_namespace.entry(namespace).or_default();
+        if selected.len() < self.quota_per_namespace {
+            let (_, key) = position;
+            selected.push(key);
+        } else {
+            bookmarks.leave_rest_to_next_pass(namespace, position);
+        }
+    }
+
+    fn into_keys(self) -> Vec<TaskKey> {
+        self.keys_by_namespace.into_values().flatten().collect()
+    }
+}
+
+/// Bounds the reading that one call does. It counts in timers, and reading a task costs as much as reading
+/// `ALERT_SWEEP_ROWS_PER_TASK` of them.
+struct ReadBudget {
+    timers_left: usize,
+}
+
+impl ReadBudget {
+    /// A budget that is worth reading `task_count` tasks.
+    fn worth_tasks(task_count: usize) -> Self {
+        Self {
+            timers_left: task_count * ALERT_SWEEP_ROWS_PER_TASK,
+        }
+    }
+
+    fn is_used_up(&self) -> bool {
+        self.timers_left == 0
+    }
+
+    fn charge_page_of_timers(&mut self) {
+        self.timers_left = self.timers_left.saturating_sub(ROWS_AT_ONCE);
+    }
+
+    fn charge_task(&mut self) {
+        self.timers_left = self.timers_left.saturating_sub(ALERT_SWEEP_ROWS_PER_TASK);
+    }
+}
+
+/// A cache of the namespace to which each flow belongs.
+#[derive(Default)]
+struct FlowNamespaces {
+    by_flow: BTreeMap<FlowKey, String>,
+}
+
+impl FlowNamespaces {
+    /// Returns the namespace of `flow`. If it is not cached, learns it by reading `task_of_flow`, and charges that read
+    /// to the `budget`. Returns `None` if the task no longer exists, or its state lacks its id.
+    fn get_or_read(
+        &mut self,
+        store: &GroupStore,
+        flow: FlowKey,
+        task_of_flow: TaskKey,
+        budget: &mut ReadBudget,
+    ) -> Result<Option<&str>, StoreError> {
+        if !self.by_flow.contains_key(&flow) {
+            budget.charge_task();
+            if let Some(id) = store.state(task_of_flow)?.and_then(|state| state.extract.id) {
+                self.by_flow.insert(flow, id.namespace().to_owned());
+            }
+        }
+        Ok(self.by_flow.get(&flow).map(String::as_str))
+    }
+
+    fn clear_if_too_large(&mut self) {
+        if self.by_flow.len() > WATCHED_FLOWS_MAX {
+            self.by_flow.clear();
+        }
     }
 }
