@@ -340,6 +340,11 @@ fn complain(text: &str) {
     let _ = writeln!(terminal::errors(), "{text}");
 }
 
+/// Prints progress or a summary. It goes to stderr, so that stdout has only the command's result.
+fn print_status(text: &str) {
+    complain(text);
+}
+
 /// Prints an error, and returns the exit code that it has.
 pub fn report(error: &anyhow::Error) -> ExitCode {
     let (text, code) = exit::explain(error);

@@ -6,7 +6,7 @@
 use anyhow::Context;
 use serde_json::value::RawValue;
 
-use crate::output::fields::Style;
+use crate::output::fields::{ArrayStyle, Style};
 use crate::output::table::{Grid, Row, Table};
 use crate::output::times::Times;
 use crate::{complain, print, terminal};
@@ -96,11 +96,11 @@ impl Show {
 
     /// Prints a task as [`Self::one`] does, but with times in `zone`, without the fields in `except`, and with no array as JSON.
     pub(super) fn task(self, body: &[u8], zone: Option<&str>, except: &[&str]) -> anyhow::Result<()> {
-        let style = self.style(zone);
+        let between_objects = if self.is_interactive() { "\n" } else { "; " };
         let style = Style {
-            separator: style.separator.or(Some("; ")),
+            arrays: ArrayStyle::List { between_objects },
             except,
-            ..style
+            ..self.style(zone)
         };
         Ok(print(&self.one_text(body, "id", &style)?)?)
     }
@@ -125,7 +125,11 @@ impl Show {
         Style {
             times: self.times(zone),
             shows_empty_fields: self.form() == Form::Wide,
-            separator: self.is_interactive().then_some("\n"),
+            arrays: if self.is_interactive() {
+                ArrayStyle::List { between_objects: "\n" }
+            } else {
+                ArrayStyle::Json
+            },
             except: &[],
         }
     }
@@ -207,7 +211,7 @@ mod tests {
     /// As a pipe gets it, even if the tests run on a terminal.
     fn one(form: Form, item: &str) -> String {
         let style = Style {
-            separator: None,
+            arrays: ArrayStyle::Json,
             ..show(form).style(None)
         };
         show(form).one_text(item.as_bytes(), "id", &style).expect("JSON")

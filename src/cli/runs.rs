@@ -199,19 +199,18 @@ impl Args {
         limit: u32,
         notes: &mut Vec<String>,
     ) -> anyhow::Result<Items<Run>> {
-        // The cluster discards old runs. A page can report the time before which that has happened, so keep the latest.
-        let mut discarded_before = None;
-        let on_page = |page: &RunPage| discarded_before = discarded_before.max(page.truncated_before);
-        let mut runs = Items::read_with(api.sdk().list_runs(filter), "runs", limit, on_page).await?;
+        let RunList {
+            mut runs,
+            discarded_before,
+        } = RunList::read(api, filter, limit).await?;
 
         if runs.has_more {
             notes.push(self.how_to_see_more(filter));
         }
-        if let Some(before) = discarded_before
-            && reaches_back_to(&runs, before)
+        if let Some(cutoff) = discarded_before
+            && reaches_back_to(&runs, cutoff)
         {
-            let before = self.show.times(None).format(before);
-            notes.push(format!("some runs that ended before {before} are no longer kept"));
+            notes.push(self.note_on_discarded_runs(cutoff));
         }
 
         // Runs in progress have no end time, so order them by their due time.
@@ -220,6 +219,14 @@ impl Args {
             runs.rows.sort_by_key(|row| std::cmp::Reverse(row.value.due_at));
         }
         Ok(runs)
+    }
+
+    /// The note for a list that lacks old runs, because the cluster has discarded some that ended before `cutoff`.
+    fn note_on_discarded_runs(&self, cutoff: Timestamp) -> String {
+        // The list may have the runs of many tasks, so no task's time zone applies.
+        let task_zone = None;
+        let cutoff = self.show.times(task_zone).format(cutoff);
+        format!("some runs that ended before {cutoff} are no longer kept")
     }
 
     /// The note for a list that was cut off at its limit. It names the flag that shows the other runs of `filter`.
@@ -290,6 +297,31 @@ impl Args {
             }
             row.zone.clone_from(&zones[id]);
         }
+    }
+}
+
+/// The runs that match a filter.
+struct RunList {
+    runs: Items<Run>,
+    /// If set, the cluster has discarded some runs that ended before this time.
+    discarded_before: Option<Timestamp>,
+}
+
+impl RunList {
+    /// Reads up to `limit` runs, page by page.
+    async fn read(api: &Api, filter: &RunFilter, limit: u32) -> anyhow::Result<Self> {
+        // Each page may say that older runs were discarded. If pages name different times, the list is certainly
+        // complete only after the latest one.
+        let mut discarded_before: Option<Timestamp> = None;
+        let on_page = |page: &RunPage| {
+            if let Some(cutoff) = page.truncated_before {
+                discarded_before = Some(discarded_before.map_or(cutoff, |so_far| so_far.max(cutoff)));
+            }
+        };
+
+        let json_field = "runs";
+        let runs = Items::read_with(api.sdk().list_runs(filter), json_field, limit, on_page).await?;
+        Ok(Self { runs, discarded_before })
     }
 }
 

@@ -192,25 +192,47 @@ fn check_hosts(args: &SetupArgs) -> anyhow::Result<()> {
 /// Checks that the backup location, a directory or an S3 URL, is unused and that the backup service can write to it.
 /// Stores the location and any S3 credentials in `join_file.backup`, the environment of that service.
 async fn prepare_backup(location: &str, node: &NewNode, join_file: &mut JoinFile) -> anyhow::Result<()> {
-    // `check_unused` creates a missing directory, so note first whether it exists.
-    let is_new = !Path::new(location).exists();
-    probe::check_unused(location).await?;
-
     let environment = &mut join_file.backup;
-    if let Ok(directory) = Path::new(location).canonicalize() {
-        // The backup service runs as the node's user, so that user must own a directory that was just created.
-        if is_new {
-            node.files.give_to_node(&directory)?;
+    match create_unused_backup_location(location).await? {
+        BackupLocation::Directory { path, is_new } => {
+            // The backup service runs as the node's user, so that user must own a directory that was just created.
+            if is_new {
+                node.files.give_to_node(&path)?;
+            }
+            environment.insert(LOCATION.to_owned(), path.display().to_string());
         }
-        environment.insert(LOCATION.to_owned(), directory.display().to_string());
-    } else {
-        // The location is no directory, so it is an S3 URL.
-        copy_s3_variables(environment);
-        environment.insert(LOCATION.to_owned(), location.to_owned());
+        BackupLocation::S3 => {
+            copy_s3_variables(environment);
+            environment.insert(LOCATION.to_owned(), location.to_owned());
+        }
     }
 
     let (user, group) = node.files.owner;
     probe::probe_as_service(environment, user, group, node.uses_systemd)
+}
+
+enum BackupLocation {
+    Directory {
+        /// The directory's absolute path.
+        path: PathBuf,
+        /// Whether this command has created the directory.
+        is_new: bool,
+    },
+    S3,
+}
+
+/// Checks that `location` holds no backup yet, and creates it if it names a missing directory. Returns which kind of
+/// location it is.
+async fn create_unused_backup_location(location: &str) -> anyhow::Result<BackupLocation> {
+    let local_path = Path::new(location);
+    let is_new = !local_path.exists();
+
+    // This check also creates a missing directory. So afterwards, only an S3 URL is not an existing path.
+    probe::check_unused(location).await?;
+    if let Ok(path) = local_path.canonicalize() {
+        return Ok(BackupLocation::Directory { path, is_new });
+    }
+    Ok(BackupLocation::S3)
 }
 
 /// Copies the variables that an S3 client needs, such as its credentials, from this process to `environment`.

@@ -23,6 +23,52 @@ struct HandledRun {
     status: StatusCode,
 }
 
+/// Decides how much of a batch's work fits in before xcron's request times out.
+struct TimeBudget {
+    arrived_at: Instant,
+    /// The request's timeout, or [`TIMEOUT_MAX`] if the request does not state one.
+    timeout: Duration,
+    is_timeout_stated: bool,
+    /// How long the slowest of the finished runs took.
+    slowest_run: Duration,
+}
+
+impl TimeBudget {
+    /// Starts the budget of a request that has just arrived. `timeout_header` is its timeout in seconds.
+    fn start(timeout_header: Option<&str>) -> Self {
+        let stated_timeout = timeout_header.and_then(parse_seconds);
+        Self {
+            arrived_at: now(),
+            timeout: stated_timeout.unwrap_or(TIMEOUT_MAX).min(TIMEOUT_MAX),
+            is_timeout_stated: stated_timeout.is_some(),
+            slowest_run: Duration::ZERO,
+        }
+    }
+
+    /// Whether a run that starts now would finish in time, if it took as long as the slowest one so far.
+    fn has_time_for_another_run(&self) -> bool {
+        let elapsed = now() - self.arrived_at;
+        elapsed + self.slowest_run < self.timeout.mul_f64(FINISH_BY_FRACTION)
+    }
+
+    /// Records that a run that began at `started_at` has just finished.
+    fn record_finished_run(&mut self, started_at: Instant) {
+        self.slowest_run = self.slowest_run.max(now() - started_at);
+    }
+
+    /// How long the response can still wait for running handlers. `None` means that it waits without a limit.
+    fn time_until_response(&self) -> Option<Duration> {
+        // Enforcing a limit needs Tokio's timer, which is unavailable if the application uses another executor.
+        let has_limit = self.is_timeout_stated && Handle::try_current().is_ok();
+        if !has_limit {
+            return None;
+        }
+
+        let elapsed = now() - self.arrived_at;
+        Some(self.timeout.mul_f64(RESPOND_BY_FRACTION).saturating_sub(elapsed))
+    }
+}
+
 /// Handles up to `concurrency` runs at once, and returns for each run whether it succeeded.
 ///
 /// A run starts only if it is expected to finish within 80% of the request's timeout. At 90% this function returns,
@@ -33,51 +79,37 @@ pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
     concurrency: usize,
     start_handler: impl Fn(T) -> F,
 ) -> Vec<bool> {
-    let request_timeout = timeout_header.and_then(parse_seconds);
-    let time_limit = request_timeout.unwrap_or(TIMEOUT_MAX).min(TIMEOUT_MAX);
-    let arrived_at = now();
-
+    let mut budget = TimeBudget::start(timeout_header);
     let mut successes = vec![false; runs.len()];
     let mut waiting = runs.into_iter().enumerate();
     let mut running = FuturesUnordered::new();
-    let mut slowest = Duration::ZERO;
 
     loop {
-        let started_at = now();
-        let elapsed = started_at - arrived_at;
-
-        // Expect the next run to take as long as the slowest one so far.
-        let would_finish_in_time = elapsed + slowest < time_limit.mul_f64(FINISH_BY_FRACTION);
-        if running.len() < concurrency
-            && would_finish_in_time
+        // Start as many runs as the limits allow.
+        while running.len() < concurrency
+            && budget.has_time_for_another_run()
             && let Some((index, run)) = waiting.next()
         {
+            let started_at = now();
             running.push(start_handler(run).map(move |status| HandledRun {
                 index,
                 started_at,
                 status,
             }));
-            continue;
         }
 
-        // Tokio's timer needs a Tokio runtime. If the application uses another executor, wait without a deadline.
-        let has_deadline = request_timeout.is_some() && Handle::try_current().is_ok();
-        let next_handled = if has_deadline {
-            let time_left = time_limit.mul_f64(RESPOND_BY_FRACTION).saturating_sub(elapsed);
-            match timeout(time_left, running.next()).await {
-                Ok(next_handled) => next_handled,
-                Err(_timed_out) => return successes,
-            }
-        } else {
-            running.next().await
+        // Wait for one of them to finish.
+        let next_handled = match budget.time_until_response() {
+            Some(time_left) => timeout(time_left, running.next()).await.ok().flatten(),
+            None => running.next().await,
         };
-
         let Some(handled) = next_handled else {
-            // No handler is running, and no further one can be started.
+            // Either the time is up, or no handler is running any more.
             return successes;
         };
+
         successes[handled.index] = handled.status == StatusCode::OK;
-        slowest = slowest.max(now() - handled.started_at);
+        budget.record_finished_run(handled.started_at);
     }
 }
 

@@ -92,6 +92,67 @@ impl Claim {
     }
 }
 
+/// Tells a job's work to stop, and notices when it has stopped.
+///
+/// Every [`Claim`] of the job holds a receiver of the channel, whose value says whether the job is cancelled.
+struct Cancellation {
+    sender: watch::Sender<bool>,
+}
+
+impl Cancellation {
+    fn new() -> Self {
+        Self {
+            sender: watch::Sender::new(false),
+        }
+    }
+
+    fn cancel(&self) {
+        self.sender.send_replace(true);
+    }
+
+    /// Waits until [`Self::cancel`] has been called.
+    async fn cancelled(&self) {
+        let mut receiver = self.sender.subscribe();
+        drop(receiver.wait_for(|is_cancelled| *is_cancelled).await);
+    }
+
+    /// Waits until the job's [`Claim`] and all its clones have been dropped, which closes the channel.
+    async fn all_claims_dropped(&self) {
+        self.sender.closed().await;
+    }
+}
+
+/// A job that this execution has won the claim for, with the state that its work shares with the reporter.
+struct ClaimedJob<'a> {
+    headers: &'a JobHeaders,
+    execution: &'a Execution,
+    cancellation: Cancellation,
+    log: Arc<Mutex<JobLog>>,
+}
+
+impl<'a> ClaimedJob<'a> {
+    fn new(headers: &'a JobHeaders, execution: &'a Execution) -> Self {
+        Self {
+            headers,
+            execution,
+            cancellation: Cancellation::new(),
+            log: Arc::default(),
+        }
+    }
+
+    /// Creates the [`Claim`] that the job's handler receives. `fence` is the fencing token that xcron has granted.
+    fn claim_for_handler(&self, run_id: &str, fence: Option<u64>) -> Claim {
+        Claim {
+            // The period comes from a header of the callback, so only `Receiver::receive_job` can fill it in.
+            period: None,
+            fence,
+            is_cancelled: self.cancellation.sender.subscribe(),
+            run_id: run_id.to_owned(),
+            log: self.log.clone(),
+        }
+    }
+}
+
 /// How the work of a long job has ended.
 enum WorkEnd {
     /// The handler has returned or panicked.
@@ -158,46 +219,59 @@ impl Reporter {
             return Ok(None);
         }
 
-        // `close` waits until this channel has no subscriber left, so subscribe before claiming the job.
+        // A graceful shutdown waits for this job for as long as this subscription exists.
         let mut shutdown_phase = self.shutdown_phase.subscribe();
 
-        // The first heartbeat is the claim. xcron responds with `cancel` if this execution must not run the job.
         let execution = Arc::new(Execution::new(job));
-        let claim_response = self
-            .send_with_retries(job, &job.report_path, &execution.heartbeat())
-            .await?;
-        if claim_response.cancel {
+        let claim_response = self.request_claim(job, &execution).await?;
+        let is_claim_refused = claim_response.cancel;
+        if is_claim_refused {
             return Ok(None);
         }
         self.register(run_id, &execution);
 
-        let (cancel_sender, is_cancelled) = watch::channel(false);
-        let log = Arc::new(Mutex::new(JobLog::default()));
-        let work = start(Claim {
-            // `Receiver::receive_job` sets the period, from a header of the callback.
-            period: None,
-            fence: claim_response.fence,
-            is_cancelled,
-            run_id: run_id.to_owned(),
-            log: log.clone(),
-        });
+        let claimed_job = ClaimedJob::new(job, &execution);
+        let work = start(claimed_job.claim_for_handler(run_id, claim_response.fence));
+        let end = self.supervise(&claimed_job, work, &mut shutdown_phase).await;
+        self.report_end(&claimed_job, end).await
+    }
 
-        // Heartbeats and log lines are sent until the work ends.
-        let end = tokio::select! {
+    /// Asks xcron for the sole right to run the job. The execution's first heartbeat serves as that request.
+    async fn request_claim(&self, job: &JobHeaders, execution: &Execution) -> Result<ClaimResponse> {
+        self.send_with_retries(job, &job.report_path, &execution.heartbeat())
+            .await
+    }
+
+    /// Runs the job's `work` until it ends, or until a shutdown gives up on it. Meanwhile, sends heartbeats and the
+    /// job's log to xcron.
+    async fn supervise<E: Display>(
+        &self,
+        job: &ClaimedJob<'_>,
+        work: impl Future<Output = Result<String, E>>,
+        shutdown_phase: &mut watch::Receiver<Shutdown>,
+    ) -> WorkEnd {
+        tokio::select! {
             biased;
-            () = cancel_on_shutdown(&mut shutdown_phase, &cancel_sender) => WorkEnd::Abandoned,
-            end = run_until_cancelled(work, &cancel_sender) => end,
-            never = self.send_heartbeats(job, &execution, &cancel_sender) => match never {},
-            never = Box::pin(self.send_log(&execution, &log)) => match never {},
-        };
-
-        let has_finished = matches!(end, WorkEnd::Finished(_));
-        let report = self.final_report(end, &execution, &log);
-        let response = self.send_final_report(job, &execution, &report).await;
-        if !has_finished {
-            return Ok(None);
+            () = cancel_on_shutdown(shutdown_phase, &job.cancellation) => WorkEnd::Abandoned,
+            end = run_until_cancelled(work, &job.cancellation) => end,
+            // These two never finish. They stop when they are dropped.
+            never = self.send_heartbeats(job.headers, job.execution, &job.cancellation) => match never {},
+            never = Box::pin(self.send_log(job.execution, &job.log)) => match never {},
         }
-        response.map(Some)
+    }
+
+    /// Tells xcron how the job has ended, and returns xcron's response. For a cancelled job, returns `None`.
+    async fn report_end(&self, job: &ClaimedJob<'_>, end: WorkEnd) -> Result<Option<ReportResponse>> {
+        let has_finished = matches!(end, WorkEnd::Finished(_));
+        let report = self.final_report(end, job.execution, &job.log);
+        let response = self.send_final_report(job.headers, job.execution, &report).await;
+
+        if has_finished {
+            response.map(Some)
+        } else {
+            // A cancelled job has no result that could be lost, so ignore whether its report has arrived.
+            Ok(None)
+        }
     }
 
     /// Builds the report that tells xcron how a job has ended. The job's log precedes its final output.
@@ -205,17 +279,26 @@ impl Reporter {
         let may_still_be_running = matches!(end, WorkEnd::Abandoned);
         let result = match end {
             WorkEnd::Finished(result) => result,
-            _ if self.is_closing() => failure("the receiver shut down while the job was running"),
-            _ => failure("stopped at xcron's request"),
+            WorkEnd::Cancelled | WorkEnd::Abandoned => failure(self.cancellation_reason()),
         };
 
         let mut report = execution.report(result);
-        report.output = report.output.map(|final_output| locked(log).followed_by(&final_output));
+        let final_output = report.output.take().unwrap_or_default();
+        report.output = Some(locked(log).followed_by(&final_output));
         if may_still_be_running {
             // This keeps xcron from rerunning the job automatically.
             report.in_doubt = Some(true);
         }
         report
+    }
+
+    /// Says who has cancelled a job: a shutdown of this receiver, or else xcron.
+    fn cancellation_reason(&self) -> &'static str {
+        if self.is_closing() {
+            "the receiver shut down while the job was running"
+        } else {
+            "stopped at xcron's request"
+        }
     }
 
     /// Sends a job's final report, with retries. Also stores it in `execution`, so that it can be sent again if xcron
@@ -267,7 +350,7 @@ impl Reporter {
         &self,
         job: &JobHeaders,
         execution: &Execution,
-        cancel_sender: &watch::Sender<bool>,
+        cancellation: &Cancellation,
     ) -> std::convert::Infallible {
         // Send three heartbeats within the task's limit, so that a lost one does not fail the run.
         let interval = match job.heartbeat {
@@ -290,7 +373,7 @@ impl Reporter {
             // xcron may have repeated the callback during the request, with a new report URL. A cancellation of the old
             // URL then no longer applies.
             if response.cancel && path == execution.newest_report_path() {
-                cancel_sender.send_replace(true);
+                cancellation.cancel();
             }
             next_heartbeat.await;
         }
@@ -327,10 +410,10 @@ fn run_id_of(report_path: &str) -> &str {
 }
 
 /// Cancels a job when the reporter's shutdown asks for that. Returns when the shutdown gives up waiting for the job.
-async fn cancel_on_shutdown(phase: &mut watch::Receiver<Shutdown>, cancel_sender: &watch::Sender<bool>) {
+async fn cancel_on_shutdown(phase: &mut watch::Receiver<Shutdown>, cancellation: &Cancellation) {
     // `wait_for` returns a lock guard, which is not needed.
     drop(phase.wait_for(|phase| *phase >= Shutdown::Cancelling).await);
-    cancel_sender.send_replace(true);
+    cancellation.cancel();
     drop(phase.wait_for(|phase| *phase == Shutdown::Abandoning).await);
 }
 
@@ -338,24 +421,19 @@ async fn cancel_on_shutdown(phase: &mut watch::Receiver<Shutdown>, cancel_sender
 /// for any threads or tasks that it has started to stop.
 async fn run_until_cancelled<E: Display>(
     work: impl Future<Output = Result<String, E>>,
-    cancel_sender: &watch::Sender<bool>,
+    cancellation: &Cancellation,
 ) -> WorkEnd {
     // Check for cancellation first: a handler that noticed it may return `Ok` early, which must not count as success.
     tokio::select! {
         biased;
-        () = wait_for_cancellation(cancel_sender) => {}
+        () = cancellation.cancelled() => {}
         result = AssertUnwindSafe(work).catch_unwind() => return WorkEnd::Finished(report_of(result)),
     }
 
-    // Those threads and tasks each hold a clone of the job's `Claim`, and so a receiver of this channel. The channel
-    // closes when the last one is dropped.
-    drop(timeout(STOPPING_MAX, cancel_sender.closed()).await);
+    // A handler gives a clone of its `Claim` to each thread or task that it starts. So they have all stopped once the
+    // last clone is dropped. The job counts as cancelled even if this wait times out.
+    drop(timeout(STOPPING_MAX, cancellation.all_claims_dropped()).await);
     WorkEnd::Cancelled
-}
-
-async fn wait_for_cancellation(cancel_sender: &watch::Sender<bool>) {
-    let mut receiver = cancel_sender.subscribe();
-    drop(receiver.wait_for(|is_cancelled| *is_cancelled).await);
 }
 
 /// Converts a handler's output, error or panic into the report for xcron.

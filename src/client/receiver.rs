@@ -15,8 +15,10 @@ use tokio::time::timeout;
 
 use crate::batch;
 use crate::claim::Claim;
+use crate::error::Error;
 use crate::reporter::{JobHeaders, Reporter, locked};
 use crate::signature::{is_test_call, verify_callback};
+use xcron_types::jobs::ReportResponse;
 use xcron_types::json::Timestamp;
 use xcron_types::signature::SigningSecret;
 use xcron_types::webhook::{self, BatchedRun};
@@ -144,6 +146,42 @@ impl SkipReason {
     }
 }
 
+/// The runs that one request of xcron carries.
+enum Callback {
+    Single(ReceivedRun),
+    Batch(Vec<ReceivedRun>),
+}
+
+impl Callback {
+    /// Returns the callback's run, or `None` unless it has exactly one.
+    fn into_only_run(self) -> Option<ReceivedRun> {
+        match self {
+            Self::Single(run) => Some(run),
+            Self::Batch(mut runs) if runs.len() == 1 => runs.pop(),
+            Self::Batch(_) => None,
+        }
+    }
+}
+
+/// The response to a request that must not reach a handler.
+struct Rejection {
+    status: StatusCode,
+    reason: String,
+}
+
+impl Rejection {
+    fn bad_request(reason: impl Display) -> Self {
+        Self {
+            status: StatusCode::BAD_REQUEST,
+            reason: reason.to_string(),
+        }
+    }
+
+    fn to_response(&self) -> Response<String> {
+        response(self.status, &self.reason)
+    }
+}
+
 impl Receiver {
     /// Creates a receiver that accepts only callbacks signed with one of these secrets. Pass both the old and the new
     /// secret while the secret is being rotated.
@@ -195,32 +233,38 @@ impl Receiver {
     where
         F: Future<Output = Result<(), E>>,
     {
-        let mut runs = match self.verified_runs(headers, body, now) {
-            Ok(runs) => runs,
-            Err((status, text)) => return response(status, &text),
+        let callback = match self.verify_and_parse(headers, body, now) {
+            Ok(callback) => callback,
+            Err(rejection) => return rejection.to_response(),
         };
 
+        // Wrap the application's handler, so that it skips runs such as duplicates, and yields an HTTP status.
         let namespace = header(headers, webhook::NAMESPACE).unwrap_or_default();
+        let handle_run = move |run: ReceivedRun| {
+            let started_or_skipped = self.start_run(namespace, run, &handle);
+            await_status(started_or_skipped)
+        };
 
-        // Starts one run unless it is skipped, as a duplicate is. The returned future yields the run's HTTP status.
-        let handle_once = move |run: ReceivedRun| await_status(self.start_run(namespace, run, &handle));
-
-        // For a single run, that status is the whole response.
-        if !headers.contains_key(webhook::BATCH)
-            && let Some(run) = runs.pop()
-        {
-            let handling = handle_once(run);
-            return response(handling.await, "");
+        match callback {
+            Callback::Single(run) => {
+                let status = handle_run(run);
+                response(status.await, "")
+            }
+            Callback::Batch(runs) => self.handle_batch(runs, headers, handle_run).await,
         }
+    }
 
+    /// Passes as many `runs` to `handle_run` as fit within the request's timeout. The response lists those that have
+    /// failed or were not handled.
+    async fn handle_batch<F: Future<Output = StatusCode>>(
+        &self,
+        runs: Vec<ReceivedRun>,
+        headers: &HeaderMap,
+        handle_run: impl Fn(ReceivedRun) -> F,
+    ) -> Response<String> {
         let ids: Vec<_> = runs.iter().map(|run| run.id.clone()).collect();
-        let successes = batch::run(
-            runs,
-            header(headers, webhook::TIMEOUT),
-            self.batch_concurrency,
-            handle_once,
-        )
-        .await;
+        let timeout_header = header(headers, webhook::TIMEOUT);
+        let successes = batch::run(runs, timeout_header, self.batch_concurrency, handle_run).await;
         batch_response(&ids, successes)
     }
 
@@ -240,16 +284,9 @@ impl Receiver {
         E: Display + Send + 'static,
         F: Future<Output = Result<String, E>> + Send + 'static,
     {
-        let runs = match self.verified_runs(headers, body, now) {
-            Ok(runs) => runs,
-            Err((status, text)) => return response(status, &text),
-        };
-        let job = match JobHeaders::parse(headers) {
-            Ok(job) => job,
-            Err(error) => return response(StatusCode::BAD_REQUEST, &error.to_string()),
-        };
-        let Ok([run]) = <[ReceivedRun; 1]>::try_from(runs) else {
-            return response(StatusCode::BAD_REQUEST, "a long job cannot be a batch");
+        let (run, job) = match self.verify_and_parse_job(headers, body, now) {
+            Ok(run_and_job) => run_and_job,
+            Err(rejection) => return rejection.to_response(),
         };
 
         // A test call needs no claim, and succeeds at once unless the handler has opted in to test calls.
@@ -262,17 +299,16 @@ impl Receiver {
             return response(StatusCode::SERVICE_UNAVAILABLE, "the receiver is closing");
         }
 
-        let reporter = reporter.clone();
-        let (claim_won, on_claim_won) = oneshot::channel();
         let period = header(headers, webhook::PERIOD).map(str::to_owned);
-        let start = move |mut claim: Claim| {
+        let start_work = move |mut claim: Claim| {
             claim.period = period;
-            let _ = claim_won.send(());
             handle(run, claim)
         };
-        let execution = tokio::spawn(async move { reporter.run_claimed(&job, start).await });
+        let spawned_job = SpawnedJob::claim_and_run(reporter.clone(), job, start_work);
 
-        if is_claim_decided_in_time(on_claim_won, execution).await {
+        // Respond with 202 whether the claim wins or loses. If it loses, another execution has the job, so xcron need
+        // not repeat the callback either.
+        if spawned_job.is_claim_decided_in_time().await {
             return response(StatusCode::ACCEPTED, "");
         }
 
@@ -284,35 +320,48 @@ impl Receiver {
         )
     }
 
-    /// Verifies a callback's signature, if the receiver has secrets, and parses its runs: one, or several for a batch.
-    /// The error is the status and text to respond with.
-    fn verified_runs(
+    /// Verifies and parses the callback of a long job. Returns its run, and the headers that say where to report.
+    fn verify_and_parse_job(
         &self,
         headers: &HeaderMap,
         body: Bytes,
         now: SystemTime,
-    ) -> Result<Vec<ReceivedRun>, (StatusCode, String)> {
-        if let Some(secrets) = &self.secrets {
-            let is_signed = secrets
-                .iter()
-                .any(|secret| verify_callback(secret, headers, &body, now).is_ok());
-            if !is_signed {
-                let reason = "the signature is missing, wrong or too old";
-                return Err((StatusCode::UNAUTHORIZED, reason.to_owned()));
-            }
-        }
-
-        // Only the error matters here. It means that a header marks the request as a test, but its id is a real run's.
-        if let Err(error) = is_test_call(headers) {
-            return Err((StatusCode::BAD_REQUEST, error.to_string()));
-        }
-
-        let runs = if headers.contains_key(webhook::BATCH) {
-            parse_batch(&body)
-        } else {
-            parse_run(headers, body).map(|run| vec![run])
+    ) -> Result<(ReceivedRun, JobHeaders), Rejection> {
+        let callback = self.verify_and_parse(headers, body, now)?;
+        let job = JobHeaders::parse(headers).map_err(Rejection::bad_request)?;
+        let Some(run) = callback.into_only_run() else {
+            return Err(Rejection::bad_request("a long job cannot be a batch"));
         };
-        runs.ok_or_else(|| (StatusCode::BAD_REQUEST, "this is not a callback of xcron".to_owned()))
+        Ok((run, job))
+    }
+
+    /// Checks that a request is a genuine callback, and parses its runs: one, or several for a batch.
+    fn verify_and_parse(&self, headers: &HeaderMap, body: Bytes, now: SystemTime) -> Result<Callback, Rejection> {
+        self.check_signature(headers, &body, now)?;
+        reject_real_run_marked_as_test(headers)?;
+
+        let callback = if headers.contains_key(webhook::BATCH) {
+            parse_batch(&body).map(Callback::Batch)
+        } else {
+            parse_run(headers, body).map(Callback::Single)
+        };
+        callback.ok_or_else(|| Rejection::bad_request("this is not a callback of xcron"))
+    }
+
+    /// Fails unless one of the receiver's secrets has signed the request. An unsigned receiver accepts any request.
+    fn check_signature(&self, headers: &HeaderMap, body: &[u8], now: SystemTime) -> Result<(), Rejection> {
+        let Some(secrets) = &self.secrets else { return Ok(()) };
+
+        let is_signed = secrets
+            .iter()
+            .any(|secret| verify_callback(secret, headers, body, now).is_ok());
+        if is_signed {
+            return Ok(());
+        }
+        Err(Rejection {
+            status: StatusCode::UNAUTHORIZED,
+            reason: "the signature is missing, wrong or too old".to_owned(),
+        })
     }
 
     /// Calls `handle` for the run, unless there is a reason to skip it. Does not await the handler's future.
@@ -370,21 +419,57 @@ impl Receiver {
     }
 }
 
-/// Waits up to [`CLAIM_WAIT`] for xcron to grant or refuse the claim of a long job. Returns false if xcron has done
-/// neither by then, or if the claim has failed with an error.
-async fn is_claim_decided_in_time<T, E>(
-    on_claim_won: oneshot::Receiver<()>,
-    execution: JoinHandle<Result<T, E>>,
-) -> bool {
-    let is_decided = async {
-        if on_claim_won.await.is_ok() {
-            return true;
-        }
+/// Fails if the unsigned header `xcron-test` marks a request as a test, but its signed id is that of a real run.
+fn reject_real_run_marked_as_test(headers: &HeaderMap) -> Result<(), Rejection> {
+    match is_test_call(headers) {
+        Ok(_is_test) => Ok(()),
+        Err(contradiction) => Err(Rejection::bad_request(contradiction)),
+    }
+}
 
-        // The work was never started. After a refusal, the execution ends without an error or a panic.
-        matches!(execution.await, Ok(Ok(_)))
-    };
-    timeout(CLAIM_WAIT, is_decided).await == Ok(true)
+/// A Tokio task that claims a long job and, if the claim wins, runs it. The task continues if this value is dropped.
+struct SpawnedJob {
+    /// Receives a message when the claim has won. Closes without one if the claim has lost or failed.
+    on_claim_won: oneshot::Receiver<()>,
+    task: JoinHandle<Result<Option<ReportResponse>, Error>>,
+}
+
+impl SpawnedJob {
+    /// Spawns the task. It calls `start_work` only if the claim wins.
+    fn claim_and_run<E, F>(
+        reporter: Reporter,
+        job: JobHeaders,
+        start_work: impl FnOnce(Claim) -> F + Send + 'static,
+    ) -> Self
+    where
+        E: Display + Send + 'static,
+        F: Future<Output = Result<String, E>> + Send + 'static,
+    {
+        let (claim_won, on_claim_won) = oneshot::channel();
+        let signal_and_start = move |claim: Claim| {
+            // The send fails if the HTTP response has stopped waiting. The work starts anyway.
+            let _ = claim_won.send(());
+            start_work(claim)
+        };
+
+        let task = tokio::spawn(async move { reporter.run_claimed(&job, signal_and_start).await });
+        Self { on_claim_won, task }
+    }
+
+    /// Waits up to [`CLAIM_WAIT`] for xcron to grant or refuse the claim. Returns false if xcron has done neither by
+    /// then, or if the claim has failed with an error.
+    async fn is_claim_decided_in_time(self) -> bool {
+        let Self { on_claim_won, task } = self;
+        let is_decided = async {
+            if on_claim_won.await.is_ok() {
+                return true;
+            }
+
+            // The work was never started. After a refusal, the task ends without an error or a panic.
+            matches!(task.await, Ok(Ok(_)))
+        };
+        timeout(CLAIM_WAIT, is_decided).await == Ok(true)
+    }
 }
 
 /// A run whose handler has been called, and has returned the future `work`.
@@ -465,105 +550,4 @@ fn response(status: StatusCode, text: &str) -> Response<String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::future::ready;
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
-    use serde_json::json;
-
-    use super::*;
-
-    const DUE: &str = "2027-01-01T00:00:00Z";
-
-    fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
-        pairs
-            .iter()
-            .map(|(name, value)| (http::HeaderName::from_static(name), value.parse().expect("a value")))
-            .collect()
-    }
-
-    /// Passes a callback to the receiver, and returns the response's status. `None` if the handler does not finish at
-    /// once.
-    fn send(receiver: &Receiver, id: &str, generation: &str, handle: impl AsyncFn() -> Result<(), ()>) -> Option<u16> {
-        let headers = headers(&[
-            (webhook::ID, id),
-            (webhook::TASK_ID, "t"),
-            (webhook::DUE, DUE),
-            (webhook::GENERATION, generation),
-        ]);
-        let response = receiver.receive(&headers, Bytes::new(), SystemTime::UNIX_EPOCH, |_| handle());
-        Some(response.now_or_never()?.status().as_u16())
-    }
-
-    #[test]
-    fn a_run_is_handled_until_it_has_succeeded() {
-        let (receiver, calls) = (Receiver::unsigned(), AtomicUsize::new(0));
-        assert_eq!(send(&receiver, "a", "1", std::future::pending), None);
-        let second_succeeds = async || (calls.fetch_add(1, Ordering::Relaxed) > 0).then_some(()).ok_or(());
-        assert_eq!(
-            [(); 3].map(|()| send(&receiver, "a", "1", second_succeeds)),
-            [Some(500), Some(200), Some(200)]
-        );
-        assert_eq!(calls.into_inner(), 2);
-    }
-
-    #[test]
-    fn a_replay_with_a_higher_generation_blocks_no_later_run() {
-        let receiver = Receiver::unsigned();
-        let statuses = [("a", "1"), ("a", "99"), ("b", "1")]
-            .map(|(id, generation)| send(&receiver, id, generation, || ready(Ok(()))));
-        assert_eq!(statuses, [Some(200); 3]);
-    }
-
-    #[test]
-    fn a_run_in_progress_and_a_replaced_node_are_refused() {
-        let receiver = Receiver::unsigned();
-        let others = async || {
-            let statuses =
-                [("a", "2"), ("b", "1")].map(|(id, generation)| send(&receiver, id, generation, || ready(Ok(()))));
-            assert_eq!(statuses, [Some(409); 2]);
-            Ok(())
-        };
-        assert_eq!(send(&receiver, "a", "2", others), Some(200));
-    }
-
-    #[test]
-    fn an_unsigned_callback_reaches_no_handler() {
-        let receiver = Receiver::new(SigningSecret::parse("whsec_AAAA"));
-        assert_eq!(send(&receiver, "a", "1", async || unreachable!()), Some(401));
-    }
-
-    #[test]
-    fn a_test_call_reaches_a_handler_only_on_request_and_is_not_remembered() {
-        let (id, receiver) = (webhook::TEST_ID_PREFIX, Receiver::unsigned());
-        assert_eq!(send(&receiver, id, "9", async || unreachable!()), Some(200));
-        let receiver = receiver.with_test_calls();
-        assert_eq!(send(&receiver, id, "9", || ready(Ok(()))), Some(200));
-        assert_eq!(send(&receiver, id, "9", || ready(Err(()))), Some(500));
-        assert_eq!(send(&receiver, "a", "1", || ready(Ok(()))), Some(200));
-    }
-
-    #[tokio::test]
-    async fn the_unsigned_test_header_alone_is_refused() {
-        let (receiver, headers) = (
-            Receiver::unsigned(),
-            headers(&[(webhook::BATCH, "0"), (webhook::TEST, "true")]),
-        );
-        let response = receiver.receive(&headers, "[]".into(), SystemTime::UNIX_EPOCH, |_| ready(Err(())));
-        assert_eq!(response.await.status(), 400);
-    }
-
-    #[tokio::test]
-    async fn a_batch_lists_its_failed_runs() {
-        let run = |id| json!({"id": id, "task": id, "due": DUE, "attempt": 1, "generation": 1, "body": id});
-        let (headers, body) = (
-            headers(&[(webhook::BATCH, "2")]),
-            json!([run("a"), run("b")]).to_string(),
-        );
-        let handle = |run: ReceivedRun| ready((run.body == r#""a""#).then_some(()).ok_or(()));
-        let response = Receiver::unsigned()
-            .receive(&headers, body.into(), SystemTime::UNIX_EPOCH, handle)
-            .await;
-        assert_eq!(response.body(), r#"{"failed":["b"]}"#);
-    }
-}
+mod tests;

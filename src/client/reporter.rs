@@ -165,7 +165,7 @@ impl Reporter {
     /// unknown whether the work was done (`in_doubt`). A node too old for these fields gets the report without them.
     pub async fn send_claimed(&self, report_path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
         let first = self.current_node_index();
-        let mut failure = None;
+        let mut error_to_return = None;
 
         for offset in 0..self.clients.len() {
             let index = (first + offset) % self.clients.len();
@@ -174,16 +174,11 @@ impl Reporter {
                     self.current_node.store(index, Ordering::Relaxed);
                     return Ok(response);
                 }
-                Err(error) => {
-                    // Never overwrite a temporary error: the caller should retry if any node may recover.
-                    if failure.as_ref().is_none_or(Self::is_permanent) {
-                        failure = Some(error);
-                    }
-                }
+                Err(error) => error_to_return = Some(prefer_temporary_error(error_to_return, error)),
             }
         }
 
-        Err(failure.expect("there is an origin"))
+        Err(error_to_return.expect("a reporter has at least one node, and each has failed"))
     }
 
     pub(crate) fn current_node_index(&self) -> usize {
@@ -198,6 +193,15 @@ impl Reporter {
     /// Whether repeating the report is useless, as with an expired URL.
     pub fn is_permanent(error: &Error) -> bool {
         matches!(error, Error::Invalid(_)) || error.problem().is_some_and(|problem| problem.retry == Retry::Never)
+    }
+}
+
+/// Chooses which of two nodes' errors to return. An `earlier` temporary error wins over the `latest` error, because
+/// the caller should retry if any node may recover.
+fn prefer_temporary_error(earlier: Option<Error>, latest: Error) -> Error {
+    match earlier {
+        Some(earlier) if !Reporter::is_permanent(&earlier) => earlier,
+        _ => latest,
     }
 }
 
@@ -239,9 +243,7 @@ async fn post_with_fallback_for_old_nodes(
     path: &str,
     report: &ClaimedReport,
 ) -> Result<ClaimResponse> {
-    // After a failed write, the client returns only "outcome unknown". A report is safe to repeat, so mark it as
-    // read-only to get the actual error.
-    let request = |report: &ClaimedReport| client.request(Method::POST, path).read_only().body(report);
+    let request = |report: &ClaimedReport| client.request(Method::POST, path).harmless_to_repeat().body(report);
 
     match request(report).await {
         Err(Error::Rejected { problem, .. }) if is_from_release_without_claims(&problem) => {

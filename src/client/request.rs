@@ -251,6 +251,12 @@ impl<T> Request<T> {
         self.repeat(Repeat::Always)
     }
 
+    /// Marks a write as harmless to repeat, so that the client treats it like a read: it may retry it, and it returns
+    /// the actual error of a failure instead of "outcome unknown".
+    pub(crate) fn harmless_to_repeat(self) -> Self {
+        self.read_only()
+    }
+
     pub(crate) fn node_local(mut self) -> Self {
         self.draft.message.is_node_local = true;
         self

@@ -99,6 +99,20 @@ struct RetryState {
     is_outcome_unknown: bool,
 }
 
+impl RetryState {
+    /// The error to return when the request gives up after `last_error`.
+    fn final_error(&self, last_error: Error, idempotency_key: Option<String>) -> Error {
+        // If a write may have been applied, the last error alone would wrongly suggest that it was not.
+        if self.is_outcome_unknown {
+            return Error::Unknown {
+                idempotency_key,
+                source: Box::new(last_error),
+            };
+        }
+        last_error
+    }
+}
+
 /// When to make the next attempt after a failed one.
 enum NextAttempt {
     Now,
@@ -124,66 +138,66 @@ impl Sender {
         F: Future<Output = Result<B>>,
     {
         let idempotency_key = self.ensure_idempotency_key(&mut message)?;
-        let is_idempotent = match message.repeat {
-            Repeat::Always => true,
-            Repeat::WithKey => idempotency_key.is_some(),
-            Repeat::Never => false,
-        };
+        let mut state = self.initial_retry_state(&message, idempotency_key.as_deref());
 
-        let mut state = RetryState {
-            endpoint: self.current.load(Ordering::Relaxed),
-            untried_endpoints: self.endpoints.len() - 1,
-            retries: 0,
-            is_idempotent,
-            is_outcome_unknown: false,
-        };
-
-        let last_error = loop {
+        loop {
             let url = format!("{}{}", self.endpoints[state.endpoint], message.path);
             let error = match self.attempt(&url, &message, &read).await {
                 Ok(response) => return Ok((url, response)),
                 Err(error) => error,
             };
 
-            let next_attempt = self.record_failure(&mut state, &message, &error);
-            match next_attempt {
+            let failure = Failure::of(&error);
+            if failure.may_be_applied && !message.is_read {
+                state.is_outcome_unknown = true;
+            }
+
+            // Move on to the next node even if this request gives up, so that later requests start there.
+            if failure.calls_for_another_node(&message) {
+                state.endpoint = self.fail_over(state.endpoint);
+            }
+
+            match self.plan_next_attempt(&mut state, &message, &failure, &error) {
                 NextAttempt::Now => {}
                 NextAttempt::After(delay) => tokio::time::sleep(delay).await,
-                NextAttempt::Never => break error,
+                NextAttempt::Never => return Err(state.final_error(error, idempotency_key)),
             }
-        };
-
-        // If a write may have been applied, the last error alone would wrongly suggest that it was not.
-        if state.is_outcome_unknown {
-            return Err(Error::Unknown {
-                idempotency_key,
-                source: Box::new(last_error),
-            });
         }
-        Err(last_error)
     }
 
-    /// Updates `state` after a failed attempt, and decides when to try again. Switches to the next endpoint if the
-    /// failure may be specific to this node.
-    fn record_failure(&self, state: &mut RetryState, message: &Message, error: &Error) -> NextAttempt {
-        let failure = Failure::of(error);
-        if failure.may_be_applied && !message.is_read {
-            state.is_outcome_unknown = true;
-        }
+    /// The state of `message` before its first attempt, which goes to the current endpoint.
+    fn initial_retry_state(&self, message: &Message, idempotency_key: Option<&str>) -> RetryState {
+        let is_idempotent = match message.repeat {
+            Repeat::Always => true,
+            Repeat::WithKey => idempotency_key.is_some(),
+            Repeat::Never => false,
+        };
 
-        // Switch even if this request gives up, so that later requests start at the next node.
-        let fails_over = failure.is_node_fault && !message.is_node_local;
-        if fails_over {
-            state.endpoint = self.fail_over(state.endpoint);
+        RetryState {
+            endpoint: self.current.load(Ordering::Relaxed),
+            untried_endpoints: self.endpoints.len() - 1,
+            retries: 0,
+            is_idempotent,
+            is_outcome_unknown: false,
         }
+    }
 
+    /// Decides whether and when to try again after `error`, which `failure` classifies. Counts the new attempt in
+    /// `state`, either as the first one at another endpoint, or as a retry.
+    fn plan_next_attempt(
+        &self,
+        state: &mut RetryState,
+        message: &Message,
+        failure: &Failure,
+        error: &Error,
+    ) -> NextAttempt {
         let is_safe_to_repeat = state.is_idempotent || !failure.may_be_applied;
         if !failure.may_succeed_later || !is_safe_to_repeat {
             return NextAttempt::Never;
         }
 
         // The first attempt at each endpoint needs no delay, and does not count as a retry.
-        if fails_over && state.untried_endpoints > 0 {
+        if failure.calls_for_another_node(message) && state.untried_endpoints > 0 {
             state.untried_endpoints -= 1;
             return NextAttempt::Now;
         }
@@ -301,6 +315,11 @@ impl Sender {
 }
 
 impl Failure {
+    /// Whether another node may do better with `message`. A request about one particular node cannot go elsewhere.
+    fn calls_for_another_node(&self, message: &Message) -> bool {
+        self.is_node_fault && !message.is_node_local
+    }
+
     /// Classifies the error of one attempt, for deciding whether to retry and whether to switch to another node.
     fn of(error: &Error) -> Self {
         match error {

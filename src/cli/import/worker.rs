@@ -46,6 +46,15 @@ struct Settings<'a> {
 }
 
 impl<'a> Settings<'a> {
+    /// Builds the settings of the worker file at `path`, and checks that the worker would accept them. The caller must
+    /// then set either `secret` or `secret_file`.
+    fn without_secret(path: &Path, worker_url: &str, crontab: &'a ParsedJobs, api: &Api) -> anyhow::Result<Self> {
+        let mut settings = Self::with_placeholder_secret(worker_url, crontab, api)?;
+        settings.validate(path)?;
+        settings.secret = None;
+        Ok(settings)
+    }
+
     /// Builds the worker's settings for the jobs of `crontab`. The signing secret is a placeholder, so that the
     /// settings can be validated even if the real secret is unavailable.
     fn with_placeholder_secret(worker_url: &str, crontab: &'a ParsedJobs, api: &Api) -> anyhow::Result<Self> {
@@ -278,6 +287,12 @@ fn concurrency_warning(text: &str, crontab: &ParsedJobs) -> Option<String> {
     })
 }
 
+/// Returns the text of the worker file at `path`, which is now `previous`, with the jobs of `settings` merged into it.
+fn add_jobs_to_file(path: &Path, previous: &str, settings: &Settings<'_>) -> anyhow::Result<String> {
+    check_same_user(previous, settings).with_context(|| format!("cannot add these lines to {}", path.display()))?;
+    merge_jobs(previous, &settings.jobs).with_context(|| format!("cannot update {}", path.display()))
+}
+
 impl WorkerFile {
     /// Builds the configuration file with which `xcron worker` runs the jobs of `crontab`, but does not write it yet.
     /// If an earlier import has written `path`, the jobs are merged into that file.
@@ -290,27 +305,24 @@ impl WorkerFile {
         api: &Api,
     ) -> anyhow::Result<Self> {
         let secret = read_signing_secret(api).await?;
+        let mut settings = Settings::without_secret(path, worker_url, crontab, api)?;
 
-        let mut settings = Settings::with_placeholder_secret(worker_url, crontab, api)?;
-        settings.validate(path)?;
-
-        // Replace the placeholder. If the API token may not read the secret, refer to a file instead, which an admin
-        // writes later with `secret_command`.
-        let mut secret_command = None;
-        if secret.is_none() {
+        let secret_command = if secret.is_some() {
+            settings.secret = secret;
+            None
+        } else {
+            // This API token may not read the secret. So the worker will read it from a separate file, and the user is
+            // given a shell command with which an admin can create that file.
             let secret_file = path.with_extension("secret");
             settings.secret_file = secret_file.file_name().map(PathBuf::from);
-            secret_command = Some(fetch_secret_command(api, &secret_file).await);
-        }
-        settings.secret = secret;
+            Some(fetch_secret_command(api, &secret_file).await)
+        };
 
+        // An existing file keeps its own settings, including its secret. It only gets the new jobs.
         let previous = read_previous(path)?;
-        let text = if let Some(previous) = &previous {
-            check_same_user(previous, &settings)
-                .with_context(|| format!("cannot add these lines to {}", path.display()))?;
-            merge_jobs(previous, &settings.jobs).with_context(|| format!("cannot update {}", path.display()))?
-        } else {
-            format!("{HEADING}{}", toml::to_string(&settings)?)
+        let text = match &previous {
+            Some(previous) => add_jobs_to_file(path, previous, &settings)?,
+            None => format!("{HEADING}{}", toml::to_string(&settings)?),
         };
         if let Some(warning) = concurrency_warning(&text, crontab) {
             crate::complain(&warning);

@@ -54,23 +54,39 @@ pub(super) fn translate_filter(setting: &str) -> String {
     directives.join(",")
 }
 
-/// Appends a directive for each module that `target` selects. `level_suffix` ends each directive, as `=debug` does.
+/// Appends a log filter directive for each Rust module that the user's `target` selects. `level_suffix` ends each
+/// directive. For example, the target `wal` and the suffix `=debug` give `xcron_storage::wal=debug`.
 fn push_module_directives(directives: &mut Vec<String>, target: &str, level_suffix: &str) {
-    // A target selects everything below it: `fire` includes `fire::deliver`, whose code is in another crate.
-    for (published, module) in TARGETS {
-        if published.starts_with(target) {
-            directives.push(format!("xcron_{module}{level_suffix}"));
-        }
+    // A target selects everything below it, even in other crates: `fire` also selects `xcron_outbound::deliver`.
+    for module in modules_under(target) {
+        directives.push(format!("xcron_{module}{level_suffix}"));
     }
 
-    // A target may also name a submodule that `TARGETS` does not list, such as `raft::engine`. Translate it through its
-    // closest listed parent. `TARGETS` lists parents before their children, so search it backwards.
-    for (published, module) in TARGETS.iter().rev() {
-        if let Some(submodule) = target.strip_prefix(published) {
-            directives.push(format!("xcron_{module}{submodule}{level_suffix}"));
-            break;
+    // Also add the target's own module, which the loop misses for an unlisted target such as `raft::engine`. For a
+    // listed target this repeats a directive, which does no harm.
+    if let Some((parent_module, submodule)) = split_at_listed_parent(target) {
+        directives.push(format!("xcron_{parent_module}{submodule}{level_suffix}"));
+    }
+}
+
+/// The modules of all entries in `TARGETS` whose log target starts with `target`.
+fn modules_under(target: &str) -> impl Iterator<Item = &'static str> {
+    TARGETS
+        .iter()
+        .filter(move |(listed_target, _module)| listed_target.starts_with(target))
+        .map(|(_listed_target, module)| *module)
+}
+
+/// Finds the longest entry of `TARGETS` that `target` starts with. Returns that entry's module, and the rest of
+/// `target`. For example, `raft::engine` gives `cluster::raft` and `::engine`.
+fn split_at_listed_parent(target: &str) -> Option<(&'static str, &str)> {
+    // `TARGETS` lists parents before their children, so search it backwards.
+    for &(listed_target, module) in TARGETS.iter().rev() {
+        if let Some(submodule) = target.strip_prefix(listed_target) {
+            return Some((module, submodule));
         }
     }
+    None
 }
 
 /// Splits `xcron::raft=debug` into `raft` and `=debug`. Returns `None` for a directive that needs no translation.

@@ -16,10 +16,19 @@ pub(super) struct Style<'a> {
     pub(super) times: Times,
     /// Whether null and empty fields are printed.
     pub(super) shows_empty_fields: bool,
-    /// The separator between the objects in an array; other items are joined by commas. `None` prints arrays as JSON.
-    pub(super) separator: Option<&'static str>,
+    pub(super) arrays: ArrayStyle,
     /// Fields that are left out.
     pub(super) except: &'a [&'a str],
+}
+
+/// How an array is printed.
+#[derive(Clone, Copy)]
+pub(super) enum ArrayStyle {
+    Json,
+    /// The items are joined by commas, or by `between_objects` if they are objects.
+    List {
+        between_objects: &'static str,
+    },
 }
 
 impl Style<'_> {
@@ -69,13 +78,20 @@ impl Style<'_> {
             return Ok(escaped(&text).into_owned());
         }
 
-        // A style with a separator prints arrays as lists. Everything else stays JSON.
-        if !is_user_data
-            && let Some(object_separator) = self.separator
+        let is_array = json.get().starts_with('[');
+        if is_array && !is_user_data {
+            return self.format_array(json);
+        }
+        Ok(escaped_json(json.get()))
+    }
+
+    /// Formats a JSON array as a list such as `a, b`, if the style asks for lists. An empty array stays `[]`.
+    fn format_array(&self, json: &RawValue) -> anyhow::Result<String> {
+        if let ArrayStyle::List { between_objects } = self.arrays
             && let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json.get())
             && !items.is_empty()
         {
-            return self.format_list(&items, object_separator);
+            return self.format_list(&items, between_objects);
         }
         Ok(escaped_json(json.get()))
     }
@@ -125,7 +141,7 @@ mod tests {
         let style = Style {
             times: Times::local(Some("Asia/Tokyo"), false),
             shows_empty_fields: false,
-            separator: Some("\n"),
+            arrays: ArrayStyle::List { between_objects: "\n" },
             except: &[],
         };
         style.text(serde_json::from_str(json).expect("JSON")).expect("JSON")

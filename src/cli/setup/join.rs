@@ -84,17 +84,22 @@ fn is_already_running(earlier: &Config, own_node: &OwnNode, machine: &Machine) -
     is_same_node && has_data(&earlier.data) && is_locked(&earlier.data)
 }
 
-/// Asks the new node whether it has joined, when no other host's API has responded. A firewall may block the API port
-/// but not the peer port.
+/// Waits until the new node on this machine has joined its cluster, by asking that node itself. Only warns if it has
+/// not joined in time.
+///
+/// This is used when no other host's API has responded. The node may still join, because nodes talk to each other on a
+/// separate port, which a firewall may leave open.
 async fn wait_for_own_node(file: &JoinFile, own_node: &OwnNode) -> anyhow::Result<()> {
     let api = file.connect_as_operator(&own_node.host)?;
-    let has_joined = retry_while_unavailable(async || Ok(api.sdk().cluster().await?))
-        .await
-        .is_ok();
-    if has_joined {
+
+    // A node can return the cluster's status only after it has joined.
+    let cluster_status = retry_while_unavailable(async || Ok(api.sdk().cluster().await?)).await;
+    if cluster_status.is_ok() {
         return wait_until_replicated(&api).await;
     }
 
+    // Finding no cluster is normal when a lost cluster is rebuilt from a backup: the user first starts all the new
+    // nodes, and the restore then creates the cluster.
     complain(&format!(
         "warning: the node has not found a cluster, and keeps trying. Unless this is a restore, {}",
         port_advice(file)
@@ -227,15 +232,13 @@ async fn check_keys_and_token(file: &JoinFile, cluster: &RunningCluster) -> anyh
 
 /// Updates the hosts and settings in the join file from the running cluster, and tells the user.
 fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &RunningCluster) -> anyhow::Result<()> {
-    let mut listed_hosts = std::mem::take(&mut file.hosts);
+    let previous_hosts = std::mem::take(&mut file.hosts);
     cluster.update_join_file(file);
 
-    // `file.hosts` now has only the current members, and they become this node's peers. If the file listed this
-    // machine, its other hosts are being installed too, so add them back. The nodes need the full list to find each
-    // other when they all start empty for a restore.
-    if listed_hosts.contains(&own_node.host) {
-        listed_hosts.retain(|host| !file.hosts.contains(host));
-        file.hosts.append(&mut listed_hosts);
+    // `file.hosts` now lists only the cluster's current members. But a file that names this machine describes a group
+    // of machines that are installed together, and the new node must know those that have yet to join.
+    if previous_hosts.contains(&own_node.host) {
+        append_missing_hosts(&mut file.hosts, previous_hosts);
     }
 
     if cluster.release_reports_settings() {
@@ -249,6 +252,12 @@ fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &RunningC
         );
     }
     Ok(())
+}
+
+/// Appends those of `other_hosts` that are not in `hosts` yet.
+fn append_missing_hosts(hosts: &mut Vec<String>, mut other_hosts: Vec<String>) {
+    other_hosts.retain(|host| !hosts.contains(host));
+    hosts.append(&mut other_hosts);
 }
 
 fn port_advice(file: &JoinFile) -> String {

@@ -1,6 +1,6 @@
 //! Installs a node on this machine: writes its files, and starts it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Permissions};
 use std::io::{Read, Seek};
 use std::os::unix::fs::PermissionsExt;
@@ -188,6 +188,8 @@ impl NewNode {
     }
 
     /// Runs the node just long enough to initialise the cluster and create its first tokens.
+    ///
+    /// If this fails, dropping `self` deletes all the node's files, so that the machine is left unchanged.
     pub(super) async fn initialise_cluster(
         &mut self,
         join_file: &mut JoinFile,
@@ -202,15 +204,12 @@ impl NewNode {
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         };
 
-        // `wait` closes the node's standard input, which makes the node exit.
-        node.wait()?;
+        stop_temporary_node(&mut node)?;
         // The node has written to its data directory. If the setup fails, those files must be deleted too.
         self.files.include_data_in_rollback();
 
         // The node's own error messages may explain a failure, so show them first.
-        let mut node_errors = String::new();
-        error_log.rewind()?;
-        error_log.read_to_string(&mut node_errors)?;
+        let node_errors = read_from_start(&mut error_log)?;
         result.with_context(|| format!("{node_errors}the cluster was not founded, and nothing was changed"))
     }
 
@@ -337,6 +336,20 @@ fn write_keys_and_certificates(files: &mut NewFiles, join_file: &JoinFile) -> an
     Ok(())
 }
 
+/// Stops a node that runs with `--until-stdin-ends` by closing its standard input, and waits until it has exited.
+fn stop_temporary_node(node: &mut Child) -> std::io::Result<()> {
+    drop(node.stdin.take());
+    node.wait()?;
+    Ok(())
+}
+
+fn read_from_start(file: &mut File) -> std::io::Result<String> {
+    let mut text = String::new();
+    file.rewind()?;
+    file.read_to_string(&mut text)?;
+    Ok(text)
+}
+
 /// Initialises the cluster of a newly started node, and stores its first tokens in the join file.
 async fn bootstrap(api: &Api, join_file: &mut JoinFile, alerting: &Alerting) -> anyhow::Result<()> {
     retry_while_unavailable(async || Ok(api.sdk().init_cluster().await?)).await?;
@@ -347,14 +360,26 @@ async fn bootstrap(api: &Api, join_file: &mut JoinFile, alerting: &Alerting) -> 
 
     retry_while_unavailable(async || alerting.set_up_chat_alerts(api).await).await?;
 
-    if join_file.backup_key.is_some() {
-        let token = new_admin_token(api, "backup").await?;
-        join_file.backup.insert("XCRON_TOKEN".to_owned(), token);
-        // Announce the backup now, so that the cluster reports a problem if the backup service never starts.
-        let expects_continuous_backup = true;
-        retry_while_unavailable(async || follow::expect(api.sdk(), expects_continuous_backup).await).await?;
+    let has_backup_service = join_file.backup_key.is_some();
+    if has_backup_service {
+        let backup_environment = &mut join_file.backup;
+        add_backup_token(api, backup_environment).await?;
+        announce_continuous_backup(api).await?;
     }
     Ok(())
+}
+
+/// Creates an API token for the backup service, and adds it to that service's environment variables.
+async fn add_backup_token(api: &Api, environment: &mut BTreeMap<String, String>) -> anyhow::Result<()> {
+    let token = new_admin_token(api, "backup").await?;
+    environment.insert("XCRON_TOKEN".to_owned(), token);
+    Ok(())
+}
+
+/// Tells the cluster to expect a continuous backup, so that it reports a problem if the backup service never starts.
+async fn announce_continuous_backup(api: &Api) -> anyhow::Result<()> {
+    let is_backup_expected = true;
+    retry_while_unavailable(async || follow::expect(api.sdk(), is_backup_expected).await).await
 }
 
 fn start_unit(unit: &str) -> anyhow::Result<()> {

@@ -1,6 +1,5 @@
 //! `xcron task backfill`: runs a task again for the scheduled times of a past range.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use crate::complain;
@@ -11,7 +10,6 @@ use crate::task::ids::validate_task_id;
 use crate::task::schedule::in_zone_of;
 use crate::task::written::report_notes;
 use xcron_client::Response;
-use xcron_types::json::Timestamp;
 use xcron_types::periods::{BackfillRange, Backfilled, DateOrTime};
 use xcron_types::tasks::BackfillResponse;
 use xcron_types::widened::Widened;
@@ -49,30 +47,32 @@ impl Backfill {
         let id = validate_task_id(&self.id)?;
         let from = parse_bound(api, id, "--from", &self.from).await?;
         let to = parse_bound(api, id, "--to", &self.to).await?;
+        let range = BackfillRange { from, to };
 
-        // With `--curl`, the request is only printed, so it repeats no run.
-        if !api.prints_curl_commands()
-            && let (DateOrTime::Time(from), DateOrTime::Time(to)) = (from, to)
-        {
-            warn_of_repeated_run(api, id, from..to).await;
+        // With `--curl` the request is only printed, so no warning is needed.
+        if !api.prints_curl_commands() {
+            warn_if_run_in_range_is_in_progress(api, id, range).await;
         }
 
-        let QueuedRange { queued, last_response } = self.queue_whole_range(api, id, BackfillRange { from, to }).await?;
+        let QueuedRange { queued, last_response } = self.queue_whole_range(api, id, range).await?;
+        let message = self.summary(id, queued, &last_response);
+        report_notes(&last_response.body);
+        show.done(id, &last_response.body, &message)
+    }
 
-        // For a task that processes days, weeks or months, the response names them, as in `2027-03-02`.
-        let period_labels = &last_response.value.fields.periods;
-        let periods = match period_labels {
+    /// Tells the user how many runs of the task `id` were queued, as in "2 runs queued for 2027-03-02, 2027-03-03".
+    fn summary(&self, id: &str, queued: usize, response: &RangeResponse) -> String {
+        // For a task that processes days, weeks or months, the response names them.
+        let periods = match &response.value.fields.periods {
             Some(labels) if !labels.is_empty() => format!(" for {}", labels.join(", ")),
             _ => String::new(),
         };
-        let message = if self.dry_run {
+
+        if self.dry_run {
             format!("dry run: {queued} runs would be queued{periods}")
         } else {
             format!("{queued} runs queued{periods}: 'xcron task history {id}' shows their outcomes")
-        };
-
-        report_notes(&last_response.body);
-        show.done(id, &last_response.body, &message)
+        }
     }
 
     /// Queues all the runs of `range`. The server takes a limited number at a time, and each response says where the
@@ -135,8 +135,13 @@ async fn parse_bound(api: &Api, id: &str, flag: &str, text: &str) -> anyhow::Res
     Ok(DateOrTime::Time(time.unwrap_or_default()))
 }
 
-/// Warns if the backfill repeats a run that is still in progress. Does nothing if the task cannot be read.
-async fn warn_of_repeated_run(api: &Api, id: &str, range: Range<Timestamp>) {
+/// Warns if a run that is due within `range` is still in progress, because the backfill would do its work a second
+/// time. Does nothing if the task cannot be read.
+async fn warn_if_run_in_range_is_in_progress(api: &Api, id: &str, range: BackfillRange) {
+    // A plain date cannot be compared with due times here, because it is the node that converts it to a time.
+    let (DateOrTime::Time(from), DateOrTime::Time(to)) = (range.from, range.to) else {
+        return;
+    };
     let Ok(task) = api.auxiliary_client().tasks().get(id).await else {
         return;
     };
@@ -150,7 +155,7 @@ async fn warn_of_repeated_run(api: &Api, id: &str, range: Range<Timestamp>) {
     let queued = task.queued.iter().map(|run| run.due_at);
     let due_times = running.chain(retrying).chain(queued);
 
-    if let Some(due) = due_times.filter(|due| range.contains(due)).min() {
+    if let Some(due) = due_times.filter(|due| (from..to).contains(due)).min() {
         complain(&format!(
             "warning: the run due at {due} is still in progress, and this repeats it; 'xcron task cancel-run' stops either"
         ));

@@ -110,14 +110,14 @@ impl RetryArgs {
             return self.retry_selected(api, show).await;
         }
 
-        let (id, fire_id) = match (&self.run[..], self.period) {
+        let (id, run_id_or_period) = match (&self.run[..], self.period) {
             ([id], period) => (id.clone(), period),
             ([id, name], None) => (id.clone(), Some(period_label(name).unwrap_or_else(|_| name.clone()))),
             _ => return Err(usage("name one run, by its webhook-id or by --period")),
         };
         Retry {
             id,
-            fire_id,
+            run_id_or_period,
             wait: self.wait,
             dry_run: self.dry_run,
         }

@@ -13,7 +13,7 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    /// Runs `command` for every id, and prints a separator between the outputs of two tasks.
+    /// Runs `command` for every id, even after a failure, and prints a separator between the outputs of two tasks.
     pub(super) async fn print(
         &self,
         api: &Api,
@@ -22,19 +22,28 @@ impl Ids {
     ) -> anyhow::Result<()> {
         let separator = separator_between_tasks(api, show);
 
-        // A task that fails prints nothing, so no separator follows it.
-        let mut needs_separator = false;
+        // A task that fails prints nothing, so a separator is needed only after one that has succeeded.
+        let mut has_previous_task_succeeded = false;
         let print_task = async |id: &str| {
-            if needs_separator {
-                needs_separator = false;
-                print(separator)?;
-            }
-            command(id).await?;
-            needs_separator = true;
-            Ok(())
+            let leading_separator = has_previous_task_succeeded.then_some(separator);
+            let result = print_one_task(id, leading_separator, &command).await;
+            has_previous_task_succeeded = result.is_ok();
+            result
         };
         for_each(&self.ids, print_task).await
     }
+}
+
+/// Prints `leading_separator`, if there is one, and then runs `command` for the task `id`.
+async fn print_one_task(
+    id: &str,
+    leading_separator: Option<&str>,
+    command: &impl AsyncFn(&str) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    if let Some(separator) = leading_separator {
+        print(separator)?;
+    }
+    command(id).await
 }
 
 /// The text between the outputs of two tasks. Formats that print one line for each task need none.

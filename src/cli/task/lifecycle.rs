@@ -2,13 +2,13 @@
 
 use http::StatusCode;
 
-use crate::complain;
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::definition::DefinitionFlags;
 use crate::task::ids::{for_each, validate_task_id};
 use crate::task::periods::print_unfinished_periods;
 use crate::task::written;
+use crate::{complain, print};
 use xcron_types::json::Duration;
 use xcron_types::tasks::Fired;
 
@@ -51,27 +51,36 @@ impl ArmingFlags {
         let response = request.raw().await?;
         // The request can succeed for an existing task: with `--restart`, or if it repeats the original request.
         let existed = response.status != StatusCode::CREATED;
-        self.print_result(show, id, &response.body, existed)
-    }
-
-    /// Tells the user whether the task was created or restarted, or was left as it is. `body` is the node's response.
-    fn print_result(&self, show: Show, id: &str, body: &[u8], existed: bool) -> anyhow::Result<()> {
-        let was_restarted = existed && self.restart;
-        let is_unchanged = existed && !self.restart;
-
-        if is_unchanged {
-            if show.is_interactive() {
-                return show.done(id, body, &format!("{id} already exists"));
-            }
-            // Scripts expect `created ID` on standard output in this case too, so the remark goes to standard error.
-            complain(&format!("{id} already exists"));
+        if !existed {
+            print_written(show, "created", id, &response.body)
+        } else if self.restart {
+            print_written(show, "restarted", id, &response.body)
+        } else {
+            print_already_exists(show, id, &response.body)
         }
-
-        let verb = if was_restarted { "restarted" } else { "created" };
-        show.done(id, body, &format!("{verb} {id}"))?;
-        written::report_notes(body);
-        Ok(())
     }
+}
+
+/// Reports a write as `VERB ID`, such as `created backup`, followed by the node's notes. A format such as JSON prints
+/// the node's `response_body` in place of that line.
+fn print_written(show: Show, verb: &str, id: &str, response_body: &[u8]) -> anyhow::Result<()> {
+    show.done(id, response_body, &format!("{verb} {id}"))?;
+    written::report_notes(response_body);
+    Ok(())
+}
+
+/// Reports that a create has changed nothing, because the same task already exists.
+fn print_already_exists(show: Show, id: &str, response_body: &[u8]) -> anyhow::Result<()> {
+    let remark = format!("{id} already exists");
+    let is_text_on_terminal = show.is_interactive();
+    if is_text_on_terminal {
+        return show.done(id, response_body, &remark);
+    }
+
+    // A script that repeats a create expects the same standard output as the first time: `created ID`. So the remark
+    // goes to standard error.
+    complain(&remark);
+    print_written(show, "created", id, response_body)
 }
 
 /// Deletes each task, and says whether its callback had been sent. If the output is piped, the remark about the
@@ -97,15 +106,23 @@ async fn delete_task(api: &Api, show: Show, id: &str, if_unsent: bool) -> anyhow
         Some(Fired::Yes) => "its callback had already been sent",
         Some(Fired::Maybe) | None => "its callback may have been sent",
     };
-    if show.is_interactive() {
-        return show.done(id, &response.body, &format!("deleted {id}: {remark}"));
+
+    // A format such as JSON gets only the node's response, without the remark.
+    if !show.is_for_people() {
+        return show.print_for_programs(id, &response.body);
+    }
+    Ok(print_deleted(show, id, remark)?)
+}
+
+/// Prints as text that the task `id` was deleted, with a `remark` about its callback.
+fn print_deleted(show: Show, id: &str, remark: &str) -> std::io::Result<()> {
+    let is_on_terminal = show.is_interactive();
+    if is_on_terminal {
+        return print(&format!("deleted {id}: {remark}\n"));
     }
 
-    // Scripts expect exactly `deleted ID` on standard output, so the remark goes to standard error.
-    show.done(id, &response.body, &format!("deleted {id}"))?;
-    // Formats such as JSON get no remark.
-    if show.is_for_people() {
-        complain(&format!("{id}: {remark}"));
-    }
+    // The output is piped, and scripts expect exactly `deleted ID`. So the remark goes to standard error.
+    print(&format!("deleted {id}\n"))?;
+    complain(&format!("{id}: {remark}"));
     Ok(())
 }

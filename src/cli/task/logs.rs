@@ -10,8 +10,9 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::task::ids::validate_task_id;
 use crate::task::wait::printable;
-use crate::{complain, terminal};
+use crate::{complain, print_status, terminal};
 use xcron_client::Client;
+use xcron_types::job_output::LiveOutput;
 use xcron_types::json::Timestamp;
 use xcron_types::tokens::Scope;
 
@@ -73,27 +74,36 @@ impl Logs {
     /// Prints a running job's output so far, or else the output that the history has kept of the run's last attempt.
     /// The run's state and other notes go to standard error.
     async fn print_once(&self, client: &Client) -> anyhow::Result<()> {
-        let mut run = Run::get(client, &self.id, self.fire_id.as_deref()).await?;
-        let live = run.live_output(client, &self.id).await?;
-        if live.is_none() && run.may_print_more() {
-            // The job may have ended between the two requests. Read the run again, to get its final output.
-            run = Run::get(client, &self.id, Some(&run.fire_id)).await?;
-        }
+        let (run, live) = self.read_run_and_live_output(client).await?;
 
-        let live = live.unwrap_or_default();
-        let kept_output = run.log.last().and_then(run::kept_output);
-        let output = live.output.as_deref().or(kept_output).unwrap_or_default();
-        print_output(output, &run)?;
+        let live_text = live.as_ref().and_then(|live| live.output.as_deref());
+        let kept_text = run.log.last().and_then(run::kept_output);
+        print_output(live_text.or(kept_text).unwrap_or_default(), &run)?;
 
-        complain(&run.summary());
-        if let Some(received_at) = live.received_at {
+        print_status(&run.summary());
+        if let Some(received_at) = live.and_then(|live| live.received_at) {
             note_age(client, received_at).await;
         }
-        // The user has not chosen a run, and may have meant an earlier one that failed.
-        if self.fire_id.is_none() && !run.is_open_failure() {
-            note_open_failures(client, &self.id).await;
+
+        // A user who has named no run may be looking for a failed one. If this run is not it, point out any others.
+        let has_named_run = self.fire_id.is_some();
+        if !has_named_run && !run.is_unresolved_failure() {
+            note_unresolved_failures(client, &self.id).await;
         }
         Ok(())
+    }
+
+    /// Reads the run to print, and the output of its job so far. That output is `None` unless the job is running.
+    async fn read_run_and_live_output(&self, client: &Client) -> anyhow::Result<(Run, Option<LiveOutput>)> {
+        let mut run = Run::get(client, &self.id, self.fire_id.as_deref()).await?;
+        let live = run.live_output(client, &self.id).await?;
+
+        // A running job without live output may have ended between the two requests. Read the run again, to get its
+        // final output.
+        if live.is_none() && run.is_job_running_or_stopping() {
+            run = Run::get(client, &self.id, Some(&run.fire_id)).await?;
+        }
+        Ok((run, live))
     }
 }
 
@@ -112,7 +122,7 @@ async fn require_write_scope(api: &Api) -> anyhow::Result<()> {
 /// Prints the `output` of `run`, ending in a line feed. If it is empty, says so on standard error.
 fn print_output(output: &str, run: &Run) -> io::Result<()> {
     if output.is_empty() {
-        if run.may_print_more() {
+        if run.is_job_running_or_stopping() {
             complain("no output has arrived yet; --follow waits for it");
         } else {
             complain("this run has no kept output");
@@ -142,7 +152,7 @@ async fn note_age(client: &Client, received_at: Timestamp) {
 }
 
 /// Points out earlier failures, because the latest run may not be the one that the user was alerted about.
-async fn note_open_failures(client: &Client, id: &str) {
+async fn note_unresolved_failures(client: &Client, id: &str) {
     if let Ok(task) = client.tasks().get(id).await
         && task.unfinished.open_failures > 0
     {

@@ -1,16 +1,16 @@
 //! `xcron task retry`: sends a failed run again if no user has marked it as resolved, or makes a pending retry happen
 //! now.
 
-use crate::complain;
 use crate::exit::{CliError, Exit};
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::ids::validate_task_id;
 use crate::task::wait;
+use crate::{complain, print_status};
 use xcron_client::{Client, Response};
 use xcron_core::features::overdue::item::command;
 use xcron_types::failures::TrackedOutcome;
-use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest, RedriveResponse};
+use xcron_types::fires::{FailedFilter, FireInProgress, FireRef, RedriveRequest, RedriveResponse};
 use xcron_types::id::{DEFAULT, Namespace};
 use xcron_types::json::Timestamp;
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
@@ -26,7 +26,7 @@ pub(super) struct Retry {
     pub(super) id: String,
     /// The run to retry, as its `webhook-id` or the label of the period that it processes, such as `2027-03-02`. With
     /// `None`, the task must have exactly one run to retry, and that run is chosen.
-    pub(super) fire_id: Option<String>,
+    pub(super) run_id_or_period: Option<String>,
     pub(super) wait: bool,
     pub(super) dry_run: bool,
 }
@@ -40,9 +40,27 @@ pub(super) struct UnfinishedRun {
     reason: String,
     in_doubt: bool,
     /// True if the run has failed with no attempts left, and false if it is waiting for its next attempt.
-    is_open_failure: bool,
+    has_failed_for_good: bool,
     /// The trigger under which the retried run will appear in the history, so that `--wait` can find it.
     trigger_after_retry: Trigger,
+}
+
+impl UnfinishedRun {
+    /// Describes a `run` whose last attempt has failed for `reason`, and that waits for its next attempt.
+    fn awaiting_next_attempt(run: FireInProgress, reason: &str, period: Option<String>) -> Self {
+        Self {
+            fire_id: run.fire_id,
+            period,
+            due_at: run.due_at,
+            reason: reason.to_owned(),
+            // A job that has only stopped sending heartbeats may still have done its work.
+            in_doubt: reason == "heartbeat_lost",
+            has_failed_for_good: false,
+            // A manual retry only makes the next attempt happen sooner. It starts no new run, so the history will list
+            // the run under its present trigger, such as "schedule".
+            trigger_after_retry: run.trigger,
+        }
+    }
 }
 
 /// The run that `xcron task retry` asks the node to retry.
@@ -66,6 +84,15 @@ impl SelectedRun {
         self.details.as_ref().map(|run| run.due_at).unwrap_or_default()
     }
 
+    /// The trigger under which the history will list the retried run.
+    fn trigger_after_retry(&self) -> Trigger {
+        match &self.details {
+            Some(run) => run.trigger_after_retry,
+            // Assume that an unlisted run has failed. "Redrive" is the API's word for a manual retry of a failed run.
+            None => Trigger::Redrive,
+        }
+    }
+
     /// Tells the user which run is retried, as in "retrying period 2027-03-02 of billing".
     fn retry_message(&self, task_id: &str, is_dry_run: bool) -> String {
         let verb = if is_dry_run { "dry run: would retry" } else { "retrying" };
@@ -80,8 +107,8 @@ impl Retry {
     /// `xcron task retry` for one run. With `--wait`, follows the run to its outcome.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = validate_task_id(&self.id)?;
-        let selected = match &self.fire_id {
-            Some(id_or_period) => select_named_run(api, id, id_or_period).await?,
+        let selected = match &self.run_id_or_period {
+            Some(run_id_or_period) => select_named_run(api, id, run_id_or_period).await?,
             None => select_only_run(api, id).await?,
         };
 
@@ -92,13 +119,8 @@ impl Retry {
             return show.done(id, &response.body, &message);
         }
 
-        complain(&message);
-        let client = api.with_failover().await?;
-        let due_at = selected.due_at();
-        let SelectedRun { fire_id, details } = selected;
-        // The history lists a manual retry of a failed run with the trigger `Redrive`. Assume that for an unknown run.
-        let trigger = details.map_or(Trigger::Redrive, |run| run.trigger_after_retry);
-        wait::follow(&client, show, id, &StartedRun { fire_id, due_at }, trigger).await
+        print_status(&message);
+        wait_for_retry(api, show, id, selected).await
     }
 
     /// Asks the node to retry one run. The API calls a run a "fire", and a manual retry a "redrive".
@@ -129,6 +151,17 @@ impl Retry {
         }
         Ok(response)
     }
+}
+
+/// Follows a retried run until it ends, and prints its outcome. Fails unless the run succeeds.
+async fn wait_for_retry(api: &Api, show: Show, task_id: &str, run: SelectedRun) -> anyhow::Result<()> {
+    let client = api.with_failover().await?;
+    let trigger = run.trigger_after_retry();
+    let started = StartedRun {
+        due_at: run.due_at(),
+        fire_id: run.fire_id,
+    };
+    wait::follow(&client, show, task_id, &started, trigger).await
 }
 
 /// Selects the task's only unfinished run, for a user who has named none. Fails if that run may already have done its
@@ -223,7 +256,7 @@ async fn unfinished_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRu
             due_at: failure.outcome.due_at,
             reason: failure.outcome.reason,
             in_doubt: failure.in_doubt,
-            is_open_failure: true,
+            has_failed_for_good: true,
             // "Redrive" is the API's word for a manual retry of a failed run.
             trigger_after_retry: Trigger::Redrive,
         });
@@ -261,16 +294,8 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
         let period = periods
             .iter()
             .find(|period| period.fire_id.as_ref() == Some(&run.fire_id));
-        runs.push(UnfinishedRun {
-            period: period.map(|period| period.period.clone()),
-            fire_id: run.fire_id,
-            due_at: run.due_at,
-            reason: retry.reason.clone(),
-            // A job that has only stopped sending heartbeats may still have done its work.
-            in_doubt: retry.reason == "heartbeat_lost",
-            is_open_failure: false,
-            trigger_after_retry: run.trigger,
-        });
+        let period_label = period.map(|period| period.period.clone());
+        runs.push(UnfinishedRun::awaiting_next_attempt(run, &retry.reason, period_label));
     }
     Ok(runs)
 }
@@ -293,8 +318,8 @@ async fn running_periods(client: &Client, id: &str) -> anyhow::Result<Vec<Period
 /// Fails unless there is exactly one candidate. The error then suggests `xcron task <subcommand>`.
 pub(super) async fn only_unfinished(api: &Api, id: &str, subcommand: &str) -> anyhow::Result<UnfinishedRun> {
     let mut runs = unfinished_runs(api, id).await?;
-    if runs.iter().any(|run| run.is_open_failure) {
-        runs.retain(|run| run.is_open_failure);
+    if runs.iter().any(|run| run.has_failed_for_good) {
+        runs.retain(|run| run.has_failed_for_good);
     }
 
     if runs.is_empty() {

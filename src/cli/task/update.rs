@@ -7,12 +7,13 @@ use crate::output::Show;
 use crate::task::definition::{DefinitionFlags, Reset};
 use crate::task::ids::validate_task_id;
 use crate::task::{body, written};
+use xcron_client::Request;
 use xcron_types::failures::OpenRuns;
 use xcron_types::json::{Patch, RawJson, is_default};
 use xcron_types::task::Verdict;
 use xcron_types::text::counted;
 use xcron_types::text::escaped;
-use xcron_types::v1::{Schedule, TaskInfo, TaskPatch};
+use xcron_types::v1::{Schedule, TaskInfo, TaskPatch, TaskRevision};
 
 mod schedule;
 
@@ -52,47 +53,90 @@ impl Update {
             return Err(usage("nothing to change: give an option such as --cron '0 2 * * *'"));
         }
 
-        let body_to_merge = patch
-            .callback
-            .value()
-            .and_then(|callback| callback.body.value())
-            .cloned();
-
-        let mut required_revision = None;
-        let mut running_jobs = Vec::new();
-        if needs_stored_values(&patch) || replacement_body.is_some() {
+        let mut update = PendingUpdate::new(patch);
+        if needs_stored_values(&update.patch) || replacement_body.is_some() {
             let stored = api.auxiliary_client().tasks().get(id).await?;
-            // A replacement body is sent as its difference from the stored one, so the task must not change meanwhile.
-            if replacement_body.is_some() {
-                required_revision = Some(stored.revision);
-            }
-            running_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
-            complete_schedule(&mut patch, &stored, &self.reset)?;
-            complete_callback(&mut patch, stored, replacement_body.as_ref())?;
+            update.complete_from(stored, &self.reset, replacement_body.as_ref())?;
         }
 
-        let mut request = api.sdk().tasks().update(id, &patch);
-        if let Some(revision) = required_revision {
-            request = request.if_match(revision);
-        }
-        if let Some(choice) = self.open_runs {
-            request = request.param("open_runs", choice);
-        }
+        let request = update.request(api, id, self.open_runs);
         if self.dry_run {
             return written::dry_run(show, request).await;
         }
 
         let response = request.raw().await?;
         show.done(id, &response.body, &format!("updated {id}"))?;
-
         written::report_notes(&response.body);
-        if !running_jobs.is_empty() {
-            report_cancelled(api, id, &running_jobs).await;
-        }
-        if let Some(body_to_merge) = body_to_merge {
-            report_merge(api, id, &body_to_merge).await;
-        }
+        update.report_side_effects(api, id).await;
         Ok(())
+    }
+}
+
+/// The patch of an update, with what is needed to send it and to explain its side effects afterwards.
+struct PendingUpdate {
+    patch: TaskPatch,
+    /// The value of `--body`. Unlike `--replace-body`, it is merged into the stored body, whose other fields remain.
+    body_to_merge: Option<RawJson>,
+    /// If set, the update must fail unless the task still has this revision.
+    required_revision: Option<u32>,
+    /// The ids of the jobs that were running before the update. Empty if the stored task was not read.
+    running_jobs: Vec<String>,
+}
+
+impl PendingUpdate {
+    /// Starts from the `patch` that the user's flags give.
+    fn new(patch: TaskPatch) -> Self {
+        let body_to_merge = match &patch.callback {
+            Patch::Set(callback) => callback.body.value().cloned(),
+            _ => None,
+        };
+        Self {
+            patch,
+            body_to_merge,
+            required_revision: None,
+            running_jobs: Vec::new(),
+        }
+    }
+
+    /// Fills in the parts of the patch that depend on the `stored` task. `replacement_body` is the value of
+    /// `--replace-body`.
+    fn complete_from(
+        &mut self,
+        stored: TaskInfo,
+        resets: &[Reset],
+        replacement_body: Option<&RawJson>,
+    ) -> anyhow::Result<()> {
+        // A replacement body is sent as its difference from the stored one, so the task must not change meanwhile.
+        if replacement_body.is_some() {
+            self.required_revision = Some(stored.revision);
+        }
+        // A new schedule can cancel running jobs. Remember them, to find out afterwards whether it did.
+        self.running_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
+
+        complete_schedule(&mut self.patch, &stored, resets)?;
+        complete_callback(&mut self.patch, stored, replacement_body)
+    }
+
+    /// Builds the request that updates the task `id`. `open_runs` says whether to keep or cancel its unfinished runs.
+    fn request(&self, api: &Api, id: &str, open_runs: Option<OpenRuns>) -> Request<TaskRevision> {
+        let mut request = api.sdk().tasks().update(id, &self.patch);
+        if let Some(revision) = self.required_revision {
+            request = request.if_match(revision);
+        }
+        if let Some(choice) = open_runs {
+            request = request.param("open_runs", choice);
+        }
+        request
+    }
+
+    /// After the update, tells the user of jobs that it has cancelled, and of old fields that the body still has.
+    async fn report_side_effects(&self, api: &Api, id: &str) {
+        if !self.running_jobs.is_empty() {
+            report_cancelled(api, id, &self.running_jobs).await;
+        }
+        if let Some(body_to_merge) = &self.body_to_merge {
+            report_merge(api, id, body_to_merge).await;
+        }
     }
 }
 
@@ -117,14 +161,10 @@ fn needs_stored_values(patch: &TaskPatch) -> bool {
 /// `resets`. Prints a note for each stored part that the new schedule loses.
 fn complete_schedule(patch: &mut TaskPatch, task: &TaskInfo, resets: &[Reset]) -> anyhow::Result<()> {
     let stored = &task.definition;
-
-    // A templated callback renders placeholders, such as `{{due}}`, in the schedule's time zone. The flag `--template`
-    // can only set the value to true.
-    let callback = patch.callback.value();
-    let becomes_template = callback.is_some_and(|callback| callback.template.value().is_some());
     let context = schedule::UpdateContext {
         next_due_at: task.next_due_at,
-        callback_uses_zone: becomes_template || stored.callback.template == Some(true),
+        // A template renders its placeholders, such as `{{due}}`, in the schedule's time zone.
+        callback_uses_zone: is_or_becomes_template(task, patch),
         resets,
     };
 
@@ -135,6 +175,16 @@ fn complete_schedule(patch: &mut TaskPatch, task: &TaskInfo, resets: &[Reset]) -
         }
     }
     Ok(())
+}
+
+/// Whether the callback of the stored `task` is a template, or `patch` makes it one.
+fn is_or_becomes_template(task: &TaskInfo, patch: &TaskPatch) -> bool {
+    let is_template = task.definition.callback.template == Some(true);
+    let becomes_template = match &patch.callback {
+        Patch::Set(callback) => matches!(callback.template, Patch::Set(true)),
+        _ => false,
+    };
+    is_template || becomes_template
 }
 
 /// Adds to `patch` the parts of the callback that depend on the stored `task`: its secret headers, and the change that

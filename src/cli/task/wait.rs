@@ -16,16 +16,17 @@ use crate::output::words::for_people;
 use crate::task::ids::validate_task_id;
 use crate::task::periods::details;
 use crate::task::written::report_notes;
-use crate::{complain, print};
+use crate::{complain, print, print_status};
 use xcron_client::{Client, Request};
 use xcron_types::fires::{Attempt, Fire, ReportedStatus};
+use xcron_types::json::Timestamp;
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 use xcron_types::periods::{PeriodQuery, PeriodState, RunPeriod};
 use xcron_types::problem::Code;
 use xcron_types::task::{Outcome, Trigger, Verdict};
 use xcron_types::tasks::{RunTaskRequest, RunTaskResponse, StartedRun};
 use xcron_types::text::escaped;
-use xcron_types::v1::TaskInfo;
+use xcron_types::v1::{RunningJob, TaskInfo};
 
 /// The interval between polls of the task starts at this value, and doubles up to [`POLL_INTERVAL_MAX`].
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -39,7 +40,7 @@ enum RunProgress {
     Ended(Box<Fire>),
 }
 
-/// What is needed to recognise the awaited run among the task's ended runs.
+/// What is needed to recognise the awaited run among the task's runs.
 struct FollowedRun<'a> {
     started: &'a StartedRun,
     trigger: Trigger,
@@ -54,6 +55,36 @@ impl FollowedRun<'_> {
         // A manual retry keeps the run's id, so only the trigger distinguishes it from the original run. With periods
         // the id is enough, because the caller waits until the period has ended.
         has_same_id && (self.has_period || trigger == self.trigger)
+    }
+
+    /// Whether a run in progress with this due time and `run_number` may be the followed run. Most of the task's lists
+    /// have no run ids, so this is all that can be compared.
+    fn resembles(&self, due_at: Timestamp, run_number: u64) -> bool {
+        // Only scheduled runs are numbered. Others, such as manual ones, have the number 0.
+        let has_expected_number = if self.trigger == Trigger::Schedule {
+            run_number > 0
+        } else {
+            run_number == 0
+        };
+        due_at == self.started.due_at && has_expected_number
+    }
+
+    /// Finds the followed run among the task's running jobs. If several resemble it, prefers the one with its id.
+    fn find_running_job<'t>(&self, task: &'t TaskInfo) -> Option<&'t RunningJob> {
+        let mut candidates = task.running.iter().filter(|job| self.resembles(job.due_at, job.run));
+        let with_same_id = candidates.clone().rfind(|job| job.fire_id == self.started.fire_id);
+        with_same_id.or_else(|| candidates.next_back())
+    }
+
+    /// Whether the followed run is queued, or its request is being sent.
+    fn is_waiting_for_receiver(&self, task: &TaskInfo) -> bool {
+        // A run that must never be sent twice is listed as `claimed` from just before its request is sent.
+        let is_claimed = task.claimed.iter().any(|claim| self.resembles(claim.due_at, claim.run));
+        let is_queued = task
+            .queued
+            .iter()
+            .any(|queued| queued.due_at == self.started.due_at && queued.trigger == self.trigger.into());
+        is_claimed || is_queued
     }
 
     /// Whether the task's latest outcomes prove that the run has ended.
@@ -176,21 +207,30 @@ async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trig
         has_period: task.definition.period.is_some(),
     };
 
-    let unfinished_state = if followed.has_period {
-        describe_period_in_progress(client, id, started).await?
-    } else if followed.has_ended(&task) {
-        // Check this first, because another run with the same due time may still be in progress.
-        None
-    } else {
-        describe_run_in_progress(&task, started, trigger)
-    };
-
-    match unfinished_state {
-        Some(state) => Ok(RunProgress::Unfinished(state)),
-        None => Ok(RunProgress::Ended(Box::new(
-            find_ended_run(client, id, &followed).await?,
-        ))),
+    if let Some(state) = describe_if_in_progress(client, id, &task, &followed).await? {
+        return Ok(RunProgress::Unfinished(state));
     }
+    let ended_run = find_ended_run(client, id, &followed).await?;
+    Ok(RunProgress::Ended(Box::new(ended_run)))
+}
+
+/// Describes the followed run's current state, such as "running 40%". Returns `None` if the run has ended.
+async fn describe_if_in_progress(
+    client: &Client,
+    id: &str,
+    task: &TaskInfo,
+    followed: &FollowedRun<'_>,
+) -> anyhow::Result<Option<String>> {
+    if followed.has_period {
+        return describe_period_in_progress(client, id, followed.started).await;
+    }
+
+    // Look for the run's outcome before looking among the runs in progress. Those are matched by due time, so another
+    // run with the same due time could be mistaken for this one.
+    if followed.has_ended(task) {
+        return Ok(None);
+    }
+    Ok(describe_run_in_progress(task, followed))
 }
 
 /// Finds the followed run in the task's history, after it has ended.
@@ -237,40 +277,30 @@ async fn describe_period_in_progress(
 }
 
 /// Describes the run's current state: running, retrying or waiting. `None` if the run is not in progress.
-fn describe_run_in_progress(task: &TaskInfo, started: &StartedRun, trigger: Trigger) -> Option<String> {
-    // Most lists of the task have no run ids, so match a run by its due time and by whether the schedule started it.
-    let is_followed = |due_at, run_number| {
-        // Only scheduled runs are numbered. Others, such as manual ones, have the number 0.
-        let is_scheduled = run_number != 0;
-        due_at == started.due_at && is_scheduled == (trigger == Trigger::Schedule)
-    };
-
-    // Among several jobs with this due time, prefer the one with the run's id.
-    let running = task.running.iter().filter(|job| is_followed(job.due_at, job.run));
-    if let Some(job) = running.max_by_key(|job| job.fire_id == started.fire_id) {
-        let progress = job.progress.map(|fraction| format!(" {:.0}%", fraction * 100.0));
-        let message = job.message.as_ref().map(|message| format!(": {message}"));
-        return Some(format!(
-            "running{}{}",
-            progress.unwrap_or_default(),
-            message.unwrap_or_default()
-        ));
+fn describe_run_in_progress(task: &TaskInfo, followed: &FollowedRun<'_>) -> Option<String> {
+    if let Some(job) = followed.find_running_job(task) {
+        return Some(describe_running_job(job));
     }
 
-    if let Some(run) = task.retrying.iter().find(|run| is_followed(run.due_at, run.run)) {
+    let mut retries = task.retrying.iter();
+    if let Some(retry) = retries.find(|retry| followed.resembles(retry.due_at, retry.run)) {
         return Some(format!(
             "attempt {} failed: {}; retrying at {}",
-            run.attempts, run.reason, run.retry_at
+            retry.attempts, retry.reason, retry.retry_at
         ));
     }
 
-    // A run that must never be sent twice is listed as `claimed` from just before its request is sent.
-    let is_claimed = task.claimed.iter().any(|run| is_followed(run.due_at, run.run));
-    let is_queued = task
-        .queued
-        .iter()
-        .any(|run| run.due_at == started.due_at && run.trigger == trigger.into());
-    (is_claimed || is_queued).then(|| "waiting for the receiver".to_owned())
+    if followed.is_waiting_for_receiver(task) {
+        return Some("waiting for the receiver".to_owned());
+    }
+    None
+}
+
+/// Describes a job with the progress and the message that it has reported, as in "running 40%: copying files".
+fn describe_running_job(job: &RunningJob) -> String {
+    let progress = job.progress.map(|fraction| format!(" {:.0}%", fraction * 100.0));
+    let message = job.message.as_ref().map(|message| format!(": {message}"));
+    format!("running{}{}", progress.unwrap_or_default(), message.unwrap_or_default())
 }
 
 /// Prints an ended run's output to standard output, and a summary to standard error. Fails unless the run succeeded.
@@ -280,29 +310,44 @@ fn print_outcome(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
         // Formats such as JSON get the whole run. `-o id` prints only this field.
         let id_field = "fire_id";
         show.one(&serde_json::to_vec(run)?, id_field)?;
-    } else if let Some(text) = last_attempt.and_then(output)
-        && !text.is_empty()
-    {
-        let text = printable(text);
-        let without_final_newline = text.strip_suffix('\n').unwrap_or(&text);
-        print(&format!("{without_final_newline}\n"))?;
+    } else if let Some(text) = last_attempt.and_then(output) {
+        print_as_lines(text)?;
     }
 
     let summary = outcome_summary(&run.outcome, last_attempt);
-    if run.outcome.verdict == Verdict::Delivered {
-        complain(&summary);
+    let has_succeeded = run.outcome.verdict == Verdict::Delivered;
+    if has_succeeded {
+        print_status(&summary);
+        Ok(())
+    } else {
+        Err(failed_run_error(id, &run.outcome, summary).into())
+    }
+}
+
+/// Prints a run's output so that it ends in a line feed. Prints nothing if it is empty.
+fn print_as_lines(output: &str) -> std::io::Result<()> {
+    if output.is_empty() {
         return Ok(());
     }
 
-    let mut error = CliError::new(Exit::Failed, summary);
+    let text = printable(output);
+    let without_final_newline = text.strip_suffix('\n').unwrap_or(&text);
+    print(&format!("{without_final_newline}\n"))
+}
+
+/// Builds the error for a run of the task `id` that has not succeeded. If the job's output may still arrive, the error
+/// also has advice on what to do next.
+fn failed_run_error(id: &str, outcome: &Outcome, summary: String) -> CliError {
+    let error = CliError::new(Exit::Failed, summary);
+
     // In these cases xcron has ended the run itself, so the job may still be running and send its output later.
-    let may_still_report = ["job_timeout", "heartbeat_lost", "cancelled"].contains(&run.outcome.reason.as_str());
-    if may_still_report {
-        error = error.next(format!(
-            "if the job reports when it stops, 'xcron task history {id} --responses' shows its output"
-        ));
+    let may_still_report = ["job_timeout", "heartbeat_lost", "cancelled"].contains(&outcome.reason.as_str());
+    if !may_still_report {
+        return error;
     }
-    Err(error.into())
+
+    let advice = format!("if the job reports when it stops, 'xcron task history {id} --responses' shows its output");
+    error.next(advice)
 }
 
 fn outcome_summary(outcome: &Outcome, last_attempt: Option<&Attempt>) -> String {

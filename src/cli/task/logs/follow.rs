@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::complain;
 use crate::task::logs::lines::NewLines;
 use crate::task::logs::run::{Run, kept_output, not_found};
 use crate::task::logs::write_output;
 use crate::task::wait::through_outage;
+use crate::{complain, print_status};
 use xcron_client::Client;
+use xcron_types::fires::Attempt;
 use xcron_types::job_output::LiveOutput;
+use xcron_types::json::Timestamp;
 use xcron_types::task::Trigger;
 use xcron_types::v1::TaskInfo;
 
@@ -33,7 +35,7 @@ pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> 
     let mut stop_wait = StopWait::default();
 
     loop {
-        let expects_more_output = run.may_print_more() && !stop_wait.has_timed_out();
+        let expects_more_output = run.is_job_running_or_stopping() && !stop_wait.has_timed_out();
         printer.print_ended_attempts(&run, expects_more_output)?;
         printer.print_live(run.live_output(client, id).await)?;
         status_line.show(run.summary());
@@ -57,7 +59,7 @@ pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> 
         run = newer;
     }
 
-    if run.may_print_more() {
+    if run.is_job_running_or_stopping() {
         complain("the job has not confirmed that it stopped, so its output may be incomplete");
     }
     Ok(())
@@ -117,21 +119,38 @@ async fn wait_for_run_to_start(client: &Client, id: &str, fire_id: Option<&str>)
 /// Whether the run to follow is still in the task's queue. `found` is the best match in the task's history, and
 /// `fire_id` is the id of the run that the user asked for, if any.
 fn should_wait_for_queued_run(task: &TaskInfo, found: Option<&Run>, fire_id: Option<&str>) -> bool {
-    // The queue also holds calls that report a result to the task's `on_result` URL. They have no job output.
-    let mut queued_runs = task
-        .queued
-        .iter()
-        .filter(|queued| queued.trigger != Trigger::Result.into());
+    // A run that is not in the history may not have started yet.
+    let Some(run) = found else {
+        return has_run_about_to_start(task);
+    };
 
-    match found {
-        // The run is already in progress.
-        Some(run) if run.outcome.is_none() => false,
-        // The run that the user asked for has ended, but a retry of it may be queued.
-        Some(run) if fire_id.is_some() => queued_runs.any(|queued| queued.due_at == run.due_at),
-        // Otherwise, any run that is about to start counts. That includes `claimed`, an at-most-once run that is about
-        // to be sent.
-        _ => queued_runs.next().is_some() || task.claimed.is_some(),
+    let is_in_progress = run.outcome.is_none();
+    if is_in_progress {
+        return false;
     }
+
+    if fire_id.is_some() {
+        // The run that the user asked for has ended, but a manual retry of it may be queued. The queue has no run ids,
+        // so recognise the retry by its due time, which is that of the original run.
+        queued_due_times(task).any(|due_at| due_at == run.due_at)
+    } else {
+        // The user wants the latest run, so one that is about to start is better than one that has ended.
+        has_run_about_to_start(task)
+    }
+}
+
+fn has_run_about_to_start(task: &TaskInfo) -> bool {
+    // A run that must never be sent twice is listed as `claimed` from just before its request is sent.
+    queued_due_times(task).next().is_some() || task.claimed.is_some()
+}
+
+/// The due times of the runs in the task's queue.
+fn queued_due_times(task: &TaskInfo) -> impl Iterator<Item = Timestamp> {
+    // The queue also holds calls that report a result to the task's `on_result` URL. They have no job output.
+    task.queued
+        .iter()
+        .filter(|queued| queued.trigger != Trigger::Result.into())
+        .map(|queued| queued.due_at)
 }
 
 /// A line on standard error that is printed only when it changes.
@@ -175,23 +194,31 @@ impl AttemptPrinter {
                 continue;
             }
             if number > self.current_attempt {
-                self.begin_attempt(number);
+                // A new attempt has its own output, so start over with nothing printed.
+                print_status(&format!("attempt {number}:"));
+                *self = Self::new(number);
             }
 
             let is_last = index + 1 == attempts.len();
             let is_still_writing = is_last && expects_more_output;
-            if !is_still_writing && !self.is_fully_printed {
-                write_output(&self.lines.finish(kept_output(attempt)))?;
-                self.is_fully_printed = true;
+            if !is_still_writing {
+                self.print_rest_of_output(attempt)?;
             }
         }
         Ok(())
     }
 
-    /// Announces the attempt with this number, and forgets the state of the previous one.
-    fn begin_attempt(&mut self, number: u16) {
-        complain(&format!("attempt {number}:"));
-        *self = Self::new(number);
+    /// Prints the part of an ended attempt's output that was not printed while it ran. Does nothing if an earlier poll
+    /// has already done that.
+    fn print_rest_of_output(&mut self, attempt: &Attempt) -> io::Result<()> {
+        if self.is_fully_printed {
+            return Ok(());
+        }
+
+        let final_output = kept_output(attempt);
+        write_output(&self.lines.take_unprinted(final_output))?;
+        self.is_fully_printed = true;
+        Ok(())
     }
 
     /// Prints the complete lines that a running job has written since the last poll. `live` is the result of reading

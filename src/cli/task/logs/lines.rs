@@ -39,6 +39,20 @@ impl Tail {
         }
     }
 
+    /// Appends the text after the tail's last line feed to `text`, as a line of its own.
+    fn append_unfinished_line_to(&self, text: &mut String) {
+        // A tail without any line feed is all one line. If the tail has lost its start, so has that line.
+        let has_line_feed = !self.lines.is_empty();
+        if self.is_start_cut_off && !has_line_feed {
+            text.push_str(CUT_MARK);
+        }
+
+        if !self.unfinished.is_empty() {
+            text.push_str(&self.unfinished);
+            text.push('\n');
+        }
+    }
+
     /// The last `count` lines of the job, with a mark for those that the tail no longer has.
     fn last_lines(&self, count: u64) -> String {
         let kept = self.lines.len();
@@ -121,22 +135,16 @@ impl NewLines {
     ///
     /// `final_output` is the end of the job's output as the history has kept it, if it has. It usually overlaps with
     /// the lines that were printed while the job ran.
-    pub(super) fn finish(&mut self, final_output: Option<&str>) -> String {
+    pub(super) fn take_unprinted(&mut self, final_output: Option<&str>) -> String {
         let mut unprinted = String::new();
         if let Some(output) = final_output {
-            let tail = Tail::parse(output);
-            unprinted = tail.lines_after(&self.last_tail);
-            self.last_tail = tail;
+            let final_tail = Tail::parse(output);
+            unprinted = final_tail.lines_after(&self.last_tail);
+            self.last_tail = final_tail;
         }
 
-        // If the kept output is just the end of one long unfinished line, mark that the start of the line is missing.
-        if self.last_tail.is_start_cut_off && self.last_tail.lines.is_empty() {
-            unprinted.push_str(CUT_MARK);
-        }
-        if !self.unfinished().is_empty() {
-            unprinted.push_str(self.unfinished());
-            unprinted.push('\n');
-        }
+        // The text after the last line feed was held back while the job could still add to it.
+        self.last_tail.append_unfinished_line_to(&mut unprinted);
         unprinted
     }
 
@@ -185,7 +193,7 @@ mod tests {
     fn a_progress_bar_is_printed_in_its_last_state() {
         let mut lines = after("start\n10%", 1);
         assert_eq!(lines.update("start\n100%\n5%", Some(2)), "100%\n");
-        assert_eq!(lines.finish(None), "5%\n");
+        assert_eq!(lines.take_unprinted(None), "5%\n");
     }
 
     #[test]
@@ -198,15 +206,25 @@ mod tests {
     #[test]
     fn the_final_output_adds_only_what_is_new() {
         for output in [cut("3\n4\nerror"), cut("4\nerror\n"), "1\n2\n3\n4\nerror".to_owned()] {
-            assert_eq!(after(&cut("3\n4\n"), 4).finish(Some(&output)), "error\n", "{output}");
+            assert_eq!(
+                after(&cut("3\n4\n"), 4).take_unprinted(Some(&output)),
+                "error\n",
+                "{output}"
+            );
         }
-        assert_eq!(after("a\na\n", 2).finish(Some("a\na\na\n")), "a\n");
+        assert_eq!(after("a\na\n", 2).take_unprinted(Some("a\na\na\n")), "a\n");
     }
 
     #[test]
     fn a_gap_before_the_final_output_is_marked() {
-        assert_eq!(after("1\n", 1).finish(Some(&cut("8\n9\n"))), cut("8\n9\n"));
-        assert_eq!(after("1\n", 1).finish(Some(&cut("long line"))), cut("long line\n"));
-        assert_eq!(after(&cut("a\na\n"), 9).finish(Some(&cut("a\na\n"))), REPEATS_MARK);
+        assert_eq!(after("1\n", 1).take_unprinted(Some(&cut("8\n9\n"))), cut("8\n9\n"));
+        assert_eq!(
+            after("1\n", 1).take_unprinted(Some(&cut("long line"))),
+            cut("long line\n")
+        );
+        assert_eq!(
+            after(&cut("a\na\n"), 9).take_unprinted(Some(&cut("a\na\n"))),
+            REPEATS_MARK
+        );
     }
 }

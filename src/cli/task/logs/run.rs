@@ -4,7 +4,7 @@ use crate::exit::{CliError, Exit};
 use crate::output::words::for_people;
 use crate::task::history::open_failure;
 use crate::task::wait::{explanation, output};
-use xcron_client::Client;
+use xcron_client::{Client, Request};
 use xcron_types::failures::TrackedOutcome;
 use xcron_types::fires::{Attempt, Fire, FireInProgress, FirePage};
 use xcron_types::job_output::LiveOutput;
@@ -16,6 +16,8 @@ use xcron_types::text::escaped;
 
 /// Size of the history's pages after the first, which is kept small because it usually has the wanted run.
 const PAGE_SIZE: usize = 250;
+
+type HistoryPage = FirePage<TrackedOutcome>;
 
 pub(super) struct Run {
     pub(super) fire_id: String,
@@ -43,31 +45,44 @@ impl Run {
         Ok(failed_run.and_then(Self::finished))
     }
 
-    /// Pages through the task's history, newest first, until it finds the run `fire_id`. With `None`, takes the first
-    /// running job, or else the first run.
+    /// Pages through the task's history, newest first, until it finds the run `fire_id`. With `None`, takes the newest
+    /// running job, or else the newest run.
     async fn find_in_history(client: &Client, task_id: &str, fire_id: Option<&str>) -> anyhow::Result<Option<Self>> {
-        let history = || client.list_fires(task_id).decode_as::<FirePage<TrackedOutcome>>();
-        let is_wanted = |run: &Self| match fire_id {
-            Some(fire_id) => run.fire_id == fire_id,
-            // The history also lists the requests that announce a run's result. They have none of the job's output.
-            None => run.trigger != Trigger::Result,
-        };
+        // The page size limits only the finished runs. So this small first page has all the runs in progress and the
+        // newest finished one, which is usually enough.
+        let mut page = history_request(client, task_id).page_size(1).await?;
+        move_running_jobs_to_front(&mut page.in_progress);
 
-        // The first page is small, because it usually has the wanted run.
-        let mut page = history().page_size(1).await?;
-        // Put running jobs first: `false` sorts before `true`.
-        page.in_progress.sort_by_key(|run| run.status != RunStatus::Running);
         loop {
-            let in_progress = page.in_progress.into_iter().map(Self::in_progress);
-            let finished = page.fires.into_iter().filter_map(Self::finished);
-            if let Some(run) = in_progress.chain(finished).find(is_wanted) {
+            let next_page_token = page.next_page_token.take();
+            if let Some(run) = Self::all_in(page).find(|run| run.is_wanted(fire_id)) {
                 return Ok(Some(run));
             }
 
-            let Some(token) = page.next_page_token else {
+            let Some(token) = next_page_token else {
                 return Ok(None);
             };
-            page = history().page_size(PAGE_SIZE).page_token(&token).await?;
+            page = history_request(client, task_id)
+                .page_size(PAGE_SIZE)
+                .page_token(&token)
+                .await?;
+        }
+    }
+
+    /// The runs on one page of a history: first those in progress, and then the finished ones, which the API calls
+    /// `fires`.
+    fn all_in(page: HistoryPage) -> impl Iterator<Item = Self> {
+        let in_progress = page.in_progress.into_iter().map(Self::in_progress);
+        let finished = page.fires.into_iter().filter_map(Self::finished);
+        in_progress.chain(finished)
+    }
+
+    /// Whether this run has the id `wanted_id`. If the user has named no run, any run that can have job output will do.
+    fn is_wanted(&self, wanted_id: Option<&str>) -> bool {
+        match wanted_id {
+            Some(wanted_id) => self.fire_id == wanted_id,
+            // The history also lists the requests that announce a run's result. They have none of the job's output.
+            None => self.trigger != Trigger::Result,
         }
     }
 
@@ -101,14 +116,15 @@ impl Run {
     }
 
     /// Whether the job is running, or was told to stop and has not confirmed it.
-    pub(super) fn may_print_more(&self) -> bool {
+    pub(super) fn is_job_running_or_stopping(&self) -> bool {
         match &self.outcome {
             Some(outcome) => outcome.stopping,
             None => self.status == RunStatus::Running,
         }
     }
 
-    pub(super) fn is_open_failure(&self) -> bool {
+    /// Whether the run has failed, and has since been neither retried successfully nor marked as resolved.
+    pub(super) fn is_unresolved_failure(&self) -> bool {
         self.outcome.as_ref().is_some_and(|outcome| outcome.open)
     }
 
@@ -150,6 +166,17 @@ impl Run {
             None => summary,
         }
     }
+}
+
+/// The request for a page of the task's runs.
+fn history_request(client: &Client, task_id: &str) -> Request<HistoryPage> {
+    client.list_fires(task_id).decode_as()
+}
+
+/// Puts the running jobs before the other runs, such as those that wait for a retry. Keeps their order otherwise.
+fn move_running_jobs_to_front(runs: &mut [FireInProgress]) {
+    // `false` sorts before `true`.
+    runs.sort_by_key(|run| run.status != RunStatus::Running);
 }
 
 /// The output that the history has for an attempt. A late report is preferred, because its output is the newest.

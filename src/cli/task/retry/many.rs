@@ -9,7 +9,7 @@ use crate::output::Show;
 use crate::output::table::{Column, Row, Table, optional, rows};
 use crate::task::paging::require_all_groups;
 use crate::task::retry::warn_of_paused_flows;
-use crate::{complain, terminal};
+use crate::{complain, print_status, terminal};
 use xcron_client::Response;
 use xcron_types::failures::{OmissionCause, RetriedRun, RetryRunsRequest, RetryRunsResponse};
 use xcron_types::text::{counted, escaped, thousands};
@@ -36,8 +36,8 @@ const RUNS: Table<RetriedRun> = Table {
 struct Tally {
     pages: usize,
     runs: Vec<Row<RetriedRun>>,
-    /// The omitted runs, by the advice for them.
-    omitted: BTreeMap<&'static str, OmittedRuns>,
+    /// The runs that were left out, by the text that tells the user why, and what to do about them.
+    omitted_by_explanation: BTreeMap<&'static str, OmittedRuns>,
     refused: usize,
     missing_groups: BTreeSet<u16>,
 }
@@ -46,6 +46,18 @@ struct Tally {
 struct OmittedRuns {
     count: u64,
     example_tasks: BTreeSet<String>,
+}
+
+impl OmittedRuns {
+    /// Counts the runs and names some of their tasks, as in "3 runs of billing, export".
+    fn describe(&self) -> String {
+        let mut tasks: Vec<&str> = self.example_tasks.iter().map(String::as_str).collect();
+        // Only `NAMED_MAX` examples are collected, so a full list may lack further tasks.
+        if tasks.len() == NAMED_MAX {
+            tasks.push("...");
+        }
+        format!("{} of {}", counted(self.count, "run"), tasks.join(", "))
+    }
 }
 
 /// Continues a bulk retry after its first response, and prints the result. Each request retries one page of runs.
@@ -109,9 +121,12 @@ impl Tally {
         self.pages += 1;
         self.runs.extend(rows(&response.body, "fires")?);
 
-        // Runs that the node has skipped on purpose are grouped by the advice that the user gets for them.
+        // Runs that the node has skipped on purpose are grouped by the explanation that the user gets for them.
         for run in page.omitted {
-            let omitted = self.omitted.entry(advice(run.cause)).or_default();
+            let omitted = self
+                .omitted_by_explanation
+                .entry(explain_omission(run.cause))
+                .or_default();
             omitted.count += 1;
             if omitted.example_tasks.len() < NAMED_MAX {
                 omitted.example_tasks.insert(run.task);
@@ -146,7 +161,10 @@ impl Tally {
 
     /// Whether every group has responded, and none has an unfinished run that matches.
     fn is_empty(&self) -> bool {
-        self.runs.is_empty() && self.omitted.is_empty() && self.refused == 0 && self.missing_groups.is_empty()
+        self.runs.is_empty()
+            && self.omitted_by_explanation.is_empty()
+            && self.refused == 0
+            && self.missing_groups.is_empty()
     }
 
     fn show_progress(&self, verb: &str) {
@@ -161,33 +179,29 @@ impl Tally {
     /// Prints the retried runs with their totals, and a note for each reason why other runs were left out. `verb`
     /// starts the line of totals, as in "retrying 3 runs".
     fn print(&self, show: Show, verb: &str) -> anyhow::Result<()> {
-        // An empty table prints "no failed runs", which is wrong if some were left out or refused.
         if !self.runs.is_empty() {
             show.table(&self.runs, &RUNS)?;
-
-            // Before the retry, each run was either waiting for its next attempt, or had failed for good.
-            let total = self.runs.len() as u64;
-            let waiting = self.runs.iter().filter(|run| run.value.waiting).count() as u64;
-            complain(&format!(
-                "{verb} {}: {} waiting, {} failed",
-                counted(total, "run"),
-                thousands(waiting),
-                thousands(total - waiting)
-            ));
+            print_status(&self.totals_line(verb));
         }
 
-        for (advice, omitted) in &self.omitted {
-            let mut tasks: Vec<&str> = omitted.example_tasks.iter().map(String::as_str).collect();
-            if tasks.len() == NAMED_MAX {
-                tasks.push("...");
-            }
-            let runs = counted(omitted.count, "run");
-            complain(&escaped(&format!(
-                "note: left out {runs} of {}: {advice}",
-                tasks.join(", ")
-            )));
+        for (explanation, omitted) in &self.omitted_by_explanation {
+            let note = format!("note: left out {}: {explanation}", omitted.describe());
+            complain(&escaped(&note));
         }
         Ok(())
+    }
+
+    /// Counts the retried runs by their state before the retry, as in "retrying 3 runs: 1 waiting, 2 failed". A run was
+    /// either waiting for its next attempt, or had failed for good.
+    fn totals_line(&self, verb: &str) -> String {
+        let total = self.runs.len() as u64;
+        let waiting = self.runs.iter().filter(|run| run.value.waiting).count() as u64;
+        format!(
+            "{verb} {}: {} waiting, {} failed",
+            counted(total, "run"),
+            thousands(waiting),
+            thousands(total - waiting)
+        )
     }
 }
 
@@ -197,7 +211,7 @@ fn erase_progress() {
     terminal::progress("");
 }
 
-fn advice(cause: OmissionCause) -> &'static str {
+fn explain_omission(cause: OmissionCause) -> &'static str {
     match cause {
         OmissionCause::InDoubt => "in doubt, so the work may be done; check that, then name the run or pass --in-doubt",
         OmissionCause::Paused => "held by a pause; use 'xcron task resume', then repeat this command",

@@ -31,20 +31,11 @@ pub(super) fn completed(
 ) -> anyhow::Result<Schedule> {
     // Read the zone first, because a reset may remove the part of the schedule that holds it.
     let stored_zone = zone(&stored).map(str::to_owned);
+    apply_resets(&mut stored, context.resets, &new)?;
 
-    // A combined schedule lists several timings in its field `any`. Clearing them leaves the task without a timing.
-    if context.resets.contains(&Reset::Any) {
-        if !has_timing(&new) {
-            return Err(usage("--reset any needs the new schedule, such as --cron '0 2 * * *'"));
-        }
-        stored.any = None;
-    }
-    reset_options(&mut stored, context.resets);
+    complete_when_to_run(&mut new, &stored, context.next_due_at)?;
 
-    complete_timing(&mut new, &stored, context.next_due_at)?;
-
-    let is_combined = new.any.is_some();
-    if is_combined {
+    if is_combined(&new) {
         keep_combined_zones(&mut new, &stored, stored_zone.as_deref());
     } else {
         keep_single_zone(&mut new, &stored, stored_zone.as_deref(), context.callback_uses_zone);
@@ -60,16 +51,38 @@ pub(super) fn completed(
     Ok(new)
 }
 
+/// Whether the schedule combines several entries, such as two cron expressions. The API lists them in the field `any`,
+/// because the task runs whenever any of them is due.
+fn is_combined(schedule: &Schedule) -> bool {
+    schedule.any.is_some()
+}
+
+/// Removes the parts of `stored` that `--reset` names, so that the `new` schedule does not inherit them.
+fn apply_resets(stored: &mut Schedule, resets: &[Reset], new: &Schedule) -> anyhow::Result<()> {
+    // `--reset any` removes all entries of a combined schedule, which are in the field called `any`. The user must then
+    // say when the task runs instead.
+    let removes_entries = resets.contains(&Reset::Any);
+    if removes_entries {
+        if !says_when_to_run(new) {
+            return Err(usage("--reset any needs the new schedule, such as --cron '0 2 * * *'"));
+        }
+        stored.any = None;
+    }
+
+    reset_options(stored, resets);
+    Ok(())
+}
+
 /// Whether the schedule says when the task runs, as opposed to having only options such as a time zone.
-fn has_timing(schedule: &Schedule) -> bool {
+fn says_when_to_run(schedule: &Schedule) -> bool {
     let is_one_shot = schedule.at.is_some() || schedule.after.is_some();
     has_cron(schedule) || schedule.every.is_some() || is_one_shot || schedule.manual
 }
 
 /// Completes the fields of `new` that say when the task runs. If `new` has none, it gets the stored ones.
-fn complete_timing(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestamp>) -> anyhow::Result<()> {
-    if !has_timing(new) {
-        keep_timing(new, stored, next_due_at);
+fn complete_when_to_run(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestamp>) -> anyhow::Result<()> {
+    if !says_when_to_run(new) {
+        keep_when_to_run(new, stored, next_due_at);
     } else if has_cron(new) {
         let stored_entries = stored.any.as_deref().unwrap_or_default();
         merge_cron_into_stored_entries(new, stored_entries)?;
@@ -94,23 +107,36 @@ fn keep_single_zone(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&
     }
 }
 
-/// Sets the time zones of a combined schedule, in which each cron entry has its own. An entry gets the first of: the
-/// zone that the user has requested, its own zone, the task's zone before the update (`stored_zone`), and UTC.
-fn keep_combined_zones(new: &mut Schedule, stored: &Schedule, stored_zone: Option<&str>) {
+/// Sets the time zones of the combined schedule `new`. Each of its cron entries has a zone, and the schedule as a whole
+/// may have one too.
+///
+/// `previous_task_zone` is the zone that the task had before the update, whether from `stored` itself or from one of
+/// its entries.
+fn keep_combined_zones(new: &mut Schedule, stored: &Schedule, previous_task_zone: Option<&str>) {
+    // The value of `--timezone` arrives in the top-level field, but belongs in the entries.
     let requested_zone = new.timezone.take();
-    let cron_entries = new.any.iter_mut().flatten().filter(|entry| entry.cron.is_some());
-    for entry in cron_entries {
-        if requested_zone.is_some() {
-            entry.timezone.clone_from(&requested_zone);
-        } else if entry.timezone.is_none() {
-            entry.timezone = Some(stored_zone.unwrap_or("UTC").to_owned());
-        }
-    }
+    set_zones_of_cron_entries(new, requested_zone.as_deref(), previous_task_zone.unwrap_or("UTC"));
 
-    // The top-level zone normally stays empty, because the task then uses that of its first cron entry. Set it only if
-    // the stored schedule had one of its own, or if there is no cron entry.
-    if has_standalone_zone(stored) || !has_cron(new) {
+    // The task normally takes its zone from its first cron entry. So a top-level zone is needed only if there is no
+    // such entry, or if the user had set one on purpose.
+    let needs_top_level_zone = !has_cron(new) || has_standalone_zone(stored);
+    if needs_top_level_zone {
         new.timezone = requested_zone.or_else(|| stored.timezone.clone());
+    }
+}
+
+/// Moves every cron entry of a combined schedule to `requested_zone`. Without a request, an entry keeps its own zone,
+/// or gets `default_zone` if it has none.
+fn set_zones_of_cron_entries(schedule: &mut Schedule, requested_zone: Option<&str>, default_zone: &str) {
+    // The API calls the list of entries `any`.
+    let Some(entries) = &mut schedule.any else { return };
+
+    for entry in entries.iter_mut().filter(|entry| entry.cron.is_some()) {
+        if let Some(zone) = requested_zone {
+            entry.timezone = Some(zone.to_owned());
+        } else if entry.timezone.is_none() {
+            entry.timezone = Some(default_zone.to_owned());
+        }
     }
 }
 
@@ -199,7 +225,8 @@ fn has_local_time(schedule: &Schedule) -> bool {
 }
 
 /// Copies the fields that say when the task runs, for an update that changes only options such as the time zone.
-fn keep_timing(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestamp>) {
+/// Adjusts the copies where sending them unchanged would have the wrong effect.
+fn keep_when_to_run(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timestamp>) {
     new.cron.clone_from(&stored.cron);
     new.any.clone_from(&stored.any);
     new.every = stored.every;
@@ -217,6 +244,7 @@ fn keep_timing(new: &mut Schedule, stored: &Schedule, next_due_at: Option<Timest
         new.after = None;
     }
 
+    // A stored expression such as `TZ=Asia/Tokyo 0 2 * * *` has its own zone, which would override a requested one.
     if new.timezone.is_some() {
         remove_zone_prefixes(new);
     }
