@@ -39,6 +39,7 @@ pub enum TaskIdError {
 
 impl TaskId {
     /// Checks the text of a client.
+    #[inline]
     pub fn parse(text: &str) -> Result<Self, TaskIdError> {
         if text.is_empty() || text.len() > TASK_ID_BYTES_MAX {
             return Err(TaskIdError::Length);
@@ -61,6 +62,7 @@ impl TaskId {
 
     /// The same id in this namespace.
     #[must_use]
+    #[inline]
     pub fn within(self, namespace: &Namespace) -> Self {
         if namespace.as_str() == self.namespace() {
             return self;
@@ -72,16 +74,19 @@ impl TaskId {
     }
 
     /// The id as clients know it, without its namespace.
+    #[inline]
     pub fn id(&self) -> &str {
         self.0.split_once('/').map_or(&self.0, |(_, id)| id)
     }
 
     /// The name of its namespace.
+    #[inline]
     pub fn namespace(&self) -> &str {
         self.other_namespace().unwrap_or(namespace::DEFAULT)
     }
 
     /// The name of its namespace, if that is not `default`.
+    #[inline]
     pub fn other_namespace(&self) -> Option<&str> {
         self.0.split_once('/').map(|(namespace, _)| namespace)
     }
@@ -92,6 +97,7 @@ impl TaskId {
     }
 
     /// The 128-bit key of the task, under which all its data is stored.
+    #[inline]
     pub fn key(&self) -> TaskKey {
         TaskKey::of(self.0.as_bytes())
     }
@@ -109,11 +115,13 @@ pub struct TaskKey(pub [u8; 16]);
 
 impl TaskKey {
     /// The key of the id with this text ([`TaskId::as_str`]).
+    #[inline]
     pub fn of(id: &[u8]) -> Self {
         Self(hash::of_task_id(id))
     }
 
     /// The shard that owns this key.
+    #[inline]
     pub fn shard(self) -> Shard {
         let shard = u128::from_be_bytes(self.0) % u128::from(SHARDS);
         Shard(u16::try_from(shard).expect("a remainder of SHARDS fits u16"))

@@ -45,6 +45,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for JsonMembers<'a> {
 
 impl<'a> JsonMembers<'a> {
     /// Splits a request body. Checks its encoding, its depth and its syntax.
+    #[inline]
     pub fn parse(bytes: &'a [u8]) -> Result<Self, Invalid> {
         if is_utf16(bytes) {
             return Err(malformed("the request body is UTF-16: send it as UTF-8"));
@@ -74,6 +75,7 @@ impl<'a> JsonMembers<'a> {
     }
 
     /// The value of the first member with this name, even if it is `null`.
+    #[inline]
     pub fn get(&self, name: &str) -> Option<&'a RawValue> {
         self.0.iter().find(|(other, _)| other == name).map(|(_, value)| *value)
     }
@@ -108,6 +110,7 @@ pub fn type_of(json: &str) -> &'static str {
 }
 
 /// Where the nesting passes the limit. Text that is not JSON may be misread here, but the parser refuses it afterwards.
+#[inline]
 fn too_deep(text: &[u8]) -> Option<usize> {
     // Counting is much faster than following the strings, and nearly every request has fewer brackets than that.
     // A sum that is checked for overflow is not vectorised.

@@ -59,6 +59,7 @@ pub(crate) struct Object<'de> {
 }
 
 impl<'de> Object<'de> {
+    #[inline]
     pub fn new(members: JsonMembers<'de>) -> Self {
         Self {
             members: members.0.into_iter(),
@@ -158,6 +159,7 @@ struct Value<'de> {
 impl<'de> Value<'de> {
     /// Returns the JSON text, or an error if its type differs from that of `empty`, such as `[]`. Returns `empty` for a
     /// struct field that is `null`.
+    #[inline]
     fn expect_type(self, empty: &'static str) -> Result<&'de str, Error> {
         match self.json {
             "null" if self.is_field => Ok(empty),
@@ -170,10 +172,12 @@ impl<'de> Value<'de> {
         }
     }
 
+    #[inline]
     fn object(self) -> Result<Object<'de>, Error> {
         decode(self.expect_type("{}")?).map(Object::new)
     }
 
+    #[inline]
     fn string(self) -> Result<Cow<'de, str>, Error> {
         let json = self.expect_type(r#""""#)?;
         if json.contains('\\') {
