@@ -181,7 +181,7 @@ pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), Definiti
 
     let mut checker = PlaceholderChecker::new(definition);
     for_each_text(callback, |field, escaping, text| {
-        checker.check_text(field, escaping, text)
+        checker.check_text(field, escaping, text);
     });
 
     match checker.first_error {

@@ -71,7 +71,7 @@ fn nth_business_day_of_month(date: Day, nth: i8, calendar: CalendarVersion<'_>) 
 pub struct Business {
     expressions: Vec<Expression>,
     excluded: Vec<Excluded>,
-    business_day_rule: DayChoice,
+    day_choice: DayChoice,
     pub calendar: Arc<Calendar>,
     /// When the task was created. Calendar versions that were replaced before then are ignored.
     pub created_ms: u64,
@@ -91,7 +91,7 @@ pub type DateChange = (Day, RunChangeKind, Option<u64>, Option<u64>);
 
 /// Works out on which days the runs of one cron expression are due, by replaying the edits of the calendar.
 struct RunDayResolver<'b> {
-    business_day_rule: DayChoice,
+    day_choice: DayChoice,
     calendar: &'b Calendar,
     cron: &'b Cron,
     /// The index of the oldest relevant calendar version.
@@ -147,7 +147,7 @@ struct Permission {
 }
 
 impl Business {
-    /// Restricts a schedule to the business days of `calendar`. `business_day_rule` selects the day for each run, such
+    /// Restricts a schedule to the business days of `calendar`. `day_choice` selects the day for each run, such
     /// as the next business day after a holiday.
     ///
     /// `created_ms` is when the task was created. Versions of the calendar that were replaced before then never apply
@@ -157,7 +157,7 @@ impl Business {
     /// dropped, because they do not select dates.
     pub fn new(
         schedule: Mixed,
-        business_day_rule: DayChoice,
+        day_choice: DayChoice,
         calendar: Arc<Calendar>,
         created_ms: u64,
     ) -> Result<Self, CronError> {
@@ -174,7 +174,7 @@ impl Business {
         Ok(Self {
             expressions,
             excluded: schedule.excluded,
-            business_day_rule,
+            day_choice,
             calendar,
             created_ms,
         })
@@ -183,7 +183,7 @@ impl Business {
     /// Returns this schedule as if the calendar's current version had always applied. `None` if doing so cannot add
     /// runs, because the calendar has no earlier version, or runs on holidays are moved rather than dropped.
     pub fn in_hindsight(&self) -> Option<Self> {
-        (self.business_day_rule == DayChoice::Same && !self.calendar.earlier.is_empty()).then(|| Self {
+        (self.day_choice == DayChoice::Same && !self.calendar.earlier.is_empty()).then(|| Self {
             created_ms: u64::MAX,
             ..self.clone()
         })
@@ -315,7 +315,7 @@ impl Business {
         });
 
         RunDayResolver {
-            business_day_rule: self.business_day_rule,
+            day_choice: self.day_choice,
             calendar: &self.calendar,
             cron,
             oldest_version,
@@ -367,7 +367,7 @@ impl Business {
     ///
     /// `None` unless this schedule moves runs to the next or previous business day.
     pub fn unmoved_date(&self, due_ms: u64) -> Option<Day> {
-        if !matches!(self.business_day_rule, DayChoice::Next | DayChoice::Previous) {
+        if !matches!(self.day_choice, DayChoice::Next | DayChoice::Previous) {
             return None;
         }
 
@@ -437,10 +437,10 @@ impl RunDayResolver<'_> {
 
         // Start with the day that the rule, such as "the next business day", selects in the oldest calendar version.
         let oldest_version = self.calendar.version_at(self.oldest_version);
-        let mut due = self.business_day_rule.business_day_for(date, oldest_version);
+        let mut due = self.day_choice.business_day_for(date, oldest_version);
 
         for (edit, new_version) in self.edits_and_new_versions() {
-            let new_due = self.business_day_rule.business_day_for(date, new_version);
+            let new_due = self.day_choice.business_day_for(date, new_version);
 
             // Follow the edit, unless the run had already happened by then, or would be moved into the past.
             let has_passed = |day: Day| edit.is_at_or_after(day, second_of_day);
@@ -456,7 +456,7 @@ impl RunDayResolver<'_> {
     ///
     /// For example, if runs move to the next business day, a Monday gets those of Monday, Sunday and Saturday.
     fn dates_that_may_move_to(&self, day: Day) -> impl Iterator<Item = Day> {
-        let first_candidate = match self.business_day_rule {
+        let first_candidate = match self.day_choice {
             DayChoice::Same | DayChoice::Next | DayChoice::Previous => day,
             // A run on the nth business day of a month has the first of that month as its original date.
             DayChoice::Nth(_) => first_of_month(day),
@@ -473,7 +473,7 @@ impl RunDayResolver<'_> {
         // Count this work towards the limit that keeps a search from taking too long.
         steps::charge_search_budget(DAY_LOOKUP_COST);
 
-        let neighbour = match self.business_day_rule {
+        let neighbour = match self.day_choice {
             // Runs that move to the next business day come from earlier dates, and the other way round.
             DayChoice::Next => date.plus_days(-1),
             DayChoice::Previous => date.plus_days(1),

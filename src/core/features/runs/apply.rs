@@ -162,7 +162,7 @@ impl<V: View> Batch<'_, V> {
         list_usage.removals += 1;
 
         self.edit_usage(&removal.namespace, |usage| {
-            usage.lists[removal.verdict as usize] = list_usage
+            usage.lists[removal.verdict as usize] = list_usage;
         })?;
         Ok(Reply::Done)
     }

@@ -4,6 +4,7 @@
 //! Each index entry names its flow, and a flow belongs to one namespace, so a backlog can be skipped without reading
 //! its tasks.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use xcron_core::apply::{TimerKind, View};
@@ -226,10 +227,10 @@ impl FlowNamespaces {
         task_of_flow: TaskKey,
         budget: &mut ReadBudget,
     ) -> Result<Option<&str>, StoreError> {
-        if !self.by_flow.contains_key(&flow) {
+        if let Entry::Vacant(uncached) = self.by_flow.entry(flow) {
             budget.charge_task();
             if let Some(id) = store.state(task_of_flow)?.and_then(|state| state.extract.id) {
-                self.by_flow.insert(flow, id.namespace().to_owned());
+                uncached.insert(id.namespace().to_owned());
             }
         }
         Ok(self.by_flow.get(&flow).map(String::as_str))
