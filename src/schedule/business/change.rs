@@ -61,13 +61,13 @@ impl Business {
 
     /// The business day that the newest version of `calendar` selects for the runs of `date`, even if it has passed.
     fn preferred_day(&self, date: Day, calendar: &Calendar) -> Option<Day> {
-        self.business_day_rule.business_day_for(date, calendar.as_of(u64::MAX))
+        self.day_choice.business_day_for(date, calendar.as_of(u64::MAX))
     }
 
     /// Whether `cron` has runs on `date` before the calendar moves them. A run on the nth business day of a month has
     /// the first of that month as its original date.
     fn is_original_date_of_runs(&self, cron: &Cron, date: Day) -> bool {
-        if matches!(self.business_day_rule, DayChoice::Nth(_)) && date != first_of_month(date) {
+        if matches!(self.day_choice, DayChoice::Nth(_)) && date != first_of_month(date) {
             return false;
         }
         cron.pattern.has_day(date.0)
