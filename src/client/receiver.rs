@@ -308,7 +308,7 @@ impl Receiver {
 
         // Respond with 202 whether the claim wins or loses. If it loses, another execution has the job, so xcron need
         // not repeat the callback either.
-        if spawned_job.is_claim_decided_in_time().await {
+        if spawned_job.wait_for_claim_decision().await {
             return response(StatusCode::ACCEPTED, "");
         }
 
@@ -458,7 +458,7 @@ impl SpawnedJob {
 
     /// Waits up to [`CLAIM_WAIT`] for xcron to grant or refuse the claim. Returns false if xcron has done neither by
     /// then, or if the claim has failed with an error.
-    async fn is_claim_decided_in_time(self) -> bool {
+    async fn wait_for_claim_decision(self) -> bool {
         let Self { on_claim_won, task } = self;
         let is_decided = async {
             if on_claim_won.await.is_ok() {
