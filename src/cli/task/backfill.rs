@@ -7,15 +7,19 @@ use crate::exit::{Exit, usage};
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::ids::validate_task_id;
-use crate::task::schedule::in_zone_of;
+use crate::task::schedule::{in_zone_of, zone};
 use crate::task::written::report_notes;
 use xcron_client::Response;
+use xcron_schedule::{Day, LocalClock};
+use xcron_types::json::Timestamp;
 use xcron_types::periods::{BackfillRange, Backfilled, DateOrTime};
 use xcron_types::tasks::BackfillResponse;
+use xcron_types::v1::Schedule;
 use xcron_types::widened::Widened;
 
 /// How long to wait when the task's queue of runs is full.
 const BUSY_DELAY: Duration = Duration::from_secs(1);
+const DAY_MS: u64 = 86_400_000;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Backfill {
@@ -138,10 +142,6 @@ async fn parse_bound(api: &Api, id: &str, flag: &str, text: &str) -> anyhow::Res
 /// Warns if a run that is due within `range` is still in progress, because the backfill would do its work a second
 /// time. Does nothing if the task cannot be read.
 async fn warn_if_run_in_range_is_in_progress(api: &Api, id: &str, range: BackfillRange) {
-    // A plain date cannot be compared with due times here, because it is the node that converts it to a time.
-    let (DateOrTime::Time(from), DateOrTime::Time(to)) = (range.from, range.to) else {
-        return;
-    };
     let Ok(task) = api.auxiliary_client().tasks().get(id).await else {
         return;
     };
@@ -149,6 +149,11 @@ async fn warn_if_run_in_range_is_in_progress(api: &Api, id: &str, range: Backfil
     if task.definition.period.is_some() {
         return;
     }
+
+    let schedule = &task.definition.schedule;
+    let (Some(from), Some(to)) = (to_timestamp(range.from, schedule), to_timestamp(range.to, schedule)) else {
+        return;
+    };
 
     let running = task.running.iter().map(|run| run.due_at);
     let retrying = task.retrying.iter().map(|run| run.due_at);
@@ -160,4 +165,17 @@ async fn warn_if_run_in_range_is_in_progress(api: &Api, id: &str, range: Backfil
             "warning: the run due at {due} is still in progress, and this repeats it; 'xcron task cancel-run' stops either"
         ));
     }
+}
+
+/// Converts one end of a range as the node does: a date means its midnight in the schedule's time zone. Returns `None`
+/// if this program does not know that zone.
+fn to_timestamp(bound: DateOrTime, schedule: &Schedule) -> Option<Timestamp> {
+    let date = match bound {
+        DateOrTime::Time(time) => return Some(time),
+        DateOrTime::Date(date) => date,
+    };
+
+    let days_since_epoch = Day::of(date.0).0.max(0).unsigned_abs();
+    let clock = LocalClock::new(zone(schedule).unwrap_or("UTC")).ok()?;
+    Some(Timestamp::from_millis(clock.instant_ms(days_since_epoch * DAY_MS)))
 }
