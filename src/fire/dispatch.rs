@@ -379,9 +379,9 @@ impl Dispatcher {
                 flow,
                 limits: queues.limits_of(flow).collect(),
                 load,
-                ready: load.wanting.min(queues.room(flow)),
+                runs_at_next_limit: load.wanting.min(queues.room(flow)),
                 oldest_due_ms: queues.first_wanting(flow).map_or(u64::MAX, |waiting| waiting.due_ms),
-                permits: 0,
+                may_start: 0,
             }
         };
         let with_runs = queues.needing_permits().filter(|flow| queues.counts(*flow) != (0, 0));

@@ -17,6 +17,7 @@ use crate::dispatch::Dispatcher;
 use crate::features::jobs::JobCounts;
 use crate::flows::flow::Flow;
 use crate::flows::followers::{LimitedQueue, Stage};
+use crate::flows::slots::LedGroups;
 use crate::queues::FireQuotas;
 use xcron_core::directory::Directory;
 use xcron_core::flow::{Ask, Grant, Pace, TELL_US, target_of_flow};
@@ -26,6 +27,7 @@ use xcron_runtime::clock::Clock;
 mod expected;
 mod flow;
 pub(crate) mod followers;
+mod slots;
 
 /// Shortest sleep. Callbacks that may begin in the meantime begin together.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
@@ -52,14 +54,25 @@ pub struct FlowParts {
     pub clock: Arc<dyn Clock>,
 }
 
-/// The inputs and the results of one pass over the limited flows.
-struct Pass<'a> {
+/// The inputs and the results of one iteration of the loop that applies all limits.
+struct Iteration<'a> {
     now_us: u64,
-    /// How many groups this node leads, and how many there are.
-    led: (usize, usize),
+    groups: LedGroups,
     asking: &'a mut Asking,
-    /// When the next pass is needed.
+    /// When the next iteration is needed.
     next_us: u64,
+}
+
+impl Iteration<'_> {
+    /// Has the loop wait for the limiter's `response` to a request, and pass it to the flow.
+    fn deliver_response_later(&mut self, flow_key: Target, response: BoxFuture<'static, Option<Grant>>) {
+        self.asking.push(Box::pin(async move { (flow_key, response.await) }));
+    }
+
+    /// Has the loop run again at `at_us` or earlier.
+    fn run_again_by(&mut self, at_us: u64) {
+        self.next_us = self.next_us.min(at_us);
+    }
 }
 
 struct Keeper {
@@ -198,31 +211,31 @@ impl Keeper {
             }
         }
 
-        let mut pass = Pass {
+        let mut iteration = Iteration {
             now_us,
-            led,
+            groups: LedGroups::new(led),
             asking,
             next_us: u64::MAX,
         };
         for stage in [Stage::Handler, Stage::Timers, Stage::Last] {
-            self.apply_stage(stage, &mut queues, &mut pass);
+            self.apply_stage(stage, &mut queues, &mut iteration);
         }
 
-        queues.retain(|queue| queue.permits > 0);
+        queues.retain(|queue| queue.may_start > 0);
         for queue in &queues {
             for limit in &queue.limits {
                 self.flows.entry(*limit).and_modify(|flow| flow.note_permits(queue));
             }
         }
         if !queues.is_empty() {
-            let permits = queues.iter().map(|queue| (queue.flow, queue.permits));
+            let permits = queues.iter().map(|queue| (queue.flow, queue.may_start));
             self.parts.dispatcher.permit(permits.collect());
         }
-        Duration::from_micros(pass.next_us.saturating_sub(now_us).min(TELL_US))
+        Duration::from_micros(iteration.next_us.saturating_sub(now_us).min(TELL_US))
     }
 
     /// Applies each limit of this stage to the queues that share it.
-    fn apply_stage(&mut self, stage: Stage, queues: &mut [LimitedQueue], pass: &mut Pass<'_>) {
+    fn apply_stage(&mut self, stage: Stage, queues: &mut [LimitedQueue], iteration: &mut Iteration<'_>) {
         let mut by_limit = BTreeMap::<Target, Vec<_>>::new();
         for queue in queues {
             let is_of_stage = |limit: &Target| self.flows.get(limit).is_some_and(|flow| flow.stage == stage);
@@ -233,7 +246,7 @@ impl Keeper {
 
         for (target, flow) in self.flows.iter_mut().filter(|(_, flow)| flow.stage == stage) {
             let mut sharing = by_limit.remove(target).unwrap_or_default();
-            flow.apply(*target, &mut sharing, self.parts.ledgers.as_ref(), pass);
+            flow.apply(*target, &mut sharing, self.parts.ledgers.as_ref(), iteration);
         }
     }
 

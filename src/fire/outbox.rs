@@ -15,7 +15,7 @@ pub(crate) const TICK: Duration = Duration::from_millis(10);
 /// outcomes than this in one tick, the delayed outcomes are written.
 const BURST_PER_TICK: usize = 100;
 /// Maximum number of held outcomes being written at once. Bounded because clients' writes queue behind them.
-const WRITING_MAX: usize = 4 * ENTRY_OPS_MAX;
+const OUTCOMES_BEING_WRITTEN_MAX: usize = 4 * ENTRY_OPS_MAX;
 const HELD_MAX: Duration = Duration::from_millis(OUTCOME_HELD_MS_MAX);
 
 #[derive(Debug)]
@@ -25,12 +25,12 @@ pub(crate) struct Outbox<T> {
     held: BTreeMap<GroupId, HeldOutcomes<T>>,
     held_count: usize,
     /// Number of held outcomes handed to writers but not yet recorded.
-    writing: usize,
-    /// Upper bound on `held_count + writing`.
+    outcomes_being_written: usize,
+    /// Upper bound on `held_count + outcomes_being_written`.
     unrecorded_max: usize,
     backlogged_in_tick: usize,
     has_burst_eased: bool,
-    /// Whether no write has started since the last tick. The first may exceed `WRITING_MAX`.
+    /// Whether no write has started since the last tick. The first may exceed `OUTCOMES_BEING_WRITTEN_MAX`.
     is_first_write_of_tick: bool,
     is_ticking: bool,
 }
@@ -57,7 +57,7 @@ impl<T> Outbox<T> {
             ready: BTreeMap::new(),
             held: BTreeMap::new(),
             held_count: 0,
-            writing: 0,
+            outcomes_being_written: 0,
             unrecorded_max,
             backlogged_in_tick: 0,
             has_burst_eased: false,
@@ -79,7 +79,7 @@ impl<T> Outbox<T> {
     }
 
     pub(crate) fn unrecorded(&self) -> usize {
-        self.held_count + self.writing
+        self.held_count + self.outcomes_being_written
     }
 
     pub(crate) fn has_room(&self) -> bool {
@@ -115,12 +115,14 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Takes one group's held outcomes that should be written now, if any. Call [`Self::written`] after the write.
+    /// Takes held outcomes of one Raft group that should be written now, if any: as many as fit in one log entry. Call
+    /// [`Self::written`] after the write.
     ///
     /// Outcomes of runs are held during a burst, so that log writes do not slow its callbacks.
     pub(crate) fn take_due_write(&mut self, now: Duration) -> Option<Vec<T>> {
         // Each timer tick allows one write beyond the limit, so that groups with stuck writes do not block the others.
-        if self.writing >= WRITING_MAX && !self.is_first_write_of_tick {
+        let is_at_limit = self.outcomes_being_written >= OUTCOMES_BEING_WRITTEN_MAX;
+        if is_at_limit && !self.is_first_write_of_tick {
             return None;
         }
 
@@ -132,7 +134,7 @@ impl<T> Outbox<T> {
         }
 
         self.held_count -= outcomes.len();
-        self.writing += outcomes.len();
+        self.outcomes_being_written += outcomes.len();
         self.is_first_write_of_tick = false;
         Some(outcomes)
     }
@@ -157,7 +159,7 @@ impl<T> Outbox<T> {
     }
 
     pub(crate) fn written(&mut self, count: usize) {
-        self.writing -= count;
+        self.outcomes_being_written -= count;
     }
 
     /// Notes that the calls of [`Self::tick_and_expedite`] end if no outcome is held. Returns whether they do.

@@ -94,8 +94,8 @@ pub struct Queues<K, T> {
     limits: QueueLimits,
     /// A request takes a second permit until it has its connection.
     counts_connecting: bool,
-    targets: FastMap<K, FlowQueue<K, T>>,
-    spaces: BTreeMap<Arc<str>, Space<K>>,
+    flow_queues: FastMap<K, FlowQueue<K, T>>,
+    namespaces: BTreeMap<Arc<str>, Space<K>>,
     /// The namespaces that want a permit. Fewest permits first, then by turn.
     ready: BTreeSet<(usize, u64, Arc<str>)>,
     quotas: Option<FireQuotas>,
@@ -129,8 +129,8 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         Self {
             limits,
             counts_connecting: false,
-            targets: FastMap::default(),
-            spaces: BTreeMap::new(),
+            flow_queues: FastMap::default(),
+            namespaces: BTreeMap::new(),
             ready: BTreeSet::new(),
             quotas: None,
             idle: BTreeMap::new(),
@@ -156,14 +156,14 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// The owner of a flow, if it is known. A named flow may call another host after a pause.
     pub fn owner(&self, target: K) -> Option<FlowOwner<K>> {
-        let queue = self.targets.get(&target)?;
+        let queue = self.flow_queues.get(&target)?;
         (queue.idle.is_none() || queue.owner.host == target).then(|| queue.owner.clone())
     }
 
     /// Adds an item. A flow keeps its owner until it is idle.
     pub fn push_for(&mut self, target: K, owner: &FlowOwner<K>, item: T) {
         self.turns += 1;
-        let queue = self.targets.entry(target).or_insert_with(|| FlowQueue {
+        let queue = self.flow_queues.entry(target).or_insert_with(|| FlowQueue {
             owner: owner.clone(),
             waiting: VecDeque::new(),
             in_flight: 0,
@@ -180,7 +180,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
         // Behind other items, it changes nothing but the counts.
         if !queue.waiting.is_empty()
-            && let Some(space) = self.spaces.get_mut(&queue.owner.namespace)
+            && let Some(space) = self.namespaces.get_mut(&queue.owner.namespace)
         {
             queue.waiting.push_back(item);
             (space.waiting, self.waiting) = (space.waiting + 1, self.waiting + 1);
@@ -197,11 +197,11 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             return None;
         }
         let (name, target) = self.ready.iter().find_map(|(.., name)| {
-            let space = &self.spaces[name];
+            let space = &self.namespaces[name];
             let is_allowed = space.allowance.next_at(space.used_until) <= now;
             is_allowed.then(|| Some((name, space.share.next(free, 1 + extra)?)))?
         })?;
-        let space = self.spaces.get_mut(name)?;
+        let space = self.namespaces.get_mut(name)?;
         space.used_until = space.allowance.use_up(space.used_until, now);
         if let Some(granted) = self.flow_permits.get_mut(&target) {
             *granted -= 1;
@@ -230,7 +230,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Records the result of an attempt for the health of its flow. `began` is the monotonic time of its start.
     pub fn record_reaction(&mut self, target: K, reaction: Reaction, began: Duration) {
         let most = self.limits.in_flight_per_target_max;
-        let Some(queue) = self.targets.get_mut(&target) else {
+        let Some(queue) = self.flow_queues.get_mut(&target) else {
             return;
         };
         queue.record.note(reaction, began, most);
@@ -243,7 +243,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// Drops the waiting items for which `keep` returns false.
     pub fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
-        let mut targets: Vec<_> = self.targets.keys().copied().collect();
+        let mut targets: Vec<_> = self.flow_queues.keys().copied().collect();
         targets.sort_unstable();
         for target in targets {
             self.change(target, |queue| queue.waiting.retain(&mut keep));
@@ -262,10 +262,10 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// From now on these quotas hold. Namespaces with nothing to do or to remember at `now` are forgotten.
     pub fn set_quotas(&mut self, quotas: Option<FireQuotas>, now: Duration) {
-        self.spaces
+        self.namespaces
             .retain(|_, space| space.in_flight + space.waiting > 0 || space.used_until > now);
         self.ready.clear();
-        for (name, space) in &mut self.spaces {
+        for (name, space) in &mut self.namespaces {
             space.allowance = allowance(quotas.as_ref(), name);
             self.ready.extend(space.key(name));
         }
@@ -275,15 +275,15 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// When the rate of a namespace lets its next item start, if that is after `now`.
     pub fn next_turn(&self, now: Duration) -> Option<Duration> {
         self.quotas.as_ref()?;
-        let spaces = self.ready.iter().map(|(.., name)| &self.spaces[name]);
+        let spaces = self.ready.iter().map(|(.., name)| &self.namespaces[name]);
         let turns = spaces.map(|space| space.allowance.next_at(space.used_until));
         turns.filter(|at| *at > now).min()
     }
 
     /// Whether each attempt of this flow must be counted by a limit, so that an item may make only one.
     pub fn is_metered(&self, target: K) -> bool {
-        let space = || self.spaces.get(&self.targets.get(&target)?.owner.namespace);
-        let has_quota = || space().is_some_and(|space| space.allowance != Allowance::default());
+        let space = || self.namespaces.get(&self.flow_queues.get(&target)?.owner.namespace);
+        let has_quota = || space().is_some_and(Space::has_quota);
         self.counts_connecting || self.needs_permit(target) || has_quota()
     }
 
@@ -309,7 +309,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         let Some(granted) = self
             .flow_permits
             .get_mut(&target)
-            .filter(|_| self.targets.contains_key(&target))
+            .filter(|_| self.flow_queues.contains_key(&target))
         else {
             return;
         };
@@ -325,7 +325,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// What a limited flow has.
     pub fn load(&self, target: K) -> TargetLoad {
         let granted = self.flow_permits.get(&target).map_or(0, |granted| *granted as usize);
-        let queue = self.targets.get(&target);
+        let queue = self.flow_queues.get(&target);
         TargetLoad {
             wanting: queue.map_or(0, |queue| queue.waiting.len()).saturating_sub(granted),
             held: queue.map_or(0, |queue| queue.in_flight) + granted,
@@ -335,12 +335,12 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// The flow's first item that has no flow permit yet.
     pub(crate) fn first_wanting(&self, target: K) -> Option<&T> {
         let granted = self.flow_permits.get(&target).map_or(0, |granted| *granted as usize);
-        self.targets.get(&target)?.waiting.get(granted)
+        self.flow_queues.get(&target)?.waiting.get(granted)
     }
 
     /// What a flow has, for people. The queues know neither `attempts` nor `is_failing`.
     pub fn activity(&self, target: K) -> FlowActivity {
-        let Some(queue) = self.targets.get(&target) else {
+        let Some(queue) = self.flow_queues.get(&target) else {
             return FlowActivity::default();
         };
         let allowed = queue.record.allowed;
@@ -360,19 +360,19 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// Whether the target of the flow is known not to answer.
     pub fn is_silent(&self, target: K) -> bool {
-        let queue = self.targets.get(&target);
+        let queue = self.flow_queues.get(&target);
         queue.is_some_and(|queue| queue.record.health() == Health::Silent)
     }
 
     /// Flows whose targets do not answer, and that have items.
     pub fn silent(&self) -> usize {
-        let busy = self.targets.values().filter(|queue| queue.idle.is_none());
+        let busy = self.flow_queues.values().filter(|queue| queue.idle.is_none());
         busy.filter(|queue| queue.record.health() == Health::Silent).count()
     }
 
     /// The items of a flow that wait, and those in flight.
     pub fn counts(&self, target: K) -> (usize, usize) {
-        let queue = self.targets.get(&target);
+        let queue = self.flow_queues.get(&target);
         queue.map_or((0, 0), |queue| (queue.waiting.len(), queue.in_flight))
     }
 
@@ -394,7 +394,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// Changes the queue of one flow, and keeps all indexes and counters up to date.
     fn change<R>(&mut self, target: K, change: impl FnOnce(&mut FlowQueue<K, T>) -> R) -> Option<R> {
-        let queue = self.targets.get_mut(&target)?;
+        let queue = self.flow_queues.get_mut(&target)?;
         if let Some(since) = queue.idle.take() {
             self.idle.remove(&since);
         }
@@ -410,11 +410,11 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
         let after = queue.stand(is_permitted);
         let name = &queue.owner.namespace;
-        if !self.spaces.contains_key(name) {
+        if !self.namespaces.contains_key(name) {
             let space = Space::new(allowance(self.quotas.as_ref(), name), after.turn);
-            self.spaces.insert(name.clone(), space);
+            self.namespaces.insert(name.clone(), space);
         }
-        let space = self.spaces.get_mut(name)?;
+        let space = self.namespaces.get_mut(name)?;
         let key = space.key(name);
         if after != before {
             space.share.update(queue.owner.host, target, before, after);
@@ -444,7 +444,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Remembers an idle flow, if there is something to remember. At the limit the oldest one is forgotten.
     fn remember_idle(&mut self, target: K) {
         self.turns += 1;
-        match self.targets.get_mut(&target) {
+        match self.flow_queues.get_mut(&target) {
             Some(queue) if !queue.record.is_blank() => {
                 queue.record.rest();
                 queue.capacity = None;
@@ -452,13 +452,13 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
                 self.idle.insert(self.turns, target);
             }
             _ => {
-                self.targets.remove(&target);
+                self.flow_queues.remove(&target);
             }
         }
         if self.idle.len() > REMEMBERED_MAX
             && let Some((_, oldest)) = self.idle.pop_first()
         {
-            self.targets.remove(&oldest);
+            self.flow_queues.remove(&oldest);
         }
     }
 }
@@ -497,6 +497,12 @@ impl<K: Copy + Ord + Hash> Space<K> {
             used_until: Duration::ZERO,
             turn,
         }
+    }
+
+    /// Whether a quota limits the namespace's rate or its requests in flight.
+    fn has_quota(&self) -> bool {
+        let unlimited = Allowance::default();
+        self.allowance != unlimited
     }
 
     /// Its key among those that want a permit, if it does.

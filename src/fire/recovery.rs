@@ -40,10 +40,12 @@ const PROBE_CANDIDATES: usize = 64;
 /// Longest wait for the log, so that a group without a majority does not delay the others for long.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
+type WatchedRoutes = BTreeMap<Route, Arc<WatchedRoute>>;
+
 pub(crate) struct Recovery {
     groups: Groups,
     entropy: Arc<dyn Entropy>,
-    routes: Mutex<BTreeMap<Route, Arc<WatchedRoute>>>,
+    routes: Mutex<WatchedRoutes>,
     last_round: tokio::sync::Mutex<LastRound>,
     sweep_started: Notify,
 }
@@ -68,6 +70,29 @@ impl LastRound {
         let has_new_groups = !leaderships.is_subset(&self.leaderships);
         self.leaderships = leaderships;
         has_new_groups
+    }
+}
+
+impl WatchedRoute {
+    /// Reads the next batch (wave) of this route's failed runs in `cohort`, and records that the caller retries them
+    /// now. `queued` runs already wait for the limits of the route's flow, which makes the wave smaller.
+    ///
+    /// Returns `None` if the receiver has not recovered, or earlier waves must finish first.
+    async fn take_next_wave(
+        &self,
+        cohort: Cohort,
+        queued: usize,
+        groups: &[Group],
+        now_ms: u64,
+    ) -> Result<Option<Vec<ParkedRun>>, StoreError> {
+        let next_wave = self.backlog.lock().next_wave(cohort, queued);
+        let Some((scan, size)) = next_wave else {
+            return Ok(None);
+        };
+
+        let wave = index::read(groups, self.route, &scan, size).await?;
+        self.backlog.lock().record_wave(cohort, &wave, now_ms);
+        Ok(Some(wave))
     }
 }
 
@@ -118,36 +143,52 @@ impl Recovery {
         Ok(None)
     }
 
-    /// Tests whether failing receivers work again, by retrying a few of their runs now as probes.
+    /// Tests whether failing receivers work again, by retrying a few of their runs now as probes. The caller repeats
+    /// this at intervals, and each call is one round.
     ///
-    /// The candidates are the parked runs, whose next retry is far away. They are grouped by route, which stands for
-    /// one endpoint of a receiver. The caller repeats this at intervals, and each call is one round.
+    /// The probes are chosen among the parked runs: failed runs whose next retry is far away.
     pub(crate) async fn probe_receivers(&self, now_ms: u64) -> Result<(), StoreError> {
         let groups = self.led_groups();
-        let leaderships = groups
-            .iter()
-            .filter_map(|group| Some((group.id(), group.leads()?.generation)))
-            .collect();
+        let leaderships = leaderships_of(&groups);
 
         let mut last_round = self.last_round.lock().await;
         last_round.at_ms = now_ms;
+        // A Raft group that this node has newly come to lead brings parked runs that earlier rounds have not seen.
         let has_new_groups = last_round.update_and_detect_new_groups(leaderships);
-        let routes_with_parked_runs = last_round.lister.list(&groups).await?;
-        self.update_watched_routes(&routes_with_parked_runs);
 
+        // A route stands for one endpoint of a receiver.
+        let failing_routes = last_round.lister.list(&groups).await?;
+        self.begin_round(&failing_routes, has_new_groups).await?;
+
+        let probes = self.choose_probes(&failing_routes, now_ms).await?;
+        self.wake(probes, now_ms).await;
+        Ok(())
+    }
+
+    /// Starts watching the `failing_routes` for a recovery, and prepares every watched route for a new round of probes.
+    async fn begin_round(
+        &self,
+        failing_routes: &[RouteWithParkedRuns],
+        has_new_groups: bool,
+    ) -> Result<(), StoreError> {
+        self.update_watched_routes(failing_routes);
         for route in self.watched_routes() {
             self.begin_round_of(&route, has_new_groups).await?;
         }
+        Ok(())
+    }
 
+    /// Chooses the failed runs to retry now as tests: up to two for each route (receiver endpoint).
+    async fn choose_probes(&self, routes: &[RouteWithParkedRuns], now_ms: u64) -> Result<Vec<ParkedRun>, StoreError> {
         let mut probes = Vec::new();
-        for route in &routes_with_parked_runs {
-            // Runs that have failed while others succeeded may be broken themselves, so they get a separate probe.
-            for cohort in Cohort::ALL {
+        for route in routes {
+            // Suspects have failed even while the receiver worked. They say little about the other runs, so each kind
+            // gets its own probe.
+            for cohort in [Cohort::Untried, Cohort::Suspects] {
                 probes.extend(self.choose_probe(route, cohort, now_ms).await?);
             }
         }
-        self.wake(probes, now_ms).await;
-        Ok(())
+        Ok(probes)
     }
 
     /// Prepares a route for a new round of probes. `has_new_groups` means that this node has become the leader of
@@ -164,29 +205,27 @@ impl Recovery {
         Ok(())
     }
 
-    /// For each receiver that works again, makes the next batch (wave) of its failed runs due now, ahead of their
-    /// backoff. Returns whether any receiver was ready for a wave.
+    /// For each receiver that has been found to work again, makes the next batch (wave) of its failed runs due now,
+    /// ahead of their backoff. Returns whether any receiver was ready for a wave.
     ///
-    /// `queued_in` returns how many runs already wait for a flow's limits, which makes its wave smaller.
+    /// `queue_length_of` returns how many runs already wait in a flow's queue. A longer queue gets a smaller wave.
     pub(crate) async fn wake_next_waves(
         &self,
         now_ms: u64,
-        queued_in: impl Fn(Target) -> usize,
+        queue_length_of: impl Fn(Target) -> usize,
     ) -> Result<bool, StoreError> {
         let groups = self.led_groups();
         let mut was_any_ready = false;
         let mut runs = Vec::new();
-        for watched in self.watched_routes() {
-            let queued = queued_in(watched.flow);
-            // Runs that have failed although the receiver worked form a separate cohort, with waves of its own.
-            for cohort in Cohort::ALL {
-                let next_wave = watched.backlog.lock().next_wave(cohort, queued);
-                let Some((scan, size)) = next_wave else { continue };
 
-                let wave = index::read(&groups, watched.route, &scan, size).await?;
-                watched.backlog.lock().record_wave(cohort, &wave, now_ms);
-                runs.extend(wave);
-                was_any_ready = true;
+        for endpoint in self.watched_routes() {
+            let queued = queue_length_of(endpoint.flow);
+            // Suspects have failed even while the receiver worked, so they get waves of their own.
+            for cohort in [Cohort::Untried, Cohort::Suspects] {
+                if let Some(wave) = endpoint.take_next_wave(cohort, queued, &groups, now_ms).await? {
+                    runs.extend(wave);
+                    was_any_ready = true;
+                }
             }
         }
 
@@ -194,12 +233,13 @@ impl Recovery {
         Ok(was_any_ready)
     }
 
-    /// Updates which routes (receiver endpoints) are watched for a recovery. `current` are the routes whose failed runs
-    /// wait for a distant retry. Routes that were watched before keep their state.
-    fn update_watched_routes(&self, current: &[RouteWithParkedRuns]) {
+    /// Updates which routes (receiver endpoints) are watched for a recovery. These are the `failing_routes`, and
+    /// formerly failing ones whose runs are still being retried. A route that was watched before keeps its state.
+    fn update_watched_routes(&self, failing_routes: &[RouteWithParkedRuns]) {
         let mut routes = self.routes.lock();
         let mut previous = std::mem::take(&mut *routes);
-        for &RouteWithParkedRuns { route, flow, .. } in current {
+
+        for &RouteWithParkedRuns { route, flow, .. } in failing_routes {
             let watched = previous.remove(&route).unwrap_or_else(|| {
                 let backlog = Mutex::default();
                 Arc::new(WatchedRoute { route, flow, backlog })
@@ -207,16 +247,8 @@ impl Recovery {
             routes.insert(route, watched);
         }
 
-        // Forget the other routes, except for a bounded number whose early retries are still under way.
-        let mut kept_by_namespace = BTreeMap::<u64, usize>::new();
-        for (route, watched) in previous {
-            let is_under_way = watched.backlog.lock().has_early_retries_under_way();
-            let kept = kept_by_namespace.entry(route.namespace).or_default();
-            if is_under_way && *kept < index::ROUTES_PER_NAMESPACE_MAX {
-                *kept += 1;
-                routes.insert(route, watched);
-            }
-        }
+        let no_longer_listed = previous;
+        keep_routes_being_retried(no_longer_listed, &mut routes);
     }
 
     /// Stops waiting for woken runs that have been deleted or paused, or whose group has another leader.
@@ -248,7 +280,9 @@ impl Recovery {
     }
 
     /// Chooses one of the endpoint's failed runs to retry now, as a test of whether the others would succeed too.
-    /// Considers only the runs in `cohort`. Returns `None` if they need no test, or none of them is suitable.
+    /// Returns `None` if they need no test, or none of them is suitable.
+    ///
+    /// `cohort` selects either the runs that have failed even while the receiver worked, or the others.
     async fn choose_probe(
         &self,
         endpoint: &RouteWithParkedRuns,
@@ -258,18 +292,26 @@ impl Recovery {
         let Some(watched) = self.watched_route(endpoint.route) else {
             return Ok(None);
         };
+        // This remembers the endpoint's earlier probes and their results.
+        let probe_history = &watched.backlog;
 
-        // Some runs always fail, so the search starts at varying places among the runs, sometimes at a random one.
-        let random_offset = (u128::from(self.entropy.next_u64()) << 64) | u128::from(self.entropy.next_u64());
-        let scans_by_preference = watched.backlog.lock().probe_scans(cohort, random_offset);
-        for scan in scans_by_preference {
-            let candidates = index::read(&endpoint.groups, endpoint.route, &scan, PROBE_CANDIDATES).await?;
-            let probe = watched.backlog.lock().pick_probe(cohort, &candidates, now_ms);
+        // Some runs always fail, so the search varies: it starts at the newest run, the oldest, or one in between.
+        let random_offset = self.random_run_position();
+        let ranges_to_search = probe_history.lock().probe_scans(cohort, random_offset);
+
+        for range in ranges_to_search {
+            let candidates = index::read(&endpoint.groups, endpoint.route, &range, PROBE_CANDIDATES).await?;
+            let probe = probe_history.lock().pick_probe(cohort, &candidates, now_ms);
             if probe.is_some() {
                 return Ok(probe);
             }
         }
         Ok(None)
+    }
+
+    /// Returns a random number as wide as a run's position in the index: a 64-bit due time and a 64-bit hash.
+    fn random_run_position(&self) -> u128 {
+        (u128::from(self.entropy.next_u64()) << 64) | u128::from(self.entropy.next_u64())
     }
 
     /// Makes parked runs due at `now_ms`, with concurrent writes to the logs of their Raft groups.
@@ -344,5 +386,28 @@ impl Recovery {
 
     fn watched_routes(&self) -> Vec<Arc<WatchedRoute>> {
         self.routes.lock().values().cloned().collect()
+    }
+}
+
+/// Returns the id of each of the `groups` that this node leads, with its generation. That number rises with each new
+/// leader, so a group that was lost and won back gives a different pair.
+fn leaderships_of(groups: &[Group]) -> BTreeSet<(GroupId, u64)> {
+    groups
+        .iter()
+        .filter_map(|group| Some((group.id(), group.leads()?.generation)))
+        .collect()
+}
+
+/// Adds to `watched_routes` those of the `candidates` whose failed runs are still being retried ahead of their backoff,
+/// up to a limit for each namespace. Drops the others.
+fn keep_routes_being_retried(candidates: WatchedRoutes, watched_routes: &mut WatchedRoutes) {
+    let mut kept_by_namespace = BTreeMap::<u64, usize>::new();
+    for (route, watched) in candidates {
+        let is_being_retried = watched.backlog.lock().has_early_retries_under_way();
+        let kept = kept_by_namespace.entry(route.namespace).or_default();
+        if is_being_retried && *kept < index::ROUTES_PER_NAMESPACE_MAX {
+            *kept += 1;
+            watched_routes.insert(route, watched);
+        }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The table is bounded and kept only in memory. The forecast and `explain` read it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -59,6 +60,16 @@ struct FlowMeasurements {
 struct Backlog {
     began: Duration,
     runs_sent: u64,
+}
+
+/// A flow's place in the order of eviction. The lowest is evicted first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct EvictionRank {
+    /// How many flows of the same namespace were used more recently. The flow with the most goes first.
+    newer_flows_in_namespace: Reverse<usize>,
+    /// Breaks ties between namespaces: the flow that was used longest ago goes first.
+    last_used: Duration,
+    flow_key: Target,
 }
 
 impl Speeds {
@@ -164,27 +175,35 @@ impl Speeds {
     }
 
     /// Evicts an eighth of the flows, starting with the least recently used flows of the namespaces that have the most.
+    ///
+    /// For example, one namespace has 100 flows and another 10. The first loses its 90 least recently used flows before
+    /// the second loses any.
     fn make_room(&mut self) {
-        let mut by_last_use: Vec<_> = self
-            .flows
-            .iter()
-            .map(|(flow_key, flow)| (flow.last_used, *flow_key, &*flow.namespace))
-            .collect();
-        by_last_use.sort_unstable();
+        let mut ranks = self.eviction_ranks();
+        ranks.sort_unstable();
 
-        // Number each namespace's flows from the most recently used. The highest numbers are evicted first.
-        let mut counts = BTreeMap::<&str, usize>::new();
-        let mut eviction_order = Vec::with_capacity(by_last_use.len());
-        for (last_used, flow_key, namespace) in by_last_use.into_iter().rev() {
-            let number = counts.entry(namespace).or_default();
-            *number += 1;
-            eviction_order.push((std::cmp::Reverse(*number), last_used, flow_key));
+        for evicted in ranks.into_iter().take(WATCHED_FLOWS_MAX / 8) {
+            self.flows.remove(&evicted.flow_key);
         }
-        eviction_order.sort_unstable();
+    }
 
-        for (.., flow_key) in eviction_order.into_iter().take(WATCHED_FLOWS_MAX / 8) {
-            self.flows.remove(&flow_key);
+    /// Ranks every flow for eviction, by counting the flows of its namespace that were used more recently.
+    fn eviction_ranks(&self) -> Vec<EvictionRank> {
+        let mut newest_first: Vec<(&Target, &FlowMeasurements)> = self.flows.iter().collect();
+        newest_first.sort_unstable_by_key(|(flow_key, flow)| Reverse((flow.last_used, **flow_key)));
+
+        let mut seen_by_namespace = BTreeMap::<&str, usize>::new();
+        let mut ranks = Vec::with_capacity(newest_first.len());
+        for (flow_key, flow) in newest_first {
+            let seen = seen_by_namespace.entry(&*flow.namespace).or_default();
+            ranks.push(EvictionRank {
+                newer_flows_in_namespace: Reverse(*seen),
+                last_used: flow.last_used,
+                flow_key: *flow_key,
+            });
+            *seen += 1;
         }
+        ranks
     }
 }
 

@@ -13,14 +13,14 @@ use crate::dispatch::Dispatcher;
 use crate::features::alerts::overdue::report_now;
 use crate::features::calendars::has_pending_moves;
 use crate::features::periods::check_now;
-use crate::windows::Windows;
+use crate::windows::{GroupWindow, Windows};
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::survey::Surveys;
 use xcron_core::apply::TimerKind;
 use xcron_core::secondary_index::Facet;
 use xcron_runtime::clock::Clock;
-use xcron_storage::store::StoreError;
-use xcron_types::clock::AdvanceEvent;
+use xcron_storage::store::{Due, GroupStore, StoreError};
+use xcron_types::clock::{AdvanceEvent, ClockAttempt};
 use xcron_types::id::TaskKey;
 use xcron_types::json::Timestamp;
 
@@ -72,7 +72,7 @@ struct WorkSnapshot {
     next_ms: Option<u64>,
     /// Whether some Raft group has due runs among its in-memory timers that it has not yet passed to the dispatcher's
     /// queues.
-    has_unqueued_runs: bool,
+    has_undispatched_runs: bool,
 }
 
 /// The work that makes no progress, and for which an advance of the clock therefore no longer waits.
@@ -83,7 +83,15 @@ struct StalledWork<'a> {
     job_timeout: Duration,
 }
 
-impl StalledWork<'_> {
+impl<'a> StalledWork<'a> {
+    fn new(timers: &'a mut BTreeSet<Timer>, job_timeout: Duration) -> Self {
+        Self {
+            timers,
+            jobs: BTreeSet::new(),
+            job_timeout,
+        }
+    }
+
     /// Marks the timers and jobs in `work` as stalled if nothing has changed for too long. Forgets finished jobs.
     fn update(&mut self, work: &WorkSnapshot, unchanged_for: Duration) {
         if unchanged_for > STUCK_AFTER {
@@ -95,10 +103,44 @@ impl StalledWork<'_> {
         self.jobs.retain(|key| work.jobs.contains(key));
     }
 
-    /// Whether all due timers and running jobs in `work` are stalled, so that there is nothing left to wait for.
-    fn includes_all(&self, work: &WorkSnapshot) -> bool {
-        work.due.is_subset(self.timers) && work.jobs.is_subset(&self.jobs)
+    /// Whether `work` has anything that is still worth waiting for, after nothing has changed for `unchanged_for`.
+    fn leaves_work_to_await(&self, work: &WorkSnapshot, unchanged_for: Duration) -> bool {
+        // These runs are not identified one by one, so they all count as stalled after the same time as timers do.
+        let awaits_dispatch = work.has_undispatched_runs && unchanged_for <= STUCK_AFTER;
+        awaits_dispatch || !work.due.is_subset(self.timers) || !work.jobs.is_subset(&self.jobs)
     }
+}
+
+/// The state of one call of [`TestClock::advance`].
+struct Advance<'a> {
+    began_ms: u64,
+    goal_ms: u64,
+    stalled: StalledWork<'a>,
+    /// The clock may move up to this time, exclusive, without another search for overdue work.
+    next_overdue_search_ms: u64,
+}
+
+impl<'a> Advance<'a> {
+    fn new(began_ms: u64, goal: Goal, stalled: StalledWork<'a>) -> Self {
+        let goal_ms = match goal {
+            Goal::By(ms) => began_ms.saturating_add(ms),
+            Goal::To(ms) => ms,
+        };
+        Self {
+            began_ms,
+            goal_ms,
+            stalled,
+            next_overdue_search_ms: 0,
+        }
+    }
+}
+
+/// What the test clock does after it has waited for the work that is due.
+enum NextMove {
+    /// More work has become due at the same time.
+    Stay,
+    JumpTo(u64),
+    Finish,
 }
 
 impl TestClock {
@@ -113,59 +155,86 @@ impl TestClock {
         job_timeout: Duration,
         events: mpsc::Sender<AdvanceEvent>,
     ) -> Result<(), StoreError> {
-        let mut stuck = self.stuck.lock().await;
+        // These are the timers that earlier advances have given up waiting for. The lock keeps other advances out.
+        let mut stalled_timers = self.stuck.lock().await;
         let _recording = self.observed.record();
 
-        let began_ms = self.clock.wall_ms();
-        let end_ms = match goal {
-            Goal::By(ms) => began_ms.saturating_add(ms),
-            Goal::To(ms) => ms,
-        };
+        let stalled = StalledWork::new(&mut stalled_timers, job_timeout);
+        let mut advance = Advance::new(self.clock.wall_ms(), goal, stalled);
         self.wait_for_calendar_changes(&events).await?;
 
-        let mut stalled = StalledWork {
-            timers: &mut stuck,
-            jobs: BTreeSet::new(),
-            job_timeout,
-        };
-        let mut next_overdue_search_ms = 0;
         loop {
-            let is_at_goal = self.clock.wall_ms() >= end_ms;
-            let next_due_ms = self.wait_until_idle(&mut stalled, is_at_goal, &events).await?;
-
-            // Start the periods whose parent tasks are done, and retry the failed runs whose receivers work again.
-            // Either makes more work due at the present time, which must finish before the clock moves.
-            let periods = check_now(&self.groups, self.clock.wall_ms()).await?;
-            if periods.has_changed {
-                continue;
+            match self.finish_due_work(&mut advance, &events).await? {
+                NextMove::Stay => {}
+                NextMove::JumpTo(next_stop_ms) => {
+                    // Only a test clock can be moved.
+                    let Some(frozen) = self.clock.frozen() else { break };
+                    frozen.advance_to(next_stop_ms);
+                }
+                NextMove::Finish => break,
             }
-            let next_recovery_ms = self.dispatcher.recover_now(began_ms).await?;
-            let may_have_new_retries = next_recovery_ms == Some(self.clock.wall_ms());
-            if may_have_new_retries && !events.is_closed() {
-                continue;
-            }
-
-            // The clock's next stop is the earliest time at which anything happens.
-            let upcoming = [next_due_ms, periods.next_alert_ms, next_recovery_ms];
-            let mut next_stop_ms = upcoming.into_iter().flatten().fold(end_ms, u64::min);
-            // Work that becomes overdue needs a stop too, but searching for it at every stop would be slow.
-            if is_at_goal || next_stop_ms >= next_overdue_search_ms {
-                let now_ms = self.clock.wall_ms();
-                let next_overdue_ms = self.alert_overdue_work(now_ms, next_stop_ms).await?;
-                next_stop_ms = next_stop_ms.min(next_overdue_ms);
-                next_overdue_search_ms = next_overdue_ms.min(now_ms + OVERDUE_SEARCH_MS);
-            }
-
-            if is_at_goal || events.is_closed() {
-                break;
-            }
-            let Some(frozen) = self.clock.frozen() else { break };
-            frozen.advance_to(next_stop_ms);
         }
 
         let at = Timestamp::from_millis(self.clock.wall_ms());
         drop(events.send(AdvanceEvent::Done { at }).await);
         Ok(())
+    }
+
+    /// Waits for the work that is due at the clock's present time, and decides where the clock goes next.
+    ///
+    /// Also does the work of two loops that do not run on the test clock. Either may make more runs due right now.
+    async fn finish_due_work(
+        &self,
+        advance: &mut Advance<'_>,
+        events: &mpsc::Sender<AdvanceEvent>,
+    ) -> Result<NextMove, StoreError> {
+        let is_at_goal = self.clock.wall_ms() >= advance.goal_ms;
+        let next_due_ms = self.wait_until_idle(&mut advance.stalled, is_at_goal, events).await?;
+
+        // Start the periods whose parent tasks are done.
+        let periods = check_now(&self.groups, self.clock.wall_ms()).await?;
+        if periods.has_changed {
+            return Ok(NextMove::Stay);
+        }
+
+        // Retry the failed runs whose receivers work again. How often receivers are probed depends on `began_ms`.
+        let next_recovery_ms = self.dispatcher.recover_now(advance.began_ms).await?;
+        let may_have_new_retries = next_recovery_ms == Some(self.clock.wall_ms());
+        if may_have_new_retries && !events.is_closed() {
+            return Ok(NextMove::Stay);
+        }
+
+        // The clock's next stop is the earliest time at which anything happens, and at the latest the goal.
+        let upcoming = [next_due_ms, periods.next_alert_ms, next_recovery_ms];
+        let planned_stop_ms = upcoming.into_iter().flatten().fold(advance.goal_ms, u64::min);
+        let next_stop_ms = self.check_overdue_work(advance, planned_stop_ms, is_at_goal).await?;
+
+        if is_at_goal || events.is_closed() {
+            return Ok(NextMove::Finish);
+        }
+        Ok(NextMove::JumpTo(next_stop_ms))
+    }
+
+    /// Raises alerts for overdue work before the clock jumps to `planned_stop_ms`. Returns where the clock has to stop:
+    /// there, or earlier if more work becomes overdue on the way.
+    ///
+    /// Searching at every stop would be slow. So after a search, the next waits until the clock is about to reach the
+    /// time that it has found, or has gone on for `OVERDUE_SEARCH_MS`. The goal always gets one.
+    async fn check_overdue_work(
+        &self,
+        advance: &mut Advance<'_>,
+        planned_stop_ms: u64,
+        is_at_goal: bool,
+    ) -> Result<u64, StoreError> {
+        let is_search_due = is_at_goal || planned_stop_ms >= advance.next_overdue_search_ms;
+        if !is_search_due {
+            return Ok(planned_stop_ms);
+        }
+
+        let now_ms = self.clock.wall_ms();
+        let next_overdue_ms = self.alert_overdue_work(now_ms, planned_stop_ms).await?;
+        advance.next_overdue_search_ms = next_overdue_ms.min(now_ms + OVERDUE_SEARCH_MS);
+        Ok(planned_stop_ms.min(next_overdue_ms))
     }
 
     /// Raises alerts for the work that is overdue now, before the clock jumps to `next_stop_ms`. Returns the next time
@@ -211,26 +280,21 @@ impl TestClock {
 
             // Check the dispatcher only after taking the snapshot. A run's timer is removed only while the dispatcher
             // is active, so every unfinished run shows up in one of the two.
-            let is_idle = self.dispatcher.idle().now_or_never().is_some();
-            let attempts = self.observed.take();
-            let is_quiet = is_idle && attempts.is_empty();
-            if !is_quiet || current.due != previous.due || current.jobs != previous.jobs {
+            let has_active_runs = self.has_active_runs();
+            let new_attempts = self.observed.take();
+            let is_working = has_active_runs || !new_attempts.is_empty();
+            if is_working || current.has_other_work_than(&previous) {
                 changed_at = self.clock.monotonic();
             }
-
-            for attempt in attempts {
-                drop(events.send(AdvanceEvent::Attempt(attempt)).await);
-            }
+            send_attempts(events, new_attempts).await;
 
             let unchanged_for = self.clock.monotonic().saturating_sub(changed_at);
             stalled.update(&current, unchanged_for);
 
-            // Trust the next due time only if two consecutive snapshots agree on it, because a write may have been
-            // committed while the first was being taken.
-            let is_next_due_time_stable = current.next_ms == previous.next_ms;
-            let awaits_queueing = current.has_unqueued_runs && unchanged_for <= STUCK_AFTER;
-            let is_done = is_quiet && is_next_due_time_stable && !awaits_queueing && stalled.includes_all(&current);
-            if is_done || events.is_closed() {
+            let must_wait = is_working
+                || !current.confirms_next_due_time_of(&previous)
+                || stalled.leaves_work_to_await(&current, unchanged_for);
+            if !must_wait || events.is_closed() {
                 return Ok(current.next_ms);
             }
 
@@ -239,22 +303,24 @@ impl TestClock {
         }
     }
 
-    /// Prompts every group to look for due runs, and returns the due timers, running jobs and next due time of all.
-    /// Timers that remove expired tasks count only with `awaits_expiry`.
+    /// Whether the dispatcher is making an attempt, or has an outcome that is not in the log yet.
+    fn has_active_runs(&self) -> bool {
+        let becomes_idle = self.dispatcher.idle();
+        becomes_idle.now_or_never().is_none()
+    }
+
+    /// Prompts every Raft group to look for due runs, and returns the due timers, running jobs and next due time of
+    /// all. Timers that remove expired tasks count only with `awaits_expiry`.
     fn wake_groups_and_take_snapshot(&self, awaits_expiry: bool) -> Result<WorkSnapshot, StoreError> {
         let mut snapshot = WorkSnapshot::default();
         for group in self.groups.with_tasks() {
-            self.windows.of(group.id()).wake();
+            // A group's window holds its earliest timers in memory. Waking it makes the group dispatch the due ones.
+            let window = self.windows.of(group.id());
+            window.wake();
             let now_ms = self.clock.wall_ms();
 
-            // The stored timers are not enough, because only the in-memory ones have the new times of postponed runs.
-            let window = self.windows.of(group.id());
-            match window.with(|window| window.next_due_ms()).flatten() {
-                Some(at_ms) if at_ms <= now_ms => snapshot.has_unqueued_runs = true,
-                Some(at_ms) => snapshot.note_due_time(at_ms),
-                None => {}
-            }
-
+            // The stored timers are not enough, because only those in memory have the new times of postponed runs.
+            snapshot.add_timers_in_memory(window, now_ms);
             snapshot.add_stored_timers(&group, awaits_expiry, now_ms)?;
             snapshot.add_jobs(&group)?;
         }
@@ -263,30 +329,55 @@ impl TestClock {
 }
 
 impl WorkSnapshot {
-    /// Adds the group's stored timers that are due by `now_ms`, and notes the time of the first later one. Timers that
-    /// remove expired tasks count only with `awaits_expiry`, and only once they are due.
+    /// Whether the due timers or the running jobs differ from those in `other`.
+    fn has_other_work_than(&self, other: &Self) -> bool {
+        self.due != other.due || self.jobs != other.jobs
+    }
+
+    /// Whether this snapshot has the same next due time as the `previous` one. A single snapshot cannot be trusted on
+    /// that, because a write may have been committed while it was being taken.
+    fn confirms_next_due_time_of(&self, previous: &Self) -> bool {
+        self.next_ms == previous.next_ms
+    }
+
+    /// Takes note of the earliest timer that a group's `window` holds in memory, if this node leads the group. If that
+    /// timer is due, the group has yet to pass its run to the dispatcher.
+    fn add_timers_in_memory(&mut self, window: &GroupWindow, now_ms: u64) {
+        let earliest_if_leader = window.with(|timers| timers.next_due_ms());
+        let Some(earliest_ms) = earliest_if_leader.flatten() else {
+            return;
+        };
+
+        if earliest_ms <= now_ms {
+            self.has_undispatched_runs = true;
+        } else {
+            self.note_due_time(earliest_ms);
+        }
+    }
+
+    /// Adds the group's stored timers that are due by `now_ms`, and notes the time of the first later one.
+    ///
+    /// The clock never stops just to remove an expired task. Such timers are added only with `awaits_expiry`.
     fn add_stored_timers(&mut self, group: &Group, awaits_expiry: bool, now_ms: u64) -> Result<(), StoreError> {
         let store = group.store();
         let no_timer_before_ms = store.low_water_ms();
 
         let mut next_page = Some((no_timer_before_ms, LOWEST_KEY));
         while let Some(from) = next_page {
-            // Read one extra row, at which the next page starts.
-            let page = store.dues_bounded(from, u64::MAX, PAGE + 1)?;
-            let extra_row = page.found.get(PAGE).map(|(at_ms, key, _)| (*at_ms, *key));
-            next_page = extra_row.or(page.stopped_at);
+            let page = TimerPage::read(store, from)?;
+            next_page = page.next_start;
 
-            for (at_ms, key, entry) in page.found {
-                let is_future = at_ms > now_ms;
-                if entry.kind == TimerKind::Expire && (is_future || !awaits_expiry) {
-                    continue;
-                }
-                if is_future {
-                    // Timers are sorted by time, so no later one is due.
+            for (at_ms, key, entry) in page.timers {
+                let is_expiry = entry.kind == TimerKind::Expire;
+                if at_ms <= now_ms {
+                    if !is_expiry || awaits_expiry {
+                        self.due.insert((at_ms, key));
+                    }
+                } else if !is_expiry {
+                    // Timers are sorted by time, so this is the next one to stop at.
                     self.note_due_time(at_ms);
                     return Ok(());
                 }
-                self.due.insert((at_ms, key));
             }
         }
 
@@ -312,5 +403,33 @@ impl WorkSnapshot {
             from = next;
         }
         Ok(())
+    }
+}
+
+/// Consecutive stored timers of a group, sorted by time.
+struct TimerPage {
+    /// The last may also be the first of the next page. That does no harm, because the timers go into a set.
+    timers: Vec<Due>,
+    /// Where the next page starts. `None` after the last page.
+    next_start: Option<Timer>,
+}
+
+impl TimerPage {
+    fn read(store: &GroupStore, from: Timer) -> Result<Self, StoreError> {
+        // Read one extra row, at which the next page starts.
+        let scan = store.dues_bounded(from, u64::MAX, PAGE + 1)?;
+        let extra_row = scan.found.get(PAGE).map(|(at_ms, key, _)| (*at_ms, *key));
+        Ok(Self {
+            // A scan that meets too many deleted rows stops early. The next page then starts where it has stopped.
+            next_start: extra_row.or(scan.stopped_at),
+            timers: scan.found,
+        })
+    }
+}
+
+/// Sends the `attempts` to the client that is advancing the clock. Does nothing if that client has gone.
+async fn send_attempts(events: &mpsc::Sender<AdvanceEvent>, attempts: Vec<ClockAttempt>) {
+    for attempt in attempts {
+        drop(events.send(AdvanceEvent::Attempt(attempt)).await);
     }
 }

@@ -123,7 +123,7 @@ pub struct Window {
     sends: sends::Sends,
     ahead: ahead::Ahead,
     /// The latest instant for which an entry was taken.
-    taken_to_ms: u64,
+    latest_dispatched_ms: u64,
     entries_max: usize,
 }
 
@@ -180,7 +180,7 @@ impl Window {
             lane_shares: lane_shares::LaneShares::default(),
             sends: sends::Sends::new(generation),
             ahead: ahead::Ahead::default(),
-            taken_to_ms: 0,
+            latest_dispatched_ms: 0,
             entries_max,
         }
     }
@@ -379,7 +379,7 @@ impl Window {
         let target = lane_of(entry);
         let work = Work::of(key, entry);
         let ticket = self.ticket(work, target);
-        self.taken_to_ms = self.taken_to_ms.max(at_ms);
+        self.latest_dispatched_ms = self.latest_dispatched_ms.max(at_ms);
         match self.busy.entry(work) {
             hash_map::Entry::Occupied(busy) => {
                 busy.into_mut().again.push((at_ms, entry));

@@ -19,17 +19,17 @@ const SCAN_TOLERANCE_US: u64 = 1_000;
 #[derive(Clone, Debug, Default)]
 pub(super) struct UpcomingRuns {
     /// Due times more than one round trip away, each with its number of runs.
-    beyond_round_trip: VecDeque<(u64, usize)>,
+    due_later: VecDeque<(u64, usize)>,
     /// Due times within one round trip, each with the number of runs that have not started.
-    within_round_trip: VecDeque<(u64, usize)>,
-    /// The latest due time taken from `beyond_round_trip`, so that a new scan does not count it twice.
+    expected_soon: VecDeque<(u64, usize)>,
+    /// The latest due time taken from `due_later`, so that a new scan does not count it twice.
     counted_to_us: u64,
     round_trip_us: u64,
 }
 
 impl UpcomingRuns {
-    /// Updates the list of upcoming runs, and returns how many need their rate-limit slots requested by now. These are
-    /// the runs that have not started, and are due within one round trip to the flow's limiter.
+    /// Returns how many runs need their rate-limit slots requested by now, to get them in time from the flow's limiter.
+    /// For example, with a round trip of 40 ms to the limiter, these are the unstarted runs due in the next 40 ms.
     ///
     /// `scanned` is a new list of monotonic due times, each with its number of runs, or `None` to keep the old list.
     pub(super) fn advance(&mut self, scanned: Option<Vec<(Duration, usize)>>, now_us: u64) -> usize {
@@ -37,30 +37,43 @@ impl UpcomingRuns {
             self.replace_due_times(scanned);
         }
 
-        // A limiter that responds this fast can be asked at the due time.
-        if self.round_trip_us < ROUND_TRIP_US_MIN {
-            self.beyond_round_trip.clear();
-        }
+        self.forget_future_runs_if_limiter_is_fast();
+        self.start_expecting_runs_due_soon(now_us);
+        self.stop_expecting_missing_runs(now_us);
 
-        // Move the due times that have come within one round trip. Runs that are already due request their own slots.
+        self.expected_soon.iter().map(|(_, run_count)| run_count).sum()
+    }
+
+    /// A limiter that responds very quickly can be asked at the due time, so no run needs a slot in advance.
+    fn forget_future_runs_if_limiter_is_fast(&mut self) {
+        if self.round_trip_us < ROUND_TRIP_US_MIN {
+            self.due_later.clear();
+        }
+    }
+
+    /// Moves the runs that are now due within one round trip to the limiter from `due_later` to `expected_soon`.
+    fn start_expecting_runs_due_soon(&mut self, now_us: u64) {
         let horizon_us = now_us + self.round_trip_us;
-        while let Some((due_us, run_count)) = self.beyond_round_trip.pop_front_if(|(due_us, _)| *due_us <= horizon_us) {
+        while let Some((due_us, run_count)) = self.due_later.pop_front_if(|(due_us, _)| *due_us <= horizon_us) {
+            // A later scan lists this due time again, and must then skip it.
             self.counted_to_us = due_us;
+
+            // If the due time has passed, it is too late to ask in advance. The runs then ask as they are queued.
             if due_us > now_us {
-                self.within_round_trip.push_back((due_us, run_count));
+                self.expected_soon.push_back((due_us, run_count));
             }
         }
+    }
 
-        // Stop expecting runs that should have started by now, because their tasks may have been deleted.
-        self.within_round_trip
-            .retain(|(due_us, _)| now_us < due_us + PATIENCE_US);
-        self.within_round_trip.iter().map(|(_, run_count)| run_count).sum()
+    /// Stops expecting the runs that should have started by now, because their tasks may have been deleted.
+    fn stop_expecting_missing_runs(&mut self, now_us: u64) {
+        self.expected_soon.retain(|(due_us, _)| now_us < due_us + PATIENCE_US);
     }
 
     /// Replaces the due times that are more than one round trip away with those of a new scan. Skips the ones that have
     /// already been counted.
     fn replace_due_times(&mut self, scanned: Vec<(Duration, usize)>) {
-        self.beyond_round_trip = scanned
+        self.due_later = scanned
             .into_iter()
             .map(|(at, run_count)| (u64::try_from(at.as_micros()).unwrap_or(u64::MAX), run_count))
             .filter(|(due_us, _)| *due_us > self.counted_to_us + SCAN_TOLERANCE_US)
@@ -68,10 +81,10 @@ impl UpcomingRuns {
     }
 
     pub(super) fn note_begun(&mut self, mut begun: usize) {
-        while let Some((_, count)) = self.within_round_trip.pop_front_if(|(_, count)| *count <= begun) {
+        while let Some((_, count)) = self.expected_soon.pop_front_if(|(_, count)| *count <= begun) {
             begun -= count;
         }
-        if let Some((_, count)) = self.within_round_trip.front_mut() {
+        if let Some((_, count)) = self.expected_soon.front_mut() {
             *count -= begun;
         }
     }
@@ -87,12 +100,12 @@ impl UpcomingRuns {
     /// Returns the next time at which [`Self::advance`] must be called, or `None` if no run is expected.
     pub(super) fn next_us(&self) -> Option<u64> {
         let next_request_us = self
-            .beyond_round_trip
+            .due_later
             .front()
             .map(|(at_us, _)| at_us.saturating_sub(self.round_trip_us));
         next_request_us
             .into_iter()
-            .chain(self.within_round_trip.front().map(|(at_us, _)| at_us + PATIENCE_US))
+            .chain(self.expected_soon.front().map(|(at_us, _)| at_us + PATIENCE_US))
             .min()
     }
 }

@@ -25,11 +25,11 @@ pub(crate) struct LimitedQueue {
     pub(crate) limits: Vec<Target>,
     pub(crate) load: TargetLoad,
     /// The waiting runs that the receiver has room for, and that have passed the limits applied so far.
-    pub(crate) ready: usize,
+    pub(crate) runs_at_next_limit: usize,
     /// When the first waiting run was due, or `u64::MAX` if there is none.
     pub(crate) oldest_due_ms: u64,
     /// How many runs the last limit has let pass.
-    pub(crate) permits: u32,
+    pub(crate) may_start: u32,
 }
 
 impl LimitedQueue {

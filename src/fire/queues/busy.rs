@@ -53,30 +53,40 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     }
 
     fn capacity(&self, flow: K) -> Option<&Capacity> {
-        self.targets.get(&flow)?.capacity.as_ref()
+        self.flow_queues.get(&flow)?.capacity.as_ref()
     }
 
     /// Updates the estimate of how many requests the flow's receiver can take at once, from a request that has ended
-    /// but still counts as in flight. `node_count` is the number of nodes that send the flow's runs. Returns how long
-    /// to pause before repeating a request that found the receiver busy.
-    pub(crate) fn note_load(&mut self, flow: K, mut signal: LoadSignal, node_count: usize, now: Duration) -> Duration {
-        let is_busy = matches!(signal, LoadSignal::Busy);
+    /// but still counts as in flight. Its `signal` is a busy response, any other response, or a timeout.
+    ///
+    /// `node_count` is the number of nodes that send the flow's runs. Returns how long to pause before repeating a
+    /// request that found the receiver busy.
+    pub(crate) fn note_load(&mut self, flow: K, signal: LoadSignal, node_count: usize, now: Duration) -> Duration {
         // A flow that has no estimate gets one only when its receiver reports that it is busy.
+        let is_busy = matches!(signal, LoadSignal::Busy);
         if !is_busy && self.capacity(flow).is_none() {
             return Duration::ZERO;
         }
-        if !is_busy && self.has_configured_concurrency(flow) {
-            // A timeout or a delayed response normally lowers the estimate. The user has chosen this concurrency,
-            // however, so count them as plain responses without a measured delay.
-            signal = LoadSignal::Served { transit: None };
-        }
 
+        let signal = self.ignore_slowness_if_concurrency_is_configured(flow, signal);
         let pause = self.change(flow, |queue| {
             let capacity = queue.capacity.get_or_insert(Capacity::with_limit(queue.in_flight));
-            capacity.note(signal, queue.in_flight, node_count.max(1), now);
+            capacity.adjust_limit(signal, queue.in_flight, node_count.max(1), now);
             capacity.busy_pause()
         });
         pause.unwrap_or_default()
+    }
+
+    /// Turns a timeout or a possibly delayed response into a prompt one, if the user has chosen the flow's concurrency.
+    /// Only a busy response may then lower the estimate of the receiver's capacity.
+    fn ignore_slowness_if_concurrency_is_configured(&self, flow: K, signal: LoadSignal) -> LoadSignal {
+        let response_without_measured_delay = LoadSignal::Served { transit: None };
+        match signal {
+            LoadSignal::TimedOut | LoadSignal::Served { .. } if self.has_configured_concurrency(flow) => {
+                response_without_measured_delay
+            }
+            _ => signal,
+        }
     }
 
     pub(crate) fn busy_streak(&self, flow: K) -> u32 {

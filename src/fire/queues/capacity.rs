@@ -100,26 +100,35 @@ impl Capacity {
     /// Lowers the limit on requests in flight after a busy or delayed response, and may raise it after a prompt one.
     /// `in_flight` still counts the request that has ended, and `node_count` is the number of nodes that send the
     /// flow's runs.
-    pub(super) fn note(&mut self, signal: LoadSignal, in_flight: usize, node_count: usize, now: Duration) {
-        let is_delayed = match signal {
-            LoadSignal::Busy => return self.note_busy(in_flight, now),
-            LoadSignal::Served { transit: None } => false,
-            // Transit is the time outside the receiver's handler. Far more than usual means that the request was
-            // queued.
-            LoadSignal::Served { transit: Some(transit) } => {
-                let quickest = self.update_quickest_transit(transit);
-                transit > quickest + QUEUE_DELAY
+    pub(super) fn adjust_limit(&mut self, signal: LoadSignal, in_flight: usize, node_count: usize, now: Duration) {
+        match signal {
+            LoadSignal::Busy => self.note_busy(in_flight, now),
+            LoadSignal::TimedOut => self.note_delayed(in_flight, node_count, now),
+            LoadSignal::Served { transit } => {
+                // Transit is the time outside the receiver's handler. Not every receiver reports it.
+                let was_queued = transit.is_some_and(|transit| self.record_transit_and_detect_queue(transit));
+                if was_queued {
+                    self.note_delayed(in_flight, node_count, now);
+                } else {
+                    self.note_prompt(in_flight, node_count, now);
+                }
             }
-            LoadSignal::TimedOut => true,
-        };
+        }
+    }
 
+    /// Lowers the limit after a request that has timed out, or has waited in a queue at the receiver.
+    fn note_delayed(&mut self, in_flight: usize, node_count: usize, now: Duration) {
         self.busy_streak = 0;
-        if is_delayed {
-            // Delays alone never bring the whole cluster below the initial limit.
-            let lowest_limit = FIRST_LIMIT.div_ceil(node_count);
-            self.lower(in_flight, lowest_limit, now);
-        } else if 2 * in_flight > self.limit {
-            // Only a limit that is more than half used has been tested.
+        // Delays alone never bring the whole cluster below the initial limit.
+        let lowest_limit = FIRST_LIMIT.div_ceil(node_count);
+        self.lower(in_flight, lowest_limit, now);
+    }
+
+    /// May raise the limit after a prompt response, if more than half of it is in use. For example, a prompt response
+    /// with 2 of 30 requests in flight does not show that the receiver could take 31.
+    fn note_prompt(&mut self, in_flight: usize, node_count: usize, now: Duration) {
+        self.busy_streak = 0;
+        if 2 * in_flight > self.limit {
             self.raise(node_count, now);
         }
     }
@@ -131,11 +140,12 @@ impl Capacity {
         self.lower(in_flight, 1, now);
     }
 
-    /// Returns the shortest transit time so far, including this one, and at most [`NETWORK_MAX`].
-    fn update_quickest_transit(&mut self, transit: Duration) -> Duration {
+    /// Records a request's `transit`, its time outside the receiver's handler. Returns whether that is so much longer
+    /// than the quickest so far that the request must have waited in a queue.
+    fn record_transit_and_detect_queue(&mut self, transit: Duration) -> bool {
         let quickest = self.quickest_transit.unwrap_or(NETWORK_MAX).min(transit);
         self.quickest_transit = Some(quickest);
-        quickest
+        transit > quickest + QUEUE_DELAY
     }
 
     fn lower(&mut self, in_flight: usize, lowest: usize, now: Duration) {

@@ -14,16 +14,107 @@ const TAKEN_PER_FREE: usize = 3;
 /// multiple of those that it holds.
 pub(super) const UNKNOWN_FREE_FACTOR: usize = 8;
 
-/// The indexes in [`WaitQueues`] for flows without and with priority.
-const NO_PRIORITY: usize = 0;
-const PRIORITY: usize = 1;
-const PRIORITY_LEVELS: usize = 2;
+/// Whether a waiting flow may use the reserved permits.
+#[derive(Clone, Copy)]
+enum Priority {
+    Normal = 0,
+    /// The flow holds no permit, or has just received a response.
+    High = 1,
+}
 
-/// Hosts or flows waiting for a permit, ordered by permits held, then round-robin position, then key.
-type WaitQueue<K> = BTreeSet<(usize, u64, K)>;
-/// Two wait queues for each level of `Health` (how reliably a flow's target responds). Index 0 is for flows without
-/// priority, and index 1 for flows that may use reserved permits.
-type WaitQueues<K> = [[WaitQueue<K>; PRIORITY_LEVELS]; Health::ALL.len()];
+impl Priority {
+    const ALL: [Self; 2] = [Self::Normal, Self::High];
+
+    /// The priorities of the flows that may get a permit.
+    fn eligible(are_permits_scarce: bool) -> &'static [Self] {
+        if are_permits_scarce { &[Self::High] } else { &Self::ALL }
+    }
+}
+
+/// A class of waiting flows, which has a queue of its own.
+#[derive(Clone, Copy)]
+struct Class {
+    /// How reliably the flows' receivers respond.
+    health: Health,
+    priority: Priority,
+}
+
+/// A host or flow in a wait queue. The field order is the queue's: whoever holds the fewest permits comes first, and
+/// among those the one that was served longest ago.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Waiter<K> {
+    permits: usize,
+    /// Rises each time that the host or flow is served.
+    turn: u64,
+    key: K,
+}
+
+/// A flow that competes for the next permit. The lowest wins, so its host's share counts before its own.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate<K> {
+    host_permits: usize,
+    host_turn: u64,
+    flow: Waiter<K>,
+}
+
+/// Hosts or flows that wait for a permit, in one queue for each [`Class`].
+#[derive(Debug)]
+struct WaitQueues<K> {
+    by_health_and_priority: [[BTreeSet<Waiter<K>>; Priority::ALL.len()]; Health::ALL.len()],
+}
+
+impl<K> WaitQueues<K> {
+    fn new() -> Self {
+        Self {
+            by_health_and_priority: Default::default(),
+        }
+    }
+
+    fn queue(&self, class: Class) -> &BTreeSet<Waiter<K>> {
+        &self.by_health_and_priority[class.health as usize][class.priority as usize]
+    }
+
+    fn queue_mut(&mut self, class: Class) -> &mut BTreeSet<Waiter<K>> {
+        &mut self.by_health_and_priority[class.health as usize][class.priority as usize]
+    }
+
+    fn is_empty(&self) -> bool {
+        self.by_health_and_priority.iter().flatten().all(BTreeSet::is_empty)
+    }
+
+    /// The classes in which someone waits.
+    fn occupied_classes(&self) -> impl Iterator<Item = Class> {
+        let classes_of = |health| Priority::ALL.map(|priority| Class { health, priority });
+        let all = Health::ALL.into_iter().flat_map(classes_of);
+        all.filter(move |class| !self.queue(*class).is_empty())
+    }
+}
+
+/// The permits that the flows of a host or a namespace hold.
+#[derive(Debug, Default)]
+struct HeldPermits {
+    by_health: [usize; Health::ALL.len()],
+}
+
+impl HeldPermits {
+    fn total(&self) -> usize {
+        self.by_health.iter().sum()
+    }
+
+    fn with_health(&self, health: Health) -> usize {
+        self.by_health[health as usize]
+    }
+
+    fn with_health_or_worse(&self, health: Health) -> usize {
+        self.by_health[health as usize..].iter().sum()
+    }
+
+    /// Counts a flow's permits as they are `after` a change, instead of as they were `before`.
+    fn recount_flow(&mut self, before: Standing, after: Standing) {
+        self.by_health[before.health as usize] -= before.permits;
+        self.by_health[after.health as usize] += after.permits;
+    }
+}
 
 /// The properties of a flow that determine its position in the wait queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,62 +127,77 @@ pub(super) struct Standing {
     pub(super) has_priority: bool,
 }
 
-#[derive(Debug)]
-struct Host<K> {
-    permits: [usize; Health::ALL.len()],
-    turn: u64,
-    flows: WaitQueues<K>,
+impl Standing {
+    fn class(self) -> Class {
+        let priority = if self.has_priority {
+            Priority::High
+        } else {
+            Priority::Normal
+        };
+        Class {
+            health: self.health,
+            priority,
+        }
+    }
+
+    fn waiter<K>(self, flow: K) -> Waiter<K> {
+        Waiter {
+            permits: self.permits,
+            turn: self.turn,
+            key: flow,
+        }
+    }
 }
 
 #[derive(Debug)]
+struct Host<K> {
+    permits: HeldPermits,
+    turn: u64,
+    waiting_flows: WaitQueues<K>,
+}
+
+/// The permits of one namespace, and its hosts and flows that wait for more.
+#[derive(Debug)]
 pub(super) struct Share<K> {
-    permits: [usize; Health::ALL.len()],
+    permits: HeldPermits,
     hosts: FastMap<K, Host<K>>,
-    wait_queues: WaitQueues<K>,
+    /// A host waits in each class in which one of its flows waits.
+    waiting_hosts: WaitQueues<K>,
 }
 
 impl<K> Default for Share<K> {
     fn default() -> Self {
         Self {
-            permits: Default::default(),
+            permits: HeldPermits::default(),
             hosts: FastMap::default(),
-            wait_queues: Default::default(),
+            waiting_hosts: WaitQueues::new(),
         }
     }
 }
 
 impl<K: Copy + Ord + Hash> Share<K> {
     pub(super) fn permits(&self) -> usize {
-        self.permits.iter().sum()
+        self.permits.total()
     }
 
     pub(super) fn wants_permit(&self) -> bool {
-        self.wait_queues.iter().flatten().any(|line| !line.is_empty())
+        !self.waiting_hosts.is_empty()
     }
 
-    /// Updates the permit counts and wait queues after the state of `flow` has changed from `before` to `after`.
+    /// Updates this namespace's permit counts and wait queues after a change of `flow`, for example because it has
+    /// started a request. `before` and `after` say how many permits it holds, and whether it waits for another.
     ///
-    /// Flows wait for permits within their host, and hosts within the namespace. Both have one queue for each priority
-    /// and each level of health, which says how reliably a receiver responds.
+    /// Flows wait for permits within their host, and hosts within the namespace.
     pub(super) fn update(&mut self, host_key: K, flow: K, before: Standing, after: Standing) {
-        let host = self.hosts.entry(host_key).or_insert_with(|| Host {
-            permits: Default::default(),
-            turn: after.turn,
-            flows: Default::default(),
-        });
+        // A new host joins the round robin at the same position as its first flow.
+        let host = self.hosts.entry(host_key).or_insert_with(|| Host::new(after.turn));
 
-        // The host's sort key is about to change, so take it out of the wait queues, and put it back afterwards.
-        for (health, priority) in host.nonempty_queue_indexes() {
-            self.wait_queues[health][priority].remove(&(host.permits[health], host.turn, host_key));
-        }
+        // The host's place in the queues depends on its flows, so take it out while they change.
+        host.leave_queues(host_key, &mut self.waiting_hosts);
         host.update_flow(flow, before, after);
-        for (health, priority) in host.nonempty_queue_indexes() {
-            self.wait_queues[health][priority].insert((host.permits[health], host.turn, host_key));
-        }
+        host.join_queues(host_key, &mut self.waiting_hosts);
 
-        self.permits[before.health as usize] -= before.permits;
-        self.permits[after.health as usize] += after.permits;
-
+        self.permits.recount_flow(before, after);
         if host.is_idle() {
             self.hosts.remove(&host_key);
         }
@@ -107,46 +213,55 @@ impl<K: Copy + Ord + Hash> Share<K> {
     /// Picks which of this namespace's flows (queues of runs) gets the next `cost` concurrency permits, given `free`
     /// permits on the node. `None` if no flow qualifies.
     ///
-    /// The host that holds the fewest permits wins, and within it the flow that holds the fewest. Flows are classed by
-    /// how reliably their receiver responds, from `Health::Answers` (reliably) down to `Health::Silent`. Worse levels
-    /// have lower caps, so that hanging requests cannot take every permit.
+    /// The host that holds the fewest permits wins, and within it the flow that holds the fewest. Flows wait in
+    /// classes, by their priority and by their health: how reliably their receiver responds.
     pub(super) fn next(&self, free: usize, cost: usize) -> Option<K> {
         let namespace_max = self.namespace_permits_max(free);
-        let mut available = usize::MAX;
-        let mut best = None;
+        let mut best: Option<Candidate<K>> = None;
 
-        for health in Health::ALL {
-            // The levels go from best to worst, and each cap covers all worse levels too. So a flow must fit under
-            // every cap so far.
-            available = available.min(self.room_under_cap(health, namespace_max, cost));
-            if available < cost {
-                break;
-            }
-
-            // Reserve the second half of the permits for flows with priority, which hold no permit or have just had a
-            // response. Hanging hosts then cannot take them all. Worse health levels are capped at half or less anyway.
+        for (health, available) in self.available_permits_by_health(namespace_max, cost) {
+            // The second half of the permits is reserved for flows with priority, so that hanging hosts cannot take
+            // them all. Flows of worse health than these two levels get half or less anyway.
             let is_scarce = matches!(health, Health::Answers | Health::Unknown) && available <= namespace_max / 2;
-            let lowest_priority = if is_scarce { PRIORITY } else { NO_PRIORITY };
 
-            // The queues are sorted by permits held, so only the first flow of the first host can win.
-            let level = health as usize;
-            for priority in lowest_priority..PRIORITY_LEVELS {
-                let Some(&(host_permits, host_turn, host)) = self.wait_queues[level][priority].first() else {
+            for &priority in Priority::eligible(is_scarce) {
+                let class = Class { health, priority };
+                let Some(&first_host) = self.waiting_hosts.queue(class).first() else {
                     continue;
                 };
-                let &(flow_permits, flow_turn, flow) = self.hosts[&host].flows[level][priority].first()?;
+                let candidate = self.first_flow_of(first_host, class)?;
 
-                // Even without competition, no single flow or host may take all that is available.
-                let may_take = leaves_enough_for_others(health, flow_permits, host_permits, available);
-                // The lowest rank wins. Round-robin positions (turns) break ties.
-                let rank = (host_permits, host_turn, flow_permits, flow_turn, flow);
-                if may_take && best.is_none_or(|best| rank < best) {
-                    best = Some(rank);
+                let may_take = leaves_enough_for_others(health, candidate, available);
+                if may_take && best.is_none_or(|best| candidate < best) {
+                    best = Some(candidate);
                 }
             }
         }
 
-        best.map(|(.., flow)| flow)
+        best.map(|winner| winner.flow.key)
+    }
+
+    /// Yields each level of health, best first, with the number of permits that its flows may still take. Stops at the
+    /// first level that has fewer than `cost`.
+    ///
+    /// Worse levels have lower caps, so that hanging requests cannot take every permit. Each cap covers all worse
+    /// levels too, so a flow must fit under its own cap and those of all better levels.
+    fn available_permits_by_health(&self, namespace_max: usize, cost: usize) -> impl Iterator<Item = (Health, usize)> {
+        let mut available = usize::MAX;
+        Health::ALL.into_iter().map_while(move |health| {
+            available = available.min(self.room_under_cap(health, namespace_max, cost));
+            (available >= cost).then_some((health, available))
+        })
+    }
+
+    /// Returns the `host`'s first waiting flow of this `class`. A host that waits in a class always has one.
+    fn first_flow_of(&self, host: Waiter<K>, class: Class) -> Option<Candidate<K>> {
+        let flow = *self.hosts[&host.key].waiting_flows.queue(class).first()?;
+        Some(Candidate {
+            host_permits: host.permits,
+            host_turn: host.turn,
+            flow,
+        })
     }
 
     /// The namespace may hold three quarters of the permits that other namespaces leave: its own and the `free` ones.
@@ -157,46 +272,69 @@ impl<K: Copy + Ord + Hash> Share<K> {
     /// How many more permits fit under the cap for flows of this `health` or worse. The cap is at least `cost`, so that
     /// one request is always possible.
     fn room_under_cap(&self, health: Health, namespace_max: usize, cost: usize) -> usize {
-        let used: usize = self.permits[health as usize..].iter().sum();
+        let used = self.permits.with_health_or_worse(health);
         let cap = permit_cap(health, namespace_max).max(cost);
         cap.saturating_sub(used)
     }
 }
 
 impl<K: Copy + Ord> Host<K> {
-    /// Requeues `flow` within this host after its state has changed from `before` to `after`, and updates the host's
-    /// permit counts and round-robin position.
+    fn new(turn: u64) -> Self {
+        Self {
+            permits: HeldPermits::default(),
+            turn,
+            waiting_flows: WaitQueues::new(),
+        }
+    }
+
+    /// Updates this host's wait queues and permit counts after the state of one of its flows has changed from `before`
+    /// to `after`.
     fn update_flow(&mut self, flow: K, before: Standing, after: Standing) {
-        let old_health = before.health as usize;
-        let new_health = after.health as usize;
         if before.wants_permit {
-            let queue = &mut self.flows[old_health][usize::from(before.has_priority)];
-            queue.remove(&(before.permits, before.turn, flow));
+            let old_queue = self.waiting_flows.queue_mut(before.class());
+            old_queue.remove(&before.waiter(flow));
         }
         if after.wants_permit {
-            let queue = &mut self.flows[new_health][usize::from(after.has_priority)];
-            queue.insert((after.permits, after.turn, flow));
+            let new_queue = self.waiting_flows.queue_mut(after.class());
+            new_queue.insert(after.waiter(flow));
         }
 
-        self.permits[old_health] -= before.permits;
-        self.permits[new_health] += after.permits;
-        if after.permits > before.permits {
-            // The host was just served, so it goes to the back of the round robin.
+        self.permits.recount_flow(before, after);
+
+        // Among equals, the lowest turn number is served first. A flow that was just served has the highest, so
+        // adopting it moves the host to the back.
+        let was_served = after.permits > before.permits;
+        if was_served {
             self.turn = after.turn;
         }
     }
-}
 
-impl<K> Host<K> {
-    /// Whether none of the host's flows holds a permit or waits for one.
-    fn is_idle(&self) -> bool {
-        self.nonempty_queue_indexes().next().is_none() && self.permits == [0; Health::ALL.len()]
+    /// Adds this host to its namespace's queue for each class in which it has a waiting flow.
+    fn join_queues(&self, key: K, waiting_hosts: &mut WaitQueues<K>) {
+        for class in self.waiting_flows.occupied_classes() {
+            waiting_hosts.queue_mut(class).insert(self.waiter(key, class));
+        }
     }
 
-    /// Returns the `(health, priority)` indexes of the queues in which this host has waiting flows.
-    fn nonempty_queue_indexes(&self) -> impl Iterator<Item = (usize, usize)> {
-        let all = (0..Health::ALL.len()).flat_map(|health| [(health, NO_PRIORITY), (health, PRIORITY)]);
-        all.filter(|(health, priority)| !self.flows[*health][*priority].is_empty())
+    /// Undoes [`Self::join_queues`]. The host must not have changed since.
+    fn leave_queues(&self, key: K, waiting_hosts: &mut WaitQueues<K>) {
+        for class in self.waiting_flows.occupied_classes() {
+            waiting_hosts.queue_mut(class).remove(&self.waiter(key, class));
+        }
+    }
+
+    /// This host's entry in the queue of `class`. Only the permits of its flows with that class's health count there.
+    fn waiter(&self, key: K, class: Class) -> Waiter<K> {
+        Waiter {
+            permits: self.permits.with_health(class.health),
+            turn: self.turn,
+            key,
+        }
+    }
+
+    /// Whether none of the host's flows holds a permit or waits for one.
+    fn is_idle(&self) -> bool {
+        self.waiting_flows.is_empty() && self.permits.total() == 0
     }
 }
 
@@ -211,15 +349,16 @@ fn permit_cap(health: Health, all: usize) -> usize {
     }
 }
 
-/// Whether a flow and its host, which hold these numbers of permits, may take another of those still `available`.
+/// Whether the `candidate` flow and its host may take another of the permits that are still `available`. Even without
+/// competition, neither may take them all.
 ///
 /// For example, of 100 permits a single flow gets 50, and a host with many flows 75. A flow whose target is not known
 /// to respond gets only 12, because its requests may all hang.
-fn leaves_enough_for_others(health: Health, flow_permits: usize, host_permits: usize, available: usize) -> bool {
+fn leaves_enough_for_others<K: Copy>(health: Health, candidate: Candidate<K>, available: usize) -> bool {
     let free_per_flow_permit = if health == Health::Unknown {
         UNKNOWN_FREE_FACTOR
     } else {
         1
     };
-    flow_permits * free_per_flow_permit < available && host_permits < available * TAKEN_PER_FREE
+    candidate.flow.permits * free_per_flow_permit < available && candidate.host_permits < available * TAKEN_PER_FREE
 }

@@ -4,14 +4,15 @@
 use std::hash::Hash;
 
 use crate::queues::health::Health;
-use crate::queues::{Allowance, FlowQueue, Queues};
+use crate::queues::{FlowQueue, Queues, Space};
 
 /// While less than `1 / PLENTY_DIVISOR` of all permits is in use, fair sharing never denies one to a flow with a
 /// responsive target.
 const PLENTY_DIVISOR: usize = 3;
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
-    /// Passes a finished item's concurrency permit straight to the next waiting item of its flow, and returns it.
+    /// Starts the successor of a finished item: passes its concurrency permit straight to the next waiting item of the
+    /// same flow, and returns that item.
     ///
     /// This is a shortcut for [`Self::finish`] followed by [`Self::pop_at`], when the flow is certain to get the permit
     /// and nothing else could start. Otherwise it returns `None` and changes nothing.
@@ -20,32 +21,25 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             return None;
         }
 
-        let Self {
-            targets: flow_queues,
-            spaces: namespaces,
-            ..
-        } = self;
-        let queue = flow_queues.get_mut(&flow)?;
-        let namespace = namespaces.get_mut(&queue.owner.namespace)?;
-
         // If only the flow's own concurrency limit holds its items back, the freed permit starts exactly one of them.
-        let unlimited = Allowance::default();
-        let has_quota = namespace.allowance != unlimited;
-        if !queue.is_responsive_and_at_limit() || has_quota {
+        let queue = self.flow_queues.get_mut(&flow)?;
+        let namespace = self.namespaces.get_mut(&queue.owner.namespace)?;
+        if !queue.is_responsive_and_at_limit() || namespace.has_quota() {
             return None;
         }
 
-        let item = queue.waiting.pop_front()?;
+        let successor = queue.waiting.pop_front()?;
         self.waiting -= 1;
         namespace.waiting -= 1;
 
-        // Move the flow, its namespace and its host to the back of the round robin, as `pop_at` would.
+        // Each start gets the next turn number, and among equals the lowest number is served first. So giving it to the
+        // flow, its host and its namespace moves them to the back of the round robin.
         self.turns += 1;
-        queue.note_successor_started(self.turns);
-        namespace.turn = self.turns;
-        namespace.share.served(queue.owner.host, self.turns);
+        let turn = self.turns;
+        queue.note_successor_started(turn);
+        namespace.move_to_back_with_host(queue.owner.host, turn);
 
-        Some(item)
+        Some(successor)
     }
 
     /// Whether no other flow competes for a concurrency permit, and one such permit is all that the flow's next item
@@ -54,6 +48,14 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         let permits_in_use = self.permits;
         let is_uncontended = permits_in_use * PLENTY_DIVISOR < self.limits.in_flight_max && self.ready.is_empty();
         is_uncontended && !self.counts_connecting && !self.needs_permit(flow)
+    }
+}
+
+impl<K: Copy + Ord + Hash> Space<K> {
+    /// Gives the namespace and one of its hosts the newest `turn` in the round robin, because they were just served.
+    fn move_to_back_with_host(&mut self, host: K, turn: u64) {
+        self.turn = turn;
+        self.share.served(host, turn);
     }
 }
 

@@ -23,8 +23,8 @@ use xcron_core::task::parked::ParkedRun;
 
 /// Initial credit of a sweep of untried runs. It is generous, so that the sweep gets past runs that always fail.
 const UNTRIED_CREDIT: usize = 256;
-/// Each relapse halves that credit, down to that of the suspects.
-const RELAPSES_MAX: u32 = 4;
+/// Each failed sweep halves that credit, down to that of the suspects.
+const FAILED_SWEEPS_MAX: u32 = 4;
 const SUSPECT_CREDIT: usize = 16;
 /// No probe is added while this many have no result, as in a paused flow.
 const PENDING_PROBES_MAX: usize = 3;
@@ -63,15 +63,39 @@ struct CohortState {
     probes: Probes,
 }
 
+impl CohortState {
+    /// Records that the sweep has woken `run`, that is, made it due ahead of its backoff. `is_first_try` means that the
+    /// run has not been retried since its receiver recovered.
+    ///
+    /// A sweep pays one credit for each run that it wakes, and earns credit back only from successes.
+    fn note_woken(&mut self, run: &ParkedRun, is_first_try: bool, now_ms: u64) {
+        let Some(sweep) = &mut self.sweep else { return };
+
+        // A run may still have to wait, as after `Retry-After`. The sweep does not await the result of such a run.
+        let must_wait = now_ms < run.not_before_ms;
+        if !must_wait {
+            self.woken.insert(run.position(), *run);
+        }
+
+        // So a waiting run cannot earn its credit back, and many of them would end the sweep. Their first try is free.
+        let is_free = must_wait && is_first_try;
+        if is_free {
+            sweep.note_deferred();
+        } else {
+            sweep.spend_credit();
+        }
+    }
+}
+
 /// The state of this node's probes and sweeps for one route's parked runs.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     /// The frontier between the cohorts: runs before this position are suspects, and the others are untried.
-    suspects_end: DueOrder,
+    untried_from: DueOrder,
     /// Whether a sweep may have passed runs without waking them, so that the frontier is wrong.
     has_overlooked_runs: bool,
     /// How many sweeps in a row have run out of credit, as happens while the receiver flaps.
-    relapses: u32,
+    failed_sweeps_in_a_row: u32,
     cohorts: [CohortState; 2],
 }
 
@@ -101,7 +125,7 @@ impl Backlog {
     fn start_over_if_runs_were_overlooked(&mut self) {
         if self.has_overlooked_runs && !self.is_sweeping() {
             self.has_overlooked_runs = false;
-            self.suspects_end = 0;
+            self.untried_from = 0;
         }
     }
 
@@ -139,38 +163,25 @@ impl Backlog {
         (size > 0).then(|| (sweep.scan.clone(), size))
     }
 
-    /// Records that the caller is about to retry `runs` ahead of their backoff. They are the next page of the sweep, a
-    /// scan by due time through the failed runs in `cohort`. An empty page ends the scan.
+    /// Records that the caller is about to retry `runs` ahead of their backoff, because their receiver works again.
+    /// They are the next page of the sweep that goes through the failed runs in `cohort`.
     pub(super) fn record_wave(&mut self, cohort: Cohort, runs: &[ParkedRun], now_ms: u64) {
         let state = &mut self.cohorts[cohort as usize];
         let Some(sweep) = &mut state.sweep else { return };
-        let Some(last) = runs.last() else {
-            sweep.scan.finish();
+        sweep.scan.advance_past_page(runs);
+        if runs.is_empty() {
             return;
-        };
+        }
 
-        sweep.scan.advance_past(last.position());
-
-        // A run that fails although the receiver works again is suspected to be broken, so extend the range of suspects
-        // over these runs. Only the first scan may do so, because later scans skip runs that have not been tried.
-        let extends_suspects = cohort == Cohort::Untried && sweep.is_first_scan;
-        if extends_suspects {
-            self.suspects_end = sweep.scan.positions.start;
+        // A sweep first goes through the untried runs from the oldest on, so all runs behind it have now had a try.
+        // Later it may jump elsewhere, and that says nothing about the runs in between.
+        let is_first_try = cohort == Cohort::Untried && sweep.is_first_scan;
+        if is_first_try {
+            self.untried_from = sweep.scan.oldest_unread();
         }
 
         for run in runs {
-            let starts_now = run.not_before_ms <= now_ms;
-            if starts_now {
-                state.woken.insert(run.position(), *run);
-            }
-
-            // Each retry costs credit, which only successes earn back. A run that must wait, as after `Retry-After`,
-            // would earn it back too late to keep the sweep going, so its first early retry is free.
-            if extends_suspects && !starts_now {
-                sweep.note_deferred();
-            } else {
-                sweep.spend_credit();
-            }
+            state.note_woken(run, is_first_try, now_ms);
         }
     }
 
@@ -198,34 +209,33 @@ impl Backlog {
         self.state(Cohort::Untried).ordinary_success = Some(position);
 
         // Suspects have already failed while other runs succeeded, so only a suspect's success is a good sign for them.
-        let is_suspect = was_parked && position < self.suspects_end;
+        let is_suspect = was_parked && position < self.untried_from;
         if is_suspect {
             self.state(Cohort::Suspects).ordinary_success = Some(position);
         }
     }
 
-    /// Records the result of a run that was retried ahead of its backoff. Returns `true` if it has failed and should be
-    /// tried again soon.
+    /// Records the result of a run that was retried ahead of its backoff. Returns whether to try it once more soon,
+    /// which only some of the runs that fail during a sweep are allowed.
     ///
-    /// During a sweep, which retries all runs of the `cohort`, the result sets the sweep's pace. Otherwise the run was
-    /// a single probe, and starts a sweep if it shows that the receiver has recovered.
+    /// A sweep retries all failed runs of one `cohort` (the untried ones or the suspects) after a recovery. Outside a
+    /// sweep, the run was a single probe that tested the receiver.
     fn note_early_retry_result(&mut self, cohort: Cohort, run: &ParkedRun, response: ResponseKind) -> bool {
         let state = self.state(cohort);
+        // This shows the periodic check for stalled sweeps that requests are not just hanging.
         state.had_result_this_round = true;
-        if let Some(sweep) = &mut state.sweep {
-            sweep.note_result(run.position(), response);
-            if response == ResponseKind::Success {
-                return false;
-            }
-            return sweep.try_grant_extra_attempt();
-        }
 
-        // Even an error response shows that an unavailable receiver is back.
-        let responds_again = run.was_unavailable && response == ResponseKind::ErrorResponse;
-        if response == ResponseKind::Success || responds_again {
-            self.start_sweep(cohort, run.position(), Evidence::Probe);
-        }
-        false
+        let Some(sweep) = &mut state.sweep else {
+            if shows_recovery(run, response) {
+                self.start_sweep(cohort, run.position(), Evidence::Probe);
+            }
+            return false;
+        };
+        sweep.note_result(run.position(), response);
+
+        // A receiver that has just started drops some requests, so a few failures get a second chance.
+        let has_failed = response != ResponseKind::Success;
+        has_failed && sweep.try_grant_extra_attempt()
     }
 
     /// The woken runs whose results are awaited.
@@ -272,7 +282,7 @@ impl Backlog {
     fn initial_credit(&self, cohort: Cohort) -> usize {
         match cohort {
             // Halve the credit for each recent sweep during which the receiver has failed again.
-            Cohort::Untried => UNTRIED_CREDIT >> self.relapses,
+            Cohort::Untried => UNTRIED_CREDIT >> self.failed_sweeps_in_a_row,
             // These runs have failed although the receiver worked, so they will probably fail again.
             Cohort::Suspects => SUSPECT_CREDIT,
         }
@@ -290,35 +300,55 @@ impl Backlog {
         }
     }
 
-    /// Ends a sweep that retried the failed runs of a recovered receiver. If its successes have earned more retries
-    /// (credit) than it has used, spends the rest on the suspects: older runs that failed although the receiver worked.
+    /// Ends the `sweep` that has retried a recovered receiver's failed runs. If it went well, goes on to the older runs
+    /// that had already failed after an earlier recovery. If not, makes the next sweep more cautious.
     fn finish_recovery(&mut self, sweep: &Sweep) {
-        // The failures after the last success may be due to a new outage, so those runs do not become suspects.
-        if let Some(position) = sweep.oldest_failure_since_success {
-            self.suspects_end = self.suspects_end.min(position);
-        }
+        self.count_latest_failures_as_untried(sweep);
 
-        if sweep.spare_credit() == 0 {
-            // The receiver is probably failing again. Each such relapse in a row makes the next sweep more cautious.
-            self.relapses = RELAPSES_MAX.min(self.relapses + 1);
-            return;
+        // Each retry costs credit, and only successes earn it, so none is spare if most retries have failed.
+        let is_receiver_failing_again = sweep.spare_credit() == 0;
+        if is_receiver_failing_again {
+            self.failed_sweeps_in_a_row = FAILED_SWEEPS_MAX.min(self.failed_sweeps_in_a_row + 1);
+        } else {
+            self.failed_sweeps_in_a_row = 0;
+            self.retry_suspects_after(sweep);
         }
-        self.relapses = 0;
+    }
 
-        // Some suspects may have failed only because the receiver was briefly down again, so give them another try.
-        let follow_up = sweep.follow_up_on_older_runs();
+    /// Counts the runs that have failed since the `sweep`'s last success as untried again, because a new outage may be
+    /// to blame. For example, runs 1 to 80 succeed and 81 to 100 fail. The next sweep then starts at run 81.
+    fn count_latest_failures_as_untried(&mut self, sweep: &Sweep) {
+        if let Some(oldest_failure) = sweep.oldest_failure_since_success {
+            self.untried_from = self.untried_from.min(oldest_failure);
+        }
+    }
+
+    /// Starts a sweep of the suspects, the runs that have failed although their receiver worked, unless one is under
+    /// way. The receiver may only have been down again briefly. The sweep gets the spare credit of the `finished` one.
+    fn retry_suspects_after(&mut self, finished: &Sweep) {
+        let follow_up = finished.follow_up_on_older_runs();
         self.state(Cohort::Suspects).sweep.get_or_insert(follow_up);
     }
 
     fn positions(&self, cohort: Cohort) -> Range<DueOrder> {
         match cohort {
-            Cohort::Untried => self.suspects_end..DueOrder::MAX,
-            Cohort::Suspects => 0..self.suspects_end,
+            Cohort::Untried => self.untried_from..DueOrder::MAX,
+            Cohort::Suspects => 0..self.untried_from,
         }
     }
 
     fn state(&mut self, cohort: Cohort) -> &mut CohortState {
         &mut self.cohorts[cohort as usize]
+    }
+}
+
+/// Whether the `response` to an early retry of `run` shows that its receiver works again.
+fn shows_recovery(run: &ParkedRun, response: ResponseKind) -> bool {
+    match response {
+        ResponseKind::Success => true,
+        // Even an error response shows that a receiver which was unavailable is back.
+        ResponseKind::ErrorResponse => run.was_unavailable,
+        ResponseKind::Unavailable => false,
     }
 }
 

@@ -20,8 +20,44 @@ pub(super) struct RouteWithParkedRuns {
     pub(super) groups: Vec<Group>,
 }
 
-/// The listed routes of one namespace, by their numbers, which are hashes.
-type NamespaceRoutes = BTreeMap<u64, RouteWithParkedRuns>;
+/// One page of a namespace's routes: the [`ROUTES_PER_NAMESPACE_MAX`] lowest-numbered ones that were added. Also keeps
+/// one more route, at which the next page starts.
+#[derive(Default)]
+struct RoutePage {
+    by_number: BTreeMap<u64, RouteWithParkedRuns>,
+}
+
+impl RoutePage {
+    /// Records that `group` has parked runs of `route`. Returns `false` if the page is full of lower-numbered routes.
+    fn try_add(&mut self, route: Route, flow: Target, group: &Group) -> bool {
+        let listed = self
+            .by_number
+            .entry(route.number)
+            .or_insert_with(|| RouteWithParkedRuns {
+                route,
+                flow,
+                groups: Vec::new(),
+            });
+        listed.groups.push(group.clone());
+
+        let page_and_next_start = ROUTES_PER_NAMESPACE_MAX + 1;
+        if self.by_number.len() > page_and_next_start {
+            self.by_number.pop_last();
+        }
+        self.by_number.contains_key(&route.number)
+    }
+
+    /// Removes the one extra route that is kept beyond a full page, if there is one, and returns its number.
+    fn take_start_of_next_page(&mut self) -> Option<u64> {
+        if self.by_number.len() <= ROUTES_PER_NAMESPACE_MAX {
+            return None;
+        }
+        self.by_number.pop_last().map(|(number, _)| number)
+    }
+}
+
+/// A page of routes for each namespace, by the hash of its name.
+type PagesByNamespace = BTreeMap<u64, RoutePage>;
 
 /// Lists the routes for each round.
 #[derive(Debug, Default)]
@@ -31,78 +67,84 @@ pub(super) struct RouteLister {
 }
 
 impl RouteLister {
-    /// Lists the routes (receiver endpoints) for which any of the Raft groups has runs that wait for a distant retry. A
-    /// namespace with too many routes gets one page of them, in the order of their hashes, and the next call continues
-    /// with the following page.
+    /// Lists the routes (receiver endpoints) for which any of the Raft groups has runs that wait for a distant retry.
+    ///
+    /// A namespace with too many routes gets one page of them, and the next call continues with the following page.
     pub(super) async fn list(&mut self, groups: &[Group]) -> Result<Vec<RouteWithParkedRuns>, StoreError> {
-        let mut namespaces = BTreeMap::new();
+        let mut pages = PagesByNamespace::new();
         for group in groups {
-            self.add_routes_of(group, &mut namespaces).await?;
+            self.add_routes_of(group, &mut pages).await?;
         }
 
+        // A namespace that has no further page starts at its first route again.
         self.resume_at.clear();
         let mut listed = Vec::new();
-        for (namespace, mut routes) in namespaces {
-            // The one route beyond the limit is where the next page starts.
-            if routes.len() > ROUTES_PER_NAMESPACE_MAX
-                && let Some((route_hash, _)) = routes.pop_last()
-            {
-                self.resume_at.insert(namespace, route_hash);
+        for (namespace, mut page) in pages {
+            if let Some(route_number) = page.take_start_of_next_page() {
+                self.resume_at.insert(namespace, route_number);
             }
-            listed.extend(routes.into_values());
+            listed.extend(page.by_number.into_values());
         }
         Ok(listed)
     }
 
-    /// Adds the routes (receiver endpoints) for which `group` has runs that wait for a distant retry to `namespaces`,
-    /// which is keyed by namespace hash.
+    /// Adds to `pages` the routes (receiver endpoints) for which `group` has runs that wait for a distant retry.
     ///
-    /// The index of those runs is sorted by namespace and route number. So this reads only the first run of each route,
-    /// and then seeks to the next route.
-    async fn add_routes_of(
-        &self,
-        group: &Group,
-        namespaces: &mut BTreeMap<u64, NamespaceRoutes>,
-    ) -> Result<(), StoreError> {
-        let mut next = Some(Route::default());
-        while let Some(from) = next
-            && let Some(ParkedRun { route, flow, .. }) = first_from(group, from).await?
+    /// The index of those runs is sorted by namespace and route. So this reads only the first run of a route, and then
+    /// seeks past the others.
+    async fn add_routes_of(&self, group: &Group, pages: &mut PagesByNamespace) -> Result<(), StoreError> {
+        let lowest_route = Route::default();
+        let mut seek_to = Some(lowest_route);
+
+        while let Some(from) = seek_to
+            && let Some(run) = first_from(group, from).await?
         {
-            // A namespace with too many routes is listed one page per call, so skip its earlier pages.
-            let resume_at = self.resume_at.get(&route.namespace).copied().unwrap_or(0);
-            if route.number < resume_at {
-                next = Some(Route::new(route.namespace, resume_at));
-                continue;
-            }
-
-            let routes = namespaces.entry(route.namespace).or_default();
-            add_to_page(routes, route, flow, group);
-
-            // If the route did not fit on the page, the namespace's later routes do not fit either.
-            let has_fitted = routes.contains_key(&route.number);
-            next = if has_fitted && route.number < u64::MAX {
-                Some(Route::new(route.namespace, route.number + 1))
-            } else {
-                route.namespace.checked_add(1).map(|namespace| Route::new(namespace, 0))
-            };
+            seek_to = self.visit_route_of(&run, group, pages);
         }
         Ok(())
     }
+
+    /// Adds the route of `run` to its namespace's page, if it belongs there. Returns the next route that might belong
+    /// on a page, or `None` if there can be none.
+    fn visit_route_of(&self, run: &ParkedRun, group: &Group, pages: &mut PagesByNamespace) -> Option<Route> {
+        let route = run.route;
+        let page_start = self.page_start_of(route.namespace);
+        let was_on_earlier_page = route.number < page_start.number;
+        if was_on_earlier_page {
+            return Some(page_start);
+        }
+
+        let has_fitted = pages
+            .entry(route.namespace)
+            .or_default()
+            .try_add(route, run.flow, group);
+        if has_fitted {
+            route_after(route)
+        } else {
+            // The namespace's later routes would not fit on the page either.
+            first_route_of_next_namespace(route)
+        }
+    }
+
+    /// The route at which the namespace's current page starts. Earlier rounds have listed those before it.
+    fn page_start_of(&self, namespace: u64) -> Route {
+        let number = self.resume_at.get(&namespace).copied().unwrap_or(0);
+        Route::new(namespace, number)
+    }
 }
 
-/// Records that `group` has parked runs of `route`. Keeps only the namespace's lowest-numbered routes: one page, and
-/// one more route at which the next page starts.
-fn add_to_page(routes: &mut NamespaceRoutes, route: Route, flow: Target, group: &Group) {
-    let listed = routes.entry(route.number).or_insert_with(|| RouteWithParkedRuns {
-        route,
-        flow,
-        groups: Vec::new(),
-    });
-    listed.groups.push(group.clone());
-
-    if routes.len() > ROUTES_PER_NAMESPACE_MAX + 1 {
-        routes.pop_last();
+/// The lowest possible route that sorts after `route`, if any.
+fn route_after(route: Route) -> Option<Route> {
+    match route.number.checked_add(1) {
+        Some(number) => Some(Route::new(route.namespace, number)),
+        None => first_route_of_next_namespace(route),
     }
+}
+
+/// The lowest possible route that sorts after the whole namespace of `route`, if any.
+fn first_route_of_next_namespace(route: Route) -> Option<Route> {
+    let namespace = route.namespace.checked_add(1)?;
+    Some(Route::new(namespace, 0))
 }
 
 /// The group's first parked run whose route is `from` or a later one.
@@ -125,27 +167,63 @@ pub(super) async fn read(
         return Ok(Vec::new());
     }
 
+    // The index lists each run twice, once in each order, so either kind of scan reads its keys forwards.
     let (first, end) = index_key_range(route, scan);
-
     // Runs are spread about evenly over the groups. To allow for chance, ask each for twice its share and a few more.
     let limit_per_group = limit.min(2 * limit / groups.len() + 4);
-    // The run with the lowest rank comes first in the scan, whichever its direction.
-    let rank = |run: &ParkedRun| scan.order.rank(run.position());
-    let mut last_gapless_rank = u128::MAX;
-    let mut runs = Vec::new();
+
+    let mut merged = MergedRuns::new(scan.order);
     for group in groups {
         let group_runs = read_group(group, first.clone(), &end, limit_per_group).await?;
-        // A group that has filled its limit may have more runs, so the merged list has gaps after its last one.
-        if let Some(last) = group_runs.get(limit_per_group - 1) {
-            last_gapless_rank = last_gapless_rank.min(rank(last));
+        let may_have_more = group_runs.len() >= limit_per_group;
+        merged.add(group_runs, may_have_more);
+    }
+    Ok(merged.into_first(limit))
+}
+
+/// Merges the first runs of several Raft groups into one list that skips no run.
+///
+/// For example, one group returns runs 1 and 4 and may have more, and another returns only run 7. The first might also
+/// have a run 5, so the merged list has to end at 4.
+struct MergedRuns {
+    order: ParkedOrder,
+    runs: Vec<ParkedRun>,
+    /// Up to this rank, the runs of all groups are known. A rank is a run's place in `order`, lowest first.
+    complete_to_rank: u128,
+}
+
+impl MergedRuns {
+    fn new(order: ParkedOrder) -> Self {
+        Self {
+            order,
+            runs: Vec::new(),
+            complete_to_rank: u128::MAX,
         }
-        runs.extend(group_runs);
     }
 
-    runs.retain(|run| rank(run) <= last_gapless_rank);
-    runs.sort_by_cached_key(rank);
-    runs.truncate(limit);
-    Ok(runs)
+    /// Adds the first runs of one group. If the group `may_have_more`, nothing is known of it after the last of them.
+    fn add(&mut self, group_runs: Vec<ParkedRun>, may_have_more: bool) {
+        if may_have_more && let Some(last) = group_runs.last() {
+            let last_rank = self.order.rank(last.position());
+            self.complete_to_rank = self.complete_to_rank.min(last_rank);
+        }
+        self.runs.extend(group_runs);
+    }
+
+    /// Returns up to `limit` runs in order, and ends before the first place at which one might be missing.
+    fn into_first(self, limit: usize) -> Vec<ParkedRun> {
+        let Self {
+            order,
+            mut runs,
+            complete_to_rank,
+        } = self;
+        let rank = |run: &ParkedRun| order.rank(run.position());
+
+        runs.retain(|run| rank(run) <= complete_to_rank);
+        runs.sort_by_cached_key(rank);
+        runs.truncate(limit);
+        runs
+    }
 }
 
 /// Returns the index keys between which the runs of a nonempty `scan` are stored.

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use xcron_core::features::recovery::ParkedOrder;
+use xcron_core::task::parked::ParkedRun;
 
 /// A run's position among the parked runs of its route: its due time in the high 64 bits, and a hash that breaks ties.
 pub(super) type DueOrder = u128;
@@ -28,16 +29,22 @@ impl Scan {
         }
     }
 
-    /// Removes `position`, and everything that the scan reads before it.
-    pub(super) fn advance_past(&mut self, position: DueOrder) {
+    /// Moves on after reading the `page` of runs. An empty page ends the scan.
+    pub(super) fn advance_past_page(&mut self, page: &[ParkedRun]) {
+        let Some(last) = page.last() else {
+            self.positions.start = self.positions.end;
+            return;
+        };
+
         if self.order == ParkedOrder::OldestFirst {
-            self.positions.start = position + 1;
+            self.positions.start = last.position() + 1;
         } else {
-            self.positions.end = position;
+            self.positions.end = last.position();
         }
     }
 
-    pub(super) fn finish(&mut self) {
-        self.positions.start = self.positions.end;
+    /// The lowest position that the scan has yet to read.
+    pub(super) fn oldest_unread(&self) -> DueOrder {
+        self.positions.start
     }
 }

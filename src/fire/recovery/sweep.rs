@@ -27,6 +27,18 @@ pub(crate) enum ResponseKind {
     Unavailable,
 }
 
+/// What a sweep has counted of its retries and their results.
+#[derive(Debug, Default)]
+struct RetryCounts {
+    successes: usize,
+    /// The failed runs that were granted a second early attempt.
+    extra_attempts: usize,
+    /// The latest retries in a row that have found the receiver unavailable.
+    unavailable_streak: usize,
+    /// How many runs the results since the last wave allow in the next one.
+    next_wave_bonus: usize,
+}
+
 #[derive(Debug)]
 pub(super) struct Sweep {
     /// The runs that the sweep wakes next.
@@ -38,41 +50,31 @@ pub(super) struct Sweep {
     credit: usize,
     /// The position at which the first scan began.
     start: DueOrder,
-    successes: usize,
+    counts: RetryCounts,
     /// Whether a parked run has shown signs of a recovery. If not, only new runs succeed, and the parked ones are at fault.
     pub(super) has_seen_recovery: bool,
-    extra_attempts: usize,
-    unavailable_streak: usize,
     /// The position of the oldest run that has failed since the last success.
     pub(super) oldest_failure_since_success: Option<DueOrder>,
-    /// How many runs the results since the last wave allow in the next one.
-    next_wave_bonus: usize,
 }
 
 impl Sweep {
-    /// Starts a sweep, which retries failed runs ahead of their backoff, from the oldest on. `positions` is their range
-    /// by due time, and the run at `success_position` has suggested that the receiver works. `credit` is the number of
-    /// runs that the sweep may retry without a further success.
+    /// Starts a sweep, which retries a receiver's failed runs ahead of their backoff, from the oldest on.
+    ///
+    /// - `positions` is the range of those runs. A position sorts runs by their due time.
+    /// - `success_position` is that of the run whose success has suggested that the receiver works again.
+    /// - `credit` is the number of runs that the sweep may retry without a further success.
     pub(super) fn new(positions: Range<DueOrder>, success_position: DueOrder, credit: usize) -> Self {
-        // If the oldest runs keep failing, the sweep falls back on the neighbours of the successful run: first the
-        // newer ones, and then the older ones. `fallbacks` is a stack, so it lists them in reverse.
-        let middle = success_position.clamp(positions.start, positions.end);
         Self {
-            fallbacks: vec![
-                Scan::newest_first(positions.start..middle),
-                Scan::oldest_first(middle..positions.end),
-            ],
+            // These ranges are tried if the oldest runs keep failing.
+            fallbacks: scans_around(success_position, &positions),
             start: positions.start,
             scan: Scan::oldest_first(positions),
             is_first_scan: true,
             credit,
-            successes: 0,
             // The success may have been that of a new run, which proves nothing about the failed ones.
             has_seen_recovery: false,
-            extra_attempts: 0,
-            unavailable_streak: 0,
+            counts: RetryCounts::default(),
             oldest_failure_since_success: None,
-            next_wave_bonus: 0,
         }
     }
 
@@ -90,7 +92,7 @@ impl Sweep {
             return 0;
         }
 
-        let room = (WOKEN_MIN + std::mem::take(&mut self.next_wave_bonus)).saturating_sub(queued);
+        let room = (WOKEN_MIN + std::mem::take(&mut self.counts.next_wave_bonus)).saturating_sub(queued);
         room.max(WOKEN_MIN.saturating_sub(woken)).min(self.credit)
     }
 
@@ -100,21 +102,15 @@ impl Sweep {
 
     /// Counts a woken run whose attempt comes later, so that waves of such runs grow too.
     pub(super) fn note_deferred(&mut self) {
-        self.next_wave_bonus += 2;
+        self.counts.next_wave_bonus += 2;
     }
 
-    /// Adjusts how fast failed runs are retried ahead of their backoff, given the result of one such retry. `position`
-    /// is that run's place by due time.
+    /// Records the result of one of the sweep's early retries. A success allows more retries, and too many signs of a
+    /// new outage stop them.
+    ///
+    /// `position` is the run's place in order of due time. After a failure, the next sweep may have to start there.
     pub(super) fn note_result(&mut self, position: DueOrder, response: ResponseKind) {
-        if response == ResponseKind::Unavailable {
-            self.unavailable_streak += 1;
-        } else {
-            self.unavailable_streak = 0;
-        }
-        if self.unavailable_streak >= UNAVAILABLE_STREAK_MAX {
-            // The receiver is down again, so allow no further retries.
-            self.credit = 0;
-        }
+        self.stop_if_receiver_is_down_again(response);
 
         if response == ResponseKind::Success {
             self.note_success();
@@ -123,21 +119,35 @@ impl Sweep {
         }
     }
 
+    /// Counts the retries in a row that have found the receiver unavailable. After too many, takes away the sweep's
+    /// credit, which is the number of further runs that it may retry.
+    fn stop_if_receiver_is_down_again(&mut self, response: ResponseKind) {
+        if response == ResponseKind::Unavailable {
+            self.counts.unavailable_streak += 1;
+        } else {
+            self.counts.unavailable_streak = 0;
+        }
+
+        if self.counts.unavailable_streak >= UNAVAILABLE_STREAK_MAX {
+            self.credit = 0;
+        }
+    }
+
     /// Records a successful retry, which earns credit for more retries.
     fn note_success(&mut self) {
-        self.successes += 1;
+        self.counts.successes += 1;
         self.has_seen_recovery = true;
         self.credit = CREDIT_MAX.min(self.credit + CREDIT_PER_SUCCESS);
         self.oldest_failure_since_success = None;
 
         // Two runs take this one's place in the next wave of retries, so that waves double while all succeed.
-        self.next_wave_bonus += 2;
+        self.counts.next_wave_bonus += 2;
     }
 
     /// Records the failed retry of the run at `position`.
     fn note_failure(&mut self, position: DueOrder) {
         // One run takes this one's place in the next wave of retries, so that failures do not make waves grow.
-        self.next_wave_bonus += 1;
+        self.counts.next_wave_bonus += 1;
 
         // If no success follows, these failures may be a new outage, and the next sweep starts with them.
         let oldest = self.oldest_failure_since_success.unwrap_or(position);
@@ -147,8 +157,8 @@ impl Sweep {
     /// Grants a failed run one more early attempt, unless too many have had one. Returns whether it was granted. A
     /// receiver that has just started drops some requests.
     pub(super) fn try_grant_extra_attempt(&mut self) -> bool {
-        let is_granted = self.extra_attempts < self.successes + WOKEN_MIN;
-        self.extra_attempts += usize::from(is_granted);
+        let is_granted = self.counts.extra_attempts < self.counts.successes + WOKEN_MIN;
+        self.counts.extra_attempts += usize::from(is_granted);
         is_granted
     }
 
@@ -159,7 +169,7 @@ impl Sweep {
 
     /// The credit that successes have earned, and that the sweep has not spent.
     pub(super) fn spare_credit(&self) -> usize {
-        self.credit.min(self.successes * CREDIT_PER_SUCCESS)
+        self.credit.min(self.counts.successes * CREDIT_PER_SUCCESS)
     }
 
     /// Moves on to the next range of runs to retry early, after the current one has run out of runs or of credit (the
@@ -178,17 +188,26 @@ impl Sweep {
         self.scan = next;
         self.is_first_scan = false;
         self.credit = self.credit.max(FALLBACK_CREDIT_MIN);
-        self.unavailable_streak = 0;
+        self.counts.unavailable_streak = 0;
         true
     }
 
     /// Removes from the fallback ranges the runs that the first scan has already passed.
     fn exclude_visited_runs_from_fallbacks(&mut self) {
         // The first scan goes from the oldest run on, and the start of its range moves along with it.
-        let first_unvisited = self.scan.positions.start;
+        let first_unvisited = self.scan.oldest_unread();
         for fallback in &mut self.fallbacks {
             fallback.positions.start = fallback.positions.start.max(first_unvisited);
         }
         self.fallbacks.retain(|fallback| !fallback.positions.is_empty());
     }
+}
+
+/// Returns the two scans that go outwards from a run that has succeeded, within `positions`. The result is a stack:
+/// the scan of the newer runs is popped first, and then that of the older ones.
+fn scans_around(success_position: DueOrder, positions: &Range<DueOrder>) -> Vec<Scan> {
+    let middle = success_position.clamp(positions.start, positions.end);
+    let older_runs = Scan::newest_first(positions.start..middle);
+    let newer_runs = Scan::oldest_first(middle..positions.end);
+    vec![older_runs, newer_runs]
 }

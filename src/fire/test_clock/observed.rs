@@ -54,6 +54,15 @@ impl ObservedDeliver {
     pub(super) fn take(&self) -> Vec<ClockAttempt> {
         self.record.lock().as_mut().map(std::mem::take).unwrap_or_default()
     }
+
+    /// Replaces the test clock's time in an attempt by the real time, with which its request is then signed. Receivers
+    /// check a signature's timestamp against their own clock.
+    fn with_real_time(&self, attempt: Attempt) -> Attempt {
+        Attempt {
+            now_ms: self.clock.real_ms(),
+            ..attempt
+        }
+    }
 }
 
 impl Deliver for ObservedDeliver {
@@ -87,42 +96,51 @@ impl Deliver for ObservedDeliver {
         self.attempt_paced(attempt, extras, may_send, Pacing::default())
     }
 
-    /// Makes the attempt through the wrapped client, and records it if the test clock is being advanced.
+    /// Makes the attempt through the wrapped client, and records it if the test clock is being advanced. The other
+    /// arguments, and the result, are passed on unchanged.
     fn attempt_paced(&self, attempt: Attempt, extras: Extras, may_send: MaySend, pacing: Pacing) -> Attempting {
-        let mut entry = ClockAttempt {
-            at: Timestamp::from_millis(attempt.now_ms),
-            namespace: attempt.task_id.namespace().to_owned(),
-            task: attempt.task_id.id().to_owned(),
-            fire_id: attempt.fire_id.to_string(),
-            due_at: Timestamp::from_millis(attempt.due_ms),
-            attempt: attempt.attempt,
-            status: None,
-        };
-
-        // Receivers check a signature's timestamp against their own clock, so sign with the real time.
-        let attempt = Attempt {
-            now_ms: self.clock.real_ms(),
-            ..attempt
-        };
+        // The record shows the test clock's time, and the request the real time.
+        let entry = record_entry_for(&attempt);
+        let attempt = self.with_real_time(attempt);
         let attempting = self.deliver.attempt_paced(attempt, extras, may_send, pacing);
 
-        let recorded_attempts = self.record.clone();
+        let record = self.record.clone();
         Box::pin(async move {
-            let ((delivered, response), feedback) = attempting.await;
+            let (exchange, feedback) = attempting.await;
 
             // A response in which the receiver only says that it is busy does not count as an attempt.
-            if !feedback.is_busy
-                && let Delivered::Ended { answer, .. } = delivered
-            {
-                if let TargetAnswer::Status { code, .. } | TargetAnswer::Rejected { code, .. } = answer {
-                    entry.status = Some(code);
-                }
-                push_if_recording(&recorded_attempts, entry);
+            if !feedback.is_busy {
+                let (result, _captured_response) = &exchange;
+                record_if_made(&record, entry, *result);
             }
-
-            ((delivered, response), feedback)
+            (exchange, feedback)
         })
     }
+}
+
+/// Describes an attempt that is about to be made, so that it has no HTTP status yet.
+fn record_entry_for(attempt: &Attempt) -> ClockAttempt {
+    ClockAttempt {
+        at: Timestamp::from_millis(attempt.now_ms),
+        namespace: attempt.task_id.namespace().to_owned(),
+        task: attempt.task_id.id().to_owned(),
+        fire_id: attempt.fire_id.to_string(),
+        due_at: Timestamp::from_millis(attempt.due_ms),
+        attempt: attempt.attempt,
+        status: None,
+    }
+}
+
+/// Adds `entry` to the record, with the HTTP status from the attempt's `result` if the receiver has responded. Leaves
+/// out an attempt that this node has withdrawn or could not try.
+fn record_if_made(record: &Record, mut entry: ClockAttempt, result: Delivered) {
+    let Delivered::Ended { answer, .. } = result else {
+        return;
+    };
+    if let TargetAnswer::Status { code, .. } | TargetAnswer::Rejected { code, .. } = answer {
+        entry.status = Some(code);
+    }
+    push_if_recording(record, entry);
 }
 
 /// Adds `attempt` to the record. Does nothing unless the test clock is being advanced.

@@ -35,6 +35,14 @@ pub struct UpcomingFires {
     pub key: TaskKey,
 }
 
+/// A timer in a lane (one flow's queue of timers).
+struct LaneTimer {
+    lane: Target,
+    at_ms: u64,
+    task: TaskKey,
+    kind: TimerKind,
+}
+
 impl Window {
     pub(super) fn note_added(&mut self, (at_ms, key): DuePosition, entry: DueEntry) {
         let is_soon = at_ms < self.ahead.prepared_to_ms && at_ms > self.looked_ms;
@@ -59,29 +67,36 @@ impl Window {
     ///
     /// The counts may be too low, because only a limited number of timers is examined.
     pub fn upcoming(&self, now_ms: u64, to_ms: u64) -> Vec<UpcomingFires> {
-        let entries = self.lanes.dispatchable_before(to_ms).flat_map(|lane| {
-            let lane_entries = self.lanes.between(lane, now_ms + 1, to_ms).take(COUNTED_PER_LANE_MAX);
-            lane_entries.map(move |(position, entry)| (lane, position, entry))
-        });
+        let examined = self.timers_lane_by_lane(now_ms, to_ms).take(COUNTED_MAX);
+        let first_attempts = examined.filter(|timer| timer.kind == TimerKind::Fire);
 
         let mut upcoming: Vec<UpcomingFires> = Vec::new();
-        for (lane, (at_ms, key), entry) in entries.take(COUNTED_MAX) {
-            // Count only first attempts.
-            if entry.kind != TimerKind::Fire {
-                continue;
-            }
-
-            // A lane's entries are sorted by due time, so those of one time are adjacent.
+        for timer in first_attempts {
+            // A lane's timers are sorted by due time, so those of one time are adjacent.
             match upcoming.last_mut() {
-                Some(last) if last.lane == lane && last.at_ms == at_ms => last.count += 1,
+                Some(last) if last.lane == timer.lane && last.at_ms == timer.at_ms => last.count += 1,
                 _ => upcoming.push(UpcomingFires {
-                    lane,
-                    at_ms,
+                    lane: timer.lane,
+                    at_ms: timer.at_ms,
                     count: 1,
-                    key,
+                    // One task serves as a sample, from which the caller can read where the runs are sent.
+                    key: timer.task,
                 }),
             }
         }
         upcoming
+    }
+
+    /// Yields a limited number of timers, due after `now_ms` and before `to_ms`, from each lane that may dispatch runs.
+    fn timers_lane_by_lane(&self, now_ms: u64, to_ms: u64) -> impl Iterator<Item = LaneTimer> {
+        self.lanes.dispatchable_before(to_ms).flat_map(move |lane| {
+            let entries = self.lanes.between(lane, now_ms + 1, to_ms).take(COUNTED_PER_LANE_MAX);
+            entries.map(move |((at_ms, task), entry)| LaneTimer {
+                lane,
+                at_ms,
+                task,
+                kind: entry.kind,
+            })
+        })
     }
 }

@@ -77,6 +77,19 @@ impl DroppedRuns {
         }
         self.current_pass
     }
+
+    /// Records that the scan in progress has read `page`, and found `timers` there. The scan ends after its last page.
+    fn continue_after(&mut self, page: &Refill, timers: &[(u64, TaskKey, DueEntry)]) {
+        self.current_pass = next_page_start(page, timers).map(|from| ReloadPass {
+            from,
+            to_ms: page.to_ms,
+        });
+    }
+
+    /// Whether the reload has read its whole range, and no more runs were dropped meanwhile.
+    fn are_all_reloaded(&self) -> bool {
+        self.current_pass.is_none() && self.next_pass_from.is_none()
+    }
 }
 
 impl LaneShares {
@@ -154,6 +167,15 @@ impl LaneShares {
         candidates.min()
     }
 
+    /// Records that a reload of the namespace's dropped runs begins at `now_ms`, and returns the range of the due index
+    /// that it has yet to read. A new range ends with the due time `last_ms`. `None` if there is nothing to reload.
+    fn begin_reload(&mut self, namespace: &str, last_ms: u64, now_ms: u64) -> Option<ReloadPass> {
+        let dropped = self.dropped.get_mut(namespace)?;
+        dropped.last_reload_ms = now_ms;
+        self.last_reload_ms = now_ms;
+        dropped.continue_or_start_pass(last_ms)
+    }
+
     /// The earliest position in the due index that may hold a run which was dropped from memory because its namespace
     /// had too many lanes. Such a run is still stored, and a later scan reads it again.
     pub(super) fn oldest(&self) -> Option<DuePosition> {
@@ -205,54 +227,53 @@ impl Window {
         self.lane_shares.dropped.keys().any(has_room)
     }
 
-    /// Begins to reload one page of the runs that were dropped from memory because their namespace used too much of it.
+    /// Begins to reload one page of a namespace's dropped runs. A namespace that uses too much memory has some of its
+    /// runs dropped from the dispatcher's queues. Their timers stay on disk, in the due index.
     ///
-    /// Returns a namespace and a range of the due index. The caller must read that range from disk and pass the result
-    /// to [`Self::end_dropped`]. `None` if no reload is due.
+    /// Returns a namespace and a range of that index, or `None` if no reload is due. The caller must read the range and
+    /// pass the result to [`Self::end_dropped`].
     pub fn begin_dropped(&mut self, now_ms: u64) -> Option<(Arc<str>, Refill)> {
         let ReloadCandidate {
             namespace, free_lanes, ..
         } = self.lane_shares.next_to_reload(now_ms, self.entries_max)?;
 
-        let dropped = self.lane_shares.dropped.get_mut(&namespace)?;
-        dropped.last_reload_ms = now_ms;
-        self.lane_shares.last_reload_ms = now_ms;
+        // Every dropped run had been handed to the dispatcher, so none is due after the latest that was.
+        let last_due_ms = self.latest_dispatched_ms;
+        let unread_range = self.lane_shares.begin_reload(&namespace, last_due_ms, now_ms)?;
 
-        // Only dispatched runs can have been dropped, so the scan can end after the latest of those.
-        let latest_dispatched_ms = self.taken_to_ms;
-        let pass = dropped.continue_or_start_pass(latest_dispatched_ms)?;
-
-        let refill = Refill {
-            from: pass.from,
-            to_ms: pass.to_ms,
-            // Each row may need its own lane, which is an in-memory timer queue.
-            limit: free_lanes.clamp(RELOAD_ROWS_MIN, super::scan::ROWS_MAX),
+        // Each timer may need a lane (an in-memory queue) of its own, so read about as many as there are free lanes.
+        let page_size = free_lanes.clamp(RELOAD_ROWS_MIN, super::scan::ROWS_MAX);
+        let page = Refill {
+            from: unread_range.from,
+            to_ms: unread_range.to_ms,
+            limit: page_size,
             stopped_at: None,
         };
-        Some((namespace, refill))
+        Some((namespace, page))
     }
 
-    /// Puts one page of a namespace's dropped timers back into memory, and remembers where the next page starts.
+    /// Completes the reload of one page that [`Self::begin_dropped`] has begun. Puts the timers back into memory, from
+    /// which they were dropped because their namespace used too much of it, and remembers where the next page starts.
     ///
-    /// `refill` is the range that [`Self::begin_dropped`] returned, and `entries` are the timers that the caller has
-    /// read from disk for it.
-    pub fn end_dropped(&mut self, namespace: &str, refill: Refill, entries: &[(u64, TaskKey, DueEntry)]) {
-        let Some(dropped) = self.lane_shares.dropped.get_mut(namespace) else {
+    /// `page` is the range of the due index that the caller has read from disk, and `timers` is what it has found.
+    pub fn end_dropped(&mut self, namespace: &str, page: Refill, timers: &[(u64, TaskKey, DueEntry)]) {
+        let dropped_by_namespace = &mut self.lane_shares.dropped;
+        let Some(dropped) = dropped_by_namespace.get_mut(namespace) else {
             return;
         };
 
-        dropped.current_pass = next_page_start(&refill, entries).map(|from| ReloadPass {
-            from,
-            to_ms: refill.to_ms,
-        });
-        let is_last_page = dropped.current_pass.is_none();
-        let were_more_dropped_meanwhile = dropped.next_pass_from.is_some();
-        if is_last_page && !were_more_dropped_meanwhile {
-            self.lane_shares.dropped.remove(namespace);
+        dropped.continue_after(&page, timers);
+        if dropped.are_all_reloaded() {
+            dropped_by_namespace.remove(namespace);
         }
 
-        // The page also has timers that were never dropped, so skip those that are already being handled.
-        for &(at_ms, key, entry) in entries {
+        self.put_reloaded_timers_in_memory(timers);
+    }
+
+    /// Adds `timers` that were read from disk to the window. They include timers that were never dropped, so this skips
+    /// those that are already being handled.
+    fn put_reloaded_timers_in_memory(&mut self, timers: &[(u64, TaskKey, DueEntry)]) {
+        for &(at_ms, key, entry) in timers {
             if !self.is_dispatched_or_waiting_for_task(Work::of(key, entry), at_ms) {
                 self.hold((at_ms, key), entry);
             }

@@ -23,7 +23,7 @@ fn play(mut application: impl FnMut(u64) -> (u64, LoadSignal)) -> (u64, u64) {
             };
 
             let (_, signal) = requests.remove(ended);
-            capacity.note(signal, requests.len() + 1, 1, Duration::from_millis(now_ms));
+            capacity.adjust_limit(signal, requests.len() + 1, 1, Duration::from_millis(now_ms));
             resting_until_ms = now_ms + u64::from(capacity.busy_pause().subsec_millis());
             match signal {
                 LoadSignal::Busy => busy += 1,
