@@ -124,6 +124,7 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
 
     // The task stores the time of the last calendar change that it has taken into account.
     let last_handled_change_ms = state.calendar_ms;
+    // The calendar's current version is in force since its latest change.
     let latest_change_ms = schedule.calendar.since_ms;
     if state.life != Life::Pending || last_handled_change_ms == latest_change_ms {
         return None;
@@ -131,6 +132,7 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
 
     // Even an update that keeps the due time is needed, because applying it marks the task as up to date.
     let mut update = update_keeping_due_time(key, state, expire_ms);
+    // The task may have missed several changes. Its due time can be wrong from the first of them onwards.
     if let Some(change_ms) = schedule.calendar.first_change_after(last_handled_change_ms) {
         adjust_to_calendar_change(&mut update, timetable, schedule, state, change_ms);
     }
@@ -150,7 +152,7 @@ fn update_keeping_due_time(key: TaskKey, state: &TaskState, expire_ms: u64) -> M
 }
 
 /// Writes into `update` how the calendar change at `change_ms` affects the task's next run. `schedule` is the part of
-/// `timetable` that follows the calendar.
+/// `timetable` that runs on business days, and `update` holds the task's new due times.
 fn adjust_to_calendar_change(
     update: &mut Move,
     timetable: &Timetable,
@@ -163,6 +165,7 @@ fn adjust_to_calendar_change(
     if state.moved_from_ms != 0 {
         // The run keeps the client's time. But say it replaces Monday's run, and a new holiday shifts that to Tuesday.
         // It must then replace Tuesday's run, or the task would run twice.
+        // Here, `moved_ms` gives the time to which the calendar shifts a run.
         let shifted_regular_due_ms = schedule.moved_ms(state.moved_from_ms);
         update.moved_from_ms = shifted_regular_due_ms;
     } else if can_affect_next_run(state, change_ms) {

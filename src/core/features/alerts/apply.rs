@@ -37,22 +37,22 @@ impl<V: View> Batch<'_, V> {
     /// An alert event waits in an outbox of the Raft group that raised it. It is then forwarded to a mailbox for each
     /// channel of its rule, and there becomes part of a message.
     ///
-    /// [`Reply::Changed`] means that the operation had no effect, because the stored state has changed since the leader
-    /// proposed it.
+    /// Replies [`Reply::Changed`] ("the state has changed") if the operation was outdated, and so had no effect.
     pub(crate) fn alert(&mut self, op: &AlertOp) -> Result<Reply, V::Error> {
         let is_applied = match op {
             // Update this group's copy of the rules.
             AlertOp::SetRules { rules, replaces } => self.set_rules(rules, *replaces)?,
             AlertOp::EditRules { base, changed, removed } => self.edit_rules(*base, changed, removed)?,
 
-            // Raise events.
+            // Raise events for tasks that the leader has found to be late.
             AlertOp::Inspect(key, check) => self.check_time_limits(*key, *check)?,
             AlertOp::ReportOverdue(report) => self.report_overdue(report)?,
 
-            // Forward events from an outbox to the mailboxes.
+            // Forward events in three steps: close the outbox's batch, copy it to the mailboxes, and delete it.
             AlertOp::Seal(outbox) => self.seal_events(*outbox)?,
             AlertOp::Collect(outbox, batch) => self.collect_events(*outbox, batch)?,
             AlertOp::Acknowledge(outbox, number) => self.acknowledge_events(*outbox, *number)?,
+            // Mainly the same steps, for an outbox that all rules of a namespace share.
             AlertOp::Shared(op) => self.apply_shared_alert_op(op)?,
 
             // Build a message, and record the attempts to send it.
@@ -119,7 +119,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Checks `outcome` against every alert rule, queues the resulting events, and records which rules have alerted.
     fn check_rules_for_outcome(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
-        // An SDK retries a failed timer until it succeeds. Only the first failure should alert.
+        // A timer is a task that a client SDK retries until it succeeds. Only its first failure should alert.
         let is_sdk_timer_retry = self.is_sdk_timer_retry(key, outcome)?;
         let rules = self.alert_rules()?;
         let check = OutcomeCheck {
@@ -130,6 +130,7 @@ impl<V: View> Batch<'_, V> {
             is_receiver_gone: self.must_report_http_410(outcome)?,
         };
 
+        // This calls the closure for each of the group's rules. The events quote from the receiver's response.
         let raised = self.raise_events(
             key,
             outcome,
@@ -326,8 +327,8 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Queues an event that the task's calendar expires, for each of `rules` that matches the task. Returns the ids of
-    /// those rules.
+    /// Warns that the task's calendar is about to expire. Queues one event for each of `rules` that matches the task,
+    /// and returns the ids of those rules.
     fn raise_calendar_expiry(
         &mut self,
         key: TaskKey,
@@ -338,8 +339,10 @@ impl<V: View> Batch<'_, V> {
         self.load_task_for_alerts(key)?;
         let selected = self.select_alert_rules(key, rules, |rule, state| rule.matches(key, state))?;
         let Some(SelectedRules { task, rule_ids }) = selected else {
+            // No rule matches, or the task no longer exists.
             return Ok(Vec::new());
         };
+        // The event needs both the definition (`task`) and the state, which was loaded above.
         let Some(state) = self.state_if_loaded(key) else {
             return Ok(Vec::new());
         };
@@ -358,8 +361,8 @@ impl<V: View> Batch<'_, V> {
     /// Raises an event for each time limit of each rule that the task exceeds, such as "a run starts at most 5 minutes
     /// late". Returns whether there was any.
     ///
-    /// `exceeded_limits` evaluates one rule, given the task's state and creation time. It returns each exceeded limit
-    /// with the measured time in milliseconds.
+    /// `exceeded_limits(rule, state, task_created_ms)` returns one `(limit, elapsed_ms)` for each limit of `rule` that
+    /// is exceeded. A [`Lasting`] says which limit: a run that is 7 minutes late gives `(Lasting::Late(run), 420_000)`.
     fn raise_time_based_alerts(
         &mut self,
         key: TaskKey,

@@ -62,8 +62,10 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
 /// Returns what an alert rule with the conditions `alert_on` must report about a run's new outcome: first exceeded time
 /// limits, and then a failure, skip, loss or recovery.
 ///
-/// `earlier_alerts` is `Some` if the rule has alerted since the task last recovered. It lists the exceeded time limits
-/// among those alerts, so it is empty if the rule has reported only a failure, for example.
+/// `earlier_alerts` says what the rule has reported since the task last recovered:
+/// - `None`: nothing.
+/// - `Some([])`: something other than a time limit, such as a failure.
+/// - `Some([Lasting::Late(run)])`: that `run` started late. Each [`Lasting`] names one exceeded time limit.
 pub fn at_outcome(
     alert_on: &Conditions,
     earlier_alerts: Option<&[Lasting]>,
@@ -93,6 +95,8 @@ pub fn at_outcome(
 /// `already_reported`.
 ///
 /// The periodic checks miss a run that ends between two of them, so each run is checked once more when it ends.
+///
+/// `limits` holds the allowed durations. A [`Lasting`] only names one kind of limit, such as `Lasting::Late(run)`.
 fn limits_exceeded_by_ended_run(
     limits: &Conditions,
     already_reported: &[Lasting],
@@ -159,6 +163,8 @@ pub struct Look {
 /// Returns each exceeded limit with the measured time in milliseconds, except those that are `already_reported`. For
 /// example, a run that is 7 minutes late gives `(Lasting::Late(run), 420_000)`. Time before `task_created_ms` does not
 /// count against the task.
+///
+/// `leader_snapshot` says when the leader looked at the task, and whether it was sending a request for it then.
 pub fn overdue(
     limits: &Conditions,
     already_reported: &[Lasting],
@@ -166,6 +172,7 @@ pub fn overdue(
     leader_snapshot: Look,
     task_created_ms: u64,
 ) -> Vec<(Lasting, u64)> {
+    // A task is `Pending` for as long as it may still run.
     let has_task_ended = state.life != Life::Pending;
     if has_task_ended {
         return Vec::new();
@@ -256,8 +263,8 @@ impl TimeLimitChecker<'_> {
     }
 }
 
-/// Like the condition `no_success_for` in [`overdue`], but without waiting for the task's next due time. Applies when an
-/// edit has made the schedule coarser than the task's period, so that the wait itself is the fault.
+/// Like the condition `no_success_for` in [`overdue`], but without waiting for the task's next due time. Applies when
+/// an edit has made the schedule coarser than the task's period, so that the wait itself is the fault.
 pub(crate) fn without_success(
     when: &Conditions,
     reported: &[Lasting],
@@ -413,17 +420,18 @@ fn unstarted(state: &TaskState) -> impl Iterator<Item = FireKey> {
 fn success_deadline_ms(state: &TaskState, since_ms: u64, limit_ms: u64) -> u64 {
     let normal_deadline_ms = since_ms.saturating_add(limit_ms);
     if since_ms == UNKNOWN_CREATED_MS {
-        // Without the real time, an extension could hide an alert.
+        // `since_ms` is only a placeholder, so use the strictest deadline in order not to miss an alert.
         return normal_deadline_ms;
     }
 
     // Extend the deadline of a healthy task that is not due before it. Otherwise a monthly task would exceed a one-day
     // limit between any two runs.
-    if let Some(next_start_ms) = earliest_unfinished_start_ms(state)
-        && next_start_ms > normal_deadline_ms
+    // The earliest unfinished run, in progress or still to come, is the task's first chance to succeed.
+    if let Some(first_chance_ms) = earliest_unfinished_start_ms(state)
+        && first_chance_ms > normal_deadline_ms
         && !has_failure_or_skip_since_success(state)
     {
-        return next_start_ms.saturating_add(limit_ms);
+        return first_chance_ms.saturating_add(limit_ms);
     }
     normal_deadline_ms
 }

@@ -168,12 +168,13 @@ impl IncidentLog {
         notice_gap_ms: u64,
         now_ms: u64,
     ) -> Option<Notice> {
+        // Keep the next review from taking the same events for new.
         self.mark_as_reviewed(&observations);
         // A clock that was once far ahead may have stored times in the future, which would postpone notices.
         self.reset_times_from_wrong_clock(now_ms);
 
         self.drop_long_ended_incidents(now_ms);
-        // If the log is full, this merges the observations that get no incident of their own.
+        // If the log is full, the remaining subjects share one "others" incident, so this merges their observations.
         self.add_new_incidents(&mut observations, now_ms);
         self.apply_observations(&observations, now_ms);
 
@@ -194,14 +195,16 @@ impl IncidentLog {
 
     /// Updates each incident from what was observed about it, and drops those that need no more tracking.
     fn apply_observations(&mut self, observations: &Observations, now_ms: u64) {
-        // While many reported incidents are open, most new ones wait until `non_urgent_due_ms`, to share a notice.
+        // Each incident schedules its own notice below. To avoid a flood, it needs to know whether many others are
+        // open, and when the next shared notice for non-urgent news is due.
         let reported = self.open().filter(|incident| incident.stage != Stage::New);
-        let are_many_open = reported.count() >= STORM_INCIDENTS;
+        let are_many_incidents_open = reported.count() >= STORM_INCIDENTS;
         let non_urgent_due_ms = self.last_notice_ms + NON_URGENT_DELAY_MS;
 
         for incident in &mut self.incidents {
             match observations.of(&incident.subject) {
-                Some(observation) => incident.observe(observation, are_many_open, non_urgent_due_ms, now_ms),
+                Some(observation) => incident.observe(observation, are_many_incidents_open, non_urgent_due_ms, now_ms),
+                // The incident may be over, unless it is in a part of the health report that could not be read.
                 None => incident.observe_nothing(observations.is_report_complete, now_ms),
             }
         }
@@ -326,7 +329,10 @@ fn report_incident(incident: &mut Incident, observations: &mut Observations, now
     Some(notice_entry(incident, shown_as, observation, has_unmatched_runs))
 }
 
-/// Describes `incident` for a notice.
+/// Describes `incident` for a notice. `observation` holds the latest facts about it.
+///
+/// `has_unmatched_runs` says that its task or target has unfinished runs which the alert rule does not cover, as after
+/// the rule was narrowed.
 fn notice_entry(
     incident: &Incident,
     state: EntryState,
@@ -341,7 +347,7 @@ fn notice_entry(
         subject: incident.subject.clone(),
         has_unmatched_runs,
         observation,
-        // The caller of `review` reads the receiver's last response, and adds it with `set_response`.
+        // The receiver's last response has to be read first, so `set_response` fills it in later.
         response: String::new(),
     }
 }

@@ -74,7 +74,8 @@ impl RuleSet {
 }
 
 impl GroupRule {
-    /// Converts the rule that the directory stores under `key` (`namespace/name`), hashing its task ids and labels.
+    /// Builds a Raft group's copy of the cluster-wide `rule` named `key` (`namespace/name`). The copy holds hashes in
+    /// place of task ids and labels.
     fn new(key: &str, rule: &Rule) -> Self {
         let (namespace, name) = parts_of(key);
 
@@ -87,17 +88,18 @@ impl GroupRule {
         // `matches` does a binary search.
         tasks.sort_unstable();
 
-        let labels = rule.task_labels();
+        let label_hashes = rule
+            .task_labels()
+            .map(|(name, value)| secondary_index::label(name, value));
         Self {
             id: rule_id(key, rule),
             namespace: namespace.to_owned(),
             name: name.to_owned(),
-            labels: labels
-                .map(|(name, value)| secondary_index::label(name, value))
-                .collect(),
+            labels: label_hashes.collect(),
             tasks,
             channels: rule.channels.clone(),
             when: rule.when,
+            // How long events are collected into one summary message.
             digest_ms: rule.digest_ms,
         }
     }

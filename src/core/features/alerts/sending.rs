@@ -25,6 +25,8 @@ pub fn is_digest_due(mailbox: &Mailbox, digest_ms: u64, now_ms: u64) -> bool {
 /// Among a channel's mailboxes (one for each alert rule), picks the one whose message has been due the longest, so that
 /// a rejected message does not block other rules. `None` if nothing is due, or the service has asked for a delay.
 pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64) -> Option<&'m Mailbox> {
+    // After a failure, a mailbox waits until its retry time. An edit of the channel's settings ends the wait, because
+    // it may have fixed the cause.
     let settings = settings_hash(channel);
 
     // A delay that the service has asked for applies to the messages of all rules.
@@ -36,6 +38,7 @@ pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64
         return None;
     }
 
+    // A message is due unless it is waiting for a retry.
     mailboxes
         .iter()
         .filter(|mailbox| mailbox.message.is_some() && failure_awaiting_retry(mailbox, settings, now_ms).is_none())
@@ -144,11 +147,12 @@ pub fn after_failure(
     now_ms: u64,
 ) -> (SendFailure, Option<MessageEnd>) {
     let is_permanent = error.is_permanent;
-    // Count the attempt, and schedule the usual retry.
+    // Build the failure record, which counts the attempt and has the time of the usual retry.
     let previous_failure = mailbox.failure.as_ref();
     let mut failure = failed(previous_failure, channel, error, now_ms);
     let unconfirmed = unconfirmed_attempts(mailbox, channel, &failure);
 
+    // An ending gets its own copy of the failure, with a prefix in the error text that says how the message ended.
     let ending = if unconfirmed == UnconfirmedAttempts::EarlierAndLatest {
         // People may have seen the message twice already, so do not risk a third copy.
         Some(MessageEnd::GivenUp(failure.with_prefix(GIVEN_UP)))
@@ -159,6 +163,7 @@ pub fn after_failure(
         None
     };
 
+    // Adjust the retry to any unconfirmed attempt. This does not affect the copy in `ending`.
     failure.prepare_for_retry(unconfirmed, now_ms);
     (failure, ending)
 }
@@ -182,6 +187,7 @@ fn unconfirmed_attempts(mailbox: &Mailbox, channel: &Channel, latest: &SendFailu
 
     let previous = previous_failure_kind(mailbox, latest.settings);
     let is_earlier_unconfirmed = previous.is_some_and(FailureKind::has_unconfirmed_attempt);
+    // A failure's kind is encoded in its error text (`cause`).
     let is_latest_unconfirmed = latest.kind_from_cause() == FailureKind::Unconfirmed;
     match (is_earlier_unconfirmed, is_latest_unconfirmed) {
         (false, false) => UnconfirmedAttempts::Neither,
@@ -240,7 +246,8 @@ impl FailureKind {
 }
 
 impl SendFailure {
-    /// Decodes the failure's kind. The frozen row has no field for it, so every release stores it as a marker in `cause`.
+    /// Decodes the failure's kind. The frozen row has no field for it, so every release stores it as a marker in
+    /// `cause`.
     fn kind_from_cause(&self) -> FailureKind {
         if self.cause.starts_with(FOLDED) {
             FailureKind::Folded

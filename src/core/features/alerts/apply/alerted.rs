@@ -15,6 +15,8 @@ pub(super) fn update_alerted_rules(
     rules: &RuleSet,
     raised: &[(RuleId, EventKind)],
 ) {
+    // A rule such as "alert after a day without a success" counts from the last success. Save that time, because a
+    // series of failures pushes the success out of the task's short history.
     let last_success_ms = last_success_to_save(key, state, outcome, rules);
 
     state.alerted.edit(|record| {
@@ -29,6 +31,7 @@ pub(super) fn update_alerted_rules(
             if *kind == EventKind::Recovered {
                 record.rules.remove(rule);
             } else {
+                // The entry lists the exceeded time limits that were reported. Even an empty one means "has alerted".
                 record.rules.entry(*rule).or_default();
             }
         }

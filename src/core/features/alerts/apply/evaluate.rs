@@ -10,9 +10,9 @@ use crate::task::{Outcome, RuleId, Task, TaskState};
 use xcron_types::id::TaskKey;
 
 /// The conditions that a task meets, each with its rule.
-pub(super) struct TaskFindings<F> {
+pub(super) struct TaskFindings<Condition> {
     pub(super) task: Task,
-    pub(super) findings: Vec<(RuleId, F)>,
+    pub(super) findings: Vec<(RuleId, Condition)>,
 }
 
 /// The rules that must alert for a task.
@@ -53,17 +53,18 @@ impl<V: View> Batch<'_, V> {
     /// the task is not loaded, or if a quick check shows that no rule can alert.
     ///
     /// `met_conditions` evaluates one rule, given the task's state and creation time.
-    pub(super) fn evaluate_alert_rules<F>(
+    pub(super) fn evaluate_alert_rules<Condition>(
         &self,
         key: TaskKey,
         rules: &[GroupRule],
-        met_conditions: impl Fn(&GroupRule, &TaskState, u64) -> Vec<F>,
-    ) -> Result<Option<TaskFindings<F>>, V::Error> {
+        met_conditions: impl Fn(&GroupRule, &TaskState, u64) -> Vec<Condition>,
+    ) -> Result<Option<TaskFindings<Condition>>, V::Error> {
         let Some(state) = self.state_if_loaded(key) else {
             return Ok(None);
         };
 
-        // Most tasks raise no alert, so rule that out before paying for a read of the definition.
+        // Most tasks raise no alert, so rule that out before paying for a read of the definition, which holds the
+        // creation time. This check assumes the oldest possible task, so it can give a false alarm but misses no alert.
         let Some(first_candidate) = first_rule_that_may_alert(rules, state, &met_conditions) else {
             return Ok(None);
         };
@@ -85,10 +86,10 @@ impl<V: View> Batch<'_, V> {
 ///
 /// The task is assumed to have existed since 1970. That can only make it look later than it is, so the result may be a
 /// false alarm, but no alert is missed.
-fn first_rule_that_may_alert<F>(
+fn first_rule_that_may_alert<Condition>(
     rules: &[GroupRule],
     state: &TaskState,
-    met_conditions: &impl Fn(&GroupRule, &TaskState, u64) -> Vec<F>,
+    met_conditions: &impl Fn(&GroupRule, &TaskState, u64) -> Vec<Condition>,
 ) -> Option<usize> {
     let may_alert = |rule: &GroupRule| !met_conditions(rule, state, UNKNOWN_CREATED_MS).is_empty();
     rules.iter().position(may_alert)
@@ -108,13 +109,14 @@ impl OutcomeCheck<'_> {
     /// Returns what `rule` must report about the outcome, such as a failure or a recovery.
     pub(super) fn met_conditions(&self, rule: &GroupRule, state: &TaskState, task_created_ms: u64) -> Vec<Finding> {
         let alert_on = if rule.matches(self.key, state) {
+            // The rule's threshold of failures in a row has exceptions: a task's only failure may have to alert at
+            // once.
             Conditions {
                 failed_after: self.failures_needed_to_alert(rule, state),
                 ..rule.when
             }
         } else {
-            // The rule may have alerted before it stopped matching. It then still reports the recovery, which needs no
-            // condition to be enabled.
+            // Disable all conditions. If the rule alerted while it still matched, the recovery is reported anyway.
             Conditions::default()
         };
 

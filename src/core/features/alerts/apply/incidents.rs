@@ -45,6 +45,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         };
 
+        // `row` on a stored type gives the key of its row, and `self.row` reads that row.
         let log_key = IncidentLog::row(mailbox_id);
         let mailbox_key = mailbox_id.row();
         let stored_log: IncidentLog = self.row(&log_key)?.unwrap_or_default();
@@ -60,6 +61,7 @@ impl<V: View> Batch<'_, V> {
         let mut log = update.log.clone();
         log.version += 1;
         if let Some((text, open_incidents)) = &update.notice {
+            // Move the log's unreported events into a message, which uses up the mailbox's next message id.
             let mut message = take_events_as_message(&mut log, rule, &mut mailbox, &mailbox_key);
             message.set_notice(text.clone(), *open_incidents);
             mailbox.message = Some(message);
@@ -79,7 +81,7 @@ fn take_events_as_message(
     mailbox: &mut Mailbox,
     mailbox_key: &AuxKey,
 ) -> AlertMessage {
-    // The message carries the notice that the leader has just composed, so it has that notice's time.
+    // The caller adds the text of the log's latest notice to the message, so date the message like that notice.
     let created_ms = log.last_notice_ms;
     AlertMessage {
         id: allocate_message_id(mailbox, mailbox_key, created_ms),

@@ -164,8 +164,10 @@ impl<V: View> Batch<'_, V> {
 
     /// Stops trying to deliver a mailbox's current message, and moves it to the rule's history. `ending` says why.
     ///
-    /// Returns false if `message_id` is not the id of that message. A `message_id` of `None` expects a mailbox without
-    /// a message, and serves to clear the failure that it still shows.
+    /// `message_id` is the message that the leader saw in the mailbox. Returns false if the mailbox has another by now.
+    ///
+    /// If the leader saw no message (`None`), nothing is added to the history. The call then serves to clear an old
+    /// failure that the mailbox still shows.
     pub(super) fn close_message(
         &mut self,
         id: &MailboxId,

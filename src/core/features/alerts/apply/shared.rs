@@ -60,6 +60,9 @@ impl<V: View> Batch<'_, V> {
 
     /// Applies an alert operation that forwards events, updates incidents or checks a task. Returns whether it took
     /// effect.
+    ///
+    /// Events pass through three queues: the *outbox* of the Raft group that raised them, the *inbox* of their
+    /// namespace, and a *mailbox* for each rule and channel.
     pub(super) fn apply_shared_alert_op(&mut self, op: &SharedOp) -> Result<bool, V::Error> {
         match op {
             // Forwarding, step 1: the Raft group that raised the events closes its outbox's batch, and numbers it.
@@ -80,7 +83,8 @@ impl<V: View> Batch<'_, V> {
             SharedOp::TakeEvents(mailbox) => self.move_events_to_incident_log(mailbox),
             SharedOp::UpdateIncidents(update) => self.update_incidents(update),
 
-            // Check a task whose schedule is too coarse: for example, it runs weekly but must process each day.
+            // The regular check waits until a task's next run is due. That is too late if the schedule is too coarse,
+            // as for a weekly task that must process each day, so such a task gets this extra check.
             SharedOp::InspectCoarse { key, at_ms } => self.alert_if_too_long_without_success(*key, *at_ms),
         }
     }

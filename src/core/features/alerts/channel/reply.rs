@@ -40,10 +40,11 @@ impl Channel {
     /// Decides from `reply` whether the service accepted a message. The channel's secrets must be decrypted, so that
     /// they can be redacted from the result.
     ///
-    /// Returns `Ok` with a one-line summary of the reply, or an error that says whether to retry.
+    /// [`Sent`] is a `Result`: `Ok` with a one-line summary of the reply, or an error that says whether to retry.
     pub fn judge(&self, reply: &ServiceReply) -> Sent {
         let status = reply.status;
         let body = String::from_utf8_lossy(&reply.body);
+        // The summary is shown to users, so it must not contain the channel's secrets.
         let redacted_body = self.shown(&body);
         let summary = if redacted_body.is_empty() {
             format!("HTTP {status}")
@@ -58,7 +59,8 @@ impl Channel {
 
         match (status, classify_reply(self.kind, body.trim())) {
             (200..=299, ReplyKind::Accepted) => Ok(summary),
-            // Chat services report rate limits in the body, even with status 200.
+            // The service is busy, and may say how long to wait. Chat services put this in the body, even with status
+            // 200.
             (_, ReplyKind::RetryLater(wait_ms)) => Err(retry_later(wait_ms)),
             // The result is unknown: an unrecognised body may come from a compatible chat server that posted the
             // message, or from a login page.
@@ -66,7 +68,7 @@ impl Channel {
                 Err(NotSent::unconfirmed(format!("not a reply of {}: {summary}", self.kind)))
             }
             (300..=399, _) => Err(NotSent::permanent(format!("HTTP {status}: redirects are not followed"))),
-            // 408 Request Timeout, 425 Too Early, 429 Too Many Requests and server errors are temporary.
+            // Other temporary errors: one in the body, 408 Request Timeout, 425 Too Early, 429 Too Many Requests, 5xx.
             (200..=299, ReplyKind::RetryableError) | (408 | 425 | 429 | 500.., _) => Err(retry_later(None)),
             _ => Err(NotSent::permanent(summary)),
         }

@@ -67,9 +67,10 @@ fn run_path(event: &AlertEvent) -> String {
         return String::new();
     };
 
-    // The run of an overdue event is unfinished even if it has a `reason`.
+    // `reason` normally says why the run ended. An overdue event may have one too, but its run is still unfinished.
     let has_ended = run.reason.is_some() && !event.kind.is_overdue();
-    // One event can cover several periods that failed without an attempt. The task's page lists them all.
+    // A period is a span of data to process, such as one day. If several fail without any attempt, they can share one
+    // event, and only the task's page lists them all.
     let is_unattempted_period = run.attempts == 0 && run.fire.trigger.period().is_some();
 
     if !has_ended || is_unattempted_period {
@@ -313,7 +314,7 @@ impl MessageWriter<'_> {
         if !has_single_event {
             self.write_digest(layout);
         } else if layout.detailed_events > 0 {
-            // The title already has the event's headline, so only its details follow.
+            // The only event is the first sample. The title already has its headline, so only the details follow.
             self.write_event(&message.events.samples[0], layout.excerpt_bytes);
         }
         self.suggest_bulk_retry();
@@ -358,8 +359,8 @@ impl MessageWriter<'_> {
         self.write_line(format_args!("To retry them together, start with: {command}"));
     }
 
-    /// Writes one line, such as "3 failed at example.com", for each of the `lines_max` largest event counts, and then the
-    /// sum of the remaining counts.
+    /// Writes one line, such as "3 failed at example.com", for each of the `lines_max` largest event counts, and then
+    /// the sum of the remaining counts.
     fn write_counts(&mut self, lines_max: usize) {
         let digest = &self.message.events;
         let mut counts: Vec<&EventCount> = digest.counts.iter().collect();

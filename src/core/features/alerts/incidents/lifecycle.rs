@@ -60,12 +60,12 @@ impl Incident {
 
     /// Updates the incident from the latest facts about it, and schedules a notice if they are new to the channel.
     ///
-    /// A notice about runs that is not urgent is scheduled for `non_urgent_due_ms`. While many incidents are open
-    /// (`are_many_open`), fewer notices count as urgent.
+    /// A notice about runs that is not urgent is scheduled for `non_urgent_due_ms`. While many incidents are open,
+    /// fewer notices count as urgent.
     pub(super) fn observe(
         &mut self,
         observation: &Observation,
-        are_many_open: bool,
+        are_many_incidents_open: bool,
         non_urgent_due_ms: u64,
         now_ms: u64,
     ) {
@@ -76,15 +76,18 @@ impl Incident {
             self.reopen(now_ms);
         }
 
+        // An incident ends after a quiet time, and this observation interrupts it.
         self.postpone_end(observation, now_ms);
         self.update_label(observation);
 
+        // Each of these does nothing unless the observation is news to the channel.
         if self.is_health_problem() {
             self.schedule_problem_notice(observation, now_ms);
         } else {
-            self.schedule_run_notice(observation, are_many_open, non_urgent_due_ms, now_ms);
+            self.schedule_run_notice(observation, are_many_incidents_open, non_urgent_due_ms, now_ms);
         }
 
+        // An event after a long silence alerts again. Each time that happens, the next silence has to be longer.
         self.update_realert_backoff(observation, now_ms);
         self.remember_facts(observation, now_ms);
     }
@@ -182,14 +185,17 @@ impl Incident {
 
     /// Schedules a notice about failed or overdue runs if the observation is new to the channel. A notice that is
     /// already scheduled is never postponed.
+    ///
+    /// A new incident is normally urgent. While many are open, a minor one waits until `non_urgent_due_ms` instead, so
+    /// that several share one notice.
     fn schedule_run_notice(
         &mut self,
         observation: &Observation,
-        are_many_open: bool,
+        are_many_incidents_open: bool,
         non_urgent_due_ms: u64,
         now_ms: u64,
     ) {
-        let due_ms = match self.urgency(observation, are_many_open, now_ms) {
+        let due_ms = match self.urgency(observation, are_many_incidents_open, now_ms) {
             Urgency::Urgent => now_ms,
             Urgency::NotUrgent => non_urgent_due_ms,
             Urgency::NothingNew => return,
@@ -199,10 +205,10 @@ impl Incident {
     }
 
     /// Decides how soon the channel must hear of an observation about failed or overdue runs.
-    fn urgency(&self, observation: &Observation, are_many_open: bool, now_ms: u64) -> Urgency {
+    fn urgency(&self, observation: &Observation, are_many_incidents_open: bool, now_ms: u64) -> Urgency {
         if self.needs_announcement(observation) {
             // While many incidents are open, the less important ones wait, so that they share one notice.
-            let can_wait = are_many_open && !is_important(observation);
+            let can_wait = are_many_incidents_open && !is_important(observation);
             return if can_wait { Urgency::NotUrgent } else { Urgency::Urgent };
         }
 
@@ -352,10 +358,12 @@ impl Incident {
         match self.stage {
             // The channel knows that something needs fixing, and hears of it in every notice until it is cleared.
             Stage::ReportedOngoing => match change {
+                // There is more to fix than the channel was last told.
                 Change::NeedsFixing => Some(EntryState::Worse),
                 Change::WorthMentioning | Change::Nothing => Some(EntryState::Unchanged),
             },
-            // The channel has heard nothing yet, or only of one-off events such as a skipped run.
+            // The channel has heard nothing yet, or only of one-off events such as a skipped run. The stage becomes
+            // `ReportedOngoing` if something needs fixing, or `ReportedTransient` after a one-off event.
             Stage::New | Stage::ReportedTransient => self.announce(change),
             Stage::Over => None,
         }

@@ -107,9 +107,10 @@ impl NoticeEntry {
 
     /// Says in one line what the incident is about.
     fn headline(&self) -> String {
+        // The name of the incident's subject, such as a task id or a host.
         let label = &self.label;
-        // The work is still unfinished, but the alert rule has stopped matching its tasks.
         if self.is_no_longer_followed() {
+            // The work is still unfinished, but the alert rule has stopped matching its tasks.
             return format!("no longer followed: {label}");
         }
         if self.state == EntryState::Cleared {
@@ -122,10 +123,11 @@ impl NoticeEntry {
 
         let failed = self.total_of(FindingKind::OpenFailures);
         match self.subject {
-            // A problem's text can change, so show the latest instead of the stored `label`.
+            // A problem is named by its description, which can change, so show the most recently observed one.
             Subject::HealthProblem(_) => self.observation.label.clone(),
             Subject::Task(_) if failed > 0 => format!("{label} failed"),
             Subject::Task(_) => format!("{label} is overdue"),
+            // These cover many tasks: those that call one host, or all that did not fit into the incident log.
             Subject::Target(_) | Subject::Others => format!("{label}: {}", totals(self.overdue_count(), failed)),
         }
     }
@@ -141,7 +143,8 @@ impl NoticeEntry {
         }
     }
 
-    /// The incident's paragraph in a notice: its status, its findings, the receiver's response, and where to learn more.
+    /// The incident's paragraph in a notice: its status, its findings, the receiver's response, and where to learn
+    /// more.
     fn paragraph(&self, namespace: &str, now_ms: u64) -> String {
         let mut lines = vec![self.status_line(now_ms)];
 

@@ -275,9 +275,9 @@ impl Observations {
     /// Collects what is currently wrong from the viewpoint of one alert rule, grouped by the task, target or health
     /// problem concerned.
     ///
-    /// There are two sources: the cluster's health report, which is in `evidence` along with the rule, and the `events`
-    /// that the rule has newly raised. Runs that finished late up to `late_runs_seen_until_ms` were handled earlier,
-    /// and are left out.
+    /// `evidence` holds the rule and the cluster's health report. `events` are those that the rule has newly raised.
+    ///
+    /// Runs that finished late up to `late_runs_seen_until_ms` were handled earlier, and are left out.
     pub(super) fn new(evidence: &Evidence<'_>, events: &EventDigest, late_runs_seen_until_ms: u64) -> Self {
         let mut observations = Self {
             is_report_complete: evidence.is_report_complete(),
@@ -287,6 +287,7 @@ impl Observations {
             ..Self::default()
         };
 
+        // The stored cutoff advances as late runs are added, so compare each finding with the original one.
         for finding in evidence.findings {
             observations.add_finding(evidence, finding, late_runs_seen_until_ms);
         }
@@ -401,9 +402,10 @@ impl Observations {
     }
 
     /// Records a health report's `finding` about overdue or failed runs under their task or target, if the alert rule
-    /// in `evidence` covers those runs.
+    /// covers those runs. `evidence` holds that rule and the whole report.
     fn add_unfinished_runs(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
         if !evidence.rule_matches_tasks_of(finding) {
+            // The rule may have covered these runs before an edit. Their incident must not be announced as resolved.
             self.remember_unmatched_runs(evidence, finding);
             return;
         }
