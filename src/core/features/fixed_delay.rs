@@ -70,8 +70,11 @@ impl TaskView {
 
 impl<V: View> Batch<'_, V> {
     /// Starts the delay of a fixed-delay task whose scheduled run has just ended: the next run becomes due one delay
-    /// after that end. If the run succeeded, also resolves the task's earlier failures.
+    /// after that end. Does nothing for any other task.
+    ///
+    /// If the run succeeded with the same request that earlier runs sent, this also resolves their failures.
     pub(crate) fn start_fixed_delay(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        // Only this first check normally fails: a task that passes it exists and has a fixed delay.
         let Some(ended_run) = self.newly_ended_fixed_delay_run(key) else {
             return Ok(());
         };

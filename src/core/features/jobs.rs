@@ -265,6 +265,8 @@ fn extend_or_time_out(view: &TaskView, run: &LiveFire, job: &LongJob, watch: Job
         expected_ms: report_deadline_ms(run),
     };
 
+    // The job has missed its own deadline (`expected_ms`). If this leader has only just become reachable, the final
+    // deadline is later than that, to give the job time to report.
     let give_up_ms = final_deadline_ms(job, watch.reachable_since_ms());
     if watch.now_ms < give_up_ms {
         return JobOp::Extend {
@@ -347,10 +349,12 @@ fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults:
     let failed_run = Tried {
         // Attempts are numbered from 1, so their count is also the number of the last one.
         attempt: attempts,
-        // The policy's maximum age counts from this time, which is normally when the run was due to start.
+        // The policy's maximum age counts from this time, which is normally when the run was due to start. For a
+        // backfill under a persistent policy, whose only limit is the age, it is the time of the client's request.
         due_ms: view.state.aging_since_ms(fire, policy.is_persistent(), at_ms),
-        // The policy gives up rather than hold up the task's next run for too long.
+        // When the task's next run should start. The policy gives up rather than hold that run up for too long.
         next_from_ms: start_of_waiting_run_ms(view, fire),
+        // Which responses count as a success.
         success: &view.task.definition.callback.success,
     };
 

@@ -120,7 +120,8 @@ pub fn park(
         key: attempted_run.key,
         fire: attempted_run.fire,
         route,
-        // A flow is a queue with rate limits. The dispatcher calls it a lane.
+        // The rate-limited queue (flow, or lane) of the task's own callback. `Trigger::Schedule` selects that one,
+        // rather than the queue of its `on_result` calls.
         flow: state.lane(Trigger::Schedule),
         attempts: failed_attempt.attempt,
         revision: attempted_run.revision,

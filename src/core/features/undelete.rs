@@ -1,7 +1,7 @@
 //! Decides whether a delete may be undone (doc/undo-delete.md).
 //!
-//! A deleted task leaves a tombstone until its retention ends: its state, without its definition. An undelete joins the definition
-//! from a backup with that state, so the task continues from the delete, however old the backup is.
+//! A deleted task leaves a tombstone until its retention ends: its state, without its definition. An undelete joins the
+//! definition from a backup with that state, so the task continues from the delete, however old the backup is.
 //!
 //! | Step | File |
 //! |---|---|
@@ -86,11 +86,12 @@ fn check_tombstone(
     // This is what the delete removed from the task, such as its unfinished runs and open failures.
     let cleared = cleared_state(tombstone);
     if !is_worth_restoring(definition, tombstone, &cleared) {
+        // The task had no such work left, could get no more runs, and has no periods that other tasks may need.
         return Err(UndeleteResult::Finished);
     }
 
-    // For example, an order's timeout is deleted by mistake. The order is then paid, so the application deletes the
-    // timeout too. Such a task must not come back.
+    // A tombstone remembers a second delete request. Say an operator deletes an order's timeout by mistake. When the
+    // order is paid, the application also asks to delete that timeout. It must then stay deleted.
     if was_deleted_again_individually(tombstone) && query.include_deleted_again != Some(true) {
         return Err(UndeleteResult::DeletedAgain);
     }

@@ -20,12 +20,12 @@ impl<V: View> Batch<'_, V> {
             CalendarOp::Move { seen, moves } => {
                 self.move_next_due_times(*seen, moves)?;
 
-                // The reply is `Changed` even on success. When a client edits a task whose due time is outdated, the
-                // leader proposes this operation in place of the edit. `Done` would tell the client that its edit was
-                // applied, whereas `Changed` makes the leader try the edit again.
+                // A client's edit of a task may be waiting for this update. `Changed` makes the leader retry that edit.
+                // `Done` would wrongly tell the client that the edit has been applied.
                 return Ok(Reply::Changed);
             }
-            // These differ only in the text of the alert, which is derived from the calendar.
+            // Warn `tasks` that the calendar is running out of dates. The two operations differ only in the alert's
+            // text.
             CalendarOp::Warn { seen, tasks, at_ms } | CalendarOp::WarnOfMissingYear { seen, tasks, at_ms } => {
                 self.warn_of_expiry_once(*seen, tasks, *at_ms)?;
             }
@@ -106,13 +106,16 @@ impl<V: View> Batch<'_, V> {
         };
 
         let is_as_expected = state.life == Life::Pending && state.next_due_ms == update.expected_ms;
-        // `since_ms` identifies a version of the calendar, and `calendar_ms` is the version that the task follows.
+        // A calendar version is identified by when it took effect (`since_ms`). The task stores the one that it
+        // follows.
         let is_up_to_date = state.calendar_ms == calendar.since_ms;
         if !is_as_expected || is_up_to_date {
             return Ok(());
         }
 
         state.calendar_ms = calendar.since_ms;
+        // If a client has rescheduled the next run, this is the regular due time that it replaces, which may have
+        // shifted.
         state.moved_from_ms = update.moved_from_ms;
 
         let has_due_time_changed = update.next_due_ms != update.expected_ms;
@@ -126,16 +129,16 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Applies a task operation that comes with up to two `extras`: the calendar version from which the leader computed
-    /// its due time, and the initial state of a new task.
+    /// Applies `op` to the task `terms.key`, under two optional terms: the calendar version from which the leader
+    /// computed the due time, and the initial state (`outset`) of a new task.
     ///
     /// Rejects `op` with [`Reply::Changed`] if the calendar no longer has that version.
-    pub(crate) fn apply_with_terms(&mut self, extras: &Terms, op: &Op<'_>) -> Result<Reply, V::Error> {
+    pub(crate) fn apply_with_terms(&mut self, terms: &Terms, op: &Op<'_>) -> Result<Reply, V::Error> {
         let Terms {
             key,
             calendar: required_calendar,
             outset: initial_state,
-        } = extras;
+        } = terms;
 
         if let Some(calendar) = *required_calendar
             && !self.can_use_calendar(*key, calendar)?

@@ -13,7 +13,7 @@ use crate::features::jobs::{
     reason_of, should_store_late_report,
 };
 use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
-use crate::op::{AttemptResult, Reply, Settle as FinishedAttempt, Stamp};
+use crate::op::{AttemptResult, Reply, Settle, Stamp};
 use crate::reason::Reason;
 use crate::task::tracking::Execution;
 use crate::task::{
@@ -32,10 +32,10 @@ impl<V: View> Batch<'_, V> {
         match op {
             // The receiver has responded 202 to an attempt.
             JobOp::Accept {
-                settle,
-                captured,
-                terms,
-            } => self.accept_job(settle, captured.as_deref(), *terms),
+                settle: attempt,
+                captured: response,
+                terms: time_limits,
+            } => self.accept_job(attempt, response.as_deref(), *time_limits),
 
             // The job has sent a report.
             JobOp::Heartbeat { ticket, report } => self.apply_heartbeat(ticket, report),
@@ -46,6 +46,7 @@ impl<V: View> Batch<'_, V> {
             JobOp::Extend { job, .. } | JobOp::TimeOut { job, .. } if self.is_former_leader(job.generation) => {
                 Ok(Reply::Stale)
             }
+            // A new leader first gives an overdue job more time to report.
             JobOp::Extend { job, until_ms } => self.extend_job(job, *until_ms),
             JobOp::TimeOut {
                 job,
@@ -58,10 +59,10 @@ impl<V: View> Batch<'_, V> {
             JobOp::Cancel {
                 key,
                 revision,
-                fires,
-                stamp,
+                fires: runs,
+                stamp: request,
                 expire_ms,
-            } => self.cancel_requested_runs(*key, *revision, fires, *stamp, *expire_ms),
+            } => self.cancel_requested_runs(*key, *revision, runs, *request, *expire_ms),
         }
     }
 
@@ -74,7 +75,7 @@ impl<V: View> Batch<'_, V> {
     /// if a former leader made the attempt.
     fn accept_job(
         &mut self,
-        attempt: &FinishedAttempt,
+        attempt: &Settle,
         response: Option<&Captured>,
         time_limits: JobTerms,
     ) -> Result<Reply, V::Error> {
@@ -94,7 +95,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Records the result of an attempt whose job was already accepted. `standing` is that job's current state.
-    pub(crate) fn settle_job(&mut self, attempt: &FinishedAttempt, standing: JobStanding) -> Result<Reply, V::Error> {
+    pub(crate) fn settle_job(&mut self, attempt: &Settle, standing: JobStanding) -> Result<Reply, V::Error> {
         let recorded_by = (self.group.leader.unwrap_or_default(), self.log_index);
         let (loaded, metrics) = self.load_task(attempt.of.key)?;
         Ok(record_attempt_of_accepted_job(
@@ -126,8 +127,10 @@ impl<V: View> Batch<'_, V> {
         Ok(reply)
     }
 
-    /// Ends a job with its final report, and stores that report. `decision` says whether the leader wants a rerun, and
-    /// how many attempts the run had when the leader decided.
+    /// Ends a job with its final report, and stores that report.
+    ///
+    /// The job is the work that one attempt of the run `ticket.fire` has started. `decision` is the leader's plan for
+    /// that run, and says how many attempts it had when the leader decided.
     fn finish_job(&mut self, ticket: &JobTicket, report: &StoredReport, decision: Ending) -> Result<Reply, V::Error> {
         let (loaded, metrics) = self.load_task(ticket.key)?;
         let Some(state) = &mut loaded.state else {
@@ -144,6 +147,7 @@ impl<V: View> Batch<'_, V> {
 
         // A quick job can finish before the receiver's HTTP 202 is recorded, so it may have to be started first.
         mark_job_running(state, ticket, report.at_ms, metrics);
+        // Depending on `decision`, the run now waits for a rerun or gets its final outcome.
         let ended_job = end_running_job(loaded, ticket.fire, report.at_ms, end_reason, decision, metrics);
 
         let last_progress = ended_job.and_then(|job| job.progress);
@@ -167,7 +171,8 @@ impl<V: View> Batch<'_, V> {
 
     /// Ends a job that has exceeded its timeout or lost its heartbeat, and keeps its last heartbeat as its report.
     ///
-    /// `decision` says whether the leader wants a rerun, and how many attempts the run had when the leader decided.
+    /// The job's run (`job.fire`) can outlive the job: `decision` says whether the run ends too or is attempted again.
+    /// It also says how many attempts the run had when the leader decided.
     fn time_out_job(
         &mut self,
         job: &OverdueJob,
@@ -192,10 +197,11 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    /// Cancels the runs in `fires` at a client's request, and asks their workers to stop. If no run is left, the task
-    /// finishes and expires at `expire_ms`.
+    /// Cancels the runs whose keys are in `fires` at a client's request, and asks their workers to stop. If no run is
+    /// left, the task finishes and expires at `expire_ms`.
     ///
-    /// Replies `NOT_APPLIED` if there is nothing to cancel, or if the client has sent this request (`stamp`) before.
+    /// Replies `NOT_APPLIED` if the task is no longer at `revision`, if there is nothing to cancel, or if the client
+    /// has sent this request (`stamp`) before.
     fn cancel_requested_runs(
         &mut self,
         key: TaskKey,
@@ -216,6 +222,7 @@ impl<V: View> Batch<'_, V> {
         let is_selected = |run: &LiveFire| should_cancel(run, fires);
         let heartbeats = last_heartbeats(state, is_selected);
         cancel_runs(state, is_selected, (stamp.at_ms, Reason::Cancelled), metrics);
+        // A worker may have come back after its job was ended as lost. It must stop too.
         stop_resumed_workers(state, fires, stamp.at_ms);
 
         remember_request(state, stamp);
@@ -252,8 +259,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Stores the output that a running job has written so far. Replies `NOT_APPLIED` if the job is no longer running.
     ///
-    /// A later report without output keeps this output. Releases up to 0.4.0 lack that rule, but their logs still
-    /// replay to the same state, because they never saved the output of a running job.
+    /// The output is stored as a heartbeat that repeats the job's current progress and message.
     pub(crate) fn save_output(
         &mut self,
         key: TaskKey,
@@ -324,14 +330,16 @@ fn stop_resumed_workers(state: &mut TaskState, fires: &[FireKey], at_ms: u64) {
     });
 }
 
-/// Records the result of a request for a job that the receiver has already accepted. A failed request leaves the job
-/// running, because the receiver is known to have it.
+/// Records a finished HTTP request (`attempt`) for a job that the receiver has already accepted. A failed request
+/// leaves the job running, because the receiver is known to have it.
 ///
-/// `recorded_by` is the leader's id and the log index. Returns [`Reply::Repeat`] if the attempt was recorded before and
-/// does not end the job.
+/// `standing` says whether the job is running or has ended. `recorded_by` is the leader's id and the log index.
+///
+/// Returns [`Reply::Repeat`] if there was nothing new: the task is gone, or the attempt is a duplicate that does not
+/// end the job.
 fn record_attempt_of_accepted_job(
     loaded: &mut LoadedTask,
-    attempt: &FinishedAttempt,
+    attempt: &Settle,
     standing: JobStanding,
     recorded_by: (NodeId, u64),
     metrics: &mut Tally,
@@ -342,6 +350,7 @@ fn record_attempt_of_accepted_job(
     let is_new_attempt = record_new_attempt(state, attempt, recorded_by);
 
     if standing == JobStanding::Running {
+        // Count the attempt first, while its run is certain to be unfinished.
         let total_attempts = raise_attempt_count(state, attempt);
         end_task_if_receiver_asks(state, attempt, metrics);
         if says_work_is_done(attempt) {
@@ -349,7 +358,7 @@ fn record_attempt_of_accepted_job(
             return Reply::Done;
         }
     } else {
-        // The job is over, but the response can still affect the task.
+        // The job is over, but a response such as HTTP 410 Gone can still end the whole task.
         end_task_if_receiver_asks(state, attempt, metrics);
     }
 
@@ -357,7 +366,7 @@ fn record_attempt_of_accepted_job(
 }
 
 /// Ends the task if the response to `attempt` asks for that, as HTTP 410 does. The attempt's own job keeps running.
-fn end_task_if_receiver_asks(state: &mut TaskState, attempt: &FinishedAttempt, metrics: &mut Tally) {
+fn end_task_if_receiver_asks(state: &mut TaskState, attempt: &Settle, metrics: &mut Tally) {
     let attempted_run = &attempt.of;
     let is_task_active = state.life == Life::Pending;
 
@@ -369,14 +378,14 @@ fn end_task_if_receiver_asks(state: &mut TaskState, attempt: &FinishedAttempt, m
 }
 
 /// Whether `attempt` got a successful response other than HTTP 202, which would only say that the work has started.
-fn says_work_is_done(attempt: &FinishedAttempt) -> bool {
+fn says_work_is_done(attempt: &Settle) -> bool {
     // `DeliveredLast` is a success that also ends the task.
     let is_success = matches!(attempt.result, AttemptResult::Delivered | AttemptResult::DeliveredLast);
     is_success && attempt.reason != Reason::Http(ACCEPTED)
 }
 
 /// Ends a running job as succeeded, because the response to `attempt` says that its work is done.
-fn end_job_with_response(loaded: &mut LoadedTask, attempt: &FinishedAttempt, total_attempts: u16, metrics: &mut Tally) {
+fn end_job_with_response(loaded: &mut LoadedTask, attempt: &Settle, total_attempts: u16, metrics: &mut Tally) {
     let attempted_run = &attempt.of;
     let without_rerun = Ending {
         attempts: total_attempts,
@@ -394,7 +403,7 @@ fn end_job_with_response(loaded: &mut LoadedTask, attempt: &FinishedAttempt, tot
 }
 
 /// Raises the attempt count of an unfinished run so that it includes `attempt`, and returns the new count.
-fn raise_attempt_count(state: &mut TaskState, attempt: &FinishedAttempt) -> u16 {
+fn raise_attempt_count(state: &mut TaskState, attempt: &Settle) -> u16 {
     let attempted_run = &attempt.of;
     let attempt_number = attempt.attempt;
     let Some(run) = unfinished_run_mut(state, attempted_run.fire) else {
@@ -419,6 +428,7 @@ fn store_heartbeat(state: &mut TaskState, ticket: &JobTicket, heartbeat: &Stored
     }
 
     copy_heartbeat_to_job(heartbeat, job);
+    // The job's run (`ticket.fire`) keeps the deadline in its phase. It is computed from the job's latest heartbeat.
     let phase_with_new_deadline = job.phase();
 
     // The heartbeat may belong to an attempt that is not recorded yet. This count includes that attempt.
@@ -463,6 +473,7 @@ fn end_running_job(
     metrics: &mut Tally,
 ) -> Option<LongJob> {
     let state = loaded.state.as_mut()?;
+    // This also records the job as ended, under the number of its last attempt.
     let (mut run, job) = take_run_and_job(state, fire, decision.attempts, reason)?;
 
     if let Some(rerun_ms) = decision.retry_ms {
@@ -470,13 +481,14 @@ fn end_running_job(
         run.phase = Phase::Retrying {
             at_ms: rerun_ms,
             reason,
-            // The last request did reach the receiver, since it started a job.
+            // Whether the last request may have reached the receiver. It did, since it started a job.
             is_sent: true,
         };
         put_back(state, run);
     } else {
         let outcome = job_outcome(fire, job.revision, decision.attempts, reason, at_ms);
         conclude(state, outcome, metrics);
+        // If this was the task's last run, the task finishes too, and is kept until `expire_ms`.
         finish_if_done(state, decision.expire_ms);
     }
 
@@ -506,7 +518,8 @@ fn take_run_and_job(
 
 /// The outcome of the run `fire`, whose job has ended at `at_ms` for `reason`.
 fn job_outcome(fire: FireKey, revision: u32, attempts: u16, reason: Reason, at_ms: u64) -> Outcome {
-    // `Reason::Http` is always a success here, because a failed request never ends an accepted job.
+    // A job also ends if its request is sent again and the response says that the work is done (`Reason::Http`). An
+    // error response never ends a job.
     let verdict = match reason {
         Reason::JobSucceeded | Reason::Http(_) => Verdict::Delivered,
         _ => Verdict::Failed,
@@ -515,6 +528,7 @@ fn job_outcome(fire: FireKey, revision: u32, attempts: u16, reason: Reason, at_m
     Outcome {
         fire,
         revision,
+        // The number of runs that this outcome stands for.
         count: 1,
         attempts,
         verdict,

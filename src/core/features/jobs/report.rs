@@ -23,6 +23,8 @@ const FENCE_BITS: u32 = 20;
 impl<V: View> Batch<'_, V> {
     /// Applies a worker's report on a long job, according to the leader's classification in `report.ruling`.
     ///
+    /// Several workers may get the same job. The first to *claim* it with a heartbeat is the only one that may run it.
+    ///
     /// Replies `NOT_APPLIED` if the task has changed so that the report would now be classified differently.
     pub(crate) fn apply_job_report(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
         let ticket = &report.ticket;
@@ -42,7 +44,8 @@ impl<V: View> Batch<'_, V> {
                 self.grant_claim(report)
             }
             Ruling::Late(worker_update) => {
-                // The job has ended. If the task still has a record of the sender, that worker gets a new status.
+                // The job has ended, for example by a timeout, but its worker still reports. If the task has a record
+                // of that worker, note whether it is still working.
                 if let Some(update) = worker_update {
                     update_late_worker(state, update, report);
                     // The new status may block or unblock other runs.
@@ -57,6 +60,8 @@ impl<V: View> Batch<'_, V> {
                 Ok(Reply::Done)
             }
             Ruling::Refused => {
+                // The sender did not get the claim. The leader leaves the content out of such a report, so this
+                // normally stores nothing. `Done` only means that the classification still holds.
                 self.store_report_content(report)?;
                 Ok(Reply::Done)
             }
@@ -111,14 +116,14 @@ impl<V: View> Batch<'_, V> {
     fn grant_claim(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
         let ticket = &report.ticket;
 
-        // One row of the Raft group stores the latest token that any of its jobs has got.
+        // The Raft group's tracking row stores, as `fence`, the latest token that any of its jobs has got.
         let (token_row_key, mut token_row) = self.group_tracking()?;
         let token = next_fencing_token(token_row.fence, self.group.generation);
 
         let Some(state) = self.state_mut(ticket.key) else {
             return Ok(NOT_APPLIED);
         };
-        let Some(winner) = record_of_claiming_worker(state, report, token) else {
+        let Some(winner) = claimant_of_running_job(state, report, token) else {
             return Ok(NOT_APPLIED);
         };
         let lost_attempt = attempt_of_silent_predecessor(state, &winner);
@@ -126,6 +131,7 @@ impl<V: View> Batch<'_, V> {
 
         // Raise an alert if the run's previous worker went silent, because it may have done part of the work.
         if let Some(attempt_number) = lost_attempt {
+            // This failed outcome only describes the lost attempt for the alert.
             let lost_job = failure(
                 state,
                 ticket.fire,
@@ -203,7 +209,7 @@ fn next_fencing_token(latest_token: u64, leader_generation: u64) -> u64 {
 }
 
 /// Builds the record of the worker that wins a job with `report`. `None` if the job is not running.
-fn record_of_claiming_worker(state: &TaskState, report: &RuledReport, fencing_token: u64) -> Option<Execution> {
+fn claimant_of_running_job(state: &TaskState, report: &RuledReport, fencing_token: u64) -> Option<Execution> {
     let job = state.jobs.get(report.ticket.fire)?;
     let mut worker = execution_of(state, job);
 

@@ -53,7 +53,8 @@ pub(super) fn rewind_to_restored_revision(ticket: &mut JobTicket, state: &TaskSt
     }
 }
 
-/// Updates a job's ticket after a restore, so that recording the job also skips the due times before the job's run.
+/// After a restore, notes in a job's `ticket` which due times the task has missed before the job's run. The task skips
+/// them later, when the ticket is used to record the job.
 ///
 /// For example, an hourly task is restored as due at 08:00, and then the job for 10:00 reports. The results for 08:00
 /// and 09:00 are unknown, so both due times are skipped as misfires.
@@ -68,7 +69,7 @@ pub(super) fn skip_due_times_since_backup(ticket: &mut JobTicket, task: &Task, s
             ..Skipped::default()
         };
 
-        // The skip applies only if the task is still due at this time when the job is recorded.
+        // Guard against skipping twice: the skip is dropped unless the task's next due time still equals `expected_ms`.
         ticket.expected_ms = task_due_ms;
     }
 }

@@ -45,6 +45,7 @@ pub fn decide_claimed<E>(
     let ticket = ticket_for_current_state(view, ticket, sender);
     let ruling = classify_report(state, &ticket, sender, report.has_succeeded, report.at_ms);
 
+    // `store_op` stores the report's content: a heartbeat or a result.
     let mut store_op = if may_store_report(state, &ticket, ruling) {
         decide_report(view, ticket, report.clone(), defaults, read_late_report)?
     } else {
@@ -65,6 +66,7 @@ pub fn decide_claimed<E>(
 
     // This report may finish the task and leave a failed run, so use the longer retention for tasks with failures.
     let may_have_failures = true;
+    // The Raft log entry wraps `store_op`, and adds who sent the report and how it was classified.
     let log_entry = RuledReport {
         ticket,
         sender,
@@ -115,13 +117,15 @@ fn claim_response(
     };
 
     // A worker must stop if the job itself is unwanted, as after a cancellation, or if only this worker is.
+    // Start from the response that the report would get without claims.
     let mut job_response = response(Some(state), ticket, report);
     let is_job_unwanted = job_response.cancel;
     let must_stop = is_job_unwanted || is_sender_unwanted;
     job_response.cancel = must_stop;
 
-    let is_running_job = ruling == Ruling::Current;
-    let fencing_token = if is_running_job || !must_stop {
+    // The job's current worker gets its token even if it must stop. Any other worker gets one only if it may go on.
+    let is_current_worker = ruling == Ruling::Current;
+    let fencing_token = if is_current_worker || !must_stop {
         fencing_token_of(state, ticket, sender)
     } else {
         None
@@ -250,12 +254,13 @@ pub(crate) fn classify_report(
         return classify_report_on_unfinished_job(state, ticket, sender, has_succeeded, at_ms);
     }
 
-    // The job is no longer running. If the sender had claimed it, the report is simply late.
+    // The job has ended, or this cluster does not know it. If the sender had claimed it, the report is simply late.
     if let Some(worker) = find_sender_by_claim(state, ticket, sender) {
         return late_ruling(state, ticket, worker, has_succeeded, at_ms);
     }
 
-    // A cluster that was restored from a backup takes over the jobs that the old cluster started after that backup.
+    // A cluster that was restored from a backup does not know the jobs that the old cluster started after that backup.
+    // Their workers are still running, so it takes those jobs over.
     if sender.is_from_before_restore && can_adopt_job(state, ticket, standing) {
         return Ruling::StartedBeforeRestore;
     }
@@ -263,8 +268,8 @@ pub(crate) fn classify_report(
     classify_late_report_without_claim(state, ticket, sender, has_succeeded, at_ms)
 }
 
-/// Classifies a report on a job that is no longer running, from a sender that holds no claim on it. `has_succeeded` is
-/// `None` for a heartbeat.
+/// Classifies a report on a job that is no longer running, from a sender that never won the exclusive right to run it
+/// (the claim). `has_succeeded` is the job's result, or `None` if the report is only a heartbeat.
 fn classify_late_report_without_claim(
     state: &TaskState,
     ticket: &JobTicket,
@@ -272,19 +277,22 @@ fn classify_late_report_without_claim(
     has_succeeded: Option<bool>,
     at_ms: u64,
 ) -> Ruling {
-    let uses_claims = sender.claimant.is_some();
+    // Claims are optional. A worker that wants one puts its own id in its reports, as `claimant`.
+    let wants_claim = sender.claimant.is_some();
+    let is_heartbeat = has_succeeded.is_none();
 
-    // A heartbeat that names a claimant asks for the claim, and it is too late for that.
-    if uses_claims && has_succeeded.is_none() {
+    // The worker is asking to run the job, and it is too late for that.
+    if wants_claim && is_heartbeat {
         return Ruling::Refused;
     }
 
     let Some(job_worker) = find_worker_of_attempt(state, ticket) else {
-        // The task has no record of who ran the job, so there is no worker status to update.
-        return Ruling::Late(None);
+        // The task has no record of who ran the job.
+        let no_worker_update = None;
+        return Ruling::Late(no_worker_update);
     };
     let was_claimed_by_other = job_worker.record.claim.is_some();
-    if uses_claims && was_claimed_by_other {
+    if wants_claim && was_claimed_by_other {
         return Ruling::Refused;
     }
 
@@ -292,8 +300,10 @@ fn classify_late_report_without_claim(
     late_ruling(state, ticket, job_worker, has_succeeded, at_ms)
 }
 
-/// Classifies a report on an unfinished job, which belongs to the first worker that claims it. A worker claims a job by
-/// sending a heartbeat (a report without `has_succeeded`) that names it as `claimant`.
+/// Classifies a report on an unfinished job, which belongs to the first worker that claims it. To claim a job, a worker
+/// sends a heartbeat with its own id in `sender.claimant`.
+///
+/// `has_succeeded` is the result in a final report, or `None` for a heartbeat.
 ///
 /// [`Ruling::Current`] means that the report applies to the job in the normal way.
 fn classify_report_on_unfinished_job(

@@ -29,10 +29,13 @@ impl JobStanding {
             return running_or_ended;
         }
 
-        // The task has no record of the job. Either the job is too new, or its run is over.
+        // The task has no record of the job. If its run (`ticket.fire`) is unfinished, the receiver's HTTP 202, which
+        // accepts the job, has not been recorded yet.
         if can_run_still_start_job(state, ticket) {
             return Self::Unaccepted;
         }
+
+        // Otherwise the run is over, and its outcome may still be in the task's history.
         match state.outcomes.iter().rfind(|outcome| outcome.fire == ticket.fire) {
             Some(outcome) => Self::Ended {
                 // The run may have ended before the ticket's attempt was recorded, so its count can be too low.
@@ -101,13 +104,15 @@ pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, at
     }
 
     // The attempt is newer than all ended jobs. If its run is unfinished, it belongs to the running job, if any.
+    // If the schedule has changed since the task's `revision`, an unfinished run with the key `fire` is another run.
     if has_same_schedule(state, revision)
         && let Some(run) = unfinished_run(state, fire)
     {
         return run.is_running().then_some(JobStanding::Running);
     }
 
-    // The run is over. If it ended with its last job, then the attempt was only a resend of that job's request.
+    // The run is over. Say its last job ended with attempt 5, and this is attempt 6. If the run ended with that job,
+    // then attempt 6 only sent the job's request again, and belongs to it.
     let last_job = ended_jobs_of_run(state, revision, fire).next_back()?;
     standing_if_run_ended_with(state, last_job)
 }

@@ -5,19 +5,22 @@ use crate::apply::Tally;
 use crate::apply::fire::{put_back, take};
 use crate::features::jobs::{JobStanding, attempt_count};
 use crate::op::job::JobTicket;
-use crate::op::{FireRef, Settle as FinishedAttempt, Skipped};
+use crate::op::{FireRef, Settle, Skipped};
 use crate::task::{JobTerms, LiveFire, LongJob, TaskState};
 
 /// Records the long job that `ticket` identifies as running.
 ///
 /// Returns whether this call has started the job. It has not if the job was started before, or if its run is over.
 pub(super) fn mark_job_running(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, metrics: &mut Tally) -> bool {
-    if JobStanding::of(state, ticket) != JobStanding::Unaccepted {
+    let is_waiting_to_start = JobStanding::of(state, ticket) == JobStanding::Unaccepted;
+    if !is_waiting_to_start {
         return false;
     }
+    // Read the run's attempts while the run is still in the task.
     let attempts = attempt_count(state, ticket);
 
-    // The run is taken out of the task here, and put back below as running.
+    // The run is taken out of the task here, and put back below as running. Taking a new run also advances the
+    // schedule, which records any skipped due times with `at_ms` and in `metrics`.
     let Some(mut run) = take_run(state, ticket, at_ms, metrics) else {
         // The run is over.
         return false;
@@ -84,18 +87,19 @@ fn drop_outdated_skips(run: &mut FireRef, state: &TaskState) {
     }
 }
 
-/// Builds the ticket that identifies the job of an `attempt` that got an HTTP 202 response. With it, that response can
-/// start the job in the same way as the job's first report does.
-pub(super) fn ticket_of_attempt(attempt: &FinishedAttempt, time_limits: JobTerms) -> JobTicket {
+/// Builds the ticket that identifies the job of an `attempt` that got an HTTP 202 response. A ticket is what it takes
+/// to record a job as running.
+pub(super) fn ticket_of_attempt(attempt: &Settle, time_limits: JobTerms) -> JobTicket {
     let attempted_run = &attempt.of;
     JobTicket {
-        // Which task, run and attempt the job belongs to.
+        // Which task (`key`), run (`fire`) and attempt the job belongs to.
         key: attempted_run.key,
         revision: attempted_run.revision,
         fire: attempted_run.fire,
         attempt: attempt.attempt,
 
-        // How the run advances the schedule: from `expected_ms`, past the `skipped` due times, to `next_due_ms`.
+        // Starting the run moves the task's next due time from `expected_ms`, past the `skipped` ones, to
+        // `next_due_ms`.
         expected_ms: attempted_run.expected_ms,
         skipped: attempted_run.skipped,
         next_due_ms: attempted_run.next_due_ms,

@@ -137,10 +137,12 @@ impl<V: View> Batch<'_, V> {
             return Ok(None);
         };
         let Some(mut summary) = RunSummary::new(state, outcome.fire, task.as_ref(), &excerpt(last_attempt)) else {
+            // The state lacks the task's id.
             return Ok(None);
         };
 
-        // A run without attempts has no start time. Any time that was found belongs to a run of an earlier revision.
+        // A run without attempts never started. The summary may still have a start time, because it is looked up by due
+        // time, and an earlier revision of the task may have run for the same due time.
         if outcome.attempts == 0 {
             summary.started_ms = None;
         }

@@ -3,7 +3,7 @@
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxRow, CausesKept};
 use crate::features::runs::output::{KeptOutput, OutputUsage};
-use crate::op::{Reply, Settle as FinishedAttempt};
+use crate::op::{Reply, Settle};
 use crate::task::{AttemptDetail, AttemptKey, AttemptRecord, Captured, FireKey, Life, TaskState};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 use xcron_types::limits::{ATTEMPT_DETAILS_KEPT, FAILED_KEPT};
@@ -40,7 +40,7 @@ impl<V: View> Batch<'_, V> {
     /// Records the result of an attempt in the task's state, and stores the receiver's `response` with it.
     pub(crate) fn record_attempt_and_response(
         &mut self,
-        attempt: &FinishedAttempt,
+        attempt: &Settle,
         response: Option<&Captured>,
     ) -> Result<Reply, V::Error> {
         let reply = self.settle(attempt)?;
@@ -52,16 +52,17 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Stores the `response` to an attempt that has just been recorded. It goes into the attempt's *detail*, a row
-    /// apart from the task's state.
+    /// of its own. `state.details` only lists the keys of those rows.
     ///
     /// `has_changed_run` says whether recording the attempt changed the state of its run.
     fn store_response(
         &mut self,
-        attempt: &FinishedAttempt,
+        attempt: &Settle,
         response: Option<&Captured>,
         has_changed_run: bool,
     ) -> Result<(), V::Error> {
-        let task_key = attempt.of.key;
+        let attempted_run = &attempt.of;
+        let task_key = attempted_run.key;
         let Some(state) = self.state_mut(task_key) else {
             return Ok(());
         };
@@ -73,7 +74,8 @@ impl<V: View> Batch<'_, V> {
         let attempt_key = key_of_attempt(attempt);
         let is_newest_attempt = is_latest_attempt_record(state, attempt_key, attempt.at_ms);
 
-        // After a schedule change, the same due time can run twice. The attempts of both runs then have the same keys.
+        // A key is a run plus an attempt number, such as "09:00, attempt 1". After a schedule change, 09:00 can run
+        // again. The first run's detail must then go, even if there is no new response.
         if is_newest_attempt && has_detail_of_earlier_run(state, attempt_key) {
             return self.replace_detail_of_earlier_run(attempt, response);
         }
@@ -88,11 +90,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Takes over the detail that an earlier run has stored under the key of `attempt`. The earlier run's response and
     /// job reports are dropped, even if this attempt has no `response`.
-    fn replace_detail_of_earlier_run(
-        &mut self,
-        attempt: &FinishedAttempt,
-        response: Option<&Captured>,
-    ) -> Result<(), V::Error> {
+    fn replace_detail_of_earlier_run(&mut self, attempt: &Settle, response: Option<&Captured>) -> Result<(), V::Error> {
         let task_key = attempt.of.key;
         let started_ms = attempt.at_ms.saturating_sub(attempt.took_ms.unwrap_or(0));
 
@@ -134,6 +132,7 @@ impl<V: View> Batch<'_, V> {
     /// Removes the stored responses and reports (the details) of the task's older attempts. The task must have at least
     /// one stored detail.
     fn evict_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        // Releases after 0.4.0 keep an old detail if it shows why a run failed, until that failure is resolved.
         let can_keep_failure_causes = self.replicas_are_newer_than_0_4()?;
         let Some(state) = self.state_mut(key) else {
             return Ok(());
@@ -299,7 +298,7 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-fn key_of_attempt(attempt: &FinishedAttempt) -> AttemptKey {
+fn key_of_attempt(attempt: &Settle) -> AttemptKey {
     let attempted_run = &attempt.of;
     AttemptKey {
         fire: attempted_run.fire,
