@@ -99,7 +99,7 @@ impl GroupRule {
             tasks,
             channels: rule.channels.clone(),
             when: rule.when,
-            // How long events are collected into one summary message.
+            // The shortest time between two messages. The events in between are combined into one (a digest).
             digest_ms: rule.digest_ms,
         }
     }

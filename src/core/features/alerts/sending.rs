@@ -185,6 +185,8 @@ fn unconfirmed_attempts(mailbox: &Mailbox, channel: &Channel, latest: &SendFailu
         return UnconfirmedAttempts::Neither;
     }
 
+    // The previous failure counts only if the channel had the same settings then. It also covers the attempts before
+    // it.
     let previous = previous_failure_kind(mailbox, latest.settings);
     let is_earlier_unconfirmed = previous.is_some_and(FailureKind::has_unconfirmed_attempt);
     // A failure's kind is encoded in its error text (`cause`).

@@ -238,6 +238,8 @@ impl<V: View> Batch<'_, V> {
 
     /// Stores `report` with attempt `number` of the run `fire`. A report without output keeps the output that the job
     /// wrote while it was running.
+    ///
+    /// Releases up to 0.4.0 never saved the output of a running job, so their logs still replay to the same state.
     fn store_report(
         &mut self,
         key: TaskKey,
