@@ -159,12 +159,16 @@ pub fn readable(response: &[u8], claims_json: bool) -> Result<&[u8], BodyFault> 
     }
 }
 
-/// Adjusts the response to a batch so that it cannot end a task, as HTTP 410 or an explicit instruction (`wish`)
-/// normally would. One response covers many tasks, and must not end them all.
+/// Adjusts the response to a batch so that it cannot end a task. One response covers many tasks, and must not end them
+/// all.
+///
+/// A receiver can normally end a task in two ways: with HTTP 410, or with an explicit instruction in its response,
+/// which is called its `wish`.
 pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> TargetAnswer {
     let ignoring_end = |wish| if wish == Wish::EndTask { Wish::Nothing } else { wish };
 
     match answer {
+        // A success stays a success.
         TargetAnswer::Status {
             code,
             retry_after_ms,
@@ -174,8 +178,7 @@ pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> Ta
             retry_after_ms,
             wish: ignoring_end(wish),
         },
-        // Turn every failure into `Rejected`. The retry policy ignores the status code of that variant, so it retries
-        // even a 410.
+        // Every failure becomes `Rejected`, which means "failed, whatever the status code". So even a 410 is retried.
         TargetAnswer::Status {
             code,
             retry_after_ms,

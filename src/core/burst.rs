@@ -45,19 +45,20 @@ impl Capacity {
     ///
     /// `None` if the flow is paused, or has neither a rate limit nor a measured speed.
     pub fn run_ns(&self) -> Option<(u64, BurstLimit)> {
-        // This is `None` while the flow is paused.
+        // `pace` has the limits under which the flow sends. A paused flow sends nothing, and has no `pace`.
         let flow_limits = self.pace?;
 
         // The runs in one batch share the time of their request.
         let runs_per_request = u64::from(self.batch_max.max(1));
-        let by_request_limits = self
+        let times_by_request_limit = self
             .request_intervals_ns(flow_limits)
             .map(|(request_ns, limit)| (request_ns / runs_per_request, limit));
 
+        // The receiver (target) is a limit too, if its speed has been measured.
         let by_throughput = self.run_ns_at_full_throughput().map(|ns| (ns, BurstLimit::Target));
 
         // The slowest limit is the bottleneck.
-        by_request_limits.chain(by_throughput).max_by_key(|(ns, _)| *ns)
+        times_by_request_limit.chain(by_throughput).max_by_key(|(ns, _)| *ns)
     }
 
     /// Lists the limits on requests, each with the shortest time that it allows between two requests. Leaves out limits
@@ -121,23 +122,24 @@ pub fn pick(
     capacity: &Capacity,
     language: Language,
 ) -> Option<Burst> {
-    // Both are `None` if the flow is paused, or its speed is unknown.
+    // `run_ns` returns the time per run together with the limit that causes it. Both are `None` if the flow is paused,
+    // or its speed is unknown.
     let (ns_per_run, bottleneck) = capacity.run_ns().unzip();
     let is_paused = capacity.pace.is_none();
     let limited_by = if is_paused { Some(BurstLimit::Pause) } else { bottleneck };
 
-    let size = select_burst(which, group_into_bursts(due_runs, ns_per_run))?;
+    let selected = select_burst(which, group_into_bursts(due_runs, ns_per_run))?;
     let runs = if due_runs.is_estimate {
-        rounded(size.runs)
+        rounded(selected.runs)
     } else {
-        size.runs
+        selected.runs
     };
-    let end_ms = ns_per_run.map(|ns| sending_end_ms(size.start_ms, runs, ns));
+    let end_ms = ns_per_run.map(|ns| sending_end_ms(selected.start_ms, runs, ns));
 
     // The API calls the flow's name `target`, because by default each target has a flow that is named after it.
     let (namespace, flow_name) = parts_of(flow_key);
     let mut burst = Burst {
-        at: Timestamp::from_millis(size.start_ms),
+        at: Timestamp::from_millis(selected.start_ms),
         namespace: namespace.to_owned(),
         target: flow_name.to_owned(),
         fires: runs,
@@ -147,7 +149,7 @@ pub fn pick(
         text: String::new(),
     };
 
-    let are_due_in_same_second = size.runs_in_first_second == size.runs;
+    let are_due_in_same_second = selected.runs_in_first_second == selected.runs;
     burst.text = describe_burst(&burst, are_due_in_same_second, capacity, language);
     Some(burst)
 }
@@ -205,9 +207,12 @@ fn rounded(number: u64) -> u64 {
 fn describe_burst(burst: &Burst, are_due_in_same_second: bool, capacity: &Capacity, language: Language) -> String {
     let first_sentence = describe_due_runs(burst, are_due_in_same_second, language);
 
+    // There is no bottleneck if the flow is paused or its speed is unknown. The end cannot be predicted then.
     let Some(bottleneck) = describe_bottleneck(burst, capacity.batch_max, language) else {
         return append_why_end_is_unknown(&first_sentence, burst, language);
     };
+
+    // A burst with a bottleneck always has a speed and an end time, so the two fallbacks below are never used.
     let ns_per_run = capacity.run_ns().map_or(0, |(ns_per_run, _limit)| ns_per_run);
     let rate = format_rate(ns_per_run);
     let end_time = format_nearest_second(burst.ends_at.unwrap_or(burst.at).as_millis());

@@ -16,8 +16,9 @@ pub(crate) const NO_NOTE: &str = "";
 impl<V: View> Batch<'_, V> {
     /// Updates the task's open failures (failed runs that still need attention) after an operation.
     ///
-    /// `failures_before` is the list of open failures before the operation. The operation has appended the outcomes of
-    /// the runs that it ended to the task's history, starting at the index `first_new_outcome`.
+    /// `failures_before` is the list of open failures before the operation. The operation has already added its own
+    /// failures to that list. It has also appended the outcomes of the runs that it ended to the task's history,
+    /// starting at the index `first_new_outcome`.
     pub(crate) fn track_failures(
         &mut self,
         key: TaskKey,
@@ -44,6 +45,7 @@ impl<V: View> Batch<'_, V> {
             summarise_evicted_failures(state, failures_before, first_new_outcome);
         }
 
+        // A failure needs no more attention once another run, such as a backfill, has done its work.
         self.close_failures_done_by_other_runs(key, operation_ms)
     }
 
@@ -66,15 +68,19 @@ impl<V: View> Batch<'_, V> {
         }
 
         resolve_as_late_success(state, run, at_ms);
+
+        // Later callbacks may report this run as their `{{last_success}}`.
         update_last_success_placeholder(state, run);
 
-        // A waiting rerun would repeat the work. End it, and keep the dispatcher from sending it.
+        // A waiting rerun would repeat the work. End it, and keep the dispatcher from sending it. `end_early` also
+        // finishes the task if that was its last run.
         if let Some(rerun) = waiting_rerun(state, run) {
             let outcome = successful_outcome(state, &rerun, at_ms, reason);
             end_early(state, outcome, expire_ms, metrics);
         }
         loaded.refresh_dispatcher();
 
+        // This success may have done the work of other failed runs too.
         self.close_failures_done_by_other_runs(key, at_ms)?;
 
         if let Some(failure) = earlier_outcome.filter(needs_recovery_alert) {
@@ -164,8 +170,8 @@ fn resolve_as_late_success(state: &mut TaskState, run: RunRef, at_ms: u64) {
 
 /// Handles the manual retries (redrives) that have just ended. Their outcomes start at the index `first_new_outcome`.
 ///
-/// Starting a retry takes the failure out of `state.failed`. If the retry has succeeded, the failure is now marked as
-/// resolved. Otherwise it goes back into that list.
+/// Starting a retry takes the original failure out of `state.failed`. If the retry has succeeded, that failure is now
+/// marked as resolved. Otherwise the retry's own outcome takes its place in the list.
 fn record_manual_retry_results(state: &mut TaskState, first_new_outcome: usize, at_ms: u64) {
     for index in first_new_outcome..state.outcomes.len() {
         let outcome = state.outcomes[index];
@@ -176,7 +182,7 @@ fn record_manual_retry_results(state: &mut TaskState, first_new_outcome: usize, 
         if outcome.verdict == Verdict::Delivered {
             state.resolve(outcome.run(), ResolvedBy::Redrive, at_ms, NO_NOTE);
         } else if !state.failed.contains(&outcome) {
-            // The retry was cancelled or skipped. One that has failed is in the list already, like any failed run.
+            // The retry was cancelled or skipped. Had it failed, it would have been added to the list when it ended.
             keep_failed(state, outcome);
 
             // A finished task must not expire before its failure does.

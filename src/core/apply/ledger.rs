@@ -17,8 +17,8 @@ impl<V: View> Batch<'_, V> {
     /// Applies an operation on a task's ledger: its record of which periods (days, weeks or months) are done. Refuses
     /// with `Changed` if the request was applied already, or the task has changed since the leader read it.
     pub(super) fn apply_ledger_op(&mut self, op: &LedgerOp) -> Result<Reply, V::Error> {
-        // Before this call, `apply` has recorded that the Raft group supports ledger operations. An operation that
-        // names no task has no other purpose.
+        // An operation without a task only announces that the Raft group supports ledgers. The caller records that for
+        // every ledger operation, so nothing is left to do.
         let Some(key) = op.key else { return Ok(Reply::Done) };
 
         let state = self.load_state(key)?;
@@ -44,17 +44,18 @@ impl<V: View> Batch<'_, V> {
             // `apply` upgrades a ledger's storage format before it runs an operation, so this is done already.
             Action::Upgrade => Ok(true),
 
-            // A run that is waiting for a retry.
+            // These two act on a run that is waiting for a retry.
             Action::RetryNow(run) => self.retry_now(key, run, request),
             Action::ResolveWaiting { run, note, expire_ms } => {
                 self.resolve_waiting_run(key, run, note, at_ms, *expire_ms)
             }
 
-            // A period in a retired ledger, which is one whose task was deleted or has lost its `period`.
+            // A ledger is retired when its task is deleted or loses its `period`. A person can still resolve one of its
+            // periods, and a run that was in flight can still report its result.
             Action::ResolveRetired(period_index, note) => self.close_retired(key, *period_index, Some(note), at_ms),
             Action::Report { fire, has_succeeded } => self.record_retired(key, *fire, *has_succeeded, at_ms),
 
-            // The whole ledger.
+            // These two store or remove the whole ledger.
             Action::Import(id, ledger) => self.import_ledger(id, ledger.unpack(), at_ms),
             Action::Purge => self.purge_ledger(key, at_ms),
         }
@@ -90,8 +91,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Makes the next attempt of a waiting run due now, at a client's request. Returns false if the run has changed
-    /// since the leader read it.
+    /// Makes the next attempt of a waiting `run` due now, at a client's request. `stamp` has that request's id and
+    /// time. Returns false if the run has changed since the leader read it.
     fn retry_now(&mut self, key: TaskKey, run: &LiveFire, stamp: Stamp) -> Result<bool, V::Error> {
         let (loaded, _) = self.load_task(key)?;
         let Some(state) = &mut loaded.state else {
@@ -111,7 +112,8 @@ impl<V: View> Batch<'_, V> {
         }
 
         // The response is built later from the stored state, and must name the day, week or month that is retried.
-        state.remember_period_for_response(stamp, run.fire.trigger.period());
+        let retried_period = run.fire.trigger.period();
+        state.remember_period_for_response(stamp, retried_period);
 
         if has_moved {
             loaded.refresh_dispatcher();
@@ -119,8 +121,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Postpones the removal of a task that has expired by `at_ms`, if its retired ledger is still needed. Returns true
-    /// if the caller must not remove the task's state.
+    /// Keeps the state of a task that has expired by `at_ms`, if it holds a retired ledger. Returns true if the caller
+    /// must not remove that state.
     ///
     /// A ledger records which periods are done. It is retired when its task is deleted or loses its `period`, and is
     /// stored as part of the task's state.
@@ -138,14 +140,14 @@ impl<V: View> Batch<'_, V> {
         }
 
         if state.life == Life::Deleted {
-            // Only the ledger is left. It stays for as long as one of its periods is unfinished.
+            // The task is gone already, so it is the ledger that expires now. Keep it while a period is unfinished.
             let must_keep = has_unfinished_retired_period(state);
             if must_keep {
                 state.expire_ms = None;
             }
             Ok(must_keep)
         } else {
-            // The task itself expires now, and its ledger outlives it.
+            // The task itself expires now. Drop only its definition, and leave the ledger behind as a delete would.
             mark_as_deleted_keeping_ledger(state, at_ms);
             loaded.definition = TaskChange::Drop;
             Ok(true)

@@ -15,17 +15,18 @@ impl<V: View> Batch<'_, V> {
     /// `schedule.after`).
     pub(crate) fn apply_lifecycle_op(&mut self, op: &LifecycleOp<'_>) -> Result<Reply, V::Error> {
         match *op {
-            // Creating and deleting a task.
+            // Creating and deleting a task. A delete also stores whether the task's callback had been sent (`fired`).
             LifecycleOp::Start(ref start) => self.start_task(start),
             LifecycleOp::Delete {
                 ref delete,
                 request: idempotency_key,
-                fired: send_status,
+                fired,
                 generation: leader_generation,
-            } => self.delete_and_remember_response(delete, idempotency_key, send_status, leader_generation),
+            } => self.delete_and_remember_response(delete, idempotency_key, fired, leader_generation),
             LifecycleOp::Undelete(ref undelete) => self.undelete(undelete),
 
-            // Requests that change nothing. They are recorded so that a late retry of them changes nothing either.
+            // These requests change nothing. They are recorded so that a late retry of them changes nothing either. A
+            // `stamp` is a request's id and time.
             LifecycleOp::DeleteAgain { key, deletion } => self.record_repeated_delete(key, deletion),
             LifecycleOp::Confirm { key, revision, stamp } => self.confirm_unchanged_write(key, revision, stamp),
 
@@ -41,16 +42,16 @@ impl<V: View> Batch<'_, V> {
         }
     }
 
-    /// Deletes a task, and stores the response, so that a retry of the request gets the same one.
+    /// Deletes a task, and stores `fired` for the client's response, so that a retry of the request gets the same one.
     ///
-    /// The response is `send_status`, which says whether the task's callback was sent: yes, no or maybe. The leader
-    /// with `leader_generation` has determined it. Refuses with `Stale` if another leader has taken over since then,
-    /// because that one may have sent the callback.
+    /// `fired` says whether the task's callback was sent: yes, no or maybe. The leader with `leader_generation` has
+    /// determined it. Refuses with `Stale` if another leader has taken over since then, because that one may have sent
+    /// the callback.
     fn delete_and_remember_response(
         &mut self,
         delete: &Delete,
         idempotency_key: u128,
-        send_status: Fired,
+        fired: Fired,
         leader_generation: u64,
     ) -> Result<Reply, V::Error> {
         if leader_generation != self.group.generation {
@@ -62,7 +63,7 @@ impl<V: View> Batch<'_, V> {
             let deletion = Deletion {
                 request: idempotency_key,
                 revision: delete.revision,
-                fired: Some(send_status),
+                fired: Some(fired),
             };
             record_deletion(state, deletion);
         }
@@ -128,6 +129,7 @@ impl<V: View> Batch<'_, V> {
         };
 
         if let Some(tombstone) = tombstone {
+            // The stamp is the request's id and time. It is stored so that a retry of the request is recognised.
             let create_request = op.create.stamp.unwrap_or_default();
             inherit_from_deleted(state, tombstone, create_request);
         }
@@ -164,17 +166,17 @@ impl<V: View> Batch<'_, V> {
         Ok(Some(taken))
     }
 
-    /// Moves a task's due time to `restarts.due_ms`, because a client has restarted its countdown (`schedule.after`).
+    /// Moves a task's due time to `planned.due_ms`, because a client has restarted its countdown (`schedule.after`).
     /// For example, restarting a five-minute countdown at 10:02 moves the due time from 10:05 to 10:07.
     ///
-    /// Refuses with `Changed` if the task was edited or has run since the leader read it. The old due time may have
-    /// changed, so that concurrent restarts do not make each other fail.
+    /// Refuses with `Changed` if the task was edited or has run since the leader read it. Another restart in between is
+    /// no conflict, so that concurrent restarts do not make each other fail.
     fn postpone_countdown(
         &mut self,
         key: TaskKey,
         expected_revision: u32,
         expected_past_due_count: u64,
-        restarts: Restarts,
+        planned: Restarts,
         request: Stamp,
     ) -> Result<Reply, V::Error> {
         let (loaded, _metrics) = self.load_task(key)?;
@@ -187,23 +189,26 @@ impl<V: View> Batch<'_, V> {
         let Some(old_due_ms) = state.next_due_ms else {
             return Ok(Reply::Changed);
         };
-        if assumes_wrong_first_restart(state, restarts) {
+
+        // `max_wait` caps the due time, counting from the first restart. The plan must have used the stored first
+        // restart.
+        if is_based_on_outdated_max_wait_start(state, planned) {
             return Ok(Reply::Changed);
         }
 
-        state.next_due_ms = Some(restarts.due_ms);
-        set_countdown_restarts(state, Some(restarts));
+        state.next_due_ms = Some(planned.due_ms);
+        set_countdown_restarts(state, Some(planned));
         remember_request(state, request);
 
-        if old_due_ms != restarts.due_ms {
+        if old_due_ms != planned.due_ms {
             record_moved_due_time(state, old_due_ms);
             refresh_dispatcher_if_idle(loaded);
         }
         Ok(Reply::Done)
     }
 
-    /// Restarts a task's countdown (`schedule.after`), and stores a new definition for the task. Refuses with `Changed`
-    /// if the task has changed since the leader read it.
+    /// Restarts a task's countdown (`schedule.after`), and applies the edit that comes with the restart: a new
+    /// definition and due time. Refuses with `Changed` if the task has changed since the leader read it.
     fn rearm_countdown(&mut self, restart: &Rearm<'_>) -> Result<Reply, V::Error> {
         let edit = &restart.replace;
 
@@ -211,6 +216,8 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = state_before_edit(loaded, edit) else {
             return Ok(Reply::Changed);
         };
+
+        // The leader chose which runs to keep. That choice is outdated if a run has come due or finished since.
         if keeps_unfinished_runs(edit) && !has_expected_progress(state, edit) {
             return Ok(Reply::Changed);
         }
@@ -218,6 +225,7 @@ impl<V: View> Batch<'_, V> {
         let prepared = prepare_task_for_restart(state, restart, metrics);
         let reply = self.replace(&prepared.edit, restart.delay_ms)?;
 
+        // `moved_from_ms` is the old due time, if the restart has postponed its run.
         if let Some(state) = self.state_if_applied(edit.key, reply) {
             record_restart(state, restart, prepared.moved_from_ms);
         }
@@ -245,7 +253,7 @@ fn state_if_not_edited_or_run(loaded: &mut LoadedTask, revision: u32, past_due_c
 
 /// Whether the leader's `planned` restart disagrees with the task about when clients first restarted the countdown.
 /// `max_wait` counts from that time, so the planned due time may then be wrong.
-fn assumes_wrong_first_restart(state: &TaskState, planned: Restarts) -> bool {
+fn is_based_on_outdated_max_wait_start(state: &TaskState, planned: Restarts) -> bool {
     let first_restart_ms = state.lifecycle.series_since_ms(state.next_due_ms);
     first_restart_ms.is_some_and(|first_restart_ms| first_restart_ms != planned.since_ms)
 }
@@ -273,7 +281,8 @@ struct PreparedRestart<'a> {
     moved_from_ms: Option<u64>,
 }
 
-/// Deals with the task's old due time before a countdown restart, and returns the edit to apply afterwards.
+/// Prepares a task for a countdown `restart`, which comes with an edit (`replace`) of its definition and due time.
+/// Returns the edit to apply next, and the old due time if its run is postponed (`moved_from_ms`).
 fn prepare_task_for_restart<'a>(
     state: &mut TaskState,
     restart: &Rearm<'a>,
@@ -288,6 +297,7 @@ fn prepare_task_for_restart<'a>(
         };
     }
 
+    // Take the old due time out of the state, so that the edit does not cancel its run.
     let moved_from_ms = detach_old_due_time(state, restart, metrics);
 
     // The task has just changed, so the edit must expect its new state.
@@ -341,7 +351,8 @@ fn inherit_from_deleted(state: &mut TaskState, old: TaskState, create_request: S
         state.manual_fires = old.manual_fires;
     }
 
-    // Keep the records of past jobs, requests and deletes, in order to recognise late duplicates of them.
+    // Keep the records of past jobs, requests (`answered`) and deletes (`lifecycle`), in order to recognise late
+    // duplicates of them.
     state.jobs = old.jobs;
     state.answered = old.answered;
     state.lifecycle = old.lifecycle;

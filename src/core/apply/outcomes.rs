@@ -39,13 +39,14 @@ impl<V: View> Batch<'_, V> {
     /// Records the outcomes of the runs that the current operation has ended, oldest first. Then updates the index of
     /// retrying tasks, and removes the stored responses of a deleted task.
     pub(crate) fn record_new_outcomes(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        // All replicas must write the same data, so recording starts only once all are newer than release 0.1.0.
+        // Release 0.1.0 does none of the following, and all replicas must write the same data. So `is_recording` stays
+        // false until every replica runs a newer release.
         if !self.is_recording()? {
             return Ok(());
         }
 
-        for index in self.new_outcome_indexes(key) {
-            self.record_outcome_at(key, index)?;
+        for position in self.new_outcome_indexes(key) {
+            self.record_outcome_at(key, position)?;
         }
 
         let Some(state) = self.state_mut(key) else {

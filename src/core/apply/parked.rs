@@ -108,7 +108,8 @@ fn try_to_park(state: &mut TaskState, run: &ParkedRun) -> bool {
         return false;
     }
 
-    // A blocked run would miss its early retry. Without the backoff, it is retried as soon as it is unblocked.
+    // If the receiver recovered while the run was blocked, the run could not be retried then, and would sit out its
+    // whole backoff. So end the backoff now, and the run is retried as soon as it is unblocked.
     if is_blocked_by_pause_or_other_run(state, waiting_run) {
         end_backoff(state, run);
         return false;

@@ -46,7 +46,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         }
 
-        // The leader has counted the due times that passed during a pause. Skipping fails if that count is outdated.
+        // `edit.passed` has the due times that passed while the task was paused, as counted by the leader. Skipping
+        // them fails if that count is outdated.
         let due_times_in_pause = edit.passed;
         let were_skipped = skip_paused_due_times(state, due_times_in_pause, edit.stamp.at_ms, metrics);
         if !were_skipped {
@@ -55,7 +56,8 @@ impl<V: View> Batch<'_, V> {
 
         wind_down_old_schedule(state, edit, change, metrics);
 
-        // `replace` checks the task against the edit too, and must not take the changes above for a conflict.
+        // The steps above have changed the task, which `replace` would refuse as a conflict. So make the edit expect
+        // the task as it is now.
         let rebased_edit = rebase_edit(edit, state);
         self.replace(&rebased_edit, change.jitter_ms)
     }
@@ -101,6 +103,7 @@ fn wind_down_old_schedule(state: &mut TaskState, edit: &Replace<'_>, change: &Sc
 
 /// Keeps, cancels, queues or drops the old schedule's next due time, as the leader has decided for a schedule edit.
 fn keep_or_end_old_due_time(state: &mut TaskState, decision: NextDue, at_ms: u64, metrics: &mut Tally) {
+    // Clear the due time. Only `Keep` puts it back.
     let Some(due_ms) = state.next_due_ms.take() else { return };
 
     match decision {
@@ -110,8 +113,10 @@ fn keep_or_end_old_due_time(state: &mut TaskState, decision: NextDue, at_ms: u64
             missed_from_ms: first_missed_ms,
             missed: missed_count,
         } => {
-            // The due time has come, so it still gets its run. Later ones that have passed too are skipped.
+            // If a client had moved this run from 18:00 to 15:00, the task must not run again at 18:00.
             prevent_repeat_of_early_run(state, due_ms);
+
+            // The due time has come, so it still gets its run. Later ones that have passed too are skipped.
             queue_scheduled_run(state, due_ms, at_ms, metrics);
             skip(state, first_missed_ms, missed_count, Reason::Misfire, at_ms, metrics);
         }
@@ -124,7 +129,7 @@ fn cancel_due_time(state: &mut TaskState, due_ms: u64, at_ms: u64, metrics: &mut
     // `dues_past` counts all due times that the schedule has left behind, whether they ran or not.
     state.dues_past += 1;
 
-    // `cancel` can also cancel the runs that have started. Those all continue here.
+    // `cancel` asks for each started run whether to keep it. Keep them all, and cancel only the run at `due_ms`.
     let keep_started_run = |_: &LiveFire| true;
     let run_to_cancel = Some(FireKey::scheduled(due_ms));
     cancel(

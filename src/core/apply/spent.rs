@@ -87,7 +87,8 @@ fn skips_early_run(op: &Op<'_>, before: &ScheduleSnapshot) -> bool {
 /// Updates a recurring task's tracking state after `op` has changed its next due time. Above all, records the due times
 /// that are now spent: their runs were skipped or moved, so no later change of the schedule may run them again.
 fn track_new_due_time(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnapshot) {
-    // While a run that was brought forward was waiting, the task may have missed a change of its calendar.
+    // Suppose a client had moved the 18:00 run to 15:00, and that early run is now over. The task's calendar of
+    // business days may have changed while that run was waiting.
     if has_passed_early_run(state, before) {
         recheck_calendar_after_early_run(state, before);
     }
@@ -99,7 +100,7 @@ fn track_new_due_time(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnaps
     state.tracking.edit(|tracked| {
         add_spent_due_times(&mut tracked.spent_due_times, newly_spent, now_ms);
 
-        // A schedule edit that keeps the next due time leaves a record of that. It ends when the due time changes.
+        // This field marks a next due time that has survived a schedule edit. The new due time is not such a one.
         tracked.due_time_kept_by_edit = None;
     });
 }
@@ -110,6 +111,7 @@ fn newly_spent_due_times(
     op: &Op<'_>,
     before: &ScheduleSnapshot,
 ) -> impl Iterator<Item = u64> + use<> {
+    // The time from which a client had moved the next run, before `op`. This is 18:00 in both moves below.
     let original_ms = before.moved_from_ms;
 
     // A client has asked to skip the 18:00 run.
@@ -118,8 +120,9 @@ fn newly_spent_due_times(
         _ => None,
     };
 
-    // A client has moved the 18:00 run to 19:00, and now again. The state remembers only 19:00 as the old time.
-    let moved_twice = has_second_move_replaced(state, original_ms).then_some(original_ms);
+    // A client had moved the 18:00 run to 19:00, and `op` moves it on to 20:00. The state now remembers only 19:00 as
+    // the old time, so 18:00 must be recorded here.
+    let moved_twice = was_moved_again(state, original_ms).then_some(original_ms);
 
     // A client has moved the 18:00 run to 15:00, and that early run is now over.
     let run_early = has_passed_early_run(state, before).then_some(original_ms);
@@ -165,7 +168,7 @@ fn has_passed_early_run(state: &TaskState, before: &ScheduleSnapshot) -> bool {
 
 /// Whether a second move of the next run has overwritten `original_ms`, the due time that the first move replaced. A
 /// move back to that time does not count.
-fn has_second_move_replaced(state: &TaskState, original_ms: u64) -> bool {
+fn was_moved_again(state: &TaskState, original_ms: u64) -> bool {
     original_ms != 0 && original_ms < state.moved_from_ms && state.next_due_ms != Some(original_ms)
 }
 

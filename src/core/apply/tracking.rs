@@ -49,11 +49,15 @@ impl TaskSnapshot {
             parked: state.tracking.take_parked(),
             schedule: ScheduleSnapshot::of(state),
             outcome_count: state.outcomes.len(),
+            // A retired ledger is the record of finished periods that remains after a delete or the removal of
+            // `period`.
             has_retired_ledger: state.retired_ledger.is_some(),
             failed: state.failed.clone(),
             life: state.life,
             pause: state.pause.clone(),
+            // This is set if clients have restarted the task's delay (`schedule.after`).
             countdown_restarts: state.lifecycle.countdown_restarts(),
+            // Each running long job is saved as an `Execution`, which is the record of its worker.
             jobs: state
                 .jobs
                 .running()
@@ -89,7 +93,7 @@ impl<V: View> Batch<'_, V> {
     /// Passes a [`TrackingOp`] to its handler. The variants have in common only that release 0.2.0 cannot read them.
     pub(crate) fn apply_tracking_op(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
         match *op {
-            // `apply` itself does the work of these two, before and after this call.
+            // These two need no handler, because the caller, `apply`, carries them out itself.
             TrackingOp::Start | TrackingOp::Park(_) => Ok(Reply::Done),
 
             // All replicas have been upgraded, so they may now keep the causes of failures.
@@ -110,11 +114,12 @@ impl<V: View> Batch<'_, V> {
                 ref namespace,
                 ref attempts,
             } => self.drop_output_of_namespace(namespace, attempts),
+            // Stops waiting for workers that no longer report, which releases the runs that are queued behind them.
             TrackingOp::Release {
                 key,
                 at_ms,
                 not_before_ms,
-            } => self.release_runs_behind_silent_workers(key, at_ms, not_before_ms),
+            } => self.give_up_on_silent_workers(key, at_ms, not_before_ms),
 
             // Retries a run before its long backoff has ended.
             TrackingOp::Wake { ref run, at_ms } => self.wake(run, at_ms),
@@ -126,13 +131,13 @@ impl<V: View> Batch<'_, V> {
                 stamp,
             } => self.resolve_by_person(key, run, note, stamp),
 
-            // A task's schedule. Its position is its next due time.
+            // The rest change when a task is due, or how it is indexed.
             TrackingOp::Position {
                 key,
                 expected_ms,
                 due_ms,
                 restarts_since_ms,
-            } => self.set_position_of_imported_task(key, expected_ms, due_ms, restarts_since_ms),
+            } => self.set_due_time_of_imported_task(key, expected_ms, due_ms, restarts_since_ms),
             TrackingOp::Postpone {
                 touch: ref move_request,
                 from_ms: first_skipped_ms,
@@ -165,31 +170,26 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Gives up on the task's workers whose next report is overdue at `at_ms`, so that they no longer block other runs.
-    /// Refuses with `Changed` if the task is gone.
+    /// Each worker has one record, its execution. Refuses with `Changed` if the task is gone.
     ///
     /// No report counts as overdue before `not_before_ms`, which gives workers time to reach a new leader.
-    fn release_runs_behind_silent_workers(
-        &mut self,
-        key: TaskKey,
-        at_ms: u64,
-        not_before_ms: u64,
-    ) -> Result<Reply, V::Error> {
+    fn give_up_on_silent_workers(&mut self, key: TaskKey, at_ms: u64, not_before_ms: u64) -> Result<Reply, V::Error> {
         let Some(state) = self.load_state(key)? else {
             return Ok(Reply::Changed);
         };
 
         state
             .tracking
-            .edit_executions(|worker| give_up_if_overdue(worker, at_ms, not_before_ms));
+            .edit_executions(|execution| give_up_if_overdue(execution, at_ms, not_before_ms));
         Ok(Reply::Done)
     }
 
     /// Gives an imported task the next due time that it had when it was exported. Refuses with `Changed` unless the
     /// task is still due at `expected_ms`.
     ///
-    /// `restarts_since_ms` is for a task with `schedule.after`, whose delay clients can restart to put off its run. It
-    /// is the time of the first such restart, from which the task's `max_wait` counts.
-    fn set_position_of_imported_task(
+    /// Clients can put off a task with `schedule.after` by restarting its delay, but only for `max_wait` in total.
+    /// `restarts_since_ms` is when that wait began, if it has.
+    fn set_due_time_of_imported_task(
         &mut self,
         key: TaskKey,
         expected_ms: Option<u64>,
@@ -243,8 +243,8 @@ impl<V: View> Batch<'_, V> {
         Ok(self.load_state(key)?.map(|state| TaskSnapshot::take(key, state)))
     }
 
-    /// Clears the tracking state of a deleted task, such as its records of workers and resolved failures. If `op` is
-    /// the delete itself, first saves what an undelete would need to restore.
+    /// Clears the tracking state of a deleted task, such as its records of workers and resolved failures. If the
+    /// snapshot `before` shows that the task still existed before `op`, first saves what an undelete would need.
     fn track_deleted_task(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
         let must_save = self.must_save_for_undelete(before)?;
         let Some(state) = self.state_mut(before.key) else {
@@ -280,7 +280,7 @@ impl<V: View> Batch<'_, V> {
         self.replicas_are_newer_than_0_3()
     }
 
-    /// Updates the task's records of its schedule, workers and failures after `op`, by comparing the task with the
+    /// Updates the task's records of its schedule, long jobs and failures after `op`, by comparing the task with the
     /// snapshot `before`.
     pub(crate) fn track(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
         // A ledger records which periods (days, weeks or months) are done. It is retired when its task is deleted or
@@ -307,6 +307,7 @@ impl<V: View> Batch<'_, V> {
             self.record_late_success(before.key, run, (attempt.at_ms, attempt.reason), attempt.expire_ms)?;
         }
 
+        // A task with `period` records its results in its ledger. Any other task keeps a list of its failed runs.
         if has_ledger {
             self.track_outcomes_in_ledger(op, before)
         } else {
@@ -446,11 +447,14 @@ fn give_up_if_overdue(execution: &mut Execution, at_ms: u64, not_before_ms: u64)
     }
 }
 
-/// Updates the task's records of workers for the long jobs that `op` has ended or started. Then updates whether its
-/// queued runs must wait.
+/// Updates the task's records of workers after `op`, and whether its queued runs must wait for one of them.
+///
+/// A worker is the remote process that carries out a long job. It has a record of its own, because it may keep working
+/// after xcron has ended the job, for example by a timeout.
 fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
     let ended_ms = job_end_ms(state, op);
     for job in &before.jobs {
+        // A running job is stored under the key of its run, `fire`.
         let has_ended = state.jobs.get(job.fire).is_none();
         if has_ended {
             track_worker_of_ended_job(state, job, ended_ms);
@@ -513,10 +517,10 @@ fn job_end_ms(state: &TaskState, op: &Op<'_>) -> u64 {
     state.outcomes.last().map_or(0, |outcome| outcome.at_ms)
 }
 
-/// Keeps track of a worker after its job has ended at `at_ms`, because the worker may not know that and may still be
-/// working. `worker` is its record from while the job was running.
+/// Updates the record of a worker whose long job has ended at `at_ms`. The worker is a remote process, so it may not
+/// know of the end and may still be working. `worker` is its record from while the job was running.
 fn track_worker_of_ended_job(state: &mut TaskState, worker: &Execution, at_ms: u64) {
-    // A job and its worker's record have the same `fire`, which is the key of their run.
+    // Find the job that this worker was doing. Both carry the key of the same run in `fire`.
     let Some(&ended_job) = state.jobs.ended().iter().rfind(|job| job.fire == worker.fire) else {
         return;
     };

@@ -24,12 +24,16 @@ impl<V: View> Batch<'_, V> {
     /// Brings a deleted task back, with the next due time and progress that the leader has planned. Refuses with
     /// `Changed` if the task's id was written again since that decision.
     pub(super) fn undelete(&mut self, op: &Undelete<'_>) -> Result<Reply, V::Error> {
+        // The state keeps a copy of some fields of the definition, so that most operations need not decode it.
         let cached_fields = self.fields_to_cache_in_state(&op.task)?;
 
-        // The task's ledger of finished periods may still be in the format of release 0.3.0.
+        // The deleted task's ledger of finished periods may still be in the format of release 0.3.0. Converting it
+        // changes only how it is stored, so that is harmless even if the undelete is refused.
         self.upgrade_ledger_format(op.key)?;
 
         let (loaded, metrics) = self.load_task(op.key)?;
+
+        // `checked` identifies the delete that the leader saw when it decided.
         let delete_to_undo = op.checked;
         if !delete_to_undo.is_still_latest_write(loaded.state.as_ref()) {
             return Ok(Reply::Changed);
@@ -58,8 +62,11 @@ impl<V: View> Batch<'_, V> {
         // Only the outcomes from this index on are new, and may raise alerts.
         let first_new_outcome = state.outcomes.len();
         loaded.first_new_outcome = first_new_outcome;
+
+        // The leader has worked out these outcomes, as part of its plan for how the task continues.
         let all_failures = record_outcomes(state, &op.continuation.outcomes, metrics);
 
+        // The state has a copy of the task's labels, and xcron adds this one to every task with `period`.
         let has_period = state.extract.labels.contains(&WITH_PERIOD);
         if has_period {
             // The task's ledger of periods may still have work. Have the caller adapt it to the restored definition.
@@ -81,6 +88,8 @@ fn restore_task(loaded: &mut LoadedTask, op: &Undelete<'_>, cached_fields: Extra
     // If the record of the deleted task has expired, the task starts from an empty state.
     let empty_state = || TaskState::new(TaskState::NO_DUE, op.target);
     let state = loaded.state.get_or_insert_with(empty_state);
+
+    // `checked` identifies the delete that is being undone.
     let deleted_revision = op.checked.revision;
     reopen(state, deleted_revision);
 
@@ -88,7 +97,10 @@ fn restore_task(loaded: &mut LoadedTask, op: &Undelete<'_>, cached_fields: Extra
     state.target = op.target;
     state.delay_ms = op.delay_ms;
 
+    // `continuation` is the leader's plan, such as the next due time and the pause.
     restore_progress(state, &op.continuation);
+
+    // Store the request's id and time (its stamp), so that a retry of it is recognised.
     remember_request(state, op.stamp);
 }
 

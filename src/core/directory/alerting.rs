@@ -165,6 +165,7 @@ impl Directory {
     /// Checks that an edit of an alert channel, alert rule or calendar stays within the size limits, and leaves no rule
     /// that refers to a missing channel. Other edits always pass.
     pub fn check_alerting(&self, edit: &Edit) -> Result<(), Conflict> {
+        // An edit may come wrapped with the owner of its resource, which does not matter here.
         match edit.without_owner() {
             Edit::RemoveChannel(key) => {
                 if let Some(rule) = self.users_of(key).next() {

@@ -52,15 +52,17 @@ impl Directory {
 
     /// Checks that whatever `edit` adds to the cluster settings fits into its namespace's fair share.
     fn check_room_for_edit(&self, edit: &Edit) -> Result<(), Denied> {
+        // An edit may come wrapped with the owner of its resource, which does not matter here.
         match edit.without_owner() {
-            // Removing a flow's limits, a flow's pause or a token needs no room.
+            // Removals need no room. A flow's limits are removed by setting them to the default, which is unlimited.
             Edit::PaceFlow(_, limits) if *limits == Pace::default() => Ok(()),
             Edit::PauseFlow(_, None) | Edit::RemoveToken(_) => Ok(()),
 
             Edit::PaceFlow(key, _) | Edit::PauseFlow(key, Some(_)) => self.check_room_for_flow(key),
             Edit::AddToken(_, token) => self.check_room_for_token(token),
 
-            // The other entries of a namespace are channels, alert rules and calendars.
+            // Channels, alert rules and calendars each have a table that all namespaces share. The error names the
+            // table in which this namespace would exceed its share.
             _ => match self.table_over_fair_share(edit) {
                 Some(table) => Err(Denied::Share(table)),
                 None => Ok(()),
@@ -100,8 +102,8 @@ impl Directory {
             }
         }
 
-        // The fuller the cluster's table is, the fewer flows one namespace may have. `user_flows` leaves out the
-        // entries that xcron stores there for itself.
+        // All namespaces share `FLOWS_MAX` slots. `has_room` allows a namespace fewer of them as the free ones run out.
+        // xcron's internal entries in `self.flows` use no slot, so `user_flows` leaves them out.
         let cluster_flows = self.user_flows().count();
         if !has_room(own_flows, cluster_flows, FLOWS_MAX) {
             return Err(Denied::Flows(own_flows));

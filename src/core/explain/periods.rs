@@ -24,9 +24,11 @@ pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Itera
     // All runs of one day belong to the same period, so only the first of them can open it.
     let runs = first_run_of_each_day(view, timetable)?.take(DAYS_SEARCHED);
 
+    // Periods are numbered consecutively. `ledger.next` is the next one to come due.
     let mut first_unvisited_period = ledger.next;
     let opening_runs = runs.filter(move |run| {
-        // A run opens its own period, and any earlier ones that are still unopened.
+        // A run opens the unopened periods up to its own. If March has been visited, the first run in April reaches
+        // April, and for every later run in April the range is empty.
         let mut periods_reached = first_unvisited_period..=run.period;
         first_unvisited_period = first_unvisited_period.max(run.period + 1);
         periods_reached.any(|period| ledger.mark(period) == Mark::Unopened)
@@ -51,10 +53,12 @@ fn first_run_of_each_day(view: &TaskView, timetable: &Timetable) -> Option<impl 
     Some(std::iter::from_fn(move || {
         let due_ms = next_due_ms?;
 
-        // If a client has moved the run, its day and period are those of its place on the schedule.
+        // The two times differ only if a client has moved the run. A run that was moved from Monday to Tuesday still
+        // belongs to Monday and its period.
         let scheduled_ms = regular_due_ms(timetable, &view.state, due_ms);
         let period = period_dates.period_at(scheduled_ms);
 
+        // Skip the day's other runs. The day ends 1 ms before the next one starts.
         let Day(day_number) = timezone.day(scheduled_ms);
         let end_of_day_ms = period_dates.start_ms(Day(day_number + 1)) - 1;
         next_due_ms = timetable.next_after(end_of_day_ms);

@@ -153,6 +153,8 @@ fn losses_of_earlier_runs(outline: &DefinitionOutline, state: &ReadState<'_>) ->
 }
 
 /// Plans how an imported task gets its exported next run. Returns what the import cannot carry over, if anything.
+///
+/// `overdue` is the user's choice to run or skip one-shot tasks whose due time has passed.
 fn plan_next_run(
     task: &mut PlannedTask,
     outline: &DefinitionOutline,
@@ -160,6 +162,7 @@ fn plan_next_run(
     overdue: Overdue,
     now_ms: u64,
 ) -> Result<Option<Loss>, serde_json::Error> {
+    // A one-shot's definition has its due time, so it needs a plan only for the case that this time has passed.
     if outline.schedule.is_one_shot() {
         plan_overdue_one_shot(task, outline, state, overdue, now_ms);
         return Ok(None);
@@ -167,7 +170,8 @@ fn plan_next_run(
 
     let loss = plan_recurring(task, outline, state, now_ms)?;
 
-    // A ledger records which of a task's periods are done, so a due time that has passed is not lost with one.
+    // Both of these losses mean that a due time passed before the import. A task with a ledger (record of finished
+    // periods) catches up on that work later, so it loses nothing.
     let concerns_past_due_time = matches!(loss, Some(Loss::MissedRun | Loss::EndedInPause));
     if concerns_past_due_time && outline.ledger.is_some() {
         return Ok(None);
@@ -246,8 +250,9 @@ fn parse_time_ms(text: Option<&String>) -> Option<u64> {
     instant_ms(text?)
 }
 
-/// Plans for the case that a one-shot task's due time has passed when it is imported. The task is then due at once if
-/// the user has chosen `Overdue::Fire`. So is a paused task, because it will not run until somebody resumes it.
+/// Makes a one-shot task due at once if its due time has passed when it is imported, and the user has chosen
+/// `Overdue::Fire`. A paused task with a fixed time gets this even with `Skip`, because it cannot run until it is
+/// resumed.
 fn plan_overdue_one_shot(
     task: &mut PlannedTask,
     outline: &DefinitionOutline,
@@ -261,6 +266,7 @@ fn plan_overdue_one_shot(
 
     // A one-shot has either a fixed time (`at`) or a delay (`after`).
     if let Some(due_ms) = parse_time_ms(outline.schedule.at.as_ref()) {
+        // The cluster may refuse a time in the past. The importer then sends a fallback that is due at once.
         add_fallback_for_past_time(task, outline, state, due_ms, now_ms);
     } else if overdue == Overdue::Fire {
         remove_delay_if_run_out(task, outline, state);
@@ -308,7 +314,7 @@ struct NextRun {
     /// Whether a client had moved the run to `exported_due_ms`.
     was_moved: bool,
     /// The schedule's first due time after the import. `None` if the schedule has ended by then.
-    first_due_ms: Option<u64>,
+    default_due_ms: Option<u64>,
     timetable: Timetable,
 }
 
@@ -328,6 +334,8 @@ fn plan_recurring(
 ) -> Result<Option<Loss>, serde_json::Error> {
     let moved_to_ms = parse_moved_due_time(state)?;
     let exported_due_ms = moved_to_ms.or(parse_time_ms(state.next_due_at.as_ref()));
+
+    // Comparing the two due times takes both a schedule that this program can compute and an exported due time.
     let (Some(timetable), Some(exported_due_ms)) = (timetable(task, now_ms), exported_due_ms) else {
         return Ok(plan_unknown_schedule(task, state, moved_to_ms, now_ms));
     };
@@ -335,13 +343,16 @@ fn plan_recurring(
     let run = NextRun {
         exported_due_ms,
         was_moved: moved_to_ms.is_some(),
-        first_due_ms: timetable.next_after(now_ms),
+        default_due_ms: timetable.next_after(now_ms),
         timetable,
     };
     Ok(plan_known_schedule(task, outline, state, &run, now_ms))
 }
 
 /// Plans the next `run` of a recurring task whose due times this program can compute. Returns what the import loses.
+///
+/// The task should be due at `exported_due_ms`. Left alone, it would be due at `default_due_ms`, which is `None` if its
+/// schedule has ended.
 fn plan_known_schedule(
     task: &mut PlannedTask,
     outline: &DefinitionOutline,
@@ -350,10 +361,11 @@ fn plan_known_schedule(
     now_ms: u64,
 ) -> Option<Loss> {
     // A task with a fixed delay is due some time after its previous run has ended, rather than at set times. Its next
-    // run can therefore be moved anywhere without losing another one.
+    // run can therefore be moved anywhere without losing another one. Once its schedule has ended, there is no run to
+    // move, and it is handled like any other task.
     let has_fixed_delay = run.timetable.fixed_delay_ms().is_some();
-    if has_fixed_delay && let Some(first_due_ms) = run.first_due_ms {
-        plan_fixed_delay_run(task, run.exported_due_ms, first_due_ms, now_ms);
+    if has_fixed_delay && let Some(default_due_ms) = run.default_due_ms {
+        plan_fixed_delay_run(task, run.exported_due_ms, default_due_ms, now_ms);
         return None;
     }
 
@@ -371,16 +383,17 @@ fn plan_future_run(
     state: &ReadState<'_>,
     run: &NextRun,
 ) -> Option<Loss> {
-    let Some(first_due_ms) = run.first_due_ms else {
-        // The schedule has ended, so this is its last run, which was moved beyond that end.
+    // `default_due_ms` is the schedule's first due time after the import, at which the task would run if left alone.
+    let Some(default_due_ms) = run.default_due_ms else {
+        // The schedule has no due time left, yet the exported run is ahead. So it is the last run, and was postponed.
         convert_to_one_shot(task, outline, run.exported_due_ms);
         return None;
     };
 
     if run.was_moved {
-        plan_moved_run(task, state, run.exported_due_ms, first_due_ms)
+        plan_moved_run(task, state, run.exported_due_ms, default_due_ms)
     } else {
-        plan_regular_run(task, &run.timetable, run.exported_due_ms, first_due_ms)
+        plan_regular_run(task, &run.timetable, run.exported_due_ms, default_due_ms)
     }
 }
 
@@ -391,12 +404,12 @@ fn parse_moved_due_time(state: &ReadState<'_>) -> Result<Option<u64>, serde_json
     Ok(instant_ms(&request.at))
 }
 
-/// Plans to move the first run of an imported task with a fixed delay from `first_due_ms` to its exported due time.
-fn plan_fixed_delay_run(task: &mut PlannedTask, exported_due_ms: u64, first_due_ms: u64, now_ms: u64) {
+/// Plans to move the first run of an imported task with a fixed delay from `default_due_ms` to its exported due time.
+fn plan_fixed_delay_run(task: &mut PlannedTask, exported_due_ms: u64, default_due_ms: u64, now_ms: u64) {
     // A run cannot be moved into the past, so one that is overdue or nearly due starts shortly after the import.
-    let earliest_ms = first_due_ms.min(now_ms + DELAYED_RUN_LEAD_MS);
+    let earliest_ms = default_due_ms.min(now_ms + DELAYED_RUN_LEAD_MS);
     let due_ms = exported_due_ms.max(earliest_ms);
-    if due_ms != first_due_ms {
+    if due_ms != default_due_ms {
         task.move_next_run_to(due_ms);
     }
 }
@@ -411,8 +424,8 @@ fn convert_to_one_shot(task: &mut PlannedTask, outline: &DefinitionOutline, due_
 /// Plans the next run of a recurring task whose due times this program cannot compute. The import still tries to create
 /// such a task, because the cluster may run a newer release that understands its schedule.
 ///
-/// `moved_to_ms` is the time to which a client had moved the next run, if any. Returns a loss if the exported due time
-/// has passed.
+/// `moved_to_ms` is the time to which a client had moved the next run, if any. Returns what the import cannot carry
+/// over: the next run, if its due time has passed.
 fn plan_unknown_schedule(
     task: &mut PlannedTask,
     state: &ReadState<'_>,
@@ -420,18 +433,18 @@ fn plan_unknown_schedule(
     now_ms: u64,
 ) -> Option<Loss> {
     if let Some(moved_to_ms) = moved_to_ms
-        && must_repeat_move(task, state)
+        && must_replay_client_move(task, state)
     {
         task.move_next_run_to(moved_to_ms);
     }
 
-    let exported_due_ms = parse_time_ms(state.next_due_at.as_ref())?;
-    let is_missed = state.paused.is_none() && exported_due_ms <= now_ms;
+    let exported_due_ms = parse_time_ms(state.next_due_at.as_ref());
+    let is_missed = state.paused.is_none() && exported_due_ms.is_some_and(|due_ms| due_ms <= now_ms);
     is_missed.then_some(Loss::MissedRun)
 }
 
 /// Whether the import must repeat the request with which a client had moved the task's next run.
-fn must_repeat_move(task: &PlannedTask, state: &ReadState<'_>) -> bool {
+fn must_replay_client_move(task: &PlannedTask, state: &ReadState<'_>) -> bool {
     let import_sets_due_time_directly = task.position.is_some();
     if !import_sets_due_time_directly {
         return true;
@@ -446,13 +459,14 @@ fn must_repeat_move(task: &PlannedTask, state: &ReadState<'_>) -> bool {
 /// Plans the import of a recurring task whose next `run` is in the past by now. That run is dropped, and the task
 /// continues with its schedule. Returns what the import loses.
 fn plan_past_run(task: &mut PlannedTask, state: &ReadState<'_>, run: &NextRun) -> Option<Loss> {
-    let mut has_schedule_ended = run.first_due_ms.is_none();
+    // `default_due_ms` is the schedule's first due time after the import, at which the task would run if left alone.
+    let mut has_schedule_ended = run.default_due_ms.is_none();
 
     // If a client had moved the dropped run from 18:00 to 15:00, the task must not run at 18:00 either. It continues
     // with the due time after 18:00.
     if let Some(original_ms) = parse_time_ms(state.moved_from.as_ref()) {
         match run.timetable.next_after(original_ms) {
-            Some(continue_ms) => start_no_earlier_than(task, continue_ms, run.first_due_ms),
+            Some(continue_ms) => start_no_earlier_than(task, continue_ms, run.default_due_ms),
             None => has_schedule_ended = true,
         }
     }
@@ -465,30 +479,40 @@ fn plan_past_run(task: &mut PlannedTask, state: &ReadState<'_>, run: &NextRun) -
     has_schedule_ended.then_some(Loss::EndedInPause)
 }
 
-/// Moves the imported task's first run to `earliest_ms`, unless the schedule's `first_due_ms` is that late already.
-fn start_no_earlier_than(task: &mut PlannedTask, earliest_ms: u64, first_due_ms: Option<u64>) {
-    if first_due_ms.is_none_or(|first_due_ms| first_due_ms < earliest_ms) {
+/// Moves the imported task's first run to `earliest_ms`, unless the schedule's `default_due_ms` is that late already.
+fn start_no_earlier_than(task: &mut PlannedTask, earliest_ms: u64, default_due_ms: Option<u64>) {
+    if default_due_ms.is_none_or(|default_due_ms| default_due_ms < earliest_ms) {
         task.move_next_run_to(earliest_ms);
     }
 }
 
 /// Plans the import of a task whose next run a client had moved to `moved_to_ms`. The import repeats that move with the
-/// new task's first run, which is due at `first_due_ms`. Returns a loss if the task should have run at that time too.
-fn plan_moved_run(task: &mut PlannedTask, state: &ReadState<'_>, moved_to_ms: u64, first_due_ms: u64) -> Option<Loss> {
+/// new task's first run, which is due at `default_due_ms`. Returns a loss if that first run is not the one that the
+/// client moved, because the move then uses it up.
+fn plan_moved_run(
+    task: &mut PlannedTask,
+    state: &ReadState<'_>,
+    moved_to_ms: u64,
+    default_due_ms: u64,
+) -> Option<Loss> {
     let client_move = ClientMove {
         from_ms: parse_time_ms(state.moved_from.as_ref()),
         to_ms: moved_to_ms,
     };
 
-    if let Some(original_ms) = client_move.original_time_that_would_repeat(first_due_ms) {
-        // A task never runs at a time from which its run was moved away. So move the run there first.
+    if let Some(original_ms) = client_move.original_time_that_would_repeat(default_due_ms) {
+        // Suppose the client moved Tuesday's run from 18:00 to 15:00, and the new task's first run is on Monday. Moving
+        // it straight to Tuesday 15:00 would leave the 18:00 run in place. Moving it to 18:00 first, and from there to
+        // 15:00, marks 18:00 as used.
         task.move_next_run_to(original_ms);
         task.move_next_run_to(moved_to_ms);
-    } else if moved_to_ms != first_due_ms {
+    } else if moved_to_ms != default_due_ms {
         task.move_next_run_to(moved_to_ms);
     }
 
-    client_move.displaces_run_at(first_due_ms).then_some(Loss::DisplacedRun)
+    client_move
+        .displaces_run_at(default_due_ms)
+        .then_some(Loss::DisplacedRun)
 }
 
 /// A client's move of the exported task's next run.
@@ -500,14 +524,14 @@ struct ClientMove {
 
 impl ClientMove {
     /// Returns the run's original due time if the imported task would run again at that time, after its first run was
-    /// moved straight from `first_due_ms` to the new time.
+    /// moved straight from `default_due_ms` to the new time.
     ///
     /// For example, a daily task had skipped Monday, and a client moved Tuesday's run from 18:00 to 15:00. The imported
     /// task's first run is Monday's. If that is moved to Tuesday 15:00, the task runs again at 18:00.
-    fn original_time_that_would_repeat(&self, first_due_ms: u64) -> Option<u64> {
+    fn original_time_that_would_repeat(&self, default_due_ms: u64) -> Option<u64> {
         let original_ms = self.from_ms?;
         let was_brought_forward = self.to_ms < original_ms;
-        let is_after_first_run = first_due_ms < original_ms;
+        let is_after_first_run = default_due_ms < original_ms;
         (was_brought_forward && is_after_first_run).then_some(original_ms)
     }
 
@@ -516,9 +540,9 @@ impl ClientMove {
     ///
     /// For example, today's 09:00 run was postponed to 15:00, and the import happens at noon. The imported task's first
     /// run is tomorrow's, so moving it to 15:00 today loses tomorrow's run.
-    fn displaces_run_at(&self, first_due_ms: u64) -> bool {
+    fn displaces_run_at(&self, default_due_ms: u64) -> bool {
         let Some(original_ms) = self.from_ms else { return false };
-        original_ms < first_due_ms && self.to_ms < first_due_ms
+        original_ms < default_due_ms && self.to_ms < default_due_ms
     }
 }
 
