@@ -13,7 +13,8 @@ use crate::task::{Life, RuleId, TaskState};
 use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
-    /// Records in each task of `report` which of its overdue work has been reported, and queues the alert events.
+    /// Applies the result of the leader's scan for overdue work: queues the alerts, and stores in each task what they
+    /// were about, so that they are not sent twice.
     ///
     /// Returns false, and changes nothing, if the report is outdated. The leader's next scan then makes a new one.
     pub(crate) fn report_overdue(&mut self, report: &OverdueReport) -> Result<bool, V::Error> {
@@ -26,6 +27,7 @@ impl<V: View> Batch<'_, V> {
                 continue;
             };
             store_reported_work(state, reported_work);
+            // The same alert rules send a recovery message once a later run succeeds.
             remember_to_report_recovery(state, &reported_work.rules);
         }
 
@@ -97,8 +99,10 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
 
+        // Unlike `state.failed`, this count includes the failed runs that a client is retrying.
         let open_failures = state.open_failures();
-        // The id is missing only in states that tests have built.
+
+        // `extract` is the state's copy of facts about the task. It lacks the id only in tests.
         let Some(id) = state.extract.id.clone() else {
             return Ok(());
         };

@@ -210,10 +210,14 @@ impl<'a> Deadlines<'a> {
 
     /// When `item` becomes overdue if its task sets no `overdue_after`. That is normally 15 minutes after `due_ms`.
     fn default_deadline_ms(&self, item: &UnfinishedWork, due_ms: u64) -> u64 {
-        // Waiting for a parent task has its own time limit, which raises an alert when it is exceeded.
-        if let Cause::Parent { has_alerted, .. } = item.cause {
-            // `due_ms` is in the past, so as a deadline it makes the item overdue at once.
-            return if has_alerted { due_ms } else { NO_DEADLINE };
+        // Waiting for a parent task has its own time limit, so the 15 minutes do not apply.
+        if let Cause::Parent {
+            has_alerted: has_exceeded_limit,
+            ..
+        } = item.cause
+        {
+            // Once that limit is exceeded, the item counts as overdue ever since it was due.
+            return if has_exceeded_limit { due_ms } else { NO_DEADLINE };
         }
 
         // A deliberate wait, such as a planned pause, does not count toward the 15 minutes.
@@ -336,9 +340,11 @@ fn requested_ms(state: &TaskState, live: &LiveFire) -> u64 {
         return attempt.at_ms;
     }
 
-    // Otherwise, assume that it was the last client request before the attempts that remain.
+    // Otherwise, guess the task's latest client request. Ignore those after a known attempt, since they cannot have
+    // caused the run.
     let oldest_attempt_ms = oldest_kept_attempt.map(|attempt| attempt.at_ms);
     match last_client_request_ms(state, oldest_attempt_ms) {
+        // A run is never late before its due time.
         Some(request_ms) => request_ms.max(live.fire.due_ms),
         None => live.fire.due_ms,
     }

@@ -198,9 +198,11 @@ impl Assessment<'_> {
         finding.fire_id = Some(oldest.run(self.state).id(task_id.key()).to_string());
         finding.since = Some(Timestamp::from_millis(oldest.due_ms));
 
-        // In the API, `reason` says how the last attempt ended, and `cause` why the work is still unfinished.
-        finding.reason = oldest.cause.reason().map(|reason| reason.name().into_owned());
-        finding.cause = Some(advice.name.to_owned());
+        let how_last_attempt_ended = oldest.cause.reason();
+        finding.reason = how_last_attempt_ended.map(|reason| reason.name().into_owned());
+
+        let why_still_unfinished = advice.name;
+        finding.cause = Some(why_still_unfinished.to_owned());
         finding.command = Some(advice.command);
         Some(finding)
     }
@@ -260,7 +262,9 @@ impl Bucket {
         self.summaries.iter().position(is_alike).or(shared)
     }
 
-    /// Counts `finding` in the summary of the tasks with the same target and alert rules, instead of listing its task.
+    /// Counts `finding` in a summary of similar tasks, instead of listing its task by name.
+    ///
+    /// Each combination of target and alert rules gets a summary, up to a limit. One catch-all summary takes the rest.
     fn add_to_summary(&mut self, finding: HealthFinding) {
         let index = match self.summary_index(&finding) {
             Some(index) => index,
@@ -273,6 +277,7 @@ impl Bucket {
         summary.at_most_once |= finding.at_most_once;
         summary.reason = summary.reason.take().or(finding.reason);
 
+        // A new summary has no rules yet, and the catch-all collects the rules of all its tasks.
         for rule in finding.alert_rules {
             if !summary.alert_rules.contains(&rule) {
                 summary.alert_rules.push(rule);
@@ -331,7 +336,7 @@ impl Bucket {
     /// name.
     fn summary_texts(&self, kind: FindingKind) -> (&'static str, &'static str) {
         match kind {
-            // `Task` means a problem with a task's definition. `Assessment::findings` reports only this one.
+            // The only `Task` finding here is a schedule that runs too rarely, such as weekly for daily periods.
             FindingKind::Task => ("Further tasks whose schedule is coarser than their period", "task list"),
             FindingKind::Overdue => (
                 "Overdue runs and periods of further tasks",

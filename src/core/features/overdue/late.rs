@@ -71,8 +71,8 @@ impl<'a> FinishedRun<'a> {
         self.period_due_ms().unwrap_or_else(|| self.state.start_ms(self.fire))
     }
 
-    /// When the schedule should have started the period that this run processes. After an outage, the period gets its
-    /// run late, so this is earlier than the run's own due time.
+    /// Returns the time at which this run's period (the day, week or month that it processes) should have started
+    /// running. For example, a run that is created at 11:00 after an outage may be for a period that was due at 03:00.
     ///
     /// `None` if the run processes no period, or if its lateness should count from its own due time.
     fn period_due_ms(&self) -> Option<u64> {
@@ -86,8 +86,10 @@ impl<'a> FinishedRun<'a> {
             return None;
         }
 
-        // A task cannot be late for a due time from before its creation.
+        // Searching the schedule can be slow. If it takes too many steps, give up rather than block this thread.
         let scheduled_ms = period_dates.due_ms_within_search_budget(period_index)?;
+
+        // A task cannot be late for a due time from before its creation.
         if scheduled_ms < self.created_ms {
             return None;
         }

@@ -27,19 +27,20 @@ struct Reminder {
 impl Assessment<'_> {
     /// Adds to `report` the alerts for the task's newly overdue work, and a daily reminder if one is due. Also adds an
     /// updated record of what has been reported, so that the same alerts are not raised again.
-    pub fn report(&self, key: TaskKey, rules: &RuleSet, report: &mut OverdueReport) {
-        let overdue: Vec<&UnfinishedWork> = self.overdue().collect();
-        if overdue.is_empty() {
+    pub fn report(&self, key: TaskKey, all_rules: &RuleSet, report: &mut OverdueReport) {
+        let overdue_items: Vec<&UnfinishedWork> = self.overdue().collect();
+        if overdue_items.is_empty() {
             return;
         }
 
-        let rules = self.rules_to_notify(key, rules);
+        let rules = self.rules_to_notify(key, all_rules);
         let Some(first_rule) = rules.first() else { return };
 
+        // The task's state records which of its overdue work has been reported already.
         let reported_before = self.state.overdue.as_deref().cloned().unwrap_or_default();
         // All rules share one reminder time, which the first rule determines.
-        let reminder = self.reminder(&reported_before, first_rule, &overdue);
-        if !reminder.is_due && is_all_reported(&reported_before, &rules, &overdue) {
+        let reminder = self.reminder(&reported_before, first_rule, &overdue_items);
+        if !reminder.is_due && is_all_reported(&reported_before, &rules, &overdue_items) {
             return;
         }
 
@@ -66,15 +67,18 @@ impl Assessment<'_> {
         let last_notified_ms = if self.has_reported_any_work(reported_before) {
             reported_before.reminded_ms
         } else {
+            // No time is stored before the first report, so work it out.
             self.first_alert_ms(rule, overdue)
         };
 
-        // Only periods get reminders, because every period must be processed eventually. Other runs alert once.
         let has_day_passed = last_notified_ms + REMINDER_MS <= now_ms;
+
+        // Only periods get reminders, because every period must be processed eventually. Other runs alert once.
         let is_due = has_day_passed && overdue.iter().any(|item| is_period(item));
 
         Reminder {
             is_due,
+            // A reminder that is sent now restarts the one-day wait.
             next_counts_from_ms: if is_due { now_ms } else { last_notified_ms },
         }
     }
@@ -156,10 +160,11 @@ impl Assessment<'_> {
     ///
     /// The task does not store its past alerts, so the answer is inferred.
     fn failure_alerted_ms(&self, rule: &GroupRule, item: &UnfinishedWork) -> Option<u64> {
-        // A rule without this threshold reports no failures.
+        // `failed_after` is how many runs in a row must fail before the rule alerts. Without it, the rule ignores
+        // failures.
         let threshold = rule.when.failed_after?;
 
-        // Waiting too long for a parent task is reported as a failure too.
+        // A wait for a parent task that exceeds its time limit raises a failure alert too, and sets `has_alerted`.
         let has_waited_too_long = matches!(item.cause, Cause::Parent { has_alerted: true, .. });
         let alerted_ms = if has_waited_too_long {
             self.parent_wait_alerted_ms(rule)?
@@ -181,8 +186,8 @@ impl Assessment<'_> {
         has_rule_alerted.then_some(self.context.now_ms)
     }
 
-    /// When a failed run of `item` raised an alert, under a rule that alerts after `threshold` failures in a row.
-    /// `None` if none did.
+    /// Returns the time at which a failed run of `item` raised an alert, or `None` if none did. The alert rule requires
+    /// `threshold` failures in a row.
     fn failed_run_alerted_ms(&self, item: &UnfinishedWork, threshold: u32) -> Option<u64> {
         let raised_alert = |outcome: &Outcome| self.has_raised_failure_alert(outcome, threshold);
 
@@ -193,9 +198,9 @@ impl Assessment<'_> {
 
         // A period that failed earlier may be running again. Its failure is then only in the task's history.
         if is_period(item) {
-            let run_id = item.run(self.state);
+            let run_of_item = item.run(self.state);
             let mut history = self.state.outcomes.iter();
-            let failure = history.find(|outcome| outcome.run() == run_id && raised_alert(outcome))?;
+            let failure = history.find(|outcome| outcome.run() == run_of_item && raised_alert(outcome))?;
             return Some(failure.at_ms);
         }
 
@@ -220,8 +225,8 @@ impl Assessment<'_> {
         let task_id = self.task_id()?;
         let count = items.len() as u64;
 
-        // Alert messages alter URLs to prevent link previews. That would break the suggested `flow resume` command for
-        // a flow whose name is a URL, so suggest `flow list` instead.
+        // A paused flow normally gets the advice `flow resume NAME`. But the name can be a URL, and alerts garble URLs
+        // to prevent link previews. Suggest `flow list` then, which needs no name.
         let mut advice = oldest.advice(task_id, self.state);
         if matches!(&oldest.cause, Cause::FlowPaused(flow) if flow.contains("://")) {
             advice.command = namespace_command(task_id.namespace(), "flow list");
@@ -236,6 +241,7 @@ impl Assessment<'_> {
         };
 
         let is_deleted = self.task.is_none();
+        // With `completion`, the callback only starts a job, which reports its result later.
         let has_long_jobs = callback.is_some_and(|callback| callback.completion().is_some());
 
         Some(AlertEvent {

@@ -36,10 +36,12 @@ pub(super) fn advance_periods(
     let Some(mut ledger) = state.ledger.take() else {
         return Progress::default();
     };
+    // This snapshot shows at the end whether the ledger has changed. `record_results` also iterates over it.
     let before = ledger.clone();
     let outcome_count_before = state.outcomes.len();
 
-    // Record the results first, because they decide which runs are still needed and which period is next.
+    // Record the results first, because they decide which runs are still needed and which period is next. `closed`
+    // lists the periods that have just succeeded, for the caller to store.
     let closed = record_results(&mut ledger, &before, state, first_new_outcome, at_ms);
     cancel_superseded_runs(&ledger, state, at_ms, metrics);
 
@@ -66,9 +68,11 @@ pub(super) fn advance_periods(
     }
 }
 
-/// Updates `ledger` with what has happened to the task's runs and jobs. Returns the periods that have now succeeded.
+/// Records the latest results in `ledger`, and returns the periods that have now succeeded. A period is processed by a
+/// run, which may start a job on the target that reports back later.
 ///
-/// `before` is an unchanged copy of `ledger`. The new outcomes are `state.outcomes[first_new_outcome..]`.
+/// `before` is a copy of `ledger` to iterate over while `ledger` is being changed. The new outcomes are
+/// `state.outcomes[first_new_outcome..]`.
 fn record_results(
     ledger: &mut PeriodLedger,
     before: &PeriodLedger,
@@ -189,7 +193,8 @@ fn is_superseded(ledger: &PeriodLedger, fire: FireKey) -> bool {
 /// Records how a run ended in the ledger entry of its period. Returns the period if the run's success has completed it.
 fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
     let Some(period) = outcome.fire.trigger.period() else {
-        // The ledger has nothing to record. But if a due time was skipped, its periods still need one that starts them.
+        // This outcome belongs to no period. It may be a skipped due time, whose periods the next due time starts
+        // instead. If the schedule has no next one, add one.
         add_due_time_if_last_was_skipped(state, &outcome);
         return None;
     };
@@ -328,8 +333,9 @@ fn start_next_period(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u6
     // The run is due no earlier than now, so the time spent waiting counts neither as lateness nor toward `max_age`.
     let due_ms = entry.not_before_ms.max(at_ms);
     let run_number = state.next_number();
-    let run_key: FireKey = entry.run.fire(due_ms, run_number);
 
+    // A `FireKey` identifies one run. Link the period to the new run, and queue that for its due time.
+    let run_key: FireKey = entry.run.fire(due_ms, run_number);
     entry.stage = Stage::Live(run_key);
     queue(state, run_key, run_key.due_ms);
 }
@@ -350,14 +356,15 @@ fn is_busy(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> bool {
 
 /// The index of the ready period that can start soonest. If several can start now, the oldest wins.
 fn next_ready_period(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<u32> {
-    // With `in_order`, no period may overtake an unfinished one.
+    // With `in_order`, no period may overtake one that is not closed yet (has neither succeeded nor been resolved).
     let last_allowed = if ledger.in_order {
         ledger.oldest_unclosed().unwrap_or(u32::MAX)
     } else {
         u32::MAX
     };
 
-    // The backlog is the tail of a long queue of waiting periods. None of those can be next, so skip them.
+    // A long queue stores its tail, the backlog, compressed. Those periods only wait behind the last uncompressed one,
+    // so there is no need to unpack them.
     let oldest_first = ledger.entries.without_backlog();
     let ready = oldest_first
         .take_while(|entry| entry.run.index <= last_allowed)

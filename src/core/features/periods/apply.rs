@@ -33,9 +33,11 @@ impl<V: View> Batch<'_, V> {
     /// If the task has changed since the leader read it, this changes nothing and asks the leader to decide again.
     pub(crate) fn apply_period_op(&mut self, op: &PeriodOp) -> Result<Reply, V::Error> {
         let leader_generation = self.group.generation;
+
+        // Each restore from a backup has a number (its epoch), and is described in the store under `restore_row`.
         let (restore_row, latest_restore) = self.latest_restore()?;
 
-        let (seen_revision, _) = op.seen;
+        let (seen_revision, _seen_ledger_version) = op.seen;
         let (loaded, metrics) = self.load_task(op.key)?;
         let Some(state) = loaded.state_at_revision(seen_revision) else {
             return Ok(DECIDE_AGAIN);
@@ -44,7 +46,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(DECIDE_AGAIN);
         };
 
-        // `PutInDoubt` follows a restore from a backup. Note its time, because the old cluster may have run until then.
+        // After a restore, `PutInDoubt` marks the periods that the old cluster may have run. Note the time of the first
+        // such change, because the old cluster may have run until then.
         if matches!(op.change, Change::PutInDoubt(_)) {
             self.record_restore_time_once(restore_row, latest_restore, op.stamp.at_ms)?;
         }
@@ -91,6 +94,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = &mut loaded.state else { return Ok(()) };
 
         let at_ms = operation_time_ms(op, state);
+        // After a resume or a schedule change, ask the leader to start past periods without waiting for a due time.
         request_catch_up_if_resumed_or_rescheduled(state, op, at_ms);
 
         let progress = advance_periods(state, first_new_outcome, at_ms, metrics);
@@ -98,6 +102,7 @@ impl<V: View> Batch<'_, V> {
         // The dispatcher may be about to send a cancelled run, so make it read the task again.
         loaded.refreshes_dispatcher |= progress.has_cancelled_runs;
 
+        // The details of periods that have just succeeded go into rows of their own.
         self.store_closed_periods(key, progress.closed)
     }
 
@@ -194,17 +199,18 @@ fn is_outdated(state: &TaskState, op: &PeriodOp) -> bool {
         return true;
     }
 
+    // The operation may move the schedule past some due times. It is too late for that if they are no longer pending.
     if let Some(due_times) = due_times_consumed_by(&op.change)
-        && !can_consume(state, due_times)
+        && !is_still_pending(state, due_times)
     {
         return true;
     }
 
-    let (_, seen_version) = op.seen;
+    let (_seen_task_revision, seen_ledger_version) = op.seen;
     state
         .ledger
         .as_ref()
-        .is_none_or(|ledger| ledger.version != seen_version)
+        .is_none_or(|ledger| ledger.version != seen_ledger_version)
 }
 
 /// Changes a task's ledger and its state together, on behalf of one operation.
@@ -218,21 +224,22 @@ struct LedgerEditor<'a> {
 }
 
 impl LedgerEditor<'_> {
-    /// Applies the change in `op`. `restore_epoch` identifies the latest restore from a backup.
+    /// Applies the change in `op` to the ledger. `leader_generation` identifies the current leader's term, and
+    /// `restore_epoch` the latest restore from a backup.
     fn apply(&mut self, op: &PeriodOp, leader_generation: u64, restore_epoch: u32) -> ChangeEffects {
         let mut effects = ChangeEffects::default();
         match &op.change {
             // Periods have come due.
             Change::Open(periods, due_times) => self.open_periods(periods, *due_times),
-            // The same change, with the periods to run in compressed form.
-            Change::OpenRanges(compressed, periods, due_times) => {
-                self.open_compressed_periods(compressed, periods, *due_times);
+            // Like `Open`, but the periods to run are compressed. `rest` has the others, such as the missed ones.
+            Change::OpenRanges(compressed, rest, due_times) => {
+                self.open_compressed_periods(compressed, rest, *due_times);
             }
             // The leader has worked out how an edit, a resume or the schedule's end affects the periods.
             Change::Review(review) => effects.closed = self.apply_review(review),
             // After a restore or an import, the old cluster may have run any period that is due.
             Change::PutInDoubt(periods) => self.handle_restore_or_import(periods, restore_epoch),
-            // A client has asked to run these periods.
+            // A client has asked to run these periods. `stamp` has the request's time and idempotency key.
             Change::Start(entries) => self.add_requested_periods(entries, op.stamp, leader_generation),
             // A person has marked this period as done.
             Change::Resolve(index, note) => effects.closed.extend(self.resolve_by_person(*index, note)),
@@ -267,15 +274,18 @@ impl LedgerEditor<'_> {
         self.add_due_periods(rest);
     }
 
-    /// Moves the schedule past one or more due times, so that they do not come due again. `starts_any_period` says
-    /// whether they have given any period a run.
+    /// Marks one or more due times as handled, so that they do not come due again.
+    ///
+    /// A due time normally starts a run for a period, such as yesterday. `starts_any_period` is false if these start
+    /// none, for example because a client has run that period early.
     fn consume_due_times(&mut self, due_times: ConsumedDueTimes, starts_any_period: bool) {
         let first_due_ms = due_times.due_ms;
 
         if let Some(advance) = due_times.schedule_advance {
             advance_schedule(self.state, first_due_ms, advance);
         } else {
-            // A pause or an edit has moved the schedule already, and has queued a run for the due time. Drop that run.
+            // There is nothing to advance: a pause or an edit has done that, and left a queued run as a placeholder for
+            // the due time. Remove the placeholder.
             let queued_run = FireKey::scheduled(first_due_ms);
             self.state.live.retain(|run| run.fire != queued_run);
         }
@@ -334,7 +344,9 @@ impl LedgerEditor<'_> {
     /// A review lists the changes to periods that follow from an edit, a resume, a calendar change or the end of the
     /// schedule. The leader computes it when the ledger asks for one.
     fn apply_review(&mut self, review: &Review) -> Vec<ClosedPeriod> {
-        // Another run may have done the work of these periods. They are added as failed, so that a person checks them.
+        // Two kinds of period must not run until a person has checked them, so their entries are already marked as
+        // failed. `in_doubt` may have run unrecorded. `late_workdays` were days off, and became workdays only after a
+        // later run had covered them.
         for entry in review.in_doubt.iter().chain(&review.late_workdays) {
             self.ledger.insert(entry.clone());
         }
@@ -343,7 +355,7 @@ impl LedgerEditor<'_> {
 
         self.add_due_periods(&review.due_periods);
 
-        // The review is done, so the ledger can stop asking for it.
+        // Stop asking for a review. If this one has handled the end of the schedule, stop waiting for that end too.
         let has_schedule_ended = review.has_ended;
         clear_review_request(self.ledger, has_schedule_ended);
 
@@ -472,13 +484,13 @@ fn due_times_consumed_by(change: &Change) -> Option<ConsumedDueTimes> {
     }
 }
 
-/// Whether the first of `due_times` is still pending, and the task is not paused.
-fn can_consume(state: &TaskState, due_times: ConsumedDueTimes) -> bool {
+/// Whether the first of `due_times` still waits to be handled. Always false while the task is paused.
+fn is_still_pending(state: &TaskState, due_times: ConsumedDueTimes) -> bool {
     if state.pause.is_some() {
         return false;
     }
 
-    // Usually the schedule has yet to advance past the due time, which must then still be its next one.
+    // If the operation is going to advance the schedule past the due time, that must still be the schedule's next one.
     let first_due_ms = due_times.due_ms;
     if due_times.schedule_advance.is_some() {
         return state.next_due_ms == Some(first_due_ms);

@@ -82,18 +82,20 @@ impl<'t> Dates<'t> {
     pub(super) fn first_period_after_end(&self, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
         let timetable = self.timetable.as_ref()?;
 
-        // `is_imported` is set only from an import until the leader has checked the imported periods.
+        // Until the leader has checked an imported ledger, it is unknown how far the exporting cluster got.
         let awaits_import_check = ledger.is_imported;
         if !state.is_schedule_over() || awaits_import_check {
             return None;
         }
 
+        // The schedule is over, so the period that would have been next never comes due.
         let first_never_due = ledger.next;
         if has_reached_max_runs(timetable, state) {
             return Some(first_never_due);
         }
 
-        // A period that has come due needs a run, even if it lies after the end date.
+        // The schedule has reached its end date. Take the later bound, because a period that has already come due needs
+        // a run even if it lies after that date.
         let first_after_end_date = self.first_period_after_end_date(timetable, ledger);
         Some(first_after_end_date.max(first_never_due))
     }
@@ -259,6 +261,7 @@ impl<'t> Dates<'t> {
 
     /// Builds the ledger entry for the first run of period `index`, which came due at `due_ms` and is waiting to start.
     pub(super) fn new_entry(&self, ledger: &PeriodLedger, index: u32, due_ms: u64) -> Entry {
+        // A period begins where the ledger's previous one ends. With business days, Monday's thus begins on Saturday.
         let first_day = self.first_day_covered_by(ledger, index);
         let end_ms = self.end_ms(index);
 
@@ -309,13 +312,13 @@ impl<'t> Dates<'t> {
         passed.filter(|index| self.needs_first_run(ledger, *index))
     }
 
-    /// Computes the periods that come due at `due_ms`, and which of them get a run or are missed.
+    /// Computes the periods that come due at `due_ms`, and which of them get a run or are missed. `due_ms` is `None` if
+    /// no due time has passed yet.
     ///
     /// At most `runs_max` get a run. For example, if five have come due during an outage and `runs_max` is 3, the
     /// oldest two are missed.
     pub(super) fn due_periods(&self, ledger: &PeriodLedger, due_ms: Option<u64>, runs_max: usize) -> DuePeriods {
-        // If a past day off has been changed to a workday, the schedule will not go back to it, so it is missed. That
-        // is all there is to report without a due time.
+        // Some periods are missed regardless of `due_ms`: days off that became workdays after the schedule passed them.
         let mut due_periods = DuePeriods {
             missed: self.workdays_added_too_late(ledger).collect(),
             ..DuePeriods::default()
@@ -398,9 +401,10 @@ fn stored_entry_of_run(state: &TaskState, run_key: FireKey) -> Option<&Entry> {
     state.ledger.as_ref()?.entries.at(period.index)
 }
 
-/// Computes a ledger entry for the period of the run `run_key` from the task's definition.
+/// Works out from the task's definition which period the run `run_key` processes. The result is a ledger entry, which
+/// has that period's dates and time span. `None` for a task without `period`.
 fn compute_entry_of_run(task: &Task, state: &TaskState, run_key: FireKey) -> Option<Entry> {
-    // There are no period dates for a task without `period`.
+    // `Dates` converts between due times and period indexes.
     let period_dates = Dates::of(task)?;
 
     // A run that names no period, such as a test call, processes the period of its due time.
@@ -409,7 +413,7 @@ fn compute_entry_of_run(task: &Task, state: &TaskState, run_key: FireKey) -> Opt
         None => period_dates.period_at(run_key.due_ms),
     };
 
-    // A task that is only being previewed may have no ledger yet.
+    // The period begins where the ledger's previous one ends. A task that is only being previewed may have no ledger.
     let empty_ledger = PeriodLedger::new(period_dates.rule.unit, index);
     let ledger = state.ledger.as_deref().unwrap_or(&empty_ledger);
     Some(period_dates.new_entry(ledger, index, run_key.due_ms))

@@ -55,6 +55,8 @@ impl<V: View> Batch<'_, V> {
 
         // Either branch returns the previous ledger if it cannot be kept, as when daily periods become monthly.
         let discarded_ledger = if let Some(rule) = &mut task.definition.period {
+            // The definition carries a ledger to start with. Move it out of this local copy, and mark it as newer than
+            // the latest restore from a backup, so that it is not mistaken for a restored one.
             let initial_ledger = take_initial_ledger(rule, restore_epoch);
             activate_ledger(
                 state,
@@ -88,6 +90,7 @@ impl<V: View> Batch<'_, V> {
         mut imported: Box<PeriodLedger>,
         at_ms: u64,
     ) -> Result<bool, V::Error> {
+        // The leader stops the periods of ledgers that predate the latest restore from a backup. This one is newer.
         exempt_from_restore_check(&mut imported, self.latest_restore_epoch()?);
 
         // Edit the batch's working copy of the task, which the batch writes to the store when it ends.
@@ -101,6 +104,7 @@ impl<V: View> Batch<'_, V> {
             // The leader checks this too, but the ledger can change before the import is applied.
             Some(existing) if !can_be_replaced(existing, &imported) => return Ok(false),
             Some(existing) => import_into_unused_ledger(existing, *imported, at_ms),
+            // Even an existing task has no `period` in this case, so keep the ledger unused until it gets one.
             None => store_as_retired(state, imported, at_ms),
         }
 
@@ -167,7 +171,8 @@ fn calendar_of(definition: &Definition) -> Option<(String, String)> {
 /// Gives a task with `period` an active ledger (its record of which periods are done). The task continues its previous
 /// ledger if it can, and otherwise starts with `initial_ledger`.
 ///
-/// Returns the previous ledger if that must be discarded.
+/// Returns the previous ledger if that must be discarded. `replicas_can_store_metadata` is false while a replica still
+/// runs release 0.3.0, whose ledgers have no metadata.
 fn activate_ledger(
     state: &mut TaskState,
     definition: &Definition,
@@ -176,6 +181,7 @@ fn activate_ledger(
     at_ms: u64,
 ) -> Option<Box<PeriodLedger>> {
     let rule = definition.period.as_deref()?;
+    // Note for `update_metadata` what the task had before, because its ledger is taken out below.
     let activation = Activation {
         had_active_ledger: state.ledger.is_some(),
         had_retired_ledger: state.retired_ledger.is_some(),
@@ -186,7 +192,8 @@ fn activate_ledger(
     // A ledger of days, for example, is of no use to a task whose periods are now months.
     let (reusable, discarded) = match take_active_or_retired_ledger(state) {
         Some(previous) if previous.unit == rule.unit => (Some(previous), None),
-        unusable => (None, unusable),
+        Some(previous) => (None, Some(previous)),
+        None => (None, None),
     };
 
     if let Some(mut ledger) = choose_ledger(reusable, initial_ledger) {
@@ -213,8 +220,11 @@ struct Activation {
     at_ms: u64,
 }
 
-/// Updates the ledger's metadata after a definition with `period` was written. The metadata tells the leader what it
-/// must follow up on.
+/// Updates the ledger's metadata, which tells the leader what to follow up on, after a definition with `period` was
+/// written.
+///
+/// A ledger is *active* while its task has `period`. It is *retired* (kept, but unused) once the task is deleted or
+/// loses that setting. `activation` says which kind the task had before this write, if any.
 fn update_metadata(ledger: &mut PeriodLedger, state: &TaskState, definition: &Definition, activation: &Activation) {
     // Adding metadata converts a ledger to a format that release 0.3.0 cannot read.
     if ledger.metadata.is_none() && !activation.replicas_can_store_metadata {
@@ -232,7 +242,9 @@ fn update_metadata(ledger: &mut PeriodLedger, state: &TaskState, definition: &De
 
     let is_newly_active = !activation.had_active_ledger;
     if is_newly_active {
+        // The definition may start with a later period than the one at which the ledger stopped.
         metadata.skipped_periods = periods_to_skip(ledger.next, definition, activation);
+        // Remember which write has activated the ledger, so that the reply to that write can explain the effects.
         metadata.activated_or_retired_revision = state.revision;
     }
 
@@ -350,10 +362,12 @@ fn end_of(bounds: &Bounds) -> (u64, u32) {
 /// Overwrites `ledger`, which must have recorded no period yet, with `replacement`. The fields that describe the task
 /// rather than its periods keep their values.
 fn replace_periods(ledger: &mut PeriodLedger, mut replacement: PeriodLedger) {
+    // First copy everything that must survive into `replacement`, beginning with the task's `in_order` setting and how
+    // long its id stays reserved after a deletion.
     replacement.in_order = ledger.in_order;
     replacement.id_reserved_until_ms = ledger.id_reserved_until_ms;
 
-    // Metadata describes the task too, except for its facts about past periods.
+    // Keep the old metadata, such as the calendar's name, and add what `replacement` knows about past periods.
     let mut metadata = ledger.metadata.take().unwrap_or_default();
     if let Some(replacement_metadata) = replacement.metadata.take() {
         add_period_history(&mut metadata, replacement_metadata);

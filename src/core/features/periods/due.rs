@@ -114,6 +114,7 @@ fn change_after_restore(
     restored: RestoredLedgers,
     now_ms: u64,
 ) -> Change {
+    // The old cluster may have handled every due time until it stopped. Find the last of those, if there is one.
     let old_cluster_ran_until_ms = old_cluster_horizon_ms(ledger, state, restored, now_ms);
     let last_doubtful_due_ms = dates.latest_due_ms_since_ledger_began(ledger, old_cluster_ran_until_ms);
 
@@ -153,11 +154,11 @@ fn old_cluster_horizon_ms(ledger: &PeriodLedger, state: &TaskState, restored: Re
     horizon_ms.max(ledger.started_early_due_ms)
 }
 
-/// Returns the operation that *opens* the task's due periods: it adds them to the task's ledger, so that each gets a
-/// run. `None` if there is nothing to do.
+/// Returns the operation that adds the periods that have come due to the task's ledger (its record of which periods are
+/// done), so that each gets a run. `None` if there is nothing to do.
 ///
-/// If the ledger is out of date, returns the operation that updates it instead. `restored` describes the cluster's
-/// latest restore from a backup.
+/// A ledger can be out of date, as after an edit or after the restore from a backup that `restored` describes. This
+/// then returns the operation that updates it instead.
 pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
     if let Some(update) = pending_ledger_update(task, state, restored, now_ms) {
         return Some(update);
@@ -214,8 +215,10 @@ fn advance_schedule_and_open_periods(
     let passed = PassedDueTimes::find(timetable, state, now_ms)?;
 
     let due_periods = periods_due_by(dates, ledger, passed.latest_ms);
+    // Starting these periods may use up `max_runs`, in which case there is no next due time.
     let next_due_ms = due_time_after(timetable, state, passed.latest_ms, &due_periods);
-    let change = encode_change(ledger, due_periods, passed.consume_and_advance_to(next_due_ms));
+    let schedule_update = passed.consume_and_advance_to(next_due_ms);
+    let change = encode_change(ledger, due_periods, schedule_update);
 
     // Date the operation at the planned start rather than now, so that a late start is reported as late.
     Some(leader_op(task, ledger, passed.planned_start_ms(), change))
@@ -237,14 +240,17 @@ impl PassedDueTimes {
     /// Finds the due times from the task's next one up to `now_ms`. `None` if the next one has not come.
     fn find(timetable: &Timetable, state: &TaskState, now_ms: u64) -> Option<Self> {
         let first_ms = state.next_due_ms?;
+        // A run starts at its due time plus the task's jitter, a fixed delay that the state calls `delay_ms`.
         if state.next_start_ms().is_some_and(|start_ms| start_ms > now_ms) {
             return None;
         }
 
-        // A run that a client has brought forward, say from 09:00 to 08:00, still stands for the due time 09:00.
+        // If a client has moved the 09:00 run to 08:00, count from 09:00 (`moved_from_ms`), so that 09:00 does not come
+        // due again. `moved_from_ms` is 0 if no run was moved.
         let count_from_ms = first_ms.max(state.moved_from_ms);
 
-        // With 30 seconds of jitter, for example, a due time counts as passed only 30 seconds later.
+        // With 30 seconds of jitter, a due time counts as passed only 30 seconds later. The range always includes its
+        // start, which for a moved run can be in the future.
         let jitter_ms = state.delay_ms;
         let count_until_ms = (now_ms - jitter_ms).max(count_from_ms);
 
@@ -253,6 +259,7 @@ impl PassedDueTimes {
             skipped: earlier_count,
         } = timetable.missed(count_from_ms, count_until_ms);
         Some(Self {
+            // The latest due time, and all those before it.
             count: earlier_count + 1,
             first_ms,
             latest_ms,
@@ -319,11 +326,13 @@ pub(crate) fn before_retiring(
     latest_restore: RestoredLedgers,
     at_ms: u64,
 ) -> Option<Op<'static>> {
-    // An outdated ledger must be updated first. The leader then calls this function again.
+    // A ledger that is out of date, as after an edit or the latest restore from a backup, must be updated first. The
+    // leader then calls this function again.
     if let Some(update) = pending_ledger_update(task, state, latest_restore, at_ms) {
         return Some(update);
     }
 
+    // Periods come due only for a task that has a ledger, a schedule that is not over, and a `period` setting.
     let ledger = state.ledger.as_deref()?;
     if state.is_schedule_over() {
         return None;
@@ -342,12 +351,12 @@ fn periods_to_record_without_starting(
     state: &TaskState,
     at_ms: u64,
 ) -> Option<DuePeriods> {
-    // Up to `waiting_max` periods are recorded as waiting for their run, and the rest as missed.
+    // A due period is recorded as either waiting or missed. A waiting period starts at once unless the task is paused,
+    // so only a paused task may get any.
     let waiting_max = if state.pause.is_some() {
-        // The pause keeps waiting periods from starting, so the task's usual limit applies.
+        // `catch_up` is the task's limit on how many past periods may still get a run.
         dates.rule.catch_up.into()
     } else {
-        // A waiting period would start at once.
         0
     };
     let latest_due_ms = dates.latest_due_ms_since_ledger_began(ledger, at_ms);

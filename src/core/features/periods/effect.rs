@@ -17,7 +17,8 @@ const LEDGER_IS_KEPT: &str = "The ledger is kept. If `period` returns, closed pe
 /// Previews which periods will run, be missed or be skipped after a write, with explanatory notes. `is_changed` is
 /// false if the write left the task unchanged.
 ///
-/// If the task names a calendar, the caller must first load its dates into the definition's `attached` field.
+/// The preview depends on the task's holidays. If the task names a calendar, the caller must therefore have loaded it
+/// into `task.definition.attached`.
 pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u64) -> LedgerPreview {
     let mut preview = LedgerPreview::default();
 
@@ -28,6 +29,7 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
 
     let mut description = describe_ledger(task, state, current_or_kept_ledger, is_changed, now_ms);
     if is_changed {
+        // Explain the listed periods to the user. `has_backlog` means that more will run than just the usual next one.
         let list_notes = notes_on_period_lists(&description.periods, task.id.id(), description.has_backlog);
         description.notes.extend(list_notes);
     }
@@ -51,19 +53,20 @@ fn describe_ledger(
         return describe_retired_ledger(&ledger);
     }
 
-    let adds_or_removes_period = is_changed && has_latest_write_added_or_removed_period(&ledger, state);
+    let toggles_period_setting = is_changed && has_latest_write_added_or_removed_period(&ledger, state);
     let Some(period_dates) = period_dates else {
         // The task has no `period`. If this write has removed it, explain that the ledger stays.
         let mut description = describe_retired_ledger(&ledger);
-        if adds_or_removes_period {
+        if toggles_period_setting {
             description.notes.push(LEDGER_IS_KEPT.to_owned());
         }
         return description;
     };
 
-    // If the task has just taken over an old ledger, the leader is about to update that. Do the same to the copy.
+    // A re-created task continues its old ledger, which the leader is about to update. Preview that update on the copy.
+    // For any other task, this call does nothing.
     update_reused_ledger(&period_dates, &mut ledger, now_ms);
-    describe_ledger_in_use(task, state, period_dates, &ledger, adds_or_removes_period, now_ms)
+    describe_ledger_in_use(task, state, period_dates, &ledger, toggles_period_setting, now_ms)
 }
 
 fn has_latest_write_added_or_removed_period(ledger: &PeriodLedger, state: &TaskState) -> bool {
@@ -80,18 +83,19 @@ struct LedgerDescription {
 }
 
 impl LedgerDescription {
-    /// Lists the next period, and the past periods that will run, will be missed or may be done already (are in doubt).
+    /// Lists the period (day, week or month) that comes due next, and what becomes of the unfinished past ones. Each
+    /// will run, be missed (get no run unless a client asks), or is in doubt (may be done already).
     fn of_pending_periods(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Self {
-        let mut periods = LedgerEffect::default();
-        periods.next = next_to_open(dates, ledger);
+        let mut effect = LedgerEffect::default();
+        effect.next = next_period_to_come_due(dates, ledger);
 
         let forecast = forecast_runs(dates, ledger, state, now_ms);
-        periods.would_run = forecast.would_run;
-        periods.missed = forecast.missed;
-        periods.in_doubt = labels_in_doubt(ledger);
+        effect.would_run = forecast.would_run;
+        effect.missed = forecast.missed;
+        effect.in_doubt = labels_in_doubt(ledger);
 
         Self {
-            periods,
+            periods: effect,
             notes: Vec::new(),
             has_backlog: forecast.has_backlog,
         }
@@ -117,7 +121,8 @@ fn describe_ledger_in_use(
 ) -> LedgerDescription {
     let mut description = LedgerDescription::of_pending_periods(&dates, ledger, state, now_ms);
 
-    // If the same task id has had a `period` before, the task continues the old ledger, perhaps from a later period.
+    // A task that has just got `period` continues any old ledger of its id. Name that ledger, and the periods that the
+    // task skips by starting later than it stopped. With a new ledger, there is neither.
     if is_period_new {
         description.periods.skipped = labels_skipped(ledger);
         let reuse_note = reused_ledger_note(ledger, &description.periods.next);
@@ -148,7 +153,7 @@ fn describe_retired_ledger(ledger: &PeriodLedger) -> LedgerDescription {
 }
 
 /// The label of the first period that still needs a run.
-fn next_to_open(dates: &Dates<'_>, ledger: &PeriodLedger) -> String {
+fn next_period_to_come_due(dates: &Dates<'_>, ledger: &PeriodLedger) -> String {
     let mut candidates = ledger.next..ledger.recorded_indexes().end + PERIODS_SEARCHED;
     let next = candidates.find(|index| dates.needs_first_run(ledger, *index));
     ledger.unit.label(next.unwrap_or(ledger.next))
@@ -162,8 +167,8 @@ struct RunForecast {
     has_backlog: bool,
 }
 
-/// Predicts which past periods (days, weeks or months) will run or be missed by the task's next due time, and
-/// whether they are a backlog: more work than the task's usual next period.
+/// Predicts which past periods (days, weeks or months) will run or be missed by the task's next due time. They are a
+/// backlog if that is more than the usual one period per due time.
 fn forecast_runs(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> RunForecast {
     let upcoming = periods_of_next_due_time(dates, ledger, state, now_ms);
     let latest_due_period = dates.latest_due_ms(now_ms).map(|due_ms| dates.period_at(due_ms));
@@ -179,10 +184,12 @@ fn forecast_runs(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, no
     }
 
     let will_start_several = upcoming.entries.len() > 1;
+    // The candidates are the periods that already wait in the ledger, and those that the next due time will add.
     let waiting = ledger.entries.values().filter(|entry| is_unattempted(entry, state));
     for entry in waiting.chain(&upcoming.entries) {
         let is_already_due = latest_due_period.is_some_and(|latest| entry.run.index <= latest);
         if is_already_due {
+            // Its due time has passed without a run, so the task is behind.
             forecast.would_run.push(entry.run.label());
             forecast.has_backlog = true;
         } else if entry.end_ms() <= now_ms {
@@ -370,9 +377,11 @@ fn later_end_to_include(task: &Task, mut dates: Dates<'_>, index: u32) -> Option
     let latest_start_ms = due_ms + task.definition.bounds.jitter_ms;
     let end_at = Timestamp::from_millis(latest_start_ms + ONE_SECOND_MS);
 
-    // A period that is over before the schedule ends needs a run, and so counts as missed if it gets none.
+    // Suppose that `end_at` is Tuesday 01:00, and Monday's period is due on Tuesday at 03:00. Monday lies wholly before
+    // `end_at`, so it needs a run. Unless `end_at` is moved, it gets none and counts as missed.
     let period_end_ms = dates.end_ms(index);
-    let is_missed_otherwise = period_end_ms <= latest_possible_end_ms(task);
+    let current_schedule_end_ms = latest_possible_end_ms(task);
+    let is_missed_otherwise = period_end_ms <= current_schedule_end_ms;
     Some(LaterEnd {
         end_at,
         is_missed_otherwise,
@@ -382,6 +391,8 @@ fn later_end_to_include(task: &Task, mut dates: Dates<'_>, index: u32) -> Option
 /// Returns a note that names the last period that will run, and says how to include one more.
 fn last_period_note(task: &Task, last: &LastPeriod) -> String {
     let LastPeriod { label, next_label, .. } = last;
+
+    // `later_end` suggests an `end_at` that includes the next period. It is `None` if no `end_at` would.
     let Some(later_end) = &last.later_end else {
         return format!("The last period that will run is {label}. To include {next_label}, extend the schedule.");
     };
@@ -396,6 +407,8 @@ fn last_period_note(task: &Task, last: &LastPeriod) -> String {
     let end_at = later_end.end_at;
     let mut note =
         format!("The last period that will run is {label}{caveat}. To include {next_label}, set `end_at` to {end_at}.");
+
+    // A period that is over by the current `end_at` needs a run, even if its due time comes after `end_at`.
     if later_end.is_missed_otherwise {
         note.push_str(" Otherwise it becomes missed, because it lies before `end_at`.");
     }

@@ -263,9 +263,10 @@ fn runs_without_period(ledger: &PeriodLedger, state: &TaskState) -> Vec<[Timesta
         }
     }
 
-    // An unfinished run that has had an attempt may have done its work too. It gets a range of its own.
+    // The runs of periods were cancelled when `period` was removed, so any unfinished run is one without a period. Once
+    // attempted, it may have done its work, so it gets a range of its own.
     for live in &state.live {
-        // A call to `on_result` only reports another run's outcome.
+        // A notification of another run's result is queued like a run, but does none of the task's work.
         let is_result_notification = live.fire.trigger == Trigger::Result;
         if live.attempts > 0 && !is_result_notification {
             let due = Timestamp::from_millis(live.fire.due_ms);
@@ -335,7 +336,7 @@ fn to_export(ledger: &PeriodLedger, calendar_history: Option<CalendarHistory<'_>
     let mut export = ExportedLedger::default();
     export.first = ledger.unit.label(ledger.first);
 
-    // `next` is the first period that the schedule has not reached, and `end` is when the period before it ends.
+    // Record how far the schedule has got. If it has handled Monday, `next` is Tuesday and `end` is the end of Monday.
     export.next = ledger.unit.label(ledger.next);
     let is_end_known = ledger.end_ms != 0;
     if is_end_known {
@@ -345,6 +346,7 @@ fn to_export(ledger: &PeriodLedger, calendar_history: Option<CalendarHistory<'_>
     // The calendar may have dropped past holidays since. List them, so that the importing cluster does not run them.
     export.former_holidays = former_holidays(ledger, calendar_history);
 
+    // One letter per period, such as `ssm` for two that succeeded and one that was missed.
     export.states = state_letters(ledger);
     export
 }
@@ -398,11 +400,12 @@ fn parse_schedule_position(unit: Unit, given: &ExportedLedger, now_ms: u64) -> R
     let mut ledger = Box::new(PeriodLedger::new(unit, first));
     ledger.is_imported = true;
 
-    // `next` is the first period that the schedule has not reached, and `end` is when the period before it ends.
+    // If the schedule had handled Monday, for example, `next` is Tuesday and `end` is the end of Monday.
     ledger.next = parse_label(unit, "ledger.next", &given.next)?;
     ledger.end_ms = given.end.map_or(NOT_SET, Timestamp::as_millis);
 
-    // If a client had brought the next run forward, the old cluster may have made it although it is not due yet.
+    // Suppose that a client had moved Friday's run to Wednesday, and it is now Thursday. The exporting cluster may have
+    // made that run, so remember Friday's due time in order not to repeat it.
     ledger.started_early_due_ms = due_ms_of_run_started_early(given, now_ms).unwrap_or(NOT_SET);
     Ok(ledger)
 }
@@ -419,7 +422,8 @@ fn due_ms_of_run_started_early(export: &ExportedLedger, now_ms: u64) -> Option<u
     Some(moved_from.as_millis().min(now_ms + YEAR_MS))
 }
 
-/// Records the period `index` in the state that its `letter` in an export stands for.
+/// Records the period `index` in the state that its `letter` in an export stands for: `-` not started, `s` succeeded,
+/// `r` resolved, `m` missed, `u` unfinished, or `a` being run again.
 fn import_period(ledger: &mut PeriodLedger, index: u32, letter: char, now_ms: u64) -> Result<(), Invalid> {
     match letter {
         NOT_STARTED => {}
@@ -436,6 +440,7 @@ fn import_period(ledger: &mut PeriodLedger, index: u32, letter: char, now_ms: u6
             import_unfinished_run(ledger, run, now_ms);
         }
         UNFINISHED_RERUN => {
+            // A rerun needs an id of its own, or the target would drop it as a duplicate of the period's first run.
             let run = rerun_with_new_id(ledger, index, now_ms);
             import_unfinished_run(ledger, run, now_ms);
         }
