@@ -47,9 +47,11 @@ fn values_of_run<'t>(task: &'t Task, state: &TaskState, fire: FireKey) -> Values
     // the same values.
     let first_attempt = state.fixed(fire);
 
+    let run_id = fire.id(task.id.key(), first_attempt.revision);
+
     let mut values = Values {
         task: task.id.id(),
-        run: fire.id(task.id.key(), first_attempt.revision).to_string(),
+        run: run_id.to_string(),
         due_ms: fire.due_ms,
         last_success_ms: last_success_or_fallback_ms(task, fire, first_attempt.last_success_ms),
         timezone: timezone_or_utc(&task.definition),
@@ -60,6 +62,8 @@ fn values_of_run<'t>(task: &'t Task, state: &TaskState, fire: FireKey) -> Values
         period_end_ms: 0,
     };
 
+    // A run for a period gets that period's name (such as `2027-03`) and bounds. It also gets the period's own due
+    // time, even if it runs later.
     if let Some(period) = period_of_run(task, state, fire) {
         values.period = period.run.label();
         (values.period_start_ms, values.period_end_ms) = period.span_ms;
@@ -171,9 +175,12 @@ pub fn check(definition: &Definition) -> Result<(), Invalid> {
     check_placeholders(definition).map_err(DefinitionError::into_invalid)
 }
 
-/// Refuses placeholders that are unknown or that this task cannot have, by evaluating each with sample values.
+/// Checks a definition that has `callback.template` set. Refuses placeholders that are unknown or that this task cannot
+/// have, by evaluating each with sample values.
 pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), DefinitionError> {
     let callback = &definition.callback;
+
+    // A batch sends many tasks' runs in one request, so a placeholder would have no single value.
     if callback.batch_max().is_some() {
         let message = "`callback.template` cannot be combined with `callback.batch`: each item of a batch has its task, id and due time";
         return Err(Invalid::new(Fault::BadTemplate, message).into());

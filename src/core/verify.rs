@@ -109,15 +109,16 @@ fn compare_with_others(
     majority_verdict.or_else(|| judge_without_majority(check, checks, voters))
 }
 
-/// Judges a replica on which no majority decides. `check` is its result, and `checks` has those of all replicas. `None`
-/// if they are inconclusive.
+/// Judges a replica's data when too few replicas agree to form a majority. `check` is that replica's result, and
+/// `all_checks` has the results of all replicas. Returns `None` if they are inconclusive.
 fn judge_without_majority(
     check: &Checked,
-    checks: &BTreeMap<NodeId, Checked>,
+    all_checks: &BTreeMap<NodeId, Checked>,
     voters: &BTreeSet<NodeId>,
 ) -> Option<Integrity> {
-    // It is unknown which side of a disagreement is right, so the replica is only reported.
-    if checks.values().any(|other| contradicts(other, check)) {
+    // It is unknown which side of a disagreement is right, so the replica is only reported. Digests are compared only
+    // if they use the same algorithm, which depends on the node's release.
+    if all_checks.values().any(|other| contradicts(other, check)) {
         let index = check.index;
         return Some(Integrity::Disputed(format!(
             "the replicas differ at log index {index}, and there is no majority among those of the same release"
@@ -128,7 +129,7 @@ fn judge_without_majority(
     // missing one might disagree.
     let are_all_voters_compared = voters
         .iter()
-        .all(|voter| checks.get(voter).is_some_and(|other| are_comparable(check, other)));
+        .all(|voter| all_checks.get(voter).is_some_and(|other| are_comparable(check, other)));
     are_all_voters_compared.then_some(Integrity::Intact)
 }
 

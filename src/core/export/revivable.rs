@@ -56,8 +56,8 @@ impl RevivableTask {
     /// Parses a task's export line. Returns `None` if the task has nothing left to do, so that there is no point in
     /// reviving it.
     pub fn from_line(text: &[u8]) -> serde_json::Result<Option<Self>> {
-        // `ReadLine` keeps the definition as text, for the request's body. `Outline` has the individual fields that
-        // `ReadLine` lacks, so the line is parsed as both.
+        // The line is parsed twice. `line` keeps the definition as raw text, for the request's body. `outline` has
+        // single fields that `line` lacks, such as the id and revision.
         let line = ReadLine::from_json(text)?;
         let outline: Outline = serde_json::from_slice(text)?;
 
@@ -65,8 +65,9 @@ impl RevivableTask {
             return Ok(None);
         }
 
-        // An export has only a count of the open work, which is not enough to restore it. A task with `period` loses
-        // nothing, because its exported ledger lists that work.
+        // An export has only a count of the open work (unfinished runs and failures), which is not enough to restore
+        // it. The field `has_open_work` warns of that loss. A task with `period` loses nothing, because its exported
+        // ledger lists that work.
         let would_lose_open_work = has_open_work(&line.state) && outline.task.period.is_none();
 
         Ok(Some(Self {
@@ -101,13 +102,14 @@ fn has_open_work(state: &ReadState<'_>) -> bool {
     has_unexported_runs(state) || state.open_failures > 0
 }
 
-/// Builds the body of an undelete request: the exported definition with the schedule as its client wrote it, the task's
-/// pause, and its `progress` (facts about its past, such as its creation time).
+/// Builds the body of an undelete request from a task's parsed export `line`. The body has the definition with the
+/// schedule as its client wrote it, the task's pause, and its `progress` (facts about its past, such as its creation
+/// time).
 fn undelete_body(line: &ReadLine<'_>, created_at: Option<Timestamp>) -> String {
     let mut body = definition(line);
 
-    // An export may rewrite the schedule, for example by lowering `max_runs` by the runs so far. `line.original` is
-    // then a JSON merge patch with the client's schedule and the progress.
+    // An export may rewrite the schedule: after 3 of 10 runs, it says `max_runs: 7`. `line.original` is then a JSON
+    // merge patch that undoes this. It sets `max_runs` back to 10, and records the 3 runs in `progress`.
     if let Some(original) = line.original {
         // Remove the rewritten schedule first, or the patch would mix the fields of both.
         body = merge(&body, r#"{"schedule":null}"#);

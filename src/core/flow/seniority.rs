@@ -70,7 +70,8 @@ impl Seniority {
         free.saturating_sub(wanted_ahead)
     }
 
-    /// Puts a node in line for a flow's free slots if it was `granted` fewer than it `wanted`. `rank` is its place.
+    /// Puts a node in line for a flow's free slots if it was `granted` fewer than it `wanted`. `rank` is the line's
+    /// sort key: the due time of the node's oldest run, then the time of its latest grant, then its id.
     ///
     /// The node will ask again in `next_request_in_us`. If it does not, it may have died, and loses its place.
     pub(super) fn note_grant(
@@ -85,7 +86,7 @@ impl Seniority {
             return;
         }
 
-        // The time of the latest grant breaks ties between ranks, so that nodes with equally old runs take turns.
+        // A node that has just got slots moves behind the others with equally old runs, so that they take turns.
         if granted > 0 {
             rank.granted_at_us = now_us;
         }

@@ -55,6 +55,7 @@ pub fn from_spec(given: api::Callback) -> Result<Callback, Invalid> {
         ..
     } = given;
 
+    // The fields are validated one by one as they are converted, and the first error is returned.
     let method = Method::from(method.unwrap_or_default());
     let (body_format, body) = read_body(method, body, body_text, body_base64)?;
     check_body_size(body.len())?;
@@ -77,6 +78,7 @@ pub fn from_spec(given: api::Callback) -> Result<Callback, Invalid> {
         secret_headers: read_secret_headers(secret_headers, &headers)?,
         headers,
         body,
+        // `form` says whether the client gave the body as JSON, text or Base64.
         form: body_format,
         content_type,
         timeout_ms: duration_within("callback.timeout", timeout, 1..=ATTEMPT_TIMEOUT_MS_MAX)?

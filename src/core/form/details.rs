@@ -11,10 +11,12 @@ use xcron_types::json::Timestamp;
 
 /// Converts an attempt to its API form.
 ///
-/// `visibility` says whether the client may see secrets. If not, response bodies, error messages and the text of a
-/// job's reports are omitted, because they could contain some.
+/// `visibility` says whether the client may see secrets, in URLs or anywhere else. If not, response bodies, error
+/// messages and the text of a job's reports are omitted, because they could contain some.
 pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibility: UrlVisibility) -> Attempt {
     let result = convert_result(detail, visibility);
+
+    // The worker of a long job reports its result. A late report is one that came after the job had its outcome.
     let report = detail.and_then(|detail| detail.report.as_ref());
     let late_report = detail.and_then(|detail| detail.late_report.as_ref());
 

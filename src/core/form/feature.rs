@@ -27,7 +27,10 @@ fn of_parsed_patch(patch: &str) -> Feature {
     ])
 }
 
-/// Returns the newest of the features that can be recognised by looking up single fields in a merge patch's JSON text.
+/// Returns the newest feature that a merge patch uses, as far as single fields of its JSON text show that.
+///
+/// Each feature was added by some release, and older nodes cannot read it. So the newest one decides which release the
+/// patch requires.
 fn of_patch_text(patch: &str) -> Feature {
     let top_level_fields = json::fields(patch.as_bytes());
     let changes_period = PeriodFields::NAMES

@@ -37,6 +37,8 @@ pub fn fields_to_keep(
         Err(DefinitionError::Other(_)) => return Vec::new(),
     };
 
+    // A stored value is kept only if it fits the new definition and the fields kept so far. For example, `needs` is
+    // valid only together with `period`.
     let mut kept = Vec::new();
     for &field in LATER_FIELDS {
         if !client_knows(field) && body_allows_keeping(field, body, definition, &kept) && is_omitted(body, field) {
@@ -165,9 +167,10 @@ fn kept_fields_note(kept: &[&str]) -> String {
     format!("The task keeps its `{fields}`, which the request omits. To remove `{fields}`, set `{nulls}` to null.")
 }
 
-/// Parses the `body` of a request that replaces a task, after filling in `period` from the task's `stored` definition.
-/// If `body` omits `needs`, that is filled in too. The caller must have checked that `stored` has `period`, and that
-/// `body` omits it.
+/// Parses the `body` of a request that replaces a task, after copying `period` into it from the task's `stored`
+/// definition. If `body` omits `needs`, that is copied too.
+///
+/// Call this only if `stored` has `period` and `body` does not.
 ///
 /// Returns the new definition, and a note that tells the client which stored fields were kept.
 ///
@@ -190,9 +193,11 @@ pub fn keeping_period(
     } else {
         &["period"]
     };
+
+    // `keeping` copies these fields from `stored` into `body`, and parses the result.
     let (definition, note_for_client) = keeping(fields_to_fill_in, body, stored, namespace, now_ms)?;
 
-    // Release 0.4.0 always returns a note, even if `stored` turns out to have nothing to keep.
+    // There is no note if nothing was copied. This function's signature requires one, so use the usual text.
     let note_for_client = note_for_client.unwrap_or_else(|| kept_fields_note(&["period"]));
     Ok((definition, note_for_client))
 }

@@ -113,6 +113,7 @@ impl LifecycleOp<'_> {
 }
 
 impl TrackingOp {
+    /// The feature that introduced this operation. Nodes whose release lacks that feature cannot read the operation.
     fn feature(&self) -> Feature {
         match self {
             Self::Freeze(_) => Feature::Continuity,

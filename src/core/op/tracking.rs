@@ -156,16 +156,18 @@ pub(crate) enum NextDue {
 }
 
 impl TrackingOp {
-    /// Returns the task whose runs ("fires") may end when this operation is applied, so that the caller can check that
-    /// task for new outcomes afterwards.
+    /// Returns the task whose unfinished runs ("fires") this operation may change or end, so that the caller can
+    /// compare that task before and after, and record any new outcomes.
     ///
-    /// `None` if the operation cannot end a run. For example, `Resolve` concerns a run that has already ended.
+    /// `None` if the operation touches no unfinished run. For example, `Resolve` concerns a run that has already ended.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
+            // These two change when a waiting run is retried.
             Self::Park(run) | Self::Wake { run, .. } => Some(run.key),
             Self::Report(report) => Some(report.ticket.key),
             // Postponing the next run records the due times that it passes as skipped runs.
             Self::Postpone { touch, .. } => Some(touch.key),
+            // This unblocks the runs that are queued behind a silent worker.
             Self::Release { key, .. } => Some(*key),
             Self::Start
             | Self::Resolve { .. }

@@ -15,8 +15,8 @@ use xcron_types::id::NodeId;
 /// group's replicas.
 pub const ZONES_MIN: usize = 3;
 
-/// Limits how many replicas each node may hold, so that no zone needs a majority of any Raft group's replicas. There
-/// are `groups` groups with `replicas` replicas each. The result is in order of node id.
+/// Limits how many replicas each node may hold, so that every Raft group can keep its majority when one zone fails.
+/// There are `groups` groups with `replicas` replicas each. The result is in order of node id.
 ///
 /// `None` if an even distribution already achieves this, or if no distribution can.
 pub(super) fn caps(candidates: &[Candidate], groups: usize, replicas: usize) -> Option<Vec<usize>> {
@@ -31,10 +31,12 @@ pub(super) fn caps(candidates: &[Candidate], groups: usize, replicas: usize) -> 
         *nodes_per_zone.entry(zone).or_default() += 1;
     }
 
-    // Caps are pointless if no distribution can meet the limit per zone, or if an even one already does.
+    // A zone is oversized if an even distribution would give it more replicas than its limit.
     let has_oversized_zone = nodes_per_zone
         .values()
         .any(|nodes| is_oversized_zone(*nodes, node_count, replicas));
+
+    // Caps are pointless if the limit per zone cannot be met, or if no zone would exceed it anyway.
     if !can_meet_zone_limit(&nodes_per_zone, replicas) || !has_oversized_zone {
         return None;
     }
@@ -74,18 +76,18 @@ fn node_caps_by_zone(
     nodes_per_zone: BTreeMap<&str, usize>,
     node_count: usize,
     groups: usize,
-    replicas: usize,
+    replicas_per_group: usize,
 ) -> BTreeMap<&str, usize> {
-    // Handle the largest zones first, because the smaller zones must absorb the replicas that those may not take.
+    // Handle the largest zones first. If one of them reaches its limit, the smaller zones then share its excess.
     let mut zones = Vec::from_iter(nodes_per_zone);
     zones.sort_by_key(|(_, nodes)| Reverse(*nodes));
 
-    let mut replicas_left = groups * replicas;
+    let mut replicas_left = groups * replicas_per_group;
     let mut nodes_left = node_count;
     let mut caps = BTreeMap::new();
     for (zone, nodes) in zones {
         let proportional_share = (replicas_left * nodes).div_ceil(nodes_left);
-        let zone_share = proportional_share.min(groups * replicas_per_zone_max(replicas));
+        let zone_share = proportional_share.min(groups * replicas_per_zone_max(replicas_per_group));
 
         caps.insert(zone, max_share_per_node(zone_share, nodes));
         replicas_left -= zone_share;

@@ -125,7 +125,7 @@ impl<V: View> Decider<'_, V> {
 
         // With the option `restart`, the task is a countdown that each further `PUT` postpones. This one starts it.
         let countdown = if options.restarts {
-            Some(self.countdown_after_restart(&task.definition, options, Countdown::New)?)
+            Some(self.countdown_from_now(&task.definition, options, Countdown::New)?)
         } else {
             None
         };
@@ -138,6 +138,7 @@ impl<V: View> Decider<'_, V> {
             create: self.creation_of(&task, due_ms),
             delay_ms: self.jitter_offset_ms(&task.definition),
             revives: deleted,
+            // This is the first in the countdown's series of restarts.
             series: countdown,
         });
         Ok(Decision::Propose(Op::Lifecycle(op), created_response(task.revision)))
@@ -198,6 +199,8 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
     ) -> Decided<V> {
         check_precondition(condition, state.revision)?;
+
+        // A `PUT` can create a task as paused, but cannot pause an existing one. Refuse if this request tries that.
         self.reject_initial_state_on_existing(state)?;
         let old = self.read_task(state)?;
 
@@ -237,16 +240,20 @@ impl<V: View> Decider<'_, V> {
         plan: RestartPlan,
         state: &TaskState,
     ) -> Decided<V> {
+        // If the plan keeps runs, it is valid only while no further run comes due or finishes.
         let expected_progress = plan.effect.expected_progress(state);
         let replace = self.replacement(old, definition, plan.new_due_ms, expected_progress, state)?;
         let response = success_response(replace.revision);
 
-        // The log calls a restart with a new revision `Rearm`.
         let old_due_time_still_runs = plan.effect == RestartEffect::KeepDueRuns && state.next_due_ms.is_some();
+
+        // The log calls a restart with a new revision `Rearm`.
         let restart = LifecycleOp::Rearm(Rearm {
             replace,
+            // This delay is the task's jitter, and has nothing to do with `schedule.after`.
             delay_ms: self.jitter_offset_ms(definition),
             keeps_due: old_due_time_still_runs,
+            // The option `max_wait` counts from this time.
             since_ms: plan.first_restart_ms,
         });
         Ok(Decision::Propose(Op::Lifecycle(restart), response))
@@ -261,13 +268,15 @@ impl<V: View> Decider<'_, V> {
         options: PutOptions,
         state: &TaskState,
     ) -> Result<RestartPlan, Rejection> {
+        // The old countdown continues if its run can still be postponed. A new one starts if that run may be in flight
+        // already, or if the task had another kind of schedule.
         let was_countdown = is_countdown(old, state);
         let countdown = if was_countdown && self.can_still_postpone_next_run(state) {
             Countdown::Running(state)
         } else {
             Countdown::New
         };
-        let restarted = self.countdown_after_restart(definition, options, countdown)?;
+        let restarted = self.countdown_from_now(definition, options, countdown)?;
 
         // The option `max_wait` promises a run even if the restarts never stop. So with it, a run that is already due
         // is kept. Any other run is moved if that is still possible, and cancelled if not.
@@ -279,6 +288,7 @@ impl<V: View> Decider<'_, V> {
         Ok(RestartPlan {
             effect,
             new_due_ms: restarted.due_ms.max(first_unused_ms),
+            // `max_wait` counts from the countdown's first restart.
             first_restart_ms: restarted.since_ms,
         })
     }
@@ -292,10 +302,11 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// Computes a countdown's due time after this restart: `schedule.after` from now, limited by the option `max_wait`.
+    /// Returns it with the time of the first restart, as the task's record of its `Restarts`.
     ///
     /// `max_wait` counts from the first restart since the last run. For example, with `after` 10s and `max_wait` 60s,
     /// a task that is restarted every second still runs 60s after the first restart.
-    fn countdown_after_restart(
+    fn countdown_from_now(
         &self,
         definition: &Definition,
         options: PutOptions,
@@ -310,7 +321,8 @@ impl<V: View> Decider<'_, V> {
         let first_restart_ms = countdown.first_restart_ms().unwrap_or(now_ms);
         let latest_allowed_ms = match options.max_wait_ms {
             Some(max_wait_ms) => {
-                // The deadline may have passed already, but it must not move the run back into the past.
+                // The deadline may have passed already. The run is then due now, or stays at its due time if it is
+                // overdue.
                 let deadline_ms = first_restart_ms.saturating_add(max_wait_ms);
                 deadline_ms.max(countdown.earliest_due_ms(now_ms))
             }

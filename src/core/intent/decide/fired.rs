@@ -36,7 +36,7 @@ impl Sends {
 }
 
 /// Determines whether the callback of a task that is being deleted was already sent: yes, no or maybe. For a recurring
-/// task, only its current run counts.
+/// task, only its current run counts, which is the one for its latest due time that has come.
 ///
 /// `sends` says which runs the leader may have sent without having recorded them yet.
 pub(super) fn was_callback_sent<V: View>(
@@ -56,7 +56,8 @@ pub(super) fn was_callback_sent<V: View>(
         return Ok(Fired::Maybe);
     }
 
-    // Otherwise the answer is yes if the history shows a response to the current run, and no if it rules out a send.
+    // Otherwise the task's history decides. The state has only its newest outcomes and attempts. They are copied here,
+    // so that older ones can be added from storage.
     let history = SendHistory {
         state,
         sends,
@@ -92,9 +93,10 @@ impl SendHistory<'_> {
     fn was_current_run_sent<V: View>(mut self, view: &V, key: TaskKey) -> Result<Fired, V::Error> {
         let pages_newest_first = (0..self.state.pages.end).rev();
         for page_number in pages_newest_first {
-            // Older pages cannot undo a `Yes`. Nor do they matter if they were written before the run was due.
+            // The newest history is in memory already, and may be enough. Older pages cannot undo a `Yes`, and say
+            // nothing about the run if they were written before it was due.
             let verdict = self.verdict_so_far();
-            if verdict == Fired::Yes || self.begins_before_current_run() {
+            if verdict == Fired::Yes || self.has_read_back_to_due_time() {
                 return Ok(verdict);
             }
 
@@ -124,7 +126,7 @@ impl SendHistory<'_> {
     }
 
     /// Whether the history read so far begins before the latest due time. Older pages then cannot concern that run.
-    fn begins_before_current_run(&self) -> bool {
+    fn has_read_back_to_due_time(&self) -> bool {
         let oldest = self.outcomes.first();
         oldest.is_some_and(|oldest| oldest.at_ms < self.latest_due_ms())
     }
@@ -145,12 +147,14 @@ impl SendHistory<'_> {
         let current_due_ms = self.latest_due_ms();
         let recorded_runs = self.any_run_was_sent_since(current_due_ms);
 
-        // The next run has no record yet. It may have been sent at its due time, or at its original one if a client
-        // has moved it.
+        // The next scheduled run has no record yet, but may be in flight if its due time has come.
         let next_run = match self.state.next_due_ms {
             Some(due_ms) => self.was_sent_without_record(due_ms),
             None => Fired::No,
         };
+
+        // If a client has moved the next run, it may have been sent at its original time. That too counts only if it
+        // was no earlier than `current_due_ms`.
         let next_run_before_move = self.was_sent_before_rescheduling(current_due_ms);
 
         any_sent([recorded_runs, next_run, next_run_before_move])

@@ -37,10 +37,14 @@ impl<V: View> Decider<'_, V> {
     /// Decides a request to run, retry or resolve periods: the days, weeks or months that a task processes.
     pub(super) fn decide_period_request(&self, state: &TaskState) -> Decided<V> {
         let task = self.read_task(state)?;
+
+        // The task's ledger (record of finished periods) may be out of date, for example after a restore from a backup.
         if let Some(update) = self.pending_ledger_update(&task, state)? {
             return Ok(update_then_decide_again(update, state));
         }
 
+        // Runs that were due up to `in_flight_until_ms` may have been sent without being recorded yet. The result is
+        // `None` if the request needs no change.
         let intent = &self.request.intent;
         let needed_op = request::decide(
             intent,
@@ -82,8 +86,9 @@ impl<V: View> Decider<'_, V> {
             return Ok(());
         }
 
-        let old_with_period = stored.filter(|state| exists_with_period(state));
-        if old_with_period.is_some() {
+        // This is `None` unless the task existed and had `period` before this write.
+        let old_state = stored.filter(|state| exists_with_period(state));
+        if old_state.is_some() {
             // Every period must run, even if the schedule changes.
             keep_all_runs(op);
         }
@@ -94,8 +99,9 @@ impl<V: View> Decider<'_, V> {
         }
 
         // If it had `period` only before this write, its ledger is retired.
+        // An edit carries the task's new definition, and a delete does not.
         let is_edit = op.task().is_some();
-        match old_with_period {
+        match old_state {
             Some(old) if is_edit => self.prepare_to_retire_ledger(op, old, RetireCause::PeriodRemoved),
             Some(old) if self.request_is_delete() => self.prepare_to_retire_ledger(op, old, RetireCause::TaskDeleted),
             _ => Ok(()),
@@ -115,8 +121,11 @@ impl<V: View> Decider<'_, V> {
         )
     }
 
-    /// Makes sure that a task with the `period` setting `rule` has a ledger (record of finished periods) once `op`
-    /// stores it. Fails if the setting conflicts with the task's `stored` state.
+    /// Makes sure that a task with `period` has a ledger (record of finished periods) once `op` stores it. Fails if
+    /// that setting conflicts with the task's `stored` state.
+    ///
+    /// `task` and its `period` setting, `rule`, were decoded from `op`. They are changed here, and written back into
+    /// it.
     fn set_up_ledger(
         &self,
         op: &mut Op<'_>,
@@ -132,7 +141,7 @@ impl<V: View> Decider<'_, V> {
         }
 
         // Any other task continues with the stored ledger, or gets a new one as part of its definition.
-        self.check_if_adding_period(&rule, stored)?;
+        self.check_existing_task_can_gain_period(&rule, stored)?;
         rule.initial.ledger = self.new_ledger_if_needed(&task, &rule, stored)?;
         task.definition.period = Some(rule);
         replace_task_in(op, &task);
@@ -151,7 +160,11 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// If the `stored` task exists and has no `period` yet, checks that it can get that setting, `rule`, now.
-    fn check_if_adding_period(&self, rule: &PeriodRule, stored: Option<&TaskState>) -> Result<(), Rejection> {
+    fn check_existing_task_can_gain_period(
+        &self,
+        rule: &PeriodRule,
+        stored: Option<&TaskState>,
+    ) -> Result<(), Rejection> {
         match stored {
             Some(old) if old.life != Life::Deleted && old.ledger.is_none() => {
                 let knows_first_period = rule.first.is_some() || reusable_ledger(rule, stored).is_some();
@@ -178,12 +191,12 @@ impl<V: View> Decider<'_, V> {
         rule: &PeriodRule,
         stored: Option<&TaskState>,
     ) -> Result<Option<Box<PeriodLedger>>, Undecided<V::Error>> {
-        let change = self.classify_period_change(stored)?;
+        let added_or_edited = self.classify_period_change(stored)?;
 
-        // Only a new ledger must start within the last ten years. So a task that keeps its ledger can still be edited
-        // once its `period.first` is older than that.
+        // `initial_ledger` below refuses a `period.first` more than ten years ago. A task that keeps its ledger skips
+        // that check, and so can still be edited when it is older.
         let keeps_ledger =
-            reusable_ledger(rule, stored).is_some_and(|ledger| !moves_ledger_start(rule, ledger, change));
+            reusable_ledger(rule, stored).is_some_and(|ledger| !moves_ledger_start(rule, ledger, added_or_edited));
         if keeps_ledger {
             return Ok(None);
         }
@@ -230,11 +243,13 @@ impl<V: View> Decider<'_, V> {
             check_can_remove_period(state, supports_retired_ledgers)?;
         }
 
-        // A retired ledger has no schedule, so it must first record the periods that have come due. After a restore
-        // from a backup, it must also mark those that the old cluster may have run.
+        // A retired ledger has no schedule, so the periods that have come due must be recorded first. If the cluster
+        // was restored from a backup, the periods that the old cluster may have run must be marked too.
         let latest_restore = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
         if supports_retired_ledgers {
             let task = self.read_task(state)?;
+
+            // `before_retiring` returns the operation that does both, or `None` if the ledger is up to date.
             if let Some(update) = due::before_retiring(&task, state, latest_restore, self.at.now_ms) {
                 *op = update;
             }

@@ -53,8 +53,10 @@ impl<V: View> Decider<'_, V> {
         Ok(has_max_runs && next_dues(&new_table).eq(next_dues(&old_table)))
     }
 
-    /// Whether an edit affects the task's unfinished runs, so that [`Self::change_schedule`] must keep or cancel each
-    /// of them. `new_due_ms` is the first due time after the edit.
+    /// Whether [`Self::change_schedule`] must decide for each of the task's unfinished runs to keep or cancel it. That
+    /// is so if the edit affects those runs, and all replicas can apply such a decision.
+    ///
+    /// `new_due_ms` is the first due time after the edit.
     pub(super) fn needs_decision_on_runs(
         &self,
         old: &Task,
@@ -65,8 +67,8 @@ impl<V: View> Decider<'_, V> {
         let affects_runs = if old.definition.schedule.is_periodic() {
             !is_same_schedule || self.requested_keep_or_cancel() == Some(OpenRuns::Cancel)
         } else {
-            // A one-shot task's run is normally just replaced. But if it is due at 09:00 and the new schedule also
-            // begins at 09:00, it must be kept: it may be in flight, and a replacement would be sent as well.
+            // An edit normally replaces a one-shot task's run. But suppose the old and new schedules are both due at
+            // 09:00. The old run may be in flight, so replacing it would send the callback twice.
             !is_same_schedule && has_pending_run_at(state, new_due_ms)
         };
         if !affects_runs {
@@ -96,19 +98,21 @@ impl<V: View> Decider<'_, V> {
         let runs_begun = if is_same_schedule { state.begun } else { 0 };
         let plan = edit.plan_next_due(runs_begun).ok_or(Rejection::Finished)?;
         let cancelled = edit.cancelled_runs(plan);
-        let change = ScheduleChange {
+        let effect_on_runs = ScheduleChange {
             jitter_ms: self.jitter_offset_ms(definition),
+            // What becomes of the old schedule's next due time.
             next: plan.old_due_treatment,
             notes: edit.warnings(plan, &cancelled, definition),
             cancelled,
             resets_run_count: !is_same_schedule,
         };
 
-        // The plan is valid only if the task's schedule makes no progress before the operation is applied.
+        // `replace` stores the new definition. It is refused if a run comes due or finishes before it is applied,
+        // because the plan is then outdated.
         let expected_progress = Some(Seen::of(state));
         let replace = self.replacement(old, definition, plan.new_due_ms, expected_progress, state)?;
         let response = success_response(replace.revision);
-        let op = Op::ChangeSchedule(replace, Box::new(change));
+        let op = Op::ChangeSchedule(replace, Box::new(effect_on_runs));
         Ok(Decision::Propose(op, response))
     }
 
@@ -137,7 +141,9 @@ impl<V: View> Decider<'_, V> {
             old_position,
             state: &old_position.state,
             keep_or_cancel,
+            // Any run that is in flight was sent with the old callback.
             starts_long_jobs: old.definition.callback.completion().is_some(),
+            // A fixed delay has no set times, so due times cannot be compared if either schedule has one.
             has_fixed_delay: new.schedule.is_fixed_delay() || old.definition.schedule.is_fixed_delay(),
             timezone: new.timezone().or(old.definition.timezone()),
             now_ms: self.at.now_ms,
@@ -154,11 +160,13 @@ impl<V: View> Decider<'_, V> {
         // A due time that came before the pause began is not skipped, and still gets its run.
         let due_before_pause_ms = state.next_due_ms.filter(|due_ms| *due_ms < skipped.from_ms);
 
-        // The next due time now comes from the schedule, even if a client had moved the previous one.
+        // The task's stored next run is over. The schedule continues after the skipped due times, with a run that no
+        // client has moved.
         Ok(SchedulePosition {
             next_due_ms: skipped.next_due_ms,
             moved_from_ms: None,
             due_before_pause_ms,
+            // If Friday's run was moved to Monday and skipped there, this copy of the state marks Friday as used.
             state: state_after_passing_next_run(state, self.at.now_ms),
         })
     }
@@ -279,12 +287,14 @@ impl ScheduleEdit<'_> {
 
     /// The unfinished runs that the edit cancels.
     fn cancelled_runs(&self, plan: NextDuePlan) -> Vec<FireKey> {
-        // Up to two old due times have passed without becoming runs yet: one from just before a pause, and the next
-        // one. The edit queues their runs, and then keeps or cancels them like any other.
+        // The edit also queues runs for old due times that have passed without getting one. These are kept or cancelled
+        // like any other run. There are at most two: a due time from just before a pause, and the old next due time if
+        // `plan` says to queue it.
         let due_before_pause_ms = self.old_position.due_before_pause_ms;
         let queued_ms = due_before_pause_ms.into_iter().chain(self.queued_due_ms(plan));
         let newly_queued = queued_ms.map(|due_ms| LiveFire {
             fire: FireKey::scheduled(due_ms),
+            // The run has no sequence number yet, and `keeps_run` needs none.
             run: 0,
             attempts: 0,
             phase: Phase::Queued { at_ms: due_ms },
@@ -309,14 +319,14 @@ impl ScheduleEdit<'_> {
             return choice == OpenRuns::Keep;
         }
 
-        // Let a long job finish that the receiver is working on.
+        // Let a long job finish if the receiver is working on it, or may just have accepted it.
         if live.is_running() || self.may_be_starting_job(live) {
             return true;
         }
 
-        // Cancel a run only if the new schedule drops its due time. That does not apply to a manual run, or to a
-        // fixed delay, which has no set times.
-        let is_tied_to_schedule = !self.has_fixed_delay && stands_for_due_time(live.fire);
+        // Keep a run that is not tied to a time on the schedule: a manual run, or any run with a fixed delay. Keep any
+        // other run if the new schedule still has its due time.
+        let is_tied_to_schedule = !self.has_fixed_delay && is_scheduled_or_backfill(live.fire);
         !is_tied_to_schedule || self.keeps_due_time(live.fire.due_ms)
     }
 
@@ -332,8 +342,8 @@ impl ScheduleEdit<'_> {
             return self.plan_fresh_start();
         };
 
-        // With a fixed delay, the unfinished run that later ones wait for (the first in line) sets the next due time
-        // when it ends. Until then the stored due time is only provisional, so it must not get a run.
+        // With a fixed delay, the next due time is set when the current run ends. While such a run is unfinished
+        // (`first_in_line`), the stored due time is only a placeholder, and must not get a run.
         if self.has_fixed_delay && self.state.first_in_line().is_some() {
             return self.plan_fresh_start();
         }
@@ -346,6 +356,9 @@ impl ScheduleEdit<'_> {
     }
 
     /// Plans the edit when the old schedule's next due time, `old_next_ms`, has already come.
+    ///
+    /// That time is either *kept* as the task's next due time, or its run is *queued* while the task moves on to the
+    /// new schedule. Returns `None` if the new schedule has no due time to move on to.
     fn plan_for_past_due_time(&self, old_next_ms: u64, runs_begun: u64) -> Option<NextDuePlan> {
         let is_on_new_schedule = self.is_on_new_schedule(old_next_ms);
 
@@ -355,7 +368,9 @@ impl ScheduleEdit<'_> {
             return self.plan_to_queue(old_next_ms, new_due_ms);
         }
 
-        let new_due_ms = self.first_unused_due();
+        // Keep the run if the new schedule has it too, or begins at that very time. The two differ for a run that a
+        // client has moved, because `is_on_new_schedule` looks at its original time.
+        let new_due_ms = self.first_due_on_new_schedule();
         if is_on_new_schedule || new_due_ms == Some(old_next_ms) {
             Some(self.plan_to_keep(old_next_ms, runs_begun))
         } else {
@@ -363,12 +378,14 @@ impl ScheduleEdit<'_> {
         }
     }
 
-    /// Plans the edit when the old schedule's next due time, `old_next_ms`, is still to come.
+    /// Plans the edit when the old schedule's next due time, `old_next_ms`, is still to come. Returns `None` if the new
+    /// schedule has no due time left. `runs_begun` is the number of runs that count towards `max_runs`.
     fn plan_for_future_due_time(&self, old_next_ms: u64, runs_begun: u64) -> Option<NextDuePlan> {
         let is_on_new_schedule = self.is_on_new_schedule(old_next_ms);
-        let new_due_ms = self.first_unused_due();
+        let new_due_ms = self.first_due_on_new_schedule();
 
-        // The run stays next if the new schedule begins with it, or if it has the run and a client chose its time.
+        // The run stays next if the new schedule begins with it. So does a run that a client has moved, as long as the
+        // new schedule includes that run.
         let keeps_moved_run = is_on_new_schedule && self.old_position.is_next_run_moved();
         if new_due_ms == Some(old_next_ms) || keeps_moved_run {
             return Some(self.plan_to_keep(old_next_ms, runs_begun));
@@ -391,7 +408,7 @@ impl ScheduleEdit<'_> {
 
     /// Plans to forget the old next due time, and to start the new schedule. `None` if that has no due time left.
     fn plan_fresh_start(&self) -> Option<NextDuePlan> {
-        NextDuePlan::if_due_time_left(NextDue::DropSilently, self.first_unused_due())
+        NextDuePlan::if_due_time_left(NextDue::DropSilently, self.first_due_on_new_schedule())
     }
 
     /// Plans to run the old next due time first, and to continue with the new schedule after it.
@@ -423,7 +440,7 @@ impl ScheduleEdit<'_> {
     /// The new schedule's first due time that does not bring back the run that the client cancels with this edit.
     fn first_due_after_cancelling(&self, cancelled_ms: u64, is_on_new_schedule: bool, runs_begun: u64) -> Option<u64> {
         if self.new_first_due_ms > self.later_of_due_and_original_ms(cancelled_ms) {
-            return self.first_unused_due();
+            return self.first_due_on_new_schedule();
         }
 
         // If the run was brought forward from a time that the new schedule has too, skip that time as well.
@@ -435,14 +452,14 @@ impl ScheduleEdit<'_> {
     }
 
     /// The new schedule's first due time that a client has neither skipped nor run early.
-    fn first_unused_due(&self) -> Option<u64> {
+    fn first_due_on_new_schedule(&self) -> Option<u64> {
         match &self.new_timetable {
             Some(new) => skip_spent_due_times(new, self.state, Some(self.new_first_due_ms)),
             None => Some(self.new_first_due_ms),
         }
     }
 
-    /// Like [`Self::first_unused_due`], but after `after_ms`, when `begun` runs count towards `max_runs`.
+    /// Like [`Self::first_due_on_new_schedule`], but after `after_ms`, when `begun` runs count towards `max_runs`.
     fn unused_due_after(&self, after_ms: u64, begun: u64) -> Option<u64> {
         let new = self.new_timetable.as_ref()?;
         skip_spent_due_times(new, self.state, new.following(after_ms, begun))
@@ -480,7 +497,7 @@ fn timetable_if_valid(task: &Task) -> Option<Timetable> {
 }
 
 /// Whether this is a scheduled run, a backfill, or a manual retry of one of those.
-fn stands_for_due_time(fire: FireKey) -> bool {
+fn is_scheduled_or_backfill(fire: FireKey) -> bool {
     let any_revision = 0;
     let original_run = fire.run(any_revision);
     original_run.is_scheduled() || original_run.is_backfill()

@@ -18,13 +18,13 @@ impl<V: View> Decider<'_, V> {
     /// Decides whether a task's next due time must be recomputed before the client's write, because its calendar of
     /// business days has changed. Returns that update, or `None` if the write can go ahead.
     ///
-    /// In both cases, it also makes the proposed operation depend on the calendar's current version.
+    /// Once it has read the calendar, it also makes the proposed operation depend on the calendar's current version.
     pub(super) fn decide_calendar_update(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
         if ignores_next_due_time(&self.request.intent) {
             return Ok(None);
         }
 
-        // The state has a copy (extract) of the calendar's id, so a task without a calendar need not be read.
+        // The state caches the calendar's id in `extract`, so a task without a calendar need not be read.
         let Some(calendar_id) = state.extract.calendar else {
             return Ok(None);
         };
@@ -45,8 +45,11 @@ impl<V: View> Decider<'_, V> {
         Ok(update.map(|update| update_then_decide_again(update, state)))
     }
 
-    /// The operation that recomputes a task's next due time for this `version` of its calendar. `None` if the task is
-    /// up to date.
+    /// Returns the operation that moves a task's next due time to match its changed calendar. `None` if the task is up
+    /// to date.
+    ///
+    /// The new due time comes from `timetable`, which includes the calendar. The operation carries that calendar's
+    /// `version`, so that it has no effect if the calendar changes again first.
     fn due_time_update(
         &self,
         task: &Task,
@@ -56,6 +59,8 @@ impl<V: View> Decider<'_, V> {
     ) -> Option<Op<'static>> {
         // The new calendar may leave the task without a due time. It then finishes, and expires at this time.
         let expire_ms = self.finished_expire_ms(task, state);
+
+        // `catch_up` compares the stored due time with the timetable, and returns the correction if one is needed.
         let due_time_change = catch_up(self.key, timetable, state, expire_ms)?;
 
         Some(Op::Calendar(Box::new(CalendarOp::Move {

@@ -36,7 +36,8 @@ impl<V: View> Decider<'_, V> {
             return Err(Rejection::Outdated { revision }.into());
         }
 
-        // Besides the task's settings, an exported definition has its progress, such as its creation time.
+        // An export adds a `progress` field to the definition, with facts about the task's past such as its creation
+        // time.
         let exported = exported_progress(definition);
         let now_ms = self.at.now_ms;
         let task = Task {
@@ -49,7 +50,8 @@ impl<V: View> Decider<'_, V> {
         let response = created_response(task.revision);
         let op = self.undelete_op_with_ledger(task, exported, delete_to_undo, tombstone)?;
 
-        // As for any new task, the operation must fail if the calendar that gave its due time changes first.
+        // As for any new task, the operation must fail if the calendar that gave its due time changes first. It also
+        // carries the initial state that the request asks for, such as being paused.
         Ok(self.with_calendar_check_and_initial_state(Decision::Propose(op, response)))
     }
 
@@ -62,7 +64,8 @@ impl<V: View> Decider<'_, V> {
         delete_to_undo: CheckedDelete,
         tombstone: Option<&TaskState>,
     ) -> Result<Op<'static>, Undecided<V::Error>> {
-        // Continue with the ledger that the delete left behind. It is newer than the exported one, so drop that.
+        // Continue with the ledger that the delete left behind. It is newer than the exported one, which travels inside
+        // the definition's `period` setting, so drop that.
         if stored_ledger(tombstone).is_some() {
             if let Some(rule) = &mut task.definition.period {
                 rule.initial.ledger = None;
@@ -70,13 +73,17 @@ impl<V: View> Decider<'_, V> {
             return self.undelete_op(&task, exported, delete_to_undo, tombstone);
         }
 
-        // Otherwise the task gets its ledger as a new task does: the exported one, or else an empty one.
+        // Otherwise `reconcile_with_ledger` gives the task a ledger as it does a new task: the exported one, or else an
+        // empty one.
         let mut op = self.undelete_op(&task, exported, delete_to_undo, tombstone)?;
         self.reconcile_with_ledger(&mut op, tombstone)?;
         Ok(op)
     }
 
     /// Builds the operation that stores `task` again, and continues its schedule.
+    ///
+    /// `tombstone` is the state that the delete left behind, unless that has expired. `exported` is the task's progress
+    /// according to its export.
     fn undelete_op(
         &self,
         task: &Task,
@@ -91,7 +98,9 @@ impl<V: View> Decider<'_, V> {
             key: self.key,
             task: stored::encode_task(task).into(),
             target: task.callback_target(),
+            // Jitter delays the start of each run after its due time.
             delay_ms: jitter_ms,
+            // The operation is refused unless this delete is still the task's latest write.
             checked: delete_to_undo,
             continuation,
             stamp: self.idempotency_stamp(),
@@ -100,10 +109,10 @@ impl<V: View> Decider<'_, V> {
         Ok(Op::Lifecycle(LifecycleOp::Undelete(Box::new(undelete))))
     }
 
-    /// Plans where the schedule of an undeleted task continues, starting from the `tombstone` that the delete left
-    /// behind. The `exported` progress supplies what a tombstone lacks, such as the last success.
+    /// Plans where the schedule of an undeleted task continues.
     ///
-    /// `delete_to_undo` has the revision and next due time from the export, for use if the tombstone has expired.
+    /// The plan starts from the `tombstone`, the state that the delete left behind. If that has expired, it is rebuilt
+    /// from the export: its progress is in `exported`, and its revision and next due time are in `delete_to_undo`.
     fn plan_continuation(
         &self,
         task: &Task,
@@ -119,6 +128,9 @@ impl<V: View> Decider<'_, V> {
             Some(tombstone) => tombstone.clone(),
             None => rebuild_tombstone_from_export(task, timetable.as_ref(), &exported, delete_to_undo, now_ms),
         };
+
+        // A run starts at its due time plus `delay_ms`, the task's jitter. The planner needs it to tell which runs are
+        // late.
         state.delay_ms = jitter_ms;
 
         let planner = ContinuationPlanner {
@@ -154,11 +166,13 @@ fn rebuild_tombstone_from_export(
     // `begun` is the number of runs that count towards `max_runs`.
     tombstone.begun = u64::from(exported.runs);
 
-    // An export has no next due time for a one-shot task whose only run had already begun.
-    let next_due_ms = delete_to_undo.exported_due_ms.or(begun_one_shot_due_ms(task, now_ms));
+    // An export has no next due time for a one-shot task whose only run was already under way.
+    let next_due_ms = delete_to_undo.exported_due_ms.or(started_one_shot_due_ms(task, now_ms));
     if let Some(due_ms) = next_due_ms {
         // `is_touched` means that a client has moved the next run.
         tombstone.is_touched = was_moved_by_client(due_ms, timetable, now_ms);
+
+        // A real delete leaves an outcome for the run that it cancels, and the undelete restores the run from that.
         record_next_run_as_deleted(&mut tombstone, due_ms, now_ms);
     }
     tombstone
@@ -197,7 +211,7 @@ fn is_scheduled(run: &Outcome) -> bool {
 }
 
 /// The due time of a one-shot task whose run has begun, and so was due by now at the latest. `None` for other tasks.
-fn begun_one_shot_due_ms(task: &Task, now_ms: u64) -> Option<u64> {
+fn started_one_shot_due_ms(task: &Task, now_ms: u64) -> Option<u64> {
     let due_ms = match task.definition.schedule {
         Schedule::Once { at_ms } => at_ms,
         Schedule::After { after_ms } => task.created_ms.saturating_add(after_ms),
@@ -247,12 +261,14 @@ impl ContinuationPlanner<'_> {
         let last_success_ms = exported.last_success_ms;
         self.restore_what_delete_removed(definition);
 
-        // Some deletes save no copy of what they remove. Only the export then knows whether the task was paused.
+        // A delete removes the task's pause, and only sometimes saves a copy in the tombstone. Without that copy, the
+        // step above could not restore the pause, so take it from the export.
         if self.state.lifecycle.saved_for_undelete().is_none() {
             self.restore_pause_from_export(exported);
         }
 
-        // A task with `period` catches up on missed runs by itself, and a pause skips them.
+        // Handle the due times that passed while the task was deleted. A task with `period` catches up on them by
+        // itself, and a paused task would not have run at those times anyway.
         if definition.period.is_none() && self.state.pause.is_none() {
             self.apply_misfire_policy(definition.misfire.policy);
         }
@@ -315,13 +331,16 @@ impl ContinuationPlanner<'_> {
             return;
         }
 
-        // With a fixed delay, the next run cannot have been sent while an earlier one was unfinished.
+        // With a fixed delay, the next run starts only after the previous one has ended. So if a scheduled run was
+        // still unfinished, the next one was certainly not sent, and is safe to restore.
         let is_next_run_unsent = definition.schedule.is_fixed_delay() && unfinished_runs.iter().any(is_scheduled);
 
         for run in unfinished_runs {
             let run_count = 1;
             self.record_in_doubt(run, run_count);
         }
+
+        // In any other case, the next run may have been in flight when the task was deleted.
         match next_run {
             Some(run) if is_next_run_unsent => self.restore_next_run(&run),
             Some(run) => self.restore_next_run_unless_in_doubt(run),
@@ -388,7 +407,7 @@ impl ContinuationPlanner<'_> {
         // If the run had attempts, no later due time is in doubt: either the schedule was over, or this run was in
         // flight.
         let until_ms = if next.attempts == 0 { next.at_ms } else { 0 };
-        let (further, latest_ms) = self.count_dues_after(next.fire.due_ms, until_ms);
+        let (further, latest_ms) = self.count_missed_and_find_latest(next.fire.due_ms, until_ms);
         self.record_in_doubt(next, further + 1);
         self.state.begun += further + 1;
         self.advance_schedule(further + 1, self.next_due_after(latest_ms));
@@ -420,8 +439,8 @@ impl ContinuationPlanner<'_> {
             return;
         }
 
-        // In the example, these are 2 and 11:00.
-        let (count_before_latest, latest_ms) = self.count_dues_after(next_due_ms, self.now_ms);
+        // In the example, the latest due time is 11:00, and there are 2 before it: 09:00 and 10:00.
+        let (count_before_latest, latest_ms) = self.count_missed_and_find_latest(next_due_ms, self.now_ms);
 
         if policy == MisfirePolicy::Skip && self.is_too_late_to_run(latest_ms) {
             let count_with_latest = count_before_latest + 1;
@@ -448,7 +467,7 @@ impl ContinuationPlanner<'_> {
 
     /// Counts the due times after `next_ms` whose runs could start by `until_ms`. Returns the count and the latest due
     /// time reached.
-    fn count_dues_after(&self, next_ms: u64, until_ms: u64) -> (u64, u64) {
+    fn count_missed_and_find_latest(&self, next_ms: u64, until_ms: u64) -> (u64, u64) {
         // If a client moved the next run to an earlier time, count from its original due time, which that run uses up.
         let from_ms = next_ms.max(self.state.moved_from_ms);
         self.timetable.map_or((0, from_ms), |table| {

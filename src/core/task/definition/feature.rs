@@ -58,6 +58,8 @@ impl Schedule {
             jitter_ms: _,
         } = bounds;
 
+        // `Feature::Schedules` stands for several extensions that arrived together: manual tasks, more cron syntax, and
+        // separate time zones.
         let kind = match self {
             Self::Once { .. } | Self::Cron { .. } | Self::After { .. } | Self::Every { .. } | Self::Any(_) => {
                 Feature::Base
@@ -66,6 +68,7 @@ impl Schedule {
         };
 
         // In the first release, only a cron expression could have a time zone, and its exclusions shared that zone.
+        // They no longer share it if the expression overrides its `timezone` with `CRON_TZ=`.
         let has_separate_timezone = timezone.is_some() || self.has_exclusion_in_overridden_timezone(bounds);
 
         Feature::newest([
