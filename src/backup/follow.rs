@@ -376,9 +376,14 @@ impl Follower {
         }
     }
 
-    /// Checks the stored files of the open backup series, and closes any series that is damaged. Fails only if a second
-    /// process writes to the same backup. Other errors may be temporary, so they are only reported.
+    /// Checks that the recent files of the backup can be read back, and stops writing to any series (a snapshot and its
+    /// log) that is damaged.
+    ///
+    /// Fails only if a second process writes to the same backup. Other errors may be temporary, so they are only
+    /// reported.
     async fn check_stored_files(&mut self) -> anyhow::Result<()> {
+        // Up to two series are in use: the pending one still awaits its snapshot, and the active one has it. Without a
+        // snapshot nothing can be restored, so a damaged pending series is deleted, while an active one is only closed.
         let mut result = self.abandon_pending_series_if_damaged().await;
         if result.is_ok() {
             result = self.close_active_series_if_damaged().await;
@@ -532,7 +537,9 @@ impl Follower {
         Ok(())
     }
 
-    /// Stops appending to the active backup series if its files are missing or damaged, which causes a new snapshot.
+    /// Stops appending to the active backup series if its files are missing or damaged. A series is a full snapshot,
+    /// which messages call its "base", and a log of later writes. The follower then starts a new series.
+    ///
     /// Reads the last log file on every call, but lists all files only once per `FILE_LISTING_INTERVAL`.
     async fn close_active_series_if_damaged(&mut self) -> anyhow::Result<()> {
         let Some(series) = &self.progress.active_series else {
@@ -540,7 +547,8 @@ impl Follower {
         };
         let mut is_intact = series.is_last_log_file_intact().await?;
         if is_intact && self.has_elapsed_since(self.progress.files_checked_at, FILE_LISTING_INTERVAL) {
-            is_intact = !series.location.lacks_files(series.log_file_count).await?;
+            let has_missing_files = series.location.lacks_files(series.log_file_count).await?;
+            is_intact = !has_missing_files;
             self.progress.files_checked_at = Some(self.clock.monotonic());
         }
 

@@ -43,11 +43,15 @@ struct Summary {
 }
 
 impl Summary {
-    /// Summarises one cluster's backups: when they were written, and which clusters it was restored from. Facts that
-    /// cannot be read keep their defaults.
+    /// Summarises one cluster's backups: when they were written, and which clusters it was restored from.
+    ///
+    /// Without a readable snapshot, the summary has only the write times and the log ends. A failed request is an
+    /// error.
     async fn read(cluster: &str, histories: &Histories) -> anyhow::Result<Self> {
+        // A history is a list of backup series, newest first. Each series is a snapshot and the log of later writes.
         let history = &histories[cluster];
         let mut summary = Self::read_write_times(cluster, history).await?;
+        // A tip is the current end of a log that may still grow.
         summary.current_log_ends = tips(history).collect();
 
         // The remaining facts come from the latest snapshot that is readable.
@@ -57,7 +61,8 @@ impl Summary {
         summary.tasks = Some(manifest.tasks);
 
         if let Some(settings) = read_cluster_settings(series, manifest).await? {
-            summary.lineage = lineage_of(&settings, cluster, series.start.began_ms, histories);
+            let series_began_ms = series.start.began_ms;
+            summary.lineage = lineage_of(&settings, cluster, series_began_ms, histories);
             summary.are_runs_on_hold = settings.firing_held_ms.is_some();
         }
         Ok(summary)
@@ -95,9 +100,10 @@ impl Summary {
             return false;
         }
 
-        // A restore normally records where the existing backups ended, which shows whether they have grown since.
+        // When this cluster was restored, it normally recorded where the backup logs of `other` ended.
         if self.has_recorded_log_ends_of(other) {
-            return !other.has_grown_since_restore_of(self);
+            let other_kept_writing = other.has_grown_since_restore_of(self);
+            return !other_kept_writing;
         }
 
         // There is no such record if this cluster was rebuilt from a node's disk, restored from a one-off backup, or

@@ -245,12 +245,14 @@ pub(crate) fn prefixes(path: &str) -> Result<KeyPrefixes, BackupError> {
     }
 
     let segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+    // `Path::from` percent-encodes special characters. `Path::parse` keeps them, and rejects segments such as `..`.
     let encoded = Path::from(path);
     Ok(match Path::parse(segments.join("/")) {
         Ok(as_typed) if as_typed != encoded => KeyPrefixes {
             current: as_typed,
             legacy: Some(encoded),
         },
+        // The path has only one form: either it needs no encoding, or it cannot be used without.
         _ => KeyPrefixes {
             current: encoded,
             legacy: None,

@@ -76,7 +76,8 @@ impl BackupSeries {
         };
 
         let log_file_count = location.log_length().await?;
-        let last_log_file = select_key_and_read_log(&mut location, log_file_count, manifest.as_ref(), keys).await?;
+        // Reading the log needs the backup's encryption key, so this also stores the matching key in `location`.
+        let last_log_file = set_key_and_read_log_file(&mut location, log_file_count, manifest.as_ref(), keys).await?;
         let end = last_log_file.map(|file| SeriesEnd {
             position: position_of(&file.batch),
             at_ms: file.batch.ended_ms,
@@ -156,7 +157,7 @@ impl BackupSeries {
 
 /// Sets `location.key` to the backup's encryption key, which must be one of `keys`, and reads log file `number` with
 /// it. Returns `None` if the key is not among them, or if the file is missing or damaged.
-async fn select_key_and_read_log(
+async fn set_key_and_read_log_file(
     location: &mut Location,
     number: u64,
     manifest: Option<&Manifest>,

@@ -145,8 +145,8 @@ impl Fields {
         };
         let mut events = AlertConditions::new(when, self.lost);
 
-        // By default, a rule reports failed, lost and overdue runs. A user who chooses no event, and turns off overdue
-        // runs, still wants the other two.
+        // The caller handles `--overdue`. A rule with no condition at all gets the defaults: failed, lost and overdue
+        // runs. To get the defaults without overdue runs, the other two must be set explicitly.
         let chose_no_event = events == AlertConditions::default();
         if chose_no_event && self.overdue == Some(false) {
             events.failed = Some(WhenFailed::default());

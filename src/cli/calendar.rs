@@ -250,16 +250,19 @@ async fn import_file(
 ) -> anyhow::Result<()> {
     // The file is applied to `base`: a copy of the stored calendar, or an empty one with `--replace`.
     let (stored, base) = edit_flags.fetch_stored_and_base(api).await?;
-    let file_dates = read_and_report_skipped(file, import_flags, &edit_flags.weekend_and_validity(&base))?;
 
-    // The update also removes the dates in the file's range that the file no longer has, and extends `valid_until`.
-    let update = file_dates.with_removals_and_validity(&base);
-    let new = edit_flags.merged_calendar(&update, &base);
-    print_changed_dates(api, show, describe_changes(&stored, &new, &update))?;
+    // How the file is read depends on which days are the weekend, and on `--valid-until`.
+    let reading_settings = edit_flags.weekend_and_validity(&base);
+    let file_dates = read_and_report_skipped(file, import_flags, &reading_settings)?;
+
+    // The edits also remove the dates in the file's range that the file no longer has, and extend `valid_until`.
+    let date_edits = file_dates.with_removals_and_validity(&base);
+    let new_calendar = edit_flags.merged_calendar(&date_edits, &base);
+    print_changed_dates(api, show, describe_changes(&stored, &new_calendar, &date_edits))?;
 
     let further_lines = Vec::new();
     edit_flags
-        .save_and_report(api, show, &new, &update, further_lines)
+        .save_and_report(api, show, &new_calendar, &date_edits, further_lines)
         .await
 }
 
@@ -367,13 +370,17 @@ impl EditFlags {
         if show.is_for_people() {
             print(&(lines.join("\n") + "\n"))?;
         } else {
+            // Print the response in the format that the user chose. A format that shows only ids takes them from
+            // `name`.
             let id_field = "name";
             show.one(&response.body, id_field)?;
         }
 
         let mut warnings = Vec::from_iter(calendar.warning);
+        // Every Raft group must adopt the new calendar. One that has no leader right now has not confirmed that yet.
         warnings.extend(unconfirmed_groups_warning(&calendar.unconfirmed_groups));
         warnings.extend(dates.likely_mistakes(new));
+        // The typed response lacks the node's notes, so read them from the raw body.
         warnings.extend(serde_json::from_slice::<Notes>(&response.body)?.notes);
 
         for warning in warnings {

@@ -233,13 +233,16 @@ impl Comparer<'_> {
             Err(error) => return Err(error.into()),
         };
 
+        // Taking a task from another owner needs `--take-over`. Without it, the task is skipped or the comparison
+        // fails.
         if let Verdict::Update(changes) = &comparison.verdict
             && let OwnerCheck::Skip(note) = self.check_task_owner(changes)?
         {
             return Ok(Comparison::skipped(note));
         }
 
-        self.finish_task_comparison(id, task, comparison).await
+        // Adjust the notes for the user, and reuse the stored callback body if it is equivalent.
+        self.adjust_notes_and_body(id, task, comparison).await
     }
 
     /// Whether the node has refused `task` for an unknown calendar that this apply will create.
@@ -259,8 +262,9 @@ impl Comparer<'_> {
         has_no_future_run && !starts_later
     }
 
-    /// Completes a task's comparison: removes the node's notes that do not apply, and adds what a dry run cannot tell.
-    async fn finish_task_comparison(
+    /// Adjusts the notes that the user sees about a task, and may replace its callback body with an equivalent stored
+    /// one.
+    async fn adjust_notes_and_body(
         &self,
         id: &str,
         task: &mut TaskSpec,
@@ -268,10 +272,11 @@ impl Comparer<'_> {
     ) -> Result<Comparison, ComparisonError> {
         self.remove_inapplicable_notes(task, &mut comparison);
 
+        // An existing task keeps its stored body if the file only formats it differently, so that the receiver gets the
+        // same bytes. It also stays paused or active whatever the file says, which gets a note.
         let is_new = matches!(comparison.verdict, Verdict::Create);
         if !is_new {
-            self.reuse_body_and_note_ignored_pause(id, task, &mut comparison)
-                .await?;
+            self.reconcile_with_stored_task(id, task, &mut comparison).await?;
         }
 
         if task.schedule.max_runs.is_some() {
@@ -324,7 +329,7 @@ impl Comparer<'_> {
     }
 
     /// Makes the two adjustments that need an existing task's stored version, so that it is fetched at most once.
-    async fn reuse_body_and_note_ignored_pause(
+    async fn reconcile_with_stored_task(
         &self,
         id: &str,
         task: &mut TaskSpec,
@@ -382,10 +387,11 @@ impl Comparer<'_> {
         // Without the node's help, only the schedule and the owner can be compared.
         let mut changed_fields = changes(&schedule_and_owner(&stored.definition), &schedule_and_owner(task))?;
 
-        // If the node can compare everything except the calendar, use its result for those fields.
-        if let Some(other_fields) = self.changes_except_calendar(id, task, &stored.definition).await? {
+        // The node may still be able to compare everything except the calendar. Its result is more complete, so keep
+        // only the calendar's changes from the local comparison, and take all others from the node.
+        if let Some(changes_from_node) = self.changes_except_calendar(id, task, &stored.definition).await? {
             changed_fields.retain(|change| change.field.starts_with("schedule.calendar"));
-            changed_fields.extend(other_fields);
+            changed_fields.extend(changes_from_node);
         }
 
         Ok(Comparison {

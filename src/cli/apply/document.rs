@@ -229,7 +229,7 @@ fn check_alias_expansion_size(text: &str) -> Result<(), ParseError> {
     let mut size_by_anchor = BTreeMap::new();
     let mut open_collections = Vec::new();
     // The size of the text so far, with all aliases expanded.
-    let mut offset = 0;
+    let mut expanded_size = 0;
     // The size of the copies that reading it would make: one for each `&anchor`, and one for each `*alias`.
     let mut copied_bytes = 0;
 
@@ -237,26 +237,33 @@ fn check_alias_expansion_size(text: &str) -> Result<(), ParseError> {
         let mut completed_value = None;
         match event {
             Event::Scalar(text, _, anchor, _) => {
-                completed_value = Some(ValueStart { anchor, offset });
-                offset += NODE_BYTES + text.len();
+                completed_value = Some(ValueStart {
+                    anchor,
+                    offset: expanded_size,
+                });
+                expanded_size += NODE_BYTES + text.len();
             }
             Event::SequenceStart(anchor, _) | Event::MappingStart(anchor, _) => {
-                open_collections.push(ValueStart { anchor, offset });
-                offset += NODE_BYTES;
+                open_collections.push(ValueStart {
+                    anchor,
+                    offset: expanded_size,
+                });
+                expanded_size += NODE_BYTES;
             }
             Event::SequenceEnd | Event::MappingEnd => completed_value = open_collections.pop(),
             Event::Alias(anchor) => {
                 let size = size_by_anchor.get(&anchor).copied().unwrap_or(0);
-                offset += size;
+                expanded_size += size;
                 copied_bytes += size;
             }
             _ => continue,
         }
 
+        // A value with an `&anchor` has ended. Remember its size, because each `*alias` of it adds that much again.
         if let Some(start) = completed_value
             && start.anchor != NO_ANCHOR
         {
-            let size = offset - start.offset;
+            let size = expanded_size - start.offset;
             size_by_anchor.insert(start.anchor, size);
             copied_bytes += size;
         }

@@ -25,17 +25,19 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
     let client = api.auxiliary_client();
     let (tasks, omitted_count) = fetch_exportable_tasks(client, owner).await?;
 
-    // Assemble the document as JSON text. A `serde_json::Value` could reorder fields and change the digits of numbers.
+    // Assemble the document as JSON text, with one member for each kind, such as `"calendars":[...]`. A
+    // `serde_json::Value` could reorder fields and change the digits of numbers.
     let mut members = Vec::new();
     for kind in RESOURCES {
         let resources = fetch_resources_as_json(client, kind).await?;
-        members.push(list_member(kind.word, &resources));
+        members.push(format_list_member(kind.word, &resources));
     }
+    // In a file, each task holds its own id: `{"id": "report", "schedule": ...}`.
     let tasks = to_raw_value(&objects_with_name_field("id", tasks)?)?;
-    members.push(list_member("task", &tasks));
+    members.push(format_list_member("task", &tasks));
     let document = json_object(&members)?;
 
-    let yaml = to_yaml_without_variables(&document)?;
+    let yaml = to_yaml_escaping_variables(&document)?;
     out.write_all(yaml.as_bytes())?;
 
     print_export_notes(&yaml, omitted_count);
@@ -43,7 +45,7 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
 }
 
 /// Formats a top-level list as a member of a JSON object. For the kind `task`, that is `"tasks":[...]`.
-fn list_member(kind: &str, list: &RawValue) -> String {
+fn format_list_member(kind: &str, list: &RawValue) -> String {
     format!(r#""{kind}s":{list}"#)
 }
 
@@ -53,7 +55,7 @@ fn json_object(members: &[String]) -> serde_json::Result<Box<RawValue>> {
 }
 
 /// Converts JSON to YAML, and escapes each `${` in its strings, which `xcron apply` would read as a variable.
-fn to_yaml_without_variables(json: &RawValue) -> anyhow::Result<String> {
+fn to_yaml_escaping_variables(json: &RawValue) -> anyhow::Result<String> {
     yaml::with_strings(json, |text| text.replace("${", "$${"))
 }
 
@@ -71,6 +73,7 @@ async fn fetch_resources_as_json(client: &Client, kind: &ResourceKind) -> anyhow
 
 /// Tells the user how many tasks the exported `text` omits, and that it may contain plain or masked secrets.
 fn print_export_notes(text: &str, omitted_count: u64) {
+    // `after` schedules a task relative to the moment of its creation, which a file cannot express.
     if omitted_count > 0 {
         complain(&format!(
             "not exported: tasks with `after` ({omitted_count}), which a file cannot hold"
@@ -79,6 +82,8 @@ fn print_export_notes(text: &str, omitted_count: u64) {
     complain(
         "note: bodies, and headers and URL parameters that are not known as secret, are written as stored: check them before you commit",
     );
+    // The API shows a secret as the placeholder `HIDDEN`. Applying the placeholder leaves the stored secret unchanged,
+    // which works only in the cluster that has the secret.
     if text.contains(HIDDEN) {
         complain(&format!(
             "note: {HIDDEN} keeps a stored secret; for another cluster, replace it with a variable such as ${{TOKEN}}"

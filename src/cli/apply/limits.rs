@@ -42,11 +42,11 @@ fn simulate_step(
     namespace: &str,
     token_namespace: Option<&str>,
 ) -> Result<(), String> {
-    let Some(Body::Resource(kind, definition)) = &step.body else {
+    let Some(Body::Resource(resource_kind, definition)) = &step.body else {
         return Ok(());
     };
     let key = format!("{namespace}/{}", step.name);
-    let Some(edit) = edit_for(kind, &key, definition) else {
+    let Some(edit) = edit_for(resource_kind, &key, definition) else {
         // The definition cannot be converted locally, so leave the checks to the node.
         return Ok(());
     };
@@ -54,7 +54,9 @@ fn simulate_step(
     check_edit_allowed(settings, &edit, token_namespace)?;
 
     let Some(edited_settings) = settings.edited(&edit) else {
-        return check_refused_edit(step.kind);
+        // The edit was refused without a reason. For a flow it can only be the limit on the number of flows, so report
+        // that. Any other refusal is left for the node to explain.
+        return fail_if_refusal_reason_is_known(step.kind);
     };
     *settings = edited_settings;
     Ok(())
@@ -77,7 +79,7 @@ fn check_edit_allowed(settings: &Directory, edit: &Edit, token_namespace: Option
 
 /// Handles an edit that the local copy of the settings has refused without giving a reason. Fails if the reason follows
 /// from the `kind` of item. Otherwise returns `Ok`, which leaves the problem for the node to report.
-fn check_refused_edit(kind: Kind) -> Result<(), String> {
+fn fail_if_refusal_reason_is_known(kind: Kind) -> Result<(), String> {
     // A flow's edit is refused only if the table of flows is full.
     if kind.is_flow() {
         return Err(format!("at most {FLOWS_MAX} flows can have limits"));
@@ -128,10 +130,12 @@ async fn copy_cluster_settings(client: &Client, namespace: &str) -> anyhow::Resu
     let mut settings = Directory::default();
     for kind in RESOURCES {
         for (metadata, definition) in resource::list(client, kind).await? {
+            // A paused flow counts towards the maximum number of flows even without limits. The copy does not record
+            // pauses, so such a flow needs a dummy limit in order to count.
             let definition = with_dummy_limit_if_paused_flow(definition)?;
 
-            // Leave out a resource that cannot be copied. That only makes this early check more lenient, and the node
-            // still enforces the limits.
+            // Leave out a resource that cannot be copied. The copy may then accept an edit that exceeds a maximum, but
+            // the node still refuses that edit.
             let key = format!("{namespace}/{}", metadata.name);
             if let Some(edit) = edit_for(kind, &key, &definition)
                 && let Some(edited) = settings.edited(&edit)

@@ -35,7 +35,8 @@ pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], pla
         return Ok(());
     }
 
-    // Only the first tasks are read, so assume that other tasks depend on the remaining ones.
+    // Searching the stored tasks for dependencies is costly, so it is done only if a deleted task may have dependents.
+    // At most `TASKS_MAX` deleted tasks are inspected here. If there are more, any of the rest may have some.
     let mut may_have_dependent_tasks = deleted_tasks.len() > TASKS_MAX;
     for id in deleted_tasks.iter().take(TASKS_MAX) {
         let task = client.tasks().get(id).await?;

@@ -121,6 +121,9 @@ pub(super) async fn plan(
 impl Plan {
     /// Adds the result of comparing `item` with the cluster to the plan: its notes, and a step that writes `body` if
     /// the item is new or has changed.
+    ///
+    /// `ancestor_counts` says for each task id how many tasks it depends on, directly or indirectly. Steps are later
+    /// sorted by that number, so that a task is written after those that it needs.
     fn record_comparison(
         &mut self,
         item: &Item,

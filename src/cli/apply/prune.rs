@@ -26,6 +26,7 @@ pub(super) async fn add_deletes(
 
     let own_tasks = OwnTasks::fetch(client, owner, plan).await?;
     delete_or_note_tasks(own_tasks.missing_from_files, owner, options.prunes, plan);
+    // A task that is missing from the files may only have been renamed. Save those for the later check of renames.
     plan.rename_candidates = own_tasks.rename_candidates;
 
     let pruner = ResourcePruner {
@@ -33,7 +34,8 @@ pub(super) async fn add_deletes(
         items,
         owner,
         should_delete: options.prunes_all,
-        own_tasks_per_calendar: own_tasks.pending_per_calendar,
+        // How many of the owner's pending tasks use each calendar.
+        own_pending_tasks_per_calendar: own_tasks.pending_per_calendar,
     };
     pruner.prune_all_kinds(plan).await
 }
@@ -124,7 +126,7 @@ struct ResourcePruner<'a> {
     /// Whether `--prune-all` was given.
     should_delete: bool,
     /// For each calendar's name, the number of the owner's pending tasks that use it.
-    own_tasks_per_calendar: BTreeMap<String, u64>,
+    own_pending_tasks_per_calendar: BTreeMap<String, u64>,
 }
 
 impl ResourcePruner<'_> {
@@ -191,7 +193,7 @@ impl ResourcePruner<'_> {
         let response = dry_run.decode_as::<ResourceMetadata>().await?;
         let all_tasks = response.effect.unwrap_or_default().tasks;
 
-        let own_tasks = self.own_tasks_per_calendar.get(name).copied().unwrap_or(0);
+        let own_tasks = self.own_pending_tasks_per_calendar.get(name).copied().unwrap_or(0);
         Ok(all_tasks > own_tasks)
     }
 }

@@ -92,7 +92,7 @@ impl<'a> LikelyRename<'a> {
     async fn find_harm(
         &self,
         client: &Client,
-        items: &[Item],
+        items_in_files: &[Item],
         deletes_old_task: bool,
     ) -> Result<Option<String>, Error> {
         let new_first = self.new_first_period.as_deref();
@@ -103,14 +103,14 @@ impl<'a> LikelyRename<'a> {
         }
 
         // Tasks that depend on the new task would not wait for the periods that the old task left unfinished.
-        if has_dependent_tasks(items, self.new_id)
+        if has_dependent_tasks(items_in_files, self.new_id)
             && let Some(harm) = describe_abandoned_periods(&self.old_periods, new_first)
         {
             return Ok(Some(harm));
         }
 
-        // Future periods matter only if the old task still runs, and does the same work. Tasks that share a URL but
-        // send different bodies may be unrelated jobs of one worker.
+        // Future periods matter only if the old task still runs, and does the same work. A rename is only a guess from
+        // the shared callback URL, so different bodies may mean that these are unrelated jobs of one worker.
         let old_task_still_runs = self.old.next_due_at.is_some();
         if !old_task_still_runs || callback_body(&self.old.definition) != callback_body(self.new) {
             return Ok(None);
@@ -146,6 +146,7 @@ impl<'a> LikelyRename<'a> {
     /// `None` if the new task's first period is unknown.
     fn note(&self) -> Option<String> {
         let new_first = self.new_first_period.as_deref()?;
+        // For example: "task B looks like a rename of A (newest period: 2027-03-01), and begins with 2027-03-02 ...".
         let beginning = format!("{}, and begins with {new_first} at its next due time", self.summary());
 
         // Period labels, such as `2027-03-02`, sort by date.
@@ -154,6 +155,8 @@ impl<'a> LikelyRename<'a> {
             return Some(beginning);
         };
 
+        // The new task will run these periods, so retrying them under the old task would do the work twice. Resolving
+        // them closes them without a run.
         let old_id = &self.old.id;
         Some(format!(
             "{beginning}. It takes over {labels}: after this apply, resolve these under {old_id}, and do not retry them"
@@ -185,7 +188,8 @@ fn has_dependent_tasks(items: &[Item], id: &String) -> bool {
     })
 }
 
-/// Returns a reason to stop the apply if the new task `id` would repeat periods of a task that is already deleted.
+/// Returns the message with which `xcron apply` refuses the new task `id`, if that looks like a renamed deleted task
+/// and would process its periods again. A period is the unit of work of one run, such as the day 2027-03-02.
 ///
 /// All that remains of a deleted task is its ledger, the record of its periods. So the only sign of a rename is that
 /// both tasks have the same `period.first`.
@@ -199,14 +203,14 @@ async fn objection_from_deleted_tasks(
         return Ok(None);
     };
 
-    let ledgers = ledger_cache.get_or_fetch(client).await?;
+    let deleted_tasks = ledger_cache.get_or_fetch(client).await?;
 
     // A task that is re-created under its old id continues its own ledger, so it is not a rename.
-    if ledgers.iter().any(|ledger| ledger.id == id) {
+    if deleted_tasks.iter().any(|old| old.id == id) {
         return Ok(None);
     }
 
-    for old in ledgers.iter().filter(|old| old.content.ledger.first == *first) {
+    for old in deleted_tasks.iter().filter(|old| old.content.ledger.first == *first) {
         let periods = periods_of(client, &old.id).await?;
         if let Some(harm) = describe_repeated_periods(&periods, Some(first)) {
             return Ok(Some(format!(

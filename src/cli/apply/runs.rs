@@ -167,9 +167,12 @@ pub(super) async fn of_task(
         // The node has refused to preview one of the schedules.
         return Ok(Runs::unknown());
     };
+
+    // A preview has a limited length, so the two lists can be compared only up to where the first one is cut off.
     let truncated_at = earliest_truncation(&old_times, &new_times);
 
-    // A task with a `period` does not run at every due time.
+    // A task with a `period` processes each period, such as a day, once. So remove the due times at which it would have
+    // no period to process.
     if let Some(task) = pending_old_task {
         keep_runs_of_stored_task(client, id, task, &mut old_times).await?;
     }

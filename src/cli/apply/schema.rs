@@ -30,7 +30,7 @@ pub(super) fn file_schema() -> serde_json::Value {
     })
 }
 
-/// Generates a first version of the file's schema, in which each item has the schema of its API request body.
+/// Generates the file's schema from the API's request types. The caller then adapts it to the rules for files.
 fn derive_schema_from_api_types() -> serde_json::Value {
     #[derive(JsonSchema)]
     #[expect(dead_code, reason = "only its schema is used")]
@@ -47,6 +47,7 @@ fn derive_schema_from_api_types() -> serde_json::Value {
     }
 
     let mut generator = SchemaSettings::draft07().into_generator();
+    // The API accepts a task's `ledger`, the record of its processed periods, but a file must not contain one.
     omit_ledger_type(&mut generator);
     generator.into_root_schema_for::<File>().to_value()
 }

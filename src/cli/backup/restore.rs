@@ -33,7 +33,7 @@ const DELETED_TASKS_WARNING: &str = "warning: tasks that were deleted after the 
     To review them first, empty the directory and restore with --hold-runs";
 const REVIEW: &str = "        Tasks that were deleted after the backup are back: 'xcron cluster resume-runs --dry-run' lists what is overdue.\n";
 const EXACT: &str = "        The old cluster was frozen, so nothing is lost or repeated. If it has run since, restore again with --ran-since.\n";
-const STOP_OLD: &str = "  next: stop the old cluster, or both will run the tasks.\n";
+const STOP_OLD_CLUSTER_ADVICE: &str = "  next: stop the old cluster, or both will run the tasks.\n";
 const REHEARSAL: &str =
     "This is a rehearsal: the new cluster sends no callbacks or alerts, and cannot write to a backup.\n";
 /// Maximum number of retries of one upload step while the node is unavailable.
@@ -138,7 +138,9 @@ impl Restore {
     ) -> anyhow::Result<String> {
         Restoring::check_empty(&data)?;
         let config = store_config()?;
+        // Open the backup as of the time that `--until` gives, or else at its latest state.
         let mut backup = self.point_in_time.open(location, &data, &config).await?;
+        // The new cluster records where it came from, such as the time of the backup.
         let provenance = self.provenance(&backup)?;
         let groups = self.group_count(&backup)?;
 
@@ -159,7 +161,8 @@ impl Restore {
             .with_context(failure_context)?;
         // A restore is exact if the old cluster has done nothing since the backup.
         let is_exact = restoring.is_exact();
-        restoring.finish(totals.finish()?).await.with_context(failure_context)?;
+        let inventory = totals.finish()?;
+        restoring.finish(inventory).await.with_context(failure_context)?;
 
         // Tasks that were deleted after the backup are back, and would run as soon as the node starts.
         if !pauses_runs && !is_exact {
@@ -183,10 +186,13 @@ impl Restore {
 
         // A continuous backup is replayed into temporary files, which contain the tasks' data.
         process::make_files_private();
+
+        // Open the backup as of `--until`, or else at its latest state.
         let mut backup = self
             .point_in_time
             .open(location, &std::env::temp_dir(), &store_config()?)
             .await?;
+        // The new cluster records where it came from, such as the time of the backup.
         let provenance = self.provenance(&backup)?;
         let groups = self.group_count(&backup)?;
 
@@ -200,13 +206,18 @@ impl Restore {
             .await?;
         let send_part = async |part: BackupPart| upload.send(&RestoreStep::Part(part)).await;
         let totals = self.read_parts_for_new_cluster(&mut backup, send_part).await?;
+        // `totals` has tallied the parts that were sent, and noted whether the old cluster was frozen for the backup.
         let cluster = upload.finish(&RestoreStep::Finish(totals.finish()?)).await?;
 
         // Nothing is lost or repeated if the old cluster was frozen for the backup, and has stayed so.
         let is_exact = totals.is_frozen() && !self.old_cluster_ran_after_restore_point();
         // After an upload, the cluster always waits for the operator to resume its runs.
         let pauses_runs = true;
-        print(&self.report(groups, &backup, &[STOP_OLD, &advice(pauses_runs, is_exact)]))?;
+        print(&self.report(
+            groups,
+            &backup,
+            &[STOP_OLD_CLUSTER_ADVICE, &advice(pauses_runs, is_exact)],
+        ))?;
         Ok(cluster)
     }
 
@@ -300,15 +311,18 @@ async fn send_step(
 
     let mut retries = 0;
     loop {
+        // The auxiliary client sends the request as it is, whatever `--curl` and `--idempotency-key` say.
         let error = match api.auxiliary_client().restore_cluster(request).await {
             Ok(response) => return Ok(response.founded),
             Err(error) => error,
         };
 
-        // `NotFounded` means that the node has given up initialising the cluster, so a retry cannot succeed.
+        // To "found" a cluster is to initialise it. `NotFounded` means that the node has given up on that, so a retry
+        // cannot succeed.
         let has_restore_failed = error.problem().is_some_and(|problem| problem.code == Code::NotFounded);
         let error = anyhow::Error::from(error);
-        let is_retryable = !has_restore_failed && Exit::of_error(&error) == Exit::Unavailable;
+        let is_node_unavailable = Exit::of_error(&error) == Exit::Unavailable;
+        let is_retryable = !has_restore_failed && is_node_unavailable;
         if !is_retryable || retries == RETRIES_MAX {
             return Err(error);
         }

@@ -177,7 +177,8 @@ impl Loader<'_> {
                 false
             }
             Err(error) => {
-                // A failed read explains a missing bucket or permission better, so return its error if it fails too.
+                // A missing bucket or permission is explained best by the store's error for a plain read, so try one.
+                // The error in `manifest` is not used, because it may only say that there is no valid manifest.
                 self.root.read(MANIFEST).await?;
                 return Err(error);
             }
@@ -245,6 +246,7 @@ impl Loader<'_> {
     /// `history` lists one cluster's backups, newest first. Each is a snapshot and the log of later writes.
     async fn restore_to_scratch_store(&self, history: &[BackupSeries]) -> anyhow::Result<OpenedBackup> {
         let (index, manifest) = self.choose_snapshot(history).await?;
+        // The `newer` snapshots cannot be used: they ended after the requested time, or are unusable.
         let newer = &history[..index];
         let chosen = &history[index];
         let older = &history[index + 1..];
@@ -265,7 +267,9 @@ impl Loader<'_> {
             self.check_no_writes_are_lost(skipped, chosen, reached_ms)?;
         }
 
+        // `xcron export --deleted-since` later reads the logs that were not replayed.
         backup.record_unreplayed_logs(newer);
+        // From now on, the backup's contents are read from the temporary store instead of the snapshot's files.
         backup.rebuilt_continuous_backup = Some(scratch);
         Ok(backup)
     }
@@ -484,11 +488,12 @@ impl OpenedBackup {
         let mut totals = BackupCheck::default();
         for part in rebuilt.store.parts() {
             let part = part?;
+            // This fails if the part is inconsistent with the parts before it.
             totals.add(&part)?;
             on_part(part).await?;
         }
 
-        // The manifest's totals are still those of the snapshot, from before the log was replayed.
+        // The manifest still has the snapshot's totals, from before the log was replayed. Replace and return them.
         overwrite_totals(&mut self.manifest, &totals)
     }
 }

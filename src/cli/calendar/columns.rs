@@ -55,7 +55,8 @@ fn has_month_name(cell: &str) -> bool {
 /// Determines the format of the table's dates, such as `dmy` for 24/12/2027. Uses `--date-format` if given, and
 /// otherwise the only format that fits all cells.
 ///
-/// Returns `None` if all dates can be parsed without a format. Fails if no format or several formats fit.
+/// Returns `None` if all dates can be parsed without a format. Fails if no format or several formats fit, or if the
+/// year has two digits: such a format is never chosen without `--date-format`.
 pub(super) fn detect_date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Option<&'r str>, String> {
     if flags.date_format.is_some() {
         return Ok(flags.date_format.as_deref());
@@ -182,6 +183,7 @@ pub(super) fn assign_roles<'r>(
         return Err(format!("it has more than {COLUMNS_MAX} columns"));
     }
 
+    // Take each role from `--column`, or else from the heading.
     let mut roles = BTreeMap::new();
     for (&heading, cells) in &columns {
         let user_choice = user_choice_for(&flags.columns, heading);
@@ -199,8 +201,11 @@ pub(super) fn assign_roles<'r>(
         row_count: rows.len(),
         date_format,
         has_main_date_column: main_date_heading.is_some(),
+        // A flag such as `--as holidays` says what the file's rows are.
         user_declared_content: flags.declared_content.is_some(),
     };
+    // Inspect the cells of the other columns. Ignore a column that adds nothing, such as row numbers, and fail for one
+    // that may change the dates, such as unexplained durations.
     for (&heading, cells) in &columns {
         match check_content(roles[heading], cells, &table) {
             ContentCheck::KeepRole => {}
@@ -211,6 +216,7 @@ pub(super) fn assign_roles<'r>(
         }
     }
 
+    // If no heading announces the holidays' names, look for a column whose cells seem to be names.
     let has_names = roles.values().any(|role| *role == Column::Name);
     if !has_names && let Some(heading) = guess_name_column(&columns, &roles) {
         roles.insert(heading, Column::Name);
@@ -267,6 +273,8 @@ fn check_remark_column(cells: &[Cell<'_>], table: &TableContext<'_>) -> ContentC
 }
 
 /// Judges a column with an unrecognised heading by its cells. The first test that matches decides.
+///
+/// `KeepRole` means that the column seems harmless, and keeps the role `Unknown`.
 fn check_unknown_column(cells: &[Cell<'_>], table: &TableContext<'_>) -> ContentCheck {
     if has_dates(cells, table.date_format) {
         return ContentCheck::Unclear(UnclearContent::Dates);
@@ -278,6 +286,7 @@ fn check_unknown_column(cells: &[Cell<'_>], table: &TableContext<'_>) -> Content
     }
 
     if cells.iter().all(|cell| words::yes_or_no(cell.text).is_some()) {
+        // Whether such a column is harmless depends only on the user's flags, not on its cells.
         return check_yes_or_no_column(table);
     }
     if cells.iter().all(is_duration) {
@@ -316,7 +325,8 @@ fn main_date_column<'r>(
     date_format: Option<&str>,
 ) -> Option<&'r str> {
     let candidates = columns.iter().filter(|(heading, cells)| {
-        // The heading is either unrecognised, or says which days the table lists, such as "Holiday" or "Trading day".
+        // The main date stands under an unrecognised heading, or under one that says what the table lists, such as
+        // "Holiday" or "Trading day". Other roles, such as the end date or a half day, mark additional dates.
         let may_be_main_column = matches!(
             roles[*heading],
             Column::Unknown | Column::MarksDaysAs(DayType::DayOff | DayType::ListedBusinessDay)

@@ -226,22 +226,27 @@ impl Entry {
             .all(|date| weekdays.contains(&date.0.weekday()))
     }
 
-    /// Takes the type of day from a name that is a marker, such as "Workday", or else from a name that contains one,
-    /// such as "Epiphany (regional holiday)".
+    /// Sets the type of day from a marker in the entry's names. A marker is a word for a type of day, such as
+    /// "Workday".
     ///
-    /// "Workday" within a longer name counts only if the entry `is_weekend`. On a weekday, it refers to another day.
+    /// A name that is only a marker takes precedence over one that contains a marker, such as "Epiphany (regional
+    /// holiday)".
     fn apply_marker_in_names(&mut self, is_weekend: bool) {
         if let Some(day_type) = self.names.iter().find_map(|name| words::day_type(name)) {
             self.apply_type_from_name(day_type);
             return;
         }
 
+        // "Workday" within a longer name counts only on a weekend. A weekday is worked anyway, so there the word must
+        // refer to another day.
         let type_within_name = self
             .names
             .iter()
             .find_map(|name| words::day_type_in_name(name, is_weekend));
         if let Some(day_type) = type_within_name {
             self.apply_type_from_name(day_type);
+            // Chinese calendars append a "rest" tag to the name of every day off. If this name has it, record that the
+            // file states types explicitly, so that its untagged rows are not assumed to be holidays.
             self.count_day_off_tag_as_explicit_type();
         }
     }
@@ -281,14 +286,15 @@ impl Entry {
             self.mark_unclear(&suffix);
         }
 
-        // A part that many rows share, such as "Short day", may name a kind of day.
-        self.keep_for_comparing_rows("prefix", prefix);
-        self.keep_for_comparing_rows("suffix", suffix);
+        // A part that many rows share, such as "Short day", may name a kind of day. Save both parts under a tag, so
+        // that the import can later compare prefixes with prefixes and suffixes with suffixes.
+        self.save_text_for_category_search("prefix", prefix);
+        self.save_text_for_category_search("suffix", suffix);
     }
 
     /// Keeps a free text of this row, so that the import can later find texts that sort the rows into kinds of days.
     /// Only texts with the same `origin`, such as `description`, are compared with each other.
-    pub(super) fn keep_for_comparing_rows(&mut self, origin: &str, text: String) {
+    pub(super) fn save_text_for_category_search(&mut self, origin: &str, text: String) {
         self.unrecognised_texts.push((Field::Prose(origin.to_owned()), text));
     }
 }

@@ -289,7 +289,8 @@ impl Event {
         let start = date_of(start_text)?;
         // With `--end`, the user says whether an event's end date is its last day, or the day after that.
         let length = self.length(start, flags.end)?;
-        let first_to_last_day = length.first_to_last_day()?;
+        // An event of three days ends two days after its first day.
+        let offset_of_last_day = length.first_to_last_day()?;
 
         // An event from 09:00 to 13:00 may or may not be a day off.
         let is_all_day = is_local_midnight(start_text) && length.ends_at_day_boundary;
@@ -298,7 +299,7 @@ impl Event {
         }
 
         for first in self.occurrences(start, until)? {
-            let last = first.saturating_add(first_to_last_day);
+            let last = first.saturating_add(offset_of_last_day);
             entry.spans.push((Date(first), Date(last)));
         }
         Ok(entry)

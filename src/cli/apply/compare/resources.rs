@@ -51,6 +51,7 @@ impl Comparer<'_> {
         definition: &str,
     ) -> Result<Comparison, ComparisonError> {
         let mut preview = self.preview_write(kind, name, definition).await?;
+        // An alert rule must send only to channels that exist. Other kinds name no channels, and so always pass.
         self.check_channels(&preview.definition).await?;
         // Fetch the affected tasks' time zones, so that their runs are shown in local time.
         preview.runs.add_zones(self.client).await;
@@ -60,8 +61,9 @@ impl Comparer<'_> {
         };
         let (metadata, stored_definition) = resource::split(kind, response.as_str())?;
 
-        let mut comparison = if stored_definition.as_str() == NO_LIMITS {
-            // The API never responds 404 for a flow. It returns an unknown flow as one without limits.
+        // The API never responds 404 for a flow. It returns an unknown flow as `NO_LIMITS`, which no other kind can be.
+        let is_unknown_flow = stored_definition.as_str() == NO_LIMITS;
+        let mut comparison = if is_unknown_flow {
             self.plan_unknown_flow(preview, &stored_definition)
         } else {
             self.plan_update(preview, &stored_definition, metadata.owner.as_deref())?
@@ -98,6 +100,7 @@ impl Comparer<'_> {
         name: &str,
         definition: &str,
     ) -> Result<WritePreview, ComparisonError> {
+        // `kind.word` is the kind's name, such as `calendar` or `flow`.
         let dry_run = resource::put(self.client, kind.word, name, definition).param("dry_run", true);
         let response = dry_run.await?;
 
@@ -106,6 +109,7 @@ impl Comparer<'_> {
         Ok(WritePreview {
             definition: normalized_definition,
             node_reports_change: report.changed == Some(true),
+            // Only a calendar's report has an `effect`: how the runs of the tasks that use it would change.
             runs: report.effect.map(runs::of_calendar).unwrap_or_default(),
             notes: report.warning.into_iter().chain(report.notes).collect(),
         })
@@ -150,10 +154,11 @@ impl Comparer<'_> {
         stored_owner: Option<&str>,
     ) -> serde_json::Result<Comparison> {
         let mut changed_fields = preview.changes_from(stored_definition)?;
-        let is_written_anyway = !changed_fields.is_empty();
+        let has_definition_changed = !changed_fields.is_empty();
 
+        // A resource without an owner can get one along with a changed definition, because that needs no extra write.
         let mut owner_to_write = None;
-        if self.should_replace_owner(stored_owner, is_written_anyway) {
+        if self.should_replace_owner(stored_owner, has_definition_changed) {
             changed_fields.push(text_change("owner", stored_owner, self.options.owner));
             owner_to_write = Some(self.options.owner.unwrap_or(NO_OWNER).to_owned());
         } else {

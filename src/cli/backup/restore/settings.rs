@@ -33,7 +33,11 @@ impl<'a> SettingsRewriter<'a> {
         }
     }
 
-    /// Adapts a part of the Raft group that stores the cluster settings. Leaves the parts of other groups unchanged.
+    /// Replaces the cluster settings in a backup with those of the new cluster. They are stored in the Raft group
+    /// called the "directory". Parts of other groups are left unchanged.
+    ///
+    /// Parts must be passed in order, because the group's first part determines how the digest of all its parts
+    /// changes.
     pub(super) fn rewrite(&mut self, part: &mut BackupPart) -> anyhow::Result<()> {
         let is_settings_group = part.head.group == GroupId::DIRECTORY;
         if !is_settings_group {

@@ -40,6 +40,8 @@ impl OpenedBackup {
     /// Returns the time that the store has reached.
     ///
     /// Also updates the manifest to describe the new state, and records the remaining files in `unreplayed_logs`.
+    ///
+    /// `wording` adapts the error messages to the command that the user ran.
     pub(super) async fn replay_log(
         &mut self,
         store: &mut Replaying,
@@ -47,8 +49,10 @@ impl OpenedBackup {
         until_ms: u64,
         wording: ErrorWording,
     ) -> anyhow::Result<u64> {
+        // The replay borrows this backup's manifest, and updates it as it applies the files.
         let mut replay = LogReplay::new(self, store, until_ms, wording);
         let stop = replay.apply_files(file_count).await?;
+        // Fail if the log ends before `until_ms`, or if the state reached is too much older than that.
         replay.check_stopped_close_enough(stop)?;
 
         let reached_ms = replay.reached_ms;
@@ -159,13 +163,17 @@ impl<'a> LogReplay<'a> {
         Ok(())
     }
 
-    /// Accepts a replay that has missed the requested time only if the log goes on beyond that time, and the restored
-    /// state is at most [`SHORTFALL_MS_MAX`] older than requested.
+    /// Fails if the replay has stopped too early to count as a restore of the requested time.
+    ///
+    /// A log file is applied whole or not at all, so only the end of a file is a "point" that can be restored. Stopping
+    /// up to [`SHORTFALL_MS_MAX`] early is accepted if the next file ends after the requested time.
     fn check_stopped_close_enough(&self, stop: ReplayStop) -> anyhow::Result<()> {
         if self.until_ms == LATEST || self.until_ms == self.reached_ms {
             return Ok(());
         }
 
+        // Return if the stop is acceptable. Otherwise name the next point that could be restored, or the log's last
+        // file.
         let reason = match stop {
             ReplayStop::AtRequestedTime => return Ok(()),
             ReplayStop::NextFileTooLate { .. } if self.is_shortfall_acceptable() => return Ok(()),

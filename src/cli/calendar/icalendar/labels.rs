@@ -26,12 +26,14 @@ impl Event {
         set_stated_type(&mut entry, stated_type, &labels);
         self.restrict_to_regions(&mut entry, labels.regions());
         if stated_type.is_none() {
+            // A phrase such as "not a public holiday" casts doubt on a day off, so the user has to decide.
             mark_unclear_if_day_off_is_limited(&mut entry, &description);
         }
 
-        // A file may also sort its events into kinds of days by words that are not recognised.
-        entry.keep_for_comparing_rows("description", labels.headline.to_owned());
-        entry.keep_for_comparing_rows("categories", categories);
+        // Save these texts to compare them across events. One that many events share, such as "Type B", may be a
+        // category of days that the import does not recognise.
+        entry.save_text_for_category_search("description", labels.headline.to_owned());
+        entry.save_text_for_category_search("categories", categories);
         entry
     }
 
@@ -65,9 +67,11 @@ impl Event {
         /// Bounds the work for a name with very many brackets.
         const BRACKETS_TRIED_MAX: usize = 8;
 
+        // The id has the form `HASH-YEAR-REGIONS`.
         let regions_in_id = self.regions_in_thunderbird_id()?;
 
-        // The id has no separators between regions, so prefer the same list in the name, as in "Epiphany (BW, BY)".
+        // The id does not separate its regions by commas, but a name such as "Epiphany (BW, BY)" does. So prefer the
+        // name's list if it has the same letters and digits. The list may contain brackets itself, so try each `(`.
         let name = self.text("SUMMARY");
         for (bracket, _) in name.match_indices('(').take(BRACKETS_TRIED_MAX) {
             if let Some(list) = name[bracket + 1..].strip_suffix(')')
@@ -123,7 +127,10 @@ impl Labels<'_> {
             .unwrap_or_default()
     }
 
-    /// The type of day that the labels mean. `None` if they are not recognised.
+    /// The type of day that the event's labels state. `None` if they are not recognised.
+    ///
+    /// The `kind_label` is the event's category, such as "Observance". Without a category, it is the `headline`: the
+    /// start of the description, such as "Public holiday in Bavaria".
     fn day_type(&self) -> Option<DayType> {
         const RELIGIONS: &str = "christian orthodox muslim hebrew hinduism";
 
@@ -134,6 +141,7 @@ impl Labels<'_> {
         if self.is_from_thunderbird() && words::is_in(RELIGIONS, self.kind_label()) {
             return Some(DayType::DayOff);
         }
+        // A category takes precedence over the headline, so regions in the headline count only without one.
         if self.category.is_none() && regions_in_headline(self.headline).is_some() {
             return Some(DayType::RegionalHoliday);
         }
