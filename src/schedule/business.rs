@@ -246,14 +246,16 @@ impl Business {
         segments.filter(|segment| !segment.schedule.series.is_empty())
     }
 
-    /// Builds a schedule from the cron expressions that the calendar allows at the Unix second `start`. On a holiday,
-    /// for example, it is empty. Also returns the second at which the set of allowed expressions may next change.
+    /// Builds a plain schedule, which needs no calendar, from the cron expressions that the business calendar allows at
+    /// the Unix second `start`. On a holiday, for example, it is empty.
+    ///
+    /// Also returns the second at which the set of allowed expressions may next change.
     fn allowed_schedule_at(&self, start: i64) -> (Mixed, i64) {
         let mut series = Vec::new();
         let mut end = LAST_SECOND + 1;
 
         for expression in &self.expressions {
-            let permission = self.permission_at(expression, start);
+            let permission = self.calendar_permission_at(expression, start);
             if permission.is_allowed {
                 // The date has been checked already, so the schedule needs only the times of day.
                 series.push(Series::Cron(expression.times_of_day.clone()));
@@ -272,17 +274,18 @@ impl Business {
 
     /// Returns whether the calendar lets a cron expression run at `unix_second`, and for how long that holds. The
     /// result can change within a day: declaring a holiday at noon, for example, stops only the afternoon's runs.
-    fn permission_at(&self, expression: &Expression, unix_second: i64) -> Permission {
+    fn calendar_permission_at(&self, expression: &Expression, unix_second: i64) -> Permission {
         let Expression { cron, times_of_day } = expression;
 
         // The calendar works in local time.
         let offset_span = cron.zone.offset_span_at(unix_second);
         let (day, second_of_day) = day_and_second(unix_second + offset_span.offset);
 
-        // Cover the previous day too, because a run can be left over from it: if the clocks jump from 23:00 to
-        // midnight, the run for 23:30 is made at midnight.
+        // The resolver says on which days runs are due. It must know the previous day too, for the case below.
         let previous_day = day.plus_days(-1);
         let resolver = self.resolver_for_days_from(cron, previous_day);
+
+        // If the clocks jump from 23:00 to midnight, yesterday's run for 23:30 is left over, and is made at midnight.
         let is_left_over_run =
             second_of_day == 0 && times_of_day.is_due_only_for_skipped_time(&offset_span, unix_second);
         if is_left_over_run {
@@ -302,11 +305,12 @@ impl Business {
 
     /// Creates a resolver that finds the day on which each run of `cron` is due, for the days from `first_day` on.
     ///
-    /// A calendar edit never changes past runs, so the resolver needs the local time of each relevant edit.
+    /// A calendar edit affects only later runs: a holiday declared at noon leaves that morning's runs alone. The
+    /// resolver therefore needs the local time of each edit.
     fn resolver_for_days_from<'b>(&'b self, cron: &'b Cron, first_day: Day) -> RunDayResolver<'b> {
-        // Each edit has replaced one version of the calendar. The calendar lists those versions, oldest first.
-        let oldest_version = self.oldest_relevant_version(first_day);
-        let replaced_versions = &self.calendar.earlier[oldest_version..];
+        // `earlier` lists the calendar's old versions, oldest first. Each was valid until an edit replaced it.
+        let oldest_index = self.oldest_relevant_version(first_day);
+        let replaced_versions = &self.calendar.earlier[oldest_index..];
 
         let edits = replaced_versions.iter().map(|version| {
             let edited_at_ms = version.until_ms;
@@ -318,7 +322,7 @@ impl Business {
             day_choice: self.day_choice,
             calendar: &self.calendar,
             cron,
-            oldest_version,
+            oldest_version: oldest_index,
             edits: edits.collect(),
         }
     }
@@ -442,7 +446,8 @@ impl RunDayResolver<'_> {
         for (edit, new_version) in self.edits_and_new_versions() {
             let new_due = self.day_choice.business_day_for(date, new_version);
 
-            // Follow the edit, unless the run had already happened by then, or would be moved into the past.
+            // The run moves only if neither its old nor its new time had passed when the edit was made. An edit on
+            // Monday at noon, for example, can move a run neither from nor to Monday 09:00.
             let has_passed = |day: Day| edit.is_at_or_after(day, second_of_day);
             if !due.is_some_and(has_passed) && !new_due.is_some_and(has_passed) {
                 due = new_due;
@@ -501,7 +506,8 @@ impl RunDayResolver<'_> {
     /// Finds the next time at which the calendar may start or stop allowing runs, in seconds from the start of `day`.
     /// `is_allowed` says whether it allows them at `second_of_day`.
     fn next_possible_change(&self, day: Day, second_of_day: i64, is_allowed: bool) -> i64 {
-        // After a calendar edit, the result can change in the middle of a day.
+        // If Monday is declared a holiday at noon, only its afternoon runs move to Tuesday. On any day, the result can
+        // thus change at an edit's time of day.
         if !self.edits.is_empty() {
             return self.next_split_by_edit(second_of_day).unwrap_or(DAY);
         }

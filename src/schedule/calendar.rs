@@ -177,7 +177,8 @@ impl BusinessDays {
         self.holidays.last().max(self.workdays.last()).map_or(0, |day| day.0)
     }
 
-    /// The dates whose runs may get another due time, from `today` on, if the calendar changes to `new`.
+    /// The dates whose runs may get another due time if the calendar changes to `new`. These include dates before
+    /// `today`, because a run can have moved from such a date to one that is still to come.
     ///
     /// A run on a day off can move to the next or previous business day, so a change also affects the adjacent days
     /// off. For example, a new holiday on Monday affects the runs of Saturday and Sunday.
@@ -186,19 +187,21 @@ impl BusinessDays {
         let Day(today) = today;
         let first_day = today - MOVE_DAYS_MAX;
         let last_day = self.last_listed().max(new.last_listed()).max(today) + MOVE_DAYS_MAX;
+
+        // A day has changed if it is a business day in only one of the two calendars.
         let changed_days = (first_day..=last_day).filter(|day| self.has(Day(*day)) != new.has(Day(*day)));
 
         let mut affected = BTreeSet::new();
-        let mut added_until = i64::MIN;
+        let mut last_added_day = i64::MIN;
         for day in changed_days {
-            // A schedule such as "the third business day of each month" lists its run under the 1st of the month. That
-            // run may move too.
+            // A new holiday on the 2nd also moves a run on "the third business day of the month". Such a run has no
+            // fixed date, so the 1st of the month stands for it.
             affected.insert(first_of_month(Day(day)));
 
-            // Changed days that are close together share their adjacent days, so add those only once.
-            if day > added_until {
+            // Add the day and its adjacent days off, unless it was already added along with an earlier changed day.
+            if day > last_added_day {
                 let adjacent = self.days_adjacent_to_change(new, day, first_day..=last_day);
-                added_until = *adjacent.end();
+                last_added_day = *adjacent.end();
                 affected.extend(adjacent.map(Day));
             }
         }
@@ -307,15 +310,15 @@ impl Calendar {
     fn snapshot_if_nearby_days_change(&self, new: &BusinessDays, edit_ms: u64) -> Option<Earlier> {
         let Day(edit_day) = Day::at(edit_ms);
 
-        // A change to the nearest days can move runs, so searches for due times need the copy until the last of them.
+        // A change to the nearest days can move runs. Due times up to `last_affected_day` then depend on the copy.
         let nearest_days = self.days_that_runs_can_move_within(new, edit_day);
         let last_affected_day = *nearest_days.end();
         if self.days.differs_within(new, nearest_days) {
             return Some(self.snapshot(edit_ms, last_affected_day));
         }
 
-        // A change that is further away moves no recent run. But it can alter a date in a callback, such as "ten
-        // business days ago", so only callbacks need the copy.
+        // A change that is further away moves no recent run, but can alter a date in a callback, such as "ten business
+        // days ago". Keep a copy for callbacks, with a placeholder instead of a last affected day.
         let days_that_callbacks_use = edit_day - RECENT_DAYS..=edit_day + RECENT_DAYS;
         if self.days.differs_within(new, days_that_callbacks_use) {
             return Some(self.snapshot(edit_ms, AFFECTS_NO_DUE_TIME));
@@ -435,6 +438,7 @@ impl CalendarVersion<'_> {
     /// Measures the move from `day` to the next business day, going [`FORWARDS`] or [`BACKWARDS`]. For example, Friday
     /// to Monday is 3 days and 1 business day. The move covers at most `business_days_max` business days.
     fn hop_to_next_business_day(self, day: Day, direction: i64, business_days_max: i64) -> Hop {
+        // Days off beyond this limit cannot change the result.
         let search_limit = MOVE_DAYS_MAX + business_days_max;
         let days_off = self.consecutive_days_off(day.plus_days(direction), direction, search_limit);
         let days_to_business_day = days_off + 1;
@@ -445,18 +449,22 @@ impl CalendarVersion<'_> {
             };
         }
 
-        // Only 366 days off may be skipped. Of 370, for example, the first 4 therefore count as business days.
-        let counted_days_off = days_off - MOVE_DAYS_MAX;
-        if counted_days_off >= business_days_max {
-            // The move ends on one of those first days.
+        // To keep every move finite, one business day may be at most `MOVE_DAYS_MAX` (366) days off away. In a longer
+        // stretch, the excess counts as business days: of 370 days off, the first 4 count and the other 366 are
+        // skipped.
+        let excess_days_off = days_off - MOVE_DAYS_MAX;
+        if excess_days_off >= business_days_max {
+            // The excess days use up the whole move. With 4 of them and a maximum of 3, it ends after 3 days.
             return Hop {
                 days: business_days_max,
                 business_days: business_days_max,
             };
         }
+
+        // The move crosses all excess days, and ends on the real business day.
         Hop {
             days: days_to_business_day,
-            business_days: counted_days_off + 1,
+            business_days: excess_days_off + 1,
         }
     }
 

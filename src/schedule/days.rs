@@ -51,7 +51,7 @@ impl Cron {
         let mut days = 0;
 
         for month in months {
-            let matches_month = self.fields.month.bits >> month.number & 1 == 1;
+            let matches_month = (self.fields.month.bits >> month.number) & 1 == 1;
             if !matches_month || !self.pattern.has_year_of(month.first_day) {
                 continue;
             }
@@ -59,8 +59,9 @@ impl Cron {
             // Shift the month's mask so that bit 0 stands for `day` rather than for the first of the month.
             let days_until_month = month.first_day - day;
             days |= match days_until_month {
+                // If the month begins 3 days after `day`, its first day moves up to bit 3.
                 0..64 => self.matching_days_in(month) << days_until_month,
-                // The month began before `day`.
+                // If the month began 3 days before `day`, its first 3 days are shifted out.
                 -63..0 => self.matching_days_in(month) >> -days_until_month,
                 _ => 0,
             };

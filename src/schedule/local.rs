@@ -74,7 +74,7 @@ impl LocalClock {
         Day::of(self.zoned(at_ms).date())
     }
 
-    /// Applies `shifts` to `at_ms`, and formats the local result with the strftime `format`, or by default as RFC 3339.
+    /// Returns `at_ms`, moved by `shifts`, as text in local time. `format` is a strftime format, by default RFC 3339.
     pub fn write(
         &self,
         at_ms: u64,
@@ -82,7 +82,8 @@ impl LocalClock {
         calendar: Option<CalendarVersion<'_>>,
         format: Option<&str>,
     ) -> Result<String, String> {
-        // Counting business days can be expensive, so do not start if the caller's work budget is already used up.
+        // Counting business days can be slow, so the caller may have limited this thread's search steps with
+        // `steps::within`. Do not start if that budget is used up.
         if calendar.is_some() {
             steps::try_charge_search_budget(1).ok_or("the budget for searches is used up")?;
         }
@@ -116,7 +117,8 @@ impl LocalClock {
                 let start = Day::of(at.date());
                 let days = calendar.shifted(start, count).days_since(start);
 
-                // The cost of that search is known only now, because it depends on the distance.
+                // Counting business days is slow, so it counts against this thread's limit on search steps. The cost
+                // depends on the distance, which is known only now.
                 steps::charge_search_budget(calendar_search_cost(days));
                 Span::new().try_days(days)?
             }

@@ -293,46 +293,51 @@ impl Shapes {
     /// Adds the times of a cron expression, moved earlier by `amount`. This converts them to another time zone. `role`
     /// says whether they are due times or exclusions.
     ///
-    /// `bits` holds the masks of the matching days, hours, minutes and seconds, and `level` is an index into it.
-    /// `amount` is in the units of that mask, and is never negative.
+    /// `bits` holds the masks of the matching days, hours, minutes and seconds, in that order. Bit 9 of the hours is
+    /// 09:00, and bit 0 of the days is the search window's first day. `level` selects one mask, and `amount` is a
+    /// non-negative number of its units.
     ///
     /// This works like long subtraction: each call subtracts from one mask, and passes the rest on to the next larger
     /// unit. For example, subtracting 30 minutes from 09:10 borrows an hour, but subtracting them from 09:40 does not.
     fn add_shifted(&mut self, role: Role, mut bits: [Bits; LEVELS], level: usize, amount: i64) {
         if amount == 0 {
-            self.add_unshifted(role, bits);
+            self.add_cron_shape(role, bits);
             return;
         }
         if level == DAYS_LEVEL {
             // There is no larger unit to borrow from, so days that move before the first one are dropped.
             bits[DAYS_LEVEL] >>= amount;
-            self.add_unshifted(role, bits);
+            self.add_cron_shape(role, bits);
             return;
         }
 
         // For example, 90 minutes are 30 at this level and 1 at the level of hours.
         let amount_here = amount % UNIT_COUNT[level];
         let amount_above = amount / UNIT_COUNT[level];
+        // Subtracting 30 from the minutes 10 and 40 gives 40, which has wrapped into the previous hour, and 10.
         let Differences { not_wrapped, wrapped } = subtract_from_each(bits[level], amount_here, level);
 
         // Only the wrapped values borrow from the larger unit, so the two groups continue separately.
         for (values, borrow) in [(not_wrapped, 0), (wrapped, 1)] {
             if values != 0 {
                 bits[level] = values;
+                // `level - 1` is the next larger unit.
                 self.add_shifted(role, bits, level - 1, amount_above + borrow);
             }
         }
     }
 
-    /// Adds every combination of the days, hours, minutes and seconds in `bits`, if there is any.
-    fn add_unshifted(&mut self, role: Role, mut bits: [Bits; LEVELS]) {
-        // Drop the day that lies beyond the window.
+    /// Adds a shape (a set of seconds) with every combination of the days, hours, minutes and seconds in `bits`, unless
+    /// it is empty. `role` says whether these are due times or exclusions.
+    fn add_cron_shape(&mut self, role: Role, mut bits: [Bits; LEVELS]) {
+        // The mask has room for 64 days, but a search window has only 63. Drop the last.
         bits[DAYS_LEVEL] &= ALL_UNITS[DAYS_LEVEL];
         if bits.contains(&0) {
             return;
         }
 
-        // The masks go from days to seconds. Above the last mask that has a gap, a unit is never selected as a whole.
+        // Find the smallest unit whose mask is not full. For "every second from 09:00 to 09:59", that is the hours. The
+        // search then knows that a matching hour matches throughout, without looking at its minutes.
         let is_restricted = |level: &usize| bits[*level] != ALL_UNITS[*level];
         let finest_restricted_level = (1..LEVELS).rfind(is_restricted).unwrap_or(0);
         let shape = Shape::Cron {
@@ -376,15 +381,20 @@ impl Search<'_> {
         }
     }
 
-    /// Like [`Self::due_seconds_in`], but searches only the units in the bit mask `remaining_units`, such as hours 9 to
-    /// 17 of a day.
+    /// Counts the due seconds in some units of `grid`, such as hours 9 to 17 of a day, and finds the first and the
+    /// last. `remaining_units` has a bit for each unit to search. `frame` lists the shapes (due or excluded sets of
+    /// seconds) that overlap the grid.
+    ///
+    /// `None` if nothing is due.
     fn due_seconds_in_units(&mut self, mut remaining_units: Bits, grid: Grid, frame: Frame) -> Option<DueSummary> {
         let mut total: Option<DueSummary> = None;
 
         while remaining_units != 0 {
+            // Each shape costs a step. At the work limit, give up: `steps::within` then discards the result.
             steps::try_charge_search_budget(frame.shape_count())?;
 
-            // Search only the earliest unit. Its result also holds for all units with identical content.
+            // Search only the earliest unit, and reuse the result for all units with the same pattern. For "every 15
+            // minutes", each hour has the same four due seconds.
             let unit = i64::from(remaining_units.trailing_zeros());
             let identical_units = remaining_units & self.units_identical_to(unit, grid, frame);
             remaining_units &= !identical_units;
@@ -414,8 +424,10 @@ impl Search<'_> {
         due
     }
 
-    /// Returns a bit mask of the units of `grid` that have the same due seconds as `unit`, judging by the shapes (sets
-    /// of seconds) in `frame`. Ignore the bits below `unit`.
+    /// Returns a bit mask of the units of `grid`, such as the hours of one day, that have the same due seconds as
+    /// `unit`. The bits below `unit` are unreliable, so the caller must ignore them.
+    ///
+    /// `frame` selects from `self.stack` the shapes (due or excluded sets of seconds) that overlap the grid.
     ///
     /// For example, for "every 15 minutes from 9:00 to 11:45", hours 9, 10 and 11 of a day are identical.
     fn units_identical_to(&self, unit: i64, grid: Grid, frame: Frame) -> Bits {
@@ -451,8 +463,10 @@ impl Search<'_> {
         }
     }
 
-    /// Returns a bit mask of the units of `grid`, such as the hours of one day, that may contain a due second. `frame`
-    /// lists the shapes (due or excluded sets of seconds) that overlap the grid.
+    /// Returns a bit mask of the units of `grid`, such as the hours of one day, that may contain a due second.
+    ///
+    /// `frame` selects from `self.stack` the shapes (due or excluded sets of seconds) that overlap the grid. Each stack
+    /// entry refers to its shape by an index into `self.shapes`.
     ///
     /// For example, with "every minute" due and 09:30 to 12:00 excluded, these are all hours except 10 and 11.
     fn find_candidate_units(&mut self, grid: Grid, frame: Frame) -> Bits {

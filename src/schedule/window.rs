@@ -88,12 +88,12 @@ impl Window {
 
     /// Adds the due times of a cron expression to this search window.
     ///
-    /// Shortens the window so that it has no clock change, such as the start of daylight saving time, after its first
-    /// second. The next window continues from there.
+    /// The search needs one UTC offset for the whole window. If the clocks change within it, as for daylight saving
+    /// time, this ends the window there. The next window then begins with that change.
     fn add_due_times(&mut self, cron: &Cron) {
         let first_second = self.from;
 
-        // Once the window is shortened, the expression's time zone has one UTC offset throughout it.
+        // End the window at the next clock change, and get the UTC offset that applies until then.
         let utc_offset = self.truncate_at_next_clock_change(cron);
 
         // If the clocks have just jumped from 02:00 to 03:00, a run for 02:30 is due at once.
@@ -108,6 +108,7 @@ impl Window {
             return;
         }
 
+        // Add the expression's times as due times, rather than as exclusions.
         self.add_matching_seconds(Role::Due, cron, utc_offset);
     }
 

@@ -7,8 +7,10 @@ use crate::{Cron, LocalClock, Mixed, Series, steps};
 use xcron_types::calendars::RunChangeKind;
 
 impl Business {
-    /// Describes what a calendar edit does to the runs that `expression` originally has on `date`. `new` is this
-    /// schedule with the edited calendar. Only due times between `after_ms` and `end_ms` count.
+    /// Describes what a calendar edit does to the runs that `expression` sets for `date`. If that is a day off, they
+    /// may be due on another day: Saturday's runs on Monday, for example.
+    ///
+    /// `new` is this schedule with the edited calendar. Only due times between `after_ms` and `end_ms` count.
     ///
     /// `None` if there are no such runs, if they are unaffected, or if the search has reached its work limit.
     pub(super) fn change_of(
@@ -35,7 +37,8 @@ impl Business {
             (None, Some(_)) => RunChangeKind::Added,
             (Some(_), None) => RunChangeKind::Removed,
             (Some(old_ms), Some(new_ms)) if old_ms != new_ms => RunChangeKind::Moved,
-            // The edit would move the runs into the past, for example, so they keep their time. The user should know.
+            // The due time is unchanged. Report that only if the new calendar calls for a move that cannot be made,
+            // such as one into the past.
             (Some(_), Some(_)) if self.is_move_blocked(&new.calendar, date, first_due_on) => RunChangeKind::Kept,
             _ => return None,
         };

@@ -26,7 +26,8 @@ pub(super) struct CalendarHistory<'a> {
 }
 
 impl CalendarHistory<'_> {
-    /// Whether the date `index`, which has had no run, needs one.
+    /// Whether the period `index`, which has had no run, needs one. With business days, a period's index is the number
+    /// of its calendar day.
     ///
     /// Calendars often lose their past holidays when a new year is imported. A date that was a holiday at the time
     /// therefore needs no run, unless the calendar now lists it explicitly in `workdays`.
@@ -48,7 +49,8 @@ impl CalendarHistory<'_> {
             return false;
         }
 
-        // The date may be past even so, as during a pause. Only the calendar's history shows what it was then.
+        // The schedule has not reached the date. But a paused schedule lags behind, so the date may be in the past.
+        // Look up what the calendar said on that day.
         self.was_business_day_at_the_time(ledger, index)
     }
 

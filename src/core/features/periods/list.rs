@@ -318,12 +318,13 @@ fn wait_reason(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: 
         return Some(wait);
     }
 
-    // A pause holds only the periods that the schedule has started.
+    // A pause holds back scheduled periods, but not those that a client has asked to run.
     let is_paused = state.pause.is_some() && entry.run.by == StartedBy::Schedule;
-    let must_end_first = entry.not_before_ms > now_ms;
+    // A run that processes a past period, such as yesterday, must wait for the end of that period.
+    let waits_for_period_end = entry.not_before_ms > now_ms;
     let cause = if is_paused {
         "pause"
-    } else if must_end_first {
+    } else if waits_for_period_end {
         "end"
     } else {
         // Nothing blocks the period, but other runs are ahead of it.

@@ -31,18 +31,21 @@ pub struct Question {
 pub type ParentAnswers = BTreeMap<Question, Option<Unmet>>;
 
 impl Question {
-    /// Answers a child task's question whether its `parent` has finished the dates `from..to`. Returns the parent's
-    /// oldest unfinished period in that range, or `None` if the child may start.
+    /// Checks whether `parent` has finished the dates `self.from..self.to`, for which a child task is waiting. Returns
+    /// the parent's oldest unfinished period in that range, or `None` if the child may start.
     pub fn answer(&self, parent: Option<(&Task, &TaskState)>) -> Option<Unmet> {
         // A parent that is missing or has no `period` blocks its children, although there is no period to name.
         let parent_unavailable = Unmet::default();
         let Some((task, state)) = parent else {
             return Some(parent_unavailable);
         };
+
+        // The ledger records which periods are done, and `dates` says when each is due.
         let Some((ledger, dates)) = state.ledger.as_deref().zip(Dates::of(task)) else {
             return Some(parent_unavailable);
         };
 
+        // If no period is unfinished, `?` returns `None`, which lets the child start.
         let unfinished = self.oldest_unfinished_period(&dates, ledger, state)?;
         let due_ms = parent_due_ms(task, &dates, ledger, unfinished);
         Some(Unmet {
@@ -51,7 +54,8 @@ impl Question {
         })
     }
 
-    /// The parent task's oldest period within the dates `from..to` whose work is still to be done.
+    /// Finds the oldest unfinished period of a parent task within the days `self.from..self.to`, for which its child
+    /// task is waiting. All arguments belong to the parent.
     fn oldest_unfinished_period(&self, dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
         let last_day = Day(self.to.0 - 1);
         let first = ledger.unit.index(self.from).max(ledger.first);
@@ -108,8 +112,10 @@ impl Judged {
 
 /// Works out which waiting periods of a task are still blocked by its parents (the tasks in its `needs`).
 ///
-/// `answers` has the parents' responses so far. If any are lacking, the result lists the questions to send, and the
-/// caller calls again with their answers. Otherwise the result has the operation that stores any changes.
+/// The caller has to ask the parents, so this can take two calls:
+///
+/// 1. If `answers` lacks a parent's answer, the result lists the questions to send.
+/// 2. Once `answers` is complete, the result has the operation that stores any changes.
 pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u64) -> Judged {
     let mut next_steps = Judged::default();
     let Some((ledger, rule)) = state.ledger.as_deref().zip(task.definition.period.as_deref()) else {
@@ -158,8 +164,8 @@ struct Blocker<'a> {
     parent_period: &'a Unmet,
 }
 
-/// Returns the stored status of the child's period `entry`, if that says that the period has already waited too long
-/// for this same `blocker`.
+/// Returns the status in `entry` if it already marks the wait for `blocker` as overdue. A blocker is an unfinished
+/// period of a parent task.
 fn stored_status_if_overdue_for<'e>(entry: &'e Entry, blocker: Blocker<'_>) -> Option<&'e ParentStatus> {
     let Stage::Waiting(status) = &entry.stage else {
         return None;
@@ -173,7 +179,8 @@ fn stored_status_if_overdue_for<'e>(entry: &'e Entry, blocker: Blocker<'_>) -> O
         return None;
     };
 
-    let is_same_blocker = awaited_parent == blocker.parent && awaited.period == blocker.parent_period.period;
+    let blocking_label = &blocker.parent_period.period;
+    let is_same_blocker = awaited_parent == blocker.parent && awaited.period == *blocking_label;
     is_same_blocker.then_some(status)
 }
 
@@ -196,12 +203,16 @@ struct ParentChecker<'a> {
 
 impl<'a> ParentChecker<'a> {
     /// Checks each period that waits for the parent tasks, and returns the index and new status of those whose status
-    /// has changed. Adds to `next_steps` the questions to send, and when to check again.
+    /// has changed.
+    ///
+    /// `next_steps` collects what the caller must do next: which parents to ask about their progress, and when to check
+    /// again.
     fn check_waiting_periods(&self, ledger: &PeriodLedger, next_steps: &mut Judged) -> Vec<(u32, ParentStatus)> {
         let waiting_for_parents = ledger.unmet();
 
         let mut changed_statuses = Vec::new();
         for entry in waiting_for_parents {
+            // The parents must have finished all days of this period, up to where the next one starts.
             let next_period_start = ledger.unit.first_day(entry.run.index + 1);
             let status = self.check_period(entry, next_period_start, next_steps);
 
@@ -215,9 +226,10 @@ impl<'a> ParentChecker<'a> {
 
     /// Returns whether the parents let the child's period `entry` start. `end` is the day after that period.
     ///
-    /// Adds to `next_steps` the questions to send, and when to check again.
+    /// `next_steps` collects what the caller must do next: which parents to ask about their progress, and when to check
+    /// again.
     fn check_period(&self, entry: &Entry, end: Day, next_steps: &mut Judged) -> ParentStatus {
-        let Some(blocker) = self.find_earliest_blocker(entry.from, end, next_steps) else {
+        let Some(blocker) = self.check_parents(entry.from, end, next_steps) else {
             return ParentStatus::Met;
         };
 
@@ -242,11 +254,10 @@ impl<'a> ParentChecker<'a> {
         }
     }
 
-    /// Of the parents' periods within the dates `from..to` that are known to be unfinished, returns the one that was
-    /// due first.
+    /// Finds the period of a parent task that blocks the days `from..to`. If several do, returns the one due first.
     ///
-    /// Adds to `next_steps` the questions that have no answer yet, and those whose answer blocks the child.
-    fn find_earliest_blocker(&self, from: Day, to: Day, next_steps: &mut Judged) -> Option<Blocker<'a>> {
+    /// Also notes in `next_steps`, the caller's to-do list, which parents have yet to answer and which are unfinished.
+    fn check_parents(&self, from: Day, to: Day, next_steps: &mut Judged) -> Option<Blocker<'a>> {
         let mut earliest: Option<Blocker<'a>> = None;
 
         for parent in self.parents {
@@ -319,15 +330,16 @@ impl Ancestors {
         self.paths.front()?.last()
     }
 
-    /// Continues the breadth-first search of a task's ancestors with what the caller has read about one of them.
+    /// Takes one step in the breadth-first search of a task's ancestors: the tasks that it needs, directly or
+    /// indirectly.
     ///
-    /// The caller first asks [`Self::wanted`] which ancestor to read. It then passes that ancestor's `needs` list as
-    /// `parents`, or `None` if the ancestor does not exist or has no `period`.
+    /// The caller loops: [`Self::wanted`] names an ancestor, the caller reads that task, and passes its `needs` list
+    /// here as `parents`. `None` means that the ancestor does not exist or has no `period`.
     ///
     /// Fails on a cycle, an unknown direct parent or too many ancestors.
     pub fn found(&mut self, parents: Option<Vec<String>>) -> Result<(), String> {
-        // `wanted` has named the ancestor at the front of the queue. If the task needs A, which needs B, the path to B
-        // is `[A, B]`.
+        // `paths` queues the ancestors to read, each as a path: `[A, B]` if the task needs A, which needs B. It is not
+        // empty here, because `wanted` has just named its front.
         let path_to_ancestor = self.paths.pop_front().unwrap_or_default();
         self.reject_cycle(&path_to_ancestor)?;
 

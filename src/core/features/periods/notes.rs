@@ -104,6 +104,7 @@ fn effects_on_past_dates(
     new: &BusinessDays,
     now_ms: u64,
 ) -> DatesByEffect {
+    // This is `None` if the task's time zone is unknown.
     let today = local_date(&task.definition, now_ms);
 
     // A task whose periods are business days has a ledger, which shows exactly which dates are affected.
@@ -113,8 +114,8 @@ fn effects_on_past_dates(
         return effects_on_periods(ledger, today, old, new);
     }
 
-    // Another task may take the date to process from its run's due time. If the calendar moves or removes a run, that
-    // task repeats or drops a date.
+    // Without such a ledger, a task may still process one date per run, by sending the run's due date in its callback.
+    // If the calendar moves or removes a run near today, that task repeats or drops a date.
     let has_been_due = state.dues_past > 0;
     if let Some(today) = today
         && sends_formatted_due_date(&task.definition)
@@ -150,6 +151,7 @@ fn effects_on_periods(
     };
 
     let mut dates_by_effect = DatesByEffect::new();
+    // Every calendar day has an index, even a day off, so this visits each past date.
     for index in ledger.first..end_of_past {
         let day = ledger.unit.first_day(index);
         let has_changed = old.has(day) != new.has(day);
@@ -194,16 +196,17 @@ fn effect_of_new_business_day(ledger: &PeriodLedger, index: u32, new: &BusinessD
     let day = ledger.unit.first_day(index);
 
     match ledger.mark(index) {
-        // The period has had a run, or a person has marked it as done.
+        // The period has got a run (it was opened), or a person has marked it as done.
         Mark::Opened | Mark::Resolved => None,
-        // The date is no explicit workday. It has merely been dropped from the holidays, as often happens when a new
-        // year is imported.
+        // The date has merely been dropped from the holidays, as often happens when a new year is imported. It would
+        // need a run only if the calendar listed it explicitly in `workdays`.
         Mark::Unopened if !new.workdays.contains(&day) => {
             let effect = "this was a day off when it passed, so it is not owed. To run it anyway, use 'xcron task run --period'.";
             Some(effect.to_owned())
         }
         // The schedule is behind, as during a pause, and has yet to get to this date.
-        _ if !ledger.has_schedule_reached(index) => None,
+        Mark::Missed | Mark::Unopened if !ledger.has_schedule_reached(index) => None,
+        // The schedule has passed the date without giving it a run.
         Mark::Missed => Some(PERIOD_IS_MISSED.to_owned()),
         Mark::Unopened => Some(effect_of_workday_added_too_late(ledger, index)),
     }

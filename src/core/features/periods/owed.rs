@@ -18,7 +18,8 @@ pub(crate) fn unfinished_periods(task: Option<&Task>, state: &TaskState, now_ms:
     let due_times = DueTimes::new(dates.as_ref(), task, state);
 
     let mut unfinished = Vec::new();
-    // An imported ledger may lack runs that the old cluster has made, so a period without a run proves nothing.
+    // List the periods that have no run. Skip that for a newly imported ledger, because the exporting cluster may have
+    // run them since the export.
     if let Some(dates) = &dates
         && !ledger.is_imported
     {
@@ -30,6 +31,7 @@ pub(crate) fn unfinished_periods(task: Option<&Task>, state: &TaskState, now_ms:
 
     // Without a task or its `period`, nothing will run these periods, whatever else has held them up.
     let is_deleted = task.is_none();
+    // `state.ledger` holds only a ledger in use. If it is empty, the one found above is a kept one.
     let has_lost_period = state.ledger.is_none();
     if is_deleted || has_lost_period {
         set_cause_to_removed(&mut unfinished);
@@ -138,14 +140,16 @@ impl<'a> DueTimes<'a> {
     }
 }
 
-/// Appends the periods that are waiting, running or failed to `unfinished`.
+/// Appends to `unfinished` the periods that have a run, whether that is waiting, running or failed.
 fn add_periods_with_run(
     unfinished: &mut Vec<UnfinishedWork>,
     ledger: &PeriodLedger,
     state: &TaskState,
     due_times: &DueTimes<'_>,
 ) {
+    // One stuck period can hold up the others, and is then reported as their cause.
     let stuck_period = find_stuck_period(ledger, state);
+    // `needs` lists the parent tasks, which must finish a period before this task may start it.
     let has_parents = due_times.dates.is_some_and(|dates| !dates.rule.needs.is_empty());
 
     // The ledger has an entry for exactly these periods.
@@ -218,13 +222,14 @@ fn add_periods_without_run(
     // Periods from before a new task's creation count as due only from its first due time.
     let new_task_first_due_ms = first_due_ms_if_new(dates, ledger, due_times.created_ms);
 
-    // If a client has postponed the run, the wait is deliberate and is excused until then.
+    // If a client has postponed the run, the delay until the new time is deliberate. 0 excuses no delay.
     let excused_until_ms = rescheduled_due_ms(state).unwrap_or(0);
 
     // The range also includes days off, and periods that a client has run or resolved early.
     for index in past_due_range.filter(|index| dates.needs_first_run(ledger, *index)) {
         let came_due_ms = due_times.of_period_without_run(dates, index, new_task_first_due_ms);
         unfinished.push(UnfinishedWork {
+            // Each item must name a run. There is none yet, so make up a key that identifies the period.
             fire: placeholder_run_key(ledger, index, came_due_ms),
             // Lateness counts from when the run could have started, which includes the task's jitter.
             due_ms: due_times.earliest_start_without_run_ms(dates, index, came_due_ms),

@@ -56,6 +56,7 @@ pub(crate) fn decide(
         return retry_now(key, state, run, stamp).map(Some);
     }
 
+    // From here on, `retrying_run` is set only if the client wants to resolve that run instead.
     let change = context.ledger_change_for(intent, key, retrying_run)?;
     if let Change::Start(entries) = &change {
         check_unfinished_period_limit(context.ledger, entries)?;
@@ -149,8 +150,10 @@ impl<'a> RequestContext<'a> {
         })
     }
 
-    /// Translates a client's request into a change of the ledger of the task `key`. `retrying_run` is the run that the
-    /// request names, if that is waiting for a retry.
+    /// Translates a client's request into a change of the task's ledger: either start runs for some periods, or resolve
+    /// one (mark it as done by hand).
+    ///
+    /// `retrying_run` is the run that the request names, if that is waiting for a retry.
     fn ledger_change_for(
         &self,
         intent: &Intent,
@@ -174,7 +177,8 @@ impl<'a> RequestContext<'a> {
                 Ok(Change::Start(entries.collect()))
             }
             Intent::RunPeriod(request) => self.start_one_period(request),
-            // A plain "run now" names no period and has no options, so it runs the oldest failed or missed period.
+            // The only other request that gets here is a plain "run now". It names no period, so it runs the oldest
+            // failed or missed one.
             _ => self.start_one_period(&RunPeriod::default()),
         }
     }
@@ -199,7 +203,7 @@ impl<'a> RequestContext<'a> {
     }
 
     /// Returns the index of the period whose run `run_id` a client wants to retry or resolve. That run must have
-    /// failed, or be waiting for a retry. In the second case, the caller passes it as `retrying_run`.
+    /// failed, been missed, or be waiting for a retry. In the last case, the caller passes it as `retrying_run`.
     fn failed_or_retrying_period(
         &self,
         key: TaskKey,
@@ -213,6 +217,7 @@ impl<'a> RequestContext<'a> {
             ));
         }
 
+        // Clients name a run by its public id. Only its internal key (`fire`) says which period it is for.
         let failed_run_key = self.find_failed_or_missed_run(key, run_id);
         let retrying_run_key = retrying_run.map(|run| run.fire);
         let run_key = failed_run_key.or(retrying_run_key).ok_or(Rejection::NotFailed)?;

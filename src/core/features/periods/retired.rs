@@ -49,9 +49,11 @@ impl TaskState {
         self.cancel_period_runs(&mut ledger, at_ms, reason, metrics);
 
         if let Some(metadata) = &mut ledger.metadata {
+            // Remember which write has retired the ledger, so that the reply to that write can explain the effects.
             metadata.activated_or_retired_revision = self.revision;
 
-            // Without a schedule, the leader has no periods to catch up on, and no end of the schedule to report.
+            // Withdraw two requests to the leader that need a schedule: to start past periods at once, and to report
+            // the periods that the schedule's end leaves without a run.
             metadata.catches_up_at_once = false;
             metadata.unhandled_schedule_end = None;
         }
@@ -144,8 +146,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         };
 
-        // A task that has lost its `period` setting keeps running. If it gets the setting back, the due times of these
-        // runs show which periods may be done already.
+        // A task that has lost its `period` setting keeps running, and may do a period's work unrecorded. Remember when
+        // it ran, so that this work is not repeated if the setting comes back.
         for outcome in state.outcomes.iter().skip(first_new_outcome) {
             if may_have_run_without_period(outcome) {
                 remember_due_time(ledger, outcome.fire.due_ms);
@@ -156,17 +158,17 @@ impl<V: View> Batch<'_, V> {
         if let Op::Attempted(attempt, _) = op
             && attempt.result == AttemptResult::Delivered
         {
-            let attempted_run_key = attempt.of.fire;
+            let delivered_run_key = attempt.of.fire;
             let has_succeeded = true;
-            self.record_retired(key, attempted_run_key, has_succeeded, attempt.at_ms)?;
+            self.record_retired(key, delivered_run_key, has_succeeded, attempt.at_ms)?;
         }
         Ok(())
     }
 
-    /// Records the result of a period's run that arrives after the task was deleted or lost its `period`.
+    /// Records a run's late result in a retired ledger: the record of periods that is kept when a task is deleted or
+    /// loses its `period` setting.
     ///
-    /// Returns whether the run belongs to an unfinished period in the ledger that the task has left behind. If not,
-    /// nothing changes.
+    /// Returns false, and changes nothing, unless the run belongs to an unfinished period of that ledger.
     pub(crate) fn record_retired(
         &mut self,
         key: TaskKey,
@@ -187,15 +189,16 @@ impl<V: View> Batch<'_, V> {
             let resolution_note = None;
             self.close_retired(key, index, resolution_note, at_ms)
         } else {
+            // Retiring the ledger cancelled the run and presumed it failed. The receiver has now confirmed that.
             state.confirm_retired_period_failed(index, at_ms);
             Ok(true)
         }
     }
 
-    /// Marks a period as done (closed) after its task was deleted or lost its `period`. With a `resolution_note`, a
-    /// user has resolved the period. Without one, its run has succeeded.
+    /// Marks a period as done (closed) in a retired ledger: one that was kept when its task was deleted or lost its
+    /// `period` setting. With a `resolution_note`, a user has resolved the period. Without one, its run has succeeded.
     ///
-    /// Returns false, and changes nothing, if the period is done already or the task has no such ledger.
+    /// Returns false, and changes nothing, if the period is done already or the task has no retired ledger.
     pub(crate) fn close_retired(
         &mut self,
         key: TaskKey,
@@ -214,18 +217,19 @@ impl<V: View> Batch<'_, V> {
         }
 
         let run = ledger.latest_run(index);
-        let closed_details = match resolution_note {
+        let closed_period = match resolution_note {
             Some(note) => resolve(ledger, index, note, at_ms),
             None => close_period(ledger, run, at_ms),
         };
 
+        // A deleted task's ledger is kept only for a limited time, which this change restarts.
         state.renew_ledger_retention_if_deleted(at_ms);
-        self.store_closed_periods(key, closed_details)?;
+        self.store_closed_periods(key, closed_period)?;
         Ok(true)
     }
 
-    /// Removes the period ledger that was kept when the task was deleted or lost its `period`, and returns whether
-    /// there was one. A deleted task's id stays reserved until its normal retention ends.
+    /// Removes the task's retired ledger, which was kept when the task was deleted or lost its `period` setting.
+    /// Returns whether there was one.
     pub(crate) fn purge_ledger(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
         let Some(state) = self.state_mut(key) else {
             return Ok(false);
@@ -234,10 +238,11 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         };
 
-        // The deleted task's record was kept longer for the ledger's sake. Restore its normal expiry time, and remove
-        // the record only if that time has passed.
+        // A deleted task's record normally stays only while its id is reserved, but was kept longer for the ledger's
+        // sake. Restore the normal expiry time.
         if state.life == Life::Deleted {
             state.expire_ms = Some(ledger.id_reserved_until_ms);
+            // This removes the record if that time has passed, and otherwise does nothing.
             self.expire(key, at_ms)?;
         }
 

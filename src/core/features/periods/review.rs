@@ -16,7 +16,7 @@ use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 /// The caller passes a copy of the ledger. The stored one changes only when the returned list is committed.
 pub(super) fn update_reused_ledger(dates: &Dates<'_>, ledger: &mut PeriodLedger, now_ms: u64) -> Review {
     let mut editor = LedgerEditor::new(dates, ledger, now_ms);
-    editor.update_if_reused();
+    editor.reconcile_if_back_in_use();
     editor.changes
 }
 
@@ -33,8 +33,8 @@ fn resolve_skipped_periods(dates: &Dates<'_>, ledger: &mut PeriodLedger, skipped
     resolved
 }
 
-/// Computes the list of changes (the *review*) that a task's period ledger needs after an edit, a resume, a calendar
-/// change or the end of the schedule. `None` if none of these is pending.
+/// Reviews a task's period ledger after an edit, a resume, a calendar change or the end of the schedule, and returns
+/// the changes that it needs. `None` if none of these events is pending.
 pub(super) fn pending_review(
     dates: &Dates<'_>,
     ledger: &PeriodLedger,
@@ -45,6 +45,7 @@ pub(super) fn pending_review(
     let metadata = ledger.metadata.as_ref()?;
 
     let was_edited_or_resumed = metadata.review_requested_ms.is_some();
+    // A calendar change can make a date a workday after the schedule has passed it as a day off.
     let days_off_turned_into_workdays: Vec<u32> = dates.workdays_added_too_late(ledger).collect();
     let has_schedule_ended = state.ledger_end_ms().is_some_and(|end_ms| end_ms <= now_ms);
     if !was_edited_or_resumed && !has_schedule_ended && days_off_turned_into_workdays.is_empty() {
@@ -54,7 +55,8 @@ pub(super) fn pending_review(
     // Edit a copy. The stored ledger changes only when the list of changes is committed.
     let mut copy = ledger.clone();
     let mut editor = LedgerEditor::new(dates, &mut copy, now_ms);
-    editor.update_if_reused();
+    // If the task has just taken over an old ledger, account for the time in which that was unused.
+    editor.reconcile_if_back_in_use();
     for index in days_off_turned_into_workdays {
         editor.mark_new_workday_missed(index);
     }
@@ -85,20 +87,21 @@ impl<'a> LedgerEditor<'a> {
         }
     }
 
-    /// Updates an old ledger whose task was just re-created or got its `period` setting back. Does nothing if the
-    /// leader has handled that already.
-    fn update_if_reused(&mut self) {
-        // The write that took the ledger back into use has left a request for this update in the metadata.
-        let request = match &self.ledger.metadata {
+    /// Accounts for the time in which a ledger was unused, after its task was re-created or got its `period` setting
+    /// back.
+    fn reconcile_if_back_in_use(&mut self) {
+        // The write that took the ledger back into use sets `review_requested_ms`. Committing these changes clears it.
+        let metadata = match &self.ledger.metadata {
             Some(metadata) if metadata.review_requested_ms.is_some() => metadata.clone(),
             _ => return,
         };
 
-        // The new definition may start with a later period than the one at which the old ledger stopped.
-        self.changes.skipped = resolve_skipped_periods(self.dates, self.ledger, request.skipped_periods);
+        // If the ledger stopped at 1 March and the new definition starts on 5 March, mark the days between as skipped.
+        self.changes.skipped = resolve_skipped_periods(self.dates, self.ledger, metadata.skipped_periods);
 
-        // The task may have kept running while it had no `period` setting, and so have done some periods' work.
-        let time_ranges_of_runs = request.runs_without_period_ms;
+        // The task may have kept running without its `period` setting. The periods of those runs may be done already,
+        // so mark them as in doubt, which keeps them from running automatically.
+        let time_ranges_of_runs = metadata.runs_without_period_ms;
         for (first_due_ms, last_due_ms) in time_ranges_of_runs {
             for index in self.dates.periods_processed_between(first_due_ms, last_due_ms) {
                 self.put_in_doubt_unless_done(index);
@@ -106,12 +109,17 @@ impl<'a> LedgerEditor<'a> {
         }
     }
 
-    /// Marks the period `index` as possibly done (in doubt), so that it runs only if a client names it. Does nothing
-    /// for a period that is known to be done, or for a day off.
+    /// Marks the period `index` as possibly done (in doubt), because the task ran at that time without its `period`
+    /// setting. It then runs only if a client names it. Does nothing for a period known to be done, or for a day off.
     fn put_in_doubt_unless_done(&mut self, index: u32) {
-        // The caller passes ascending ranges of periods, which can overlap.
+        // Indexes arrive in ascending ranges that can overlap, such as 1, 2, 3, 2, 3, 4. Skip the repeats.
         let is_already_listed = self.changes.in_doubt.last().is_some_and(|last| last.run.index >= index);
-        if is_already_listed || self.ledger.is_closed(index) || !self.dates.has_or_needs_run(self.ledger, index) {
+        if is_already_listed || self.ledger.is_closed(index) {
+            return;
+        }
+
+        let is_day_off = !self.dates.has_or_needs_run(self.ledger, index);
+        if is_day_off {
             return;
         }
 
@@ -127,14 +135,15 @@ impl<'a> LedgerEditor<'a> {
 
     /// Marks the period `index`, a past day off that has since become a workday, as missed.
     ///
-    /// A business day's period includes the days off before it, so Monday's run may have done Saturday's work already.
-    /// The period gets a note that says so. If there is no such run, this function leaves the period to
-    /// [`Self::add_periods_of_past_due_times`].
+    /// For example, Saturday becomes a workday after Monday's run, whose period included the weekend. Running Saturday
+    /// now could repeat that work. It is therefore marked as missed, with a note, and a person decides.
     fn mark_new_workday_missed(&mut self, index: u32) {
         // An earlier step may have dealt with the period already.
         if self.ledger.is_recorded(index) {
             return;
         }
+
+        // If no later run has covered the date, `add_periods_of_past_due_times` deals with it.
         let Some(next_business_day) = self.ledger.business_day_covering(index) else {
             return;
         };

@@ -163,9 +163,13 @@ impl Step {
         self.extra_ms >= -DAY_MS
     }
 
-    /// Decodes the ledger entry that follows `previous`: a copy of it, with all dates and times moved on by this step.
+    /// Rebuilds the ledger entry that follows `previous`.
+    ///
+    /// To save space, a series of similar entries is stored as its first entry and the steps from each to the next.
     fn next_entry(self, previous: &Entry) -> Entry {
         let mut entry = previous.clone();
+        // A step is longer than one period if it crosses days off, as from Friday to Monday. That leaves no gap in
+        // time, because Monday's period then begins on Saturday.
         entry.run.index += self.periods;
         place_directly_after(&mut entry, previous, self.period_length_ms());
 
