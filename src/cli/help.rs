@@ -54,6 +54,7 @@ pub(super) fn arranged(xcron: Command) -> Command {
 /// Makes the command's help list its subcommands under several headings. clap supports only one heading, so the list
 /// is written into the help template.
 fn with_grouped_subcommands(command: Command, groups: &Sections) -> Command {
+    // A style prints as a terminal code: `{style}` turns it on, and `{style:#}` turns it off again.
     let style = *command.get_styles().get_header();
 
     let mut list = String::new();
@@ -67,6 +68,7 @@ fn with_grouped_subcommands(command: Command, groups: &Sections) -> Command {
         }
     }
 
+    // Names in double braces are placeholders that clap fills in later. Those in single braces are filled in here.
     command.help_template(format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n{list}\n{style}Options:{style:#}\n{{options}}{{after-help}}"
     ))

@@ -370,8 +370,8 @@ impl Reporter {
                 continue;
             };
 
-            // xcron may have repeated the callback during the request, with a new report URL. A cancellation of the old
-            // URL then no longer applies.
+            // Each attempt of a run has its own report URL. If a new attempt has taken over this job during the
+            // request, the response cancels only the old attempt, and the job must go on.
             if response.cancel && path == execution.newest_report_path() {
                 cancellation.cancel();
             }

@@ -50,7 +50,9 @@ impl OutputSender {
     /// Makes one attempt to send a job's live output to a node. Remembers the update if the node has stored it, so that
     /// unchanged output need not be sent every time.
     async fn send(&mut self, reporter: &Reporter, report_path: &str, update: OutputUpdate) {
+        // Until a node confirms this update, it is unknown what it has stored.
         self.last_stored = None;
+        // This counts the unchanged updates that were left out since the last attempt to send.
         self.skipped_updates = 0;
 
         let node_index = self.node_index.unwrap_or_else(|| reporter.current_node_index());

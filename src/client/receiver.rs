@@ -435,7 +435,8 @@ struct SpawnedJob {
 }
 
 impl SpawnedJob {
-    /// Spawns the task. It calls `start_work` only if the claim wins.
+    /// Spawns a task that claims the run, and calls `start_work` if the claim wins. Several workers may receive the
+    /// same callback, and xcron grants the run to only one of them.
     fn claim_and_run<E, F>(
         reporter: Reporter,
         job: JobHeaders,
@@ -447,7 +448,8 @@ impl SpawnedJob {
     {
         let (claim_won, on_claim_won) = oneshot::channel();
         let signal_and_start = move |claim: Claim| {
-            // The send fails if the HTTP response has stopped waiting. The work starts anyway.
+            // The callback's HTTP handler waits for this signal in order to respond. If it has stopped waiting, the
+            // send fails, and the work starts anyway.
             let _ = claim_won.send(());
             start_work(claim)
         };

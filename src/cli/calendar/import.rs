@@ -239,6 +239,8 @@ impl ParsedFile {
 
     /// Reads the rows of a JSON or CSV file.
     fn read_table(text: &str, flags: &ImportFlags) -> Result<Self, String> {
+        // This collects everything except the rows: the calendar settings that a JSON file may state, such as its
+        // weekend, and the notes for the user. A CSV file has no settings, and adds only notes about what was skipped.
         let mut settings_and_notes = Dates::default();
 
         let is_json = text.trim_start().starts_with(['{', '[']);
@@ -332,10 +334,10 @@ fn decode_east_asian(bytes: &[u8]) -> Option<Cow<'_, str>> {
     if candidates.next().is_some() { None } else { Some(text) }
 }
 
-/// Decides what it means that the file omits some weekend days between its first and last date.
+/// Adds the weekend days that the file omits as workdays, if the file is a complete list of days off.
 ///
-/// With `--as days-off`, they are added as workdays. Without `--as`, this fails if the file lists nearly all weekend
-/// days, because the few omitted ones are probably worked.
+/// `--as days-off` declares such a list, whereas `--as holidays` declares a file that need not list weekends. Without
+/// `--as`, this fails if the file lists nearly all weekend days, because the few omitted ones are probably worked.
 fn add_omitted_weekend_days_if_worked(
     dates: &mut Dates,
     declared_content: Option<FileContent>,
@@ -345,6 +347,7 @@ fn add_omitted_weekend_days_if_worked(
     let (listed, missing): (Vec<_>, Vec<_>) = covered_dates
         .filter(|date| weekend.contains(&date.0.weekday()))
         .partition(|date| dates.days.contains_key(date));
+    // For example, a file that lists 100 of a year's 104 weekend days.
     let lists_nearly_all = listed.len() > WEEKEND_DAYS_LISTED_PER_OMITTED * missing.len();
 
     match (declared_content, missing.first()) {
@@ -451,9 +454,12 @@ fn reduce_to_exceptions(dates: &mut Dates, weekend: &[Weekday]) {
 }
 
 /// Describes why the file's workdays were probably misread. Returns `None` if they are plausible.
+///
+/// `coverage` says which days the file classifies: only workdays, every day, or only the exceptions to a normal week.
 fn implausible_workdays(workdays: &ListedWorkdays, coverage: Coverage) -> Option<String> {
     match coverage {
-        // Ordinary weekdays are worked anyway, so the file is probably meant as a list of all business days.
+        // The file has no holidays, but marks days such as a Tuesday as workdays. Those are worked anyway, so the file
+        // is probably meant as a list of all business days.
         Coverage::WorkdaysOnly => {
             let count = workdays.on_weekdays.len();
             let example = workdays.on_weekdays.first()?;

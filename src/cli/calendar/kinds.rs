@@ -59,9 +59,13 @@ fn has_categories(field: &Field, rows_by_text: &RowsByText<'_>, file_row_count: 
             // In a column that is blank in some rows, any text sets its rows apart.
             let rows_with_text: usize = rows_by_text.values().map(Vec::len).sum();
             let has_blank_cells = rows_with_text < file_row_count;
-            groups.any(|rows| count_distinct_holidays(rows) >= 2 || has_blank_cells)
+            if has_blank_cells {
+                return groups.next().is_some();
+            }
+            groups.any(|rows| count_distinct_holidays(rows) >= 2)
         }
-        // Free text is weaker evidence. More holidays must share it, and the type of one of them must be unknown.
+        // Free text is weaker evidence, so more holidays must share it. It also matters only if one of those rows has
+        // no type of day yet, because the text might then be what states that type.
         Field::Prose(_) => {
             groups.any(|rows| count_distinct_holidays(rows) >= 3 && rows.iter().any(|row| row.day_type.is_none()))
         }

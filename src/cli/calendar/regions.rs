@@ -36,6 +36,8 @@ pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut 
         return Err(region_question(&reason, entries));
     }
 
+    // A remaining "regional holiday" that names its regions applies to the user, and so becomes a day off. One that
+    // names none is left for the user to decide, unless `--region none` has ruled it out.
     for entry in entries {
         if entry.day_type == Some(DayType::RegionalHoliday) {
             resolve_regional_holiday(entry, flags);
@@ -135,15 +137,19 @@ fn region_question(reason: &str, entries: &[Entry]) -> String {
     // Only the start of a long list is shown, so put a region such as `BY` before its parts `BY-AU` and `BY (partly)`.
     choices.sort_by_key(|label| nesting_depth(label));
 
-    // The two special values go first, if they would select anything.
+    // Two special values go first, if they would select anything. `other` selects rows such as "All except Ticino".
     if entries.iter().any(|entry| entry.excludes_regions) {
         choices.insert(0, "other (for a region that the file does not name)");
     }
+    // `none` selects only the rows that apply everywhere.
     if has_nationwide_rows(entries) {
         choices.insert(0, NO_REGION);
     }
 
-    format!("{reason}: pass --region with one or more of {}", join(&choices))
+    format!(
+        "{reason}: pass --region with one or more of {}",
+        join_truncated(&choices)
+    )
 }
 
 /// How deep a label lies within other regions: 0 for `BY`, and 1 for `BY-AU` or `BY (partly)`.
@@ -151,7 +157,7 @@ fn nesting_depth(label: &str) -> usize {
     label.matches(['-', '(']).count()
 }
 
-fn join(region_labels: &[&str]) -> String {
+fn join_truncated(region_labels: &[&str]) -> String {
     let listed = region_labels[..region_labels.len().min(LISTED_MAX)].join(", ");
     let rest = if region_labels.len() > LISTED_MAX { ", ..." } else { "" };
 
@@ -274,6 +280,7 @@ impl Selection {
         for name in names {
             let is_country = selection.countries.contains(&normalised(name));
             if is_country {
+                // The country is already selected, but a region may have the same name: `DE` is Germany and Delaware.
                 selection.add_region_named_like_country(name, entries);
             } else {
                 selection.add_region_and_its_country(name, entries)?;
@@ -336,7 +343,8 @@ impl Selection {
         // too. The file writes such a holiday as "All except Ticino".
         let has_chosen_only_countries = self.regions.is_empty() && !self.countries.is_empty();
         if has_chosen_only_countries {
-            return entry.excludes_regions;
+            let applies_in_nearly_all_regions = entry.excludes_regions;
+            return applies_in_nearly_all_regions;
         }
 
         self.regions.iter().any(|region| region.observes(entry))
@@ -464,30 +472,33 @@ fn check_nationwide_rows_kept(
     Ok(())
 }
 
-/// Looks for a dropped region label that means "everywhere" in words that the import does not know, such as "Alle
-/// Länder". `kept` and `dropped` are the rows that `--region` selects and rejects.
+/// Looks for a region label that means "everywhere" in words that the import does not know, such as "Alle Länder".
+/// `--region BY` would drop its rows, and so lose the nationwide holidays.
+///
+/// `kept` and `dropped` are the rows that `--region` selects and rejects.
 fn find_nationwide_label<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> Option<SuspectedNationwideLabel<'a>> {
     // If a kept row has no region, the file marks its nationwide days in a way that the import understands.
     if kept.is_empty() || kept.iter().any(|entry| entry.regions.is_empty()) {
         return None;
     }
 
-    // Nationwide holidays usually outnumber those of a single region. So suspect the most frequent dropped label that
-    // is not known to be a real region.
-    let real_regions = evident_regions(kept, dropped);
+    // A label is certainly a real region if a row lists it beside another one, or if its date is also in a kept row.
+    let real_regions = labels_of_real_regions(kept, dropped);
+    // Nationwide holidays usually outnumber those of one region, so suspect the most frequent of the other labels.
     let (label, row_count) = labels_most_frequent_first(dropped)
         .into_iter()
         .find(|(label, _)| !real_regions.contains(label))?;
 
-    // The user may have chosen the nationwide label, as in `--region 'BY,Alle Länder'`. Then a kept label is a more
-    // frequent suspect than the dropped one, and no nationwide rows are missing.
-    let kept_suspect_row_count = row_count_of_kept_suspect(kept, &real_regions);
-    if kept_suspect_row_count > row_count {
+    // The user may already have chosen the nationwide label, as in `--region 'BY,Alle Länder'`. Assume so if a kept
+    // label that is not certainly a region has more rows than the dropped one.
+    let kept_label_row_count = row_count_of_likeliest_kept_nationwide_label(kept, &real_regions);
+    if kept_label_row_count > row_count {
         return None;
     }
 
     // A file that never lists two regions in one row may hold unrelated markets, which have no nationwide days.
     let has_related_regions = kept.iter().chain(dropped).any(|entry| entry.regions.len() > 1);
+    // The suspect must also have enough rows for a country's holidays, and more than the user's regions have.
     let has_many_rows = row_count >= NATIONWIDE_ROWS_MIN && row_count > kept.len();
     Some(SuspectedNationwideLabel {
         label,
@@ -498,7 +509,7 @@ fn find_nationwide_label<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> Option<
 
 /// Counts the rows of the most frequent `kept` label that may mean "everywhere", because it is not one of the
 /// `real_regions`. Returns 0 if there is no such label.
-fn row_count_of_kept_suspect(kept: &[Entry], real_regions: &BTreeSet<&str>) -> usize {
+fn row_count_of_likeliest_kept_nationwide_label(kept: &[Entry], real_regions: &BTreeSet<&str>) -> usize {
     let kept_labels = labels_most_frequent_first(kept);
     // A single kept label is the user's own region.
     if kept_labels.len() <= 1 {
@@ -513,7 +524,7 @@ fn row_count_of_kept_suspect(kept: &[Entry], real_regions: &BTreeSet<&str>) -> u
 
 /// The labels that evidently name real regions. A label for "everywhere" would never be listed beside another, and
 /// its dates would not be repeated in the `kept` rows, which are those of the user's regions.
-fn evident_regions<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> BTreeSet<&'a str> {
+fn labels_of_real_regions<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> BTreeSet<&'a str> {
     let multi_region_rows = kept.iter().chain(dropped).filter(|entry| entry.regions.len() > 1);
     let kept_spans: BTreeSet<_> = kept.iter().flat_map(|entry| &entry.spans).collect();
     let same_date_rows = dropped
@@ -542,5 +553,9 @@ fn describe_dropped(dropped: &[Entry]) -> Option<String> {
         names.insert(0, UNLISTED_REGION);
     }
 
-    Some(format!("rows of other regions: {} ({})", dropped.len(), join(&names)))
+    Some(format!(
+        "rows of other regions: {} ({})",
+        dropped.len(),
+        join_truncated(&names)
+    ))
 }

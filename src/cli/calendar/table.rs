@@ -46,6 +46,7 @@ fn parse_rows(
 ) -> Result<Vec<ParsedRow>, String> {
     // Some tables mark their holidays in a column, as with an "x" under "Holiday".
     let holiday_heading = holiday_marker_heading(rows, roles);
+    // A column of countries has the role `Region` too, but does not count here.
     let table_has_region_column = roles
         .iter()
         .any(|(heading, role)| *role == Column::Region && !is_country(heading));
@@ -69,6 +70,7 @@ fn parse_rows(
         if let Some(holiday_heading) = holiday_heading {
             row.mark_unclear_if_no_holiday_mark(cells, holiday_heading);
         }
+        // A "regional holiday" that names only its country must not become a holiday in all of that country.
         row.clear_country_if_regions_are_missing();
         parsed_rows.push(row);
     }
@@ -243,7 +245,9 @@ impl ParsedRow {
 
     /// Records one cell in the row, according to the role of its column.
     fn add_cell(&mut self, cell: &Cell<'_>, date_format: Option<&str>) -> Result<(), String> {
+        // A text such as "7 days in all" hints at days that the row does not list. Save it for a warning.
         self.note_mention_of_further_days(cell);
+        // A cell such as "Nationwide: yes" or "Half day: no" says only what is assumed anyway.
         if cell.confirms_default() {
             return Ok(());
         }
@@ -365,6 +369,8 @@ impl ParsedRow {
         if heading_type == DayType::ObservanceOrHalfDay {
             let says_no = cell.yes_or_no == Some(false);
             if !says_no {
+                // This overrides "public holiday" in another cell. The label, such as "Half day: 13:00", is for
+                // messages.
                 self.refine_day_type(heading_type, &cell.label());
             }
             return Ok(());
@@ -378,6 +384,7 @@ impl ParsedRow {
         if is_malformed_date(cell.text) {
             return Err(not_a_date_message(cell.text));
         }
+        // The text may be the holiday's name, as "Easter" under "Holiday" is. Otherwise the user has to decide the row.
         self.add_name_or_mark_unclear(cell);
         Ok(())
     }
@@ -414,17 +421,17 @@ impl ParsedRow {
             self.date_error = Some(not_a_date_message(cell.text));
         }
 
-        // A text is a name under a heading such as "Title", and also under one that is a type of day, such as
-        // "Holiday".
+        // "Easter" is the holiday's name under the heading "Title", and also under the heading "Holiday".
         let is_name = matches!(cell.column, Column::Name | Column::MarksDaysAs(_));
         if is_name {
             self.entry.names.push(cell.text.to_owned());
         } else if let Some(day_type) = cell.parse_day_type() {
             self.add_described_type(cell, day_type);
         } else if cell.column == Column::Kind {
-            // An unknown term under a heading such as "Type" needs the user's decision.
+            // A heading such as "Type" shows that this unknown term matters, so the user has to decide the row.
             self.entry.mark_unclear(cell.text);
         } else {
+            // Under any other heading it may be a harmless remark. Only save it, to compare it with other rows later.
             self.add_unrecognised_text(cell);
         }
     }
@@ -473,8 +480,11 @@ impl ParsedRow {
     }
 
     /// Converts the row into one entry for each of its dates. `end_mode` says whether an end date is inclusive.
+    ///
+    /// Each date comes with a `heading_type`: the type of day that its column's heading states, as "Workdays" does.
     fn into_entries(mut self, end_mode: End) -> Result<Vec<Entry>, String> {
-        // The day on which a holiday is observed replaces its nominal date.
+        // The day on which a holiday is observed replaces its nominal date. The heading "Observed" states no type of
+        // day.
         if let Some(observed) = self.observed {
             let heading_type = None;
             self.dates = vec![(observed, heading_type)];

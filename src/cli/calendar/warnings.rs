@@ -175,9 +175,11 @@ fn holidays_on_weekends(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
         .partition(|date| weekend.contains(&date.0.weekday()));
     on_weekends.retain(|date| !is_in_longer_holiday(dates, *date, weekend));
 
-    // Only the start of a long list is shown.
+    // Only the start of a long list is shown, so put the suspicious dates first. A date whose name is also that of a
+    // holiday on a weekday is probably a real holiday, and goes last.
     sort_likely_workdays_first(&mut on_weekends, &on_weekdays, dates);
 
+    // This gives no warning if the list is empty.
     with_list(
         "these holidays fall on the weekend, so they have no effect; check for a missing substitute day, \
          or pass --kind NAME=workday if one is worked",

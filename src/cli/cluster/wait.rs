@@ -45,21 +45,24 @@ async fn wait_until_settled(api: &Api, timeout_ms: u64) -> anyhow::Result<Cluste
     let mut clean_checks = 0;
 
     loop {
-        let reason = match read_status(api).await {
+        let obstacle = match read_status(api).await {
             Ok(status) => {
-                let Some(reason) = find_obstacle(&status) else {
-                    clean_checks += 1;
-                    if clean_checks >= CLEAN_CHECKS {
-                        return Ok(status);
-                    }
-                    sleep(POLL_INTERVAL).await;
-                    continue;
-                };
-                reason
+                let obstacle = find_obstacle(&status);
+                let is_last_check = clean_checks + 1 >= CLEAN_CHECKS;
+                if obstacle.is_none() && is_last_check {
+                    return Ok(status);
+                }
+                obstacle
             }
             // The node that we poll may be restarting, so this is one more reason to wait.
-            Err(error) if Exit::of_error(&error) == Exit::Unavailable => format!("{error:#}"),
+            Err(error) if Exit::of_error(&error) == Exit::Unavailable => Some(format!("{error:#}")),
             Err(error) => return Err(error),
+        };
+
+        let Some(reason) = obstacle else {
+            clean_checks += 1;
+            sleep(POLL_INTERVAL).await;
+            continue;
         };
         clean_checks = 0;
 

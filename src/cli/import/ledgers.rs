@@ -55,9 +55,7 @@ pub(super) async fn import_early(client: &Client, ledgers: &[NamedLedger]) -> an
 
 /// Imports the ledgers that were not created along with a task. A ledger records which periods a task has processed.
 ///
-/// Creating a task also creates its ledger. So only two kinds are left: ledgers that have no task, and ledgers whose
-/// task was refused because its id is taken. `task_results` has the results of creating the tasks, and gets those of
-/// these ledgers too.
+/// `task_results` has the results of creating the tasks, and is updated with the results for these ledgers.
 pub(super) async fn import(
     client: &Client,
     ledgers: Vec<NamedLedger>,
@@ -70,9 +68,11 @@ pub(super) async fn import(
     } in ledgers
     {
         if !has_task {
+            // The export has only the ledger, so it gets a result of its own.
             task_results.push(import_without_task(client, &ledger, task_name).await?);
         } else if let Some(refusal) = find_id_taken_refusal(task_results, &task_name) {
-            import_for_refused_task(client, &ledger, refusal).await?;
+            // The task's id was taken, so neither the task nor its ledger was created.
+            import_and_append_result_to_refusal(client, &ledger, refusal).await?;
         }
     }
     Ok(())
@@ -94,7 +94,11 @@ fn find_id_taken_refusal<'a>(task_results: &'a mut [TaskResult], name: &str) -> 
 }
 
 /// Imports the ledger of a task that the node has refused, and appends the result to the text of that `refusal`.
-async fn import_for_refused_task(client: &Client, ledger: &Ledger, refusal: &mut Problem) -> anyhow::Result<()> {
+async fn import_and_append_result_to_refusal(
+    client: &Client,
+    ledger: &Ledger,
+    refusal: &mut Problem,
+) -> anyhow::Result<()> {
     let response: Result<TaskRevision, Problem> = send(ledger.request(client)).await?;
     let remark = match response {
         Ok(_) => "only its ledger was imported".to_owned(),

@@ -122,7 +122,9 @@ pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::R
     } else {
         client.get_namespace(name).decode_as()
     };
-    match send(get).await? {
+    // `?` returns a failure to reach the node. The remaining `Err` is the node's refusal of the request.
+    let stored_or_refusal = send(get).await?;
+    match stored_or_refusal {
         // A "free" quota has no limits, so there is nothing to overwrite.
         Ok(stored) if stored.quota.is_free() => {}
         Ok(stored) if stored.quota == line.quota => return Ok(Outcome::MatchesExport),
@@ -134,13 +136,15 @@ pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::R
         Err(problem) => return Ok(Outcome::NotImported(problem.detail)),
     }
 
-    // The client's methods require a typed body, but `.json` below replaces it with the quota as it was exported.
+    // The quota must be sent exactly as it was exported, but the client's methods accept only a `SetQuota`. So build
+    // the request with an empty one, and then replace its body.
     let placeholder = SetQuota::default();
     let put: Request<QuotaResponse> = if is_default {
         client.put_default_quota(&placeholder).decode_as()
     } else {
         client.put_namespace(name, &placeholder).decode_as()
     };
-    let response = send(put.json(serde_json::to_vec(&line.quota)?)).await?;
+    let exported_quota = serde_json::to_vec(&line.quota)?;
+    let response = send(put.json(exported_quota)).await?;
     Ok(Outcome::of_write(response))
 }

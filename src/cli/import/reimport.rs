@@ -206,6 +206,7 @@ impl ImportedTask {
             update.changes.push(format!("it gets the name {name:?}"));
         }
 
+        // `source` is read from the task's `crontab` label.
         let has_crontab_label = self.source.is_some();
         if !has_crontab_label {
             let labels = BTreeMap::from([(LABEL.to_owned(), Some(crontab_name.to_owned()))]);

@@ -366,8 +366,8 @@ impl Report {
 
     /// Warns of what the user should check in the tasks that have come back.
     fn warn_of_revived_tasks(&self) {
-        // Applications delete single tasks on purpose, so undoing that may be a mistake. The message's example is a
-        // shop that gets the payment for an order, and then deletes the task that would cancel the unpaid order.
+        // A delete by id is usually deliberate, so undoing it may be a mistake. The message gives an example: when an
+        // order is paid, a shop deletes the task that would have cancelled the order.
         warn_if_any(
             self.revived_after_delete_by_id,
             "selected tasks that were deleted by their id, as a payment does",

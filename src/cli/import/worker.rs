@@ -163,14 +163,16 @@ fn check_same_user(previous: &str, settings: &Settings<'_>) -> anyhow::Result<()
         return Ok(());
     };
     let old_user = old_file.get("user").and_then(toml::Value::as_str);
+    // A shared job id shows that the file was written from the same crontab.
     let is_same_crontab = old_file
         .get("jobs")
         .is_some_and(|jobs| settings.jobs.keys().any(|id| jobs.get(id).is_some()));
 
+    // In the messages, "they" are the new crontab lines, and "it" is the existing worker file.
     let reason = match (old_user, settings.user) {
         (Some(old), Some(new)) if old == new => return Ok(()),
         (Some(old), Some(new)) => format!("they run as {new}, but its jobs as {old}"),
-        // At least one user is unknown. A shared job id shows that the same crontab is being imported again.
+        // In all remaining cases at least one user is unknown. Accept that if the same crontab is being imported again.
         _ if is_same_crontab => return Ok(()),
         (None, Some(new)) => format!("they run as {new}, but it has no `user`: set that if it is the same"),
         (Some(old), None) => format!("they name no user, and would run as {old}: add a user column if that is meant"),
@@ -261,8 +263,9 @@ async fn fetch_secret_command(api: &Api, file: &Path) -> String {
         None => String::new(),
     };
 
+    let secret_name = SIGNED_WITH;
     let file = shell_word(&file.to_string_lossy());
-    format!("(umask 077; xcron secret {SIGNED_WITH}{flag} > {file})")
+    format!("(umask 077; xcron secret {secret_name}{flag} > {file})")
 }
 
 /// How many further commands can run at once because new tasks may overlap themselves.

@@ -32,7 +32,7 @@ pub(super) async fn build_join_file(directory: &Path) -> anyhow::Result<JoinFile
         .await
         .context("cannot read the current members and settings from this node")?;
     ensure!(
-        cluster.release_reports_settings(),
+        cluster.can_report_settings(),
         "this node still runs an older release: restart it first"
     );
     check_keys(&file, &cluster)?;

@@ -235,13 +235,13 @@ fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &RunningC
     let previous_hosts = std::mem::take(&mut file.hosts);
     cluster.update_join_file(file);
 
-    // `file.hosts` now lists only the cluster's current members. But a file that names this machine describes a group
-    // of machines that are installed together, and the new node must know those that have yet to join.
+    // `file.hosts` now lists only the cluster's current members. If the old list included this machine, it was the list
+    // of all machines that are being installed together. Some may not have joined yet, so keep them.
     if previous_hosts.contains(&own_node.host) {
         append_missing_hosts(&mut file.hosts, previous_hosts);
     }
 
-    if cluster.release_reports_settings() {
+    if cluster.can_report_settings() {
         print(&format!(
             "took the current settings from the cluster at {}\n",
             cluster.host

@@ -303,28 +303,28 @@ impl JoinFile {
         template.replace(own_url_placeholder, &self.url(host))
     }
 
-    /// The settings that depend on the node `own`, or that have their own field in the join file. Each is a key and
-    /// its string value. `directory` has the node's keys.
-    fn own_settings(&self, own: &OwnNode, zone: &str, directory: &Path, data: &Path) -> Vec<(&'static str, String)> {
+    /// The configuration of the joining `node`, as keys and string values: the settings that differ between nodes, and
+    /// those that the join file stores in dedicated fields. `directory` has the node's keys.
+    fn own_settings(&self, node: &OwnNode, zone: &str, directory: &Path, data: &Path) -> Vec<(&'static str, String)> {
         let peer_port = self.port.saturating_add(PEER_PORT_OFFSET);
         let peers: Vec<_> = self
             .hosts
             .iter()
-            .filter(|host| **host != own.host)
+            .filter(|host| **host != node.host)
             .map(|host| with_port(host, peer_port))
             .collect();
 
-        let public_url = self.public_urls_of(&own.host);
+        let public_url = self.public_urls_of(&node.host);
 
         let path_of = |name| directory.join(name).display().to_string();
         let mut own_settings = vec![
-            ("name", own.name.clone()),
+            ("name", node.name.clone()),
             ("zone", zone.to_owned()),
             ("data", data.display().to_string()),
-            ("listen", SocketAddr::new(own.address, self.port).to_string()),
+            ("listen", SocketAddr::new(node.address, self.port).to_string()),
             (PUBLIC_URL, public_url),
-            ("peer_listen", SocketAddr::new(own.address, peer_port).to_string()),
-            ("peer_advertise", with_port(&own.host, peer_port)),
+            ("peer_listen", SocketAddr::new(node.address, peer_port).to_string()),
+            ("peer_advertise", with_port(&node.host, peer_port)),
             ("join", peers.join(",")),
             // The setting `found` says when a node creates a new cluster by itself. This node must never do so.
             ("found", "never".to_owned()),

@@ -59,7 +59,7 @@ impl RunningCluster {
 
         while let Some(response) = responses.next().await {
             match response {
-                Ok(cluster) if cluster.release_reports_settings() => return Ok(Some(cluster)),
+                Ok(cluster) if cluster.can_report_settings() => return Ok(Some(cluster)),
                 // An older release does not report the settings, so prefer a response from a newer one.
                 Ok(cluster) => from_older_release = Some(cluster),
                 Err(error) => match Exit::of_error(&error) {
@@ -81,7 +81,7 @@ impl RunningCluster {
     }
 
     /// Whether the responding host's release is new enough to report the nodes' settings.
-    pub(super) fn release_reports_settings(&self) -> bool {
+    pub(super) fn can_report_settings(&self) -> bool {
         !self.settings_by_node.is_empty()
     }
 

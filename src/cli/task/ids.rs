@@ -22,7 +22,8 @@ impl Ids {
     ) -> anyhow::Result<()> {
         let separator = separator_between_tasks(api, show);
 
-        // A task that fails prints nothing, so a separator is needed only after one that has succeeded.
+        // A task that fails prints no output, so a separator is due only right after a success. If A succeeds, B fails
+        // and C succeeds, the separator is printed before B is tried, and C needs no second one.
         let mut has_previous_task_succeeded = false;
         let print_task = async |id: &str| {
             let leading_separator = has_previous_task_succeeded.then_some(separator);

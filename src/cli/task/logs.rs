@@ -54,6 +54,7 @@ impl Logs {
             ));
         }
 
+        // The API hides a job's output from tokens without the scope `write`, so the job would seem to be silent.
         require_write_scope(api).await?;
 
         // Following can take long, so use a client that retries and moves on to other nodes.
@@ -85,9 +86,10 @@ impl Logs {
             note_age(client, received_at).await;
         }
 
-        // A user who has named no run may be looking for a failed one. If this run is not it, point out any others.
-        let has_named_run = self.fire_id.is_some();
-        if !has_named_run && !run.is_unresolved_failure() {
+        // A user who gives no run id often wants to see a failure. If the run shown is not one, mention those that are.
+        let has_given_run_id = self.fire_id.is_some();
+        let may_want_another_run = !has_given_run_id && !run.is_unresolved_failure();
+        if may_want_another_run {
             note_unresolved_failures(client, &self.id).await;
         }
         Ok(())

@@ -269,7 +269,8 @@ async fn unfinished_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRu
 /// The task's runs that await another attempt.
 async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>> {
     let client = api.auxiliary_client();
-    // The page size limits only the finished runs. The first page has all those in progress.
+    // The API calls runs "fires". The page size limits only the finished runs: the first page has all those in
+    // progress.
     let mut retrying = client.list_fires(id).page_size(1).await?.in_progress;
     // `Trigger::Result` marks a request that only announces another run's result, so leave those out.
     retrying.retain(|run| run.retry_at.is_some() && run.trigger != Trigger::Result);
@@ -277,12 +278,13 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
         return Ok(Vec::new());
     }
 
-    // That list lacks each run's failure reason and period, so fetch both separately.
+    // That list lacks each run's failure reason, which is in the task's status, and its period. Fetch both.
     let retry_details = client.tasks().get(id).await?.retrying;
     let periods = running_periods(client, id).await?;
 
     let mut runs = Vec::new();
     for run in retrying {
+        // The task's status identifies a run by its due time and the time of its next attempt.
         let retry = retry_details
             .iter()
             .find(|retry| retry.due_at == run.due_at && Some(retry.retry_at) == run.retry_at);
@@ -294,7 +296,7 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
         let period = periods
             .iter()
             .find(|period| period.fire_id.as_ref() == Some(&run.fire_id));
-        let period_label = period.map(|period| period.period.clone());
+        let period_label = period.map(|status| status.period.clone());
         runs.push(UnfinishedRun::awaiting_next_attempt(run, &retry.reason, period_label));
     }
     Ok(runs)
@@ -312,8 +314,8 @@ async fn running_periods(client: &Client, id: &str) -> anyhow::Result<Vec<Period
     }
 }
 
-/// Picks the run to act on when the user has named none. Runs that have failed for good ("open failures") take
-/// precedence over runs that await another attempt.
+/// Picks the run to act on when the user has named none. The candidates are the runs that have failed for good, or else
+/// the runs that await another attempt.
 ///
 /// Fails unless there is exactly one candidate. The error then suggests `xcron task <subcommand>`.
 pub(super) async fn only_unfinished(api: &Api, id: &str, subcommand: &str) -> anyhow::Result<UnfinishedRun> {
@@ -323,6 +325,7 @@ pub(super) async fn only_unfinished(api: &Api, id: &str, subcommand: &str) -> an
     }
 
     if runs.is_empty() {
+        // There is no candidate of either kind. The message names only the usual one, a run that has failed for good.
         let message = format!("{id} has no open failure that waits for a retry");
         return Err(CliError::new(Exit::Conflict, message).into());
     }
@@ -337,6 +340,7 @@ pub(super) async fn only_unfinished(api: &Api, id: &str, subcommand: &str) -> an
     }
 
     let message = format!("{id} has {} unfinished runs", runs.len());
+    // Users know a run's `fire_id` from the `webhook-id` header of its callback.
     let advice = format!("name one: xcron task {subcommand} {id} WEBHOOK-ID");
     Err(CliError::new(Exit::Conflict, message).next(advice).into())
 }

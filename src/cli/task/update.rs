@@ -169,7 +169,9 @@ fn complete_schedule(patch: &mut TaskPatch, task: &TaskInfo, resets: &[Reset]) -
     };
 
     if let Patch::Set(new) = &mut patch.schedule {
-        *new = schedule::completed(std::mem::take(new), stored.schedule.clone(), context)?;
+        let partial = std::mem::take(new);
+        *new = schedule::fill_in_from_stored(partial, stored.schedule.clone(), context)?;
+
         for part in schedule::dropped(&stored.schedule, new, resets) {
             complain(&format!("note: the new schedule does not keep the task's {part}"));
         }
@@ -191,9 +193,10 @@ fn is_or_becomes_template(task: &TaskInfo, patch: &TaskPatch) -> bool {
 /// replaces its body with `new_body`.
 fn complete_callback(patch: &mut TaskPatch, task: TaskInfo, new_body: Option<&RawJson>) -> anyhow::Result<()> {
     let stored = task.definition.callback;
+    // Start from the changes to the callback that `patch` already has, if any.
     let mut callback = patch.callback.value().cloned().unwrap_or_default();
 
-    // The API replaces this list as a whole, so send the stored names again.
+    // The user means to add these names, but the API replaces the list as a whole. So send the stored names too.
     if let Patch::Set(names) = &mut callback.secret_headers {
         names.extend(stored.secret_headers);
     }
@@ -202,7 +205,8 @@ fn complete_callback(patch: &mut TaskPatch, task: TaskInfo, new_body: Option<&Ra
         callback.body = body::patch_between(stored.body.as_ref(), new_body)?.into();
     }
 
-    if !is_default(&callback) {
+    let changes_callback = !is_default(&callback);
+    if changes_callback {
         patch.callback = callback.into();
     }
     Ok(())

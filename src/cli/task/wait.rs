@@ -221,12 +221,14 @@ async fn describe_if_in_progress(
     task: &TaskInfo,
     followed: &FollowedRun<'_>,
 ) -> anyhow::Result<Option<String>> {
+    // If each run processes a period, such as a day, follow that period. `started` is the API's response to starting
+    // the run.
     if followed.has_period {
         return describe_period_in_progress(client, id, followed.started).await;
     }
 
-    // Look for the run's outcome before looking among the runs in progress. Those are matched by due time, so another
-    // run with the same due time could be mistaken for this one.
+    // Check for the run's outcome first. Runs in progress are recognised only by their due time, so after this run has
+    // ended, another one with the same due time could be mistaken for it.
     if followed.has_ended(task) {
         return Ok(None);
     }
@@ -235,12 +237,13 @@ async fn describe_if_in_progress(
 
 /// Finds the followed run in the task's history, after it has ended.
 ///
-/// If no run has its id, takes one with the same trigger and due time. That is needed because a run without an attempt
-/// has no id, and a run's id changes if the task is updated while the run waits.
-async fn find_ended_run(client: &Client, id: &str, followed: &FollowedRun<'_>) -> anyhow::Result<Fire> {
-    let mut history = client.list_fires(id).items();
+/// Prefers the run with the same run id (`fire_id`). Otherwise takes one with the same trigger and due time, because a
+/// run without an attempt has no id, and a run's id changes if the task is updated while the run waits.
+async fn find_ended_run(client: &Client, task_id: &str, followed: &FollowedRun<'_>) -> anyhow::Result<Fire> {
+    let mut history = client.list_fires(task_id).items();
     let mut fallback = None;
     while let Some(run) = history.try_next().await? {
+        // This compares the run ids. It needs the trigger because a manual retry has the id of the original run.
         if followed.matches(run.outcome.trigger, run.outcome.fire_id.as_ref()) {
             return Ok(run);
         }

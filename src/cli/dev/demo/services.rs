@@ -95,7 +95,8 @@ impl Receive for Endpoint {
                 tokio::spawn(self.service.clone().simulate_payment_clearing(job, trigger.to_owned()));
                 (202, r#"{"accepted": true}"#)
             }
-            // Only the scheduled run for that day fails, so that a manual retry succeeds.
+            // Only the scheduled run for that day fails, so that a manual retry succeeds. A scheduled request that has
+            // neither a period nor such a query fails too.
             ("/bank-b", _) if trigger == "schedule" && header(PERIOD) == late_period => {
                 (404, r#"{"error": "the bank has not uploaded this file yet"}"#)
             }
@@ -143,7 +144,8 @@ impl Service {
         };
         drop(self.reporter.send(&job.report_path, &report).await);
 
-        // Keep one job running, so that the dashboard always has one to show.
+        // Keep one job running, so that the dashboard always has one to show. Several runs of a backfill may end at
+        // once, so `is_backfill` lets only the first of them start a job.
         self.start_next_job_if_idle(is_backfill).await;
     }
 

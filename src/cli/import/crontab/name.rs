@@ -77,7 +77,7 @@ pub(in crate::import) fn of(line: &str) -> String {
         working_directory: "",
         commands_left: &Cell::new(COMMANDS_MAX),
     };
-    match name_line(line, context) {
+    match propose_name_for_line(line, context) {
         Some(candidate) => candidate.name.chars().take(NAME_CHARS_MAX).collect(),
         None => UNNAMED.to_owned(),
     }
@@ -100,7 +100,7 @@ pub(super) fn id_prefix(name: &str) -> String {
 ///
 /// The command with the highest [`Relevance`] provides the name, and the earlier one wins a tie. Returns `None` if no
 /// command is recognised.
-fn name_line(line: &str, context: LineContext<'_>) -> Option<NameCandidate> {
+fn propose_name_for_line(line: &str, context: LineContext<'_>) -> Option<NameCandidate> {
     let commands = split(line);
     let mut working_directory = context.working_directory;
     let mut best: Option<NameCandidate> = None;
@@ -122,7 +122,7 @@ fn name_line(line: &str, context: LineContext<'_>) -> Option<NameCandidate> {
             working_directory,
             ..context
         };
-        if let Some(candidate) = name_command(&command.words, command_context)
+        if let Some(candidate) = propose_name_for_command(&command.words, command_context)
             && best_relevance.is_none_or(|relevance| candidate.relevance > relevance)
         {
             best = Some(candidate);
@@ -134,7 +134,8 @@ fn name_line(line: &str, context: LineContext<'_>) -> Option<NameCandidate> {
 /// Proposes a task name for one command of a crontab line, such as `report.py` for `nice python3 report.py`.
 ///
 /// Returns `None` if the command has no recognisable program, or if the line has too many commands.
-fn name_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+fn propose_name_for_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+    // All copies of `context` share one budget of commands for the line, which bounds the recursion. Use up one.
     if !context.try_count_command() {
         return None;
     }
@@ -147,7 +148,8 @@ fn name_command(words: &[String], context: LineContext<'_>) -> Option<NameCandid
     }
 
     let program = file_name(path);
-    if let Some(launched) = name_launched_command(program, arguments, context) {
+    // A launcher, as in `timeout 60 backup.sh`, is named after the command that it starts.
+    if let Some(launched) = propose_name_for_launched_command(program, arguments, context) {
         return Some(launched);
     }
     // An HTTP request often just pings a monitor after the real work, so it ranks below a script in the same line.
@@ -157,8 +159,9 @@ fn name_command(words: &[String], context: LineContext<'_>) -> Option<NameCandid
             relevance: Relevance::Supporting,
         });
     }
+    // A command such as `$PHP cron.php` is named after its script, or else after the variable.
     if program.starts_with(['$', '`']) {
-        return name_variable_command(program, arguments, context);
+        return propose_name_for_variable_command(program, arguments, context);
     }
     if !is_simple_word(program) {
         return None;
@@ -166,18 +169,19 @@ fn name_command(words: &[String], context: LineContext<'_>) -> Option<NameCandid
 
     // Look past a custom locking wrapper, as in `with-lock /run/payout.lock /opt/payout`.
     if program.contains("lock")
-        && let Some(locked) = name_command_after_lock_file(arguments, context)
+        && let Some(locked) = propose_name_after_lock_file(arguments, context)
     {
         return Some(locked);
     }
-    Some(name_program(path, arguments, context))
+    Some(propose_name_for_program(path, arguments, context))
 }
 
 /// Proposes a task name for the program at `path`, and rates how likely it is to be the main work of its crontab line.
 /// A script among the arguments can extend or replace the name.
-fn name_program(path: &str, arguments: &[String], context: LineContext<'_>) -> NameCandidate {
+fn propose_name_for_program(path: &str, arguments: &[String], context: LineContext<'_>) -> NameCandidate {
     let mut name = distinctive_file_name(path, context);
-    let Some(script) = name_script_argument(arguments, context) else {
+    let Some(script) = propose_name_for_script_argument(arguments, context) else {
+        // An interpreter without a script, as in `perl -e 'sleep 9'`, is rarely the main work, so this rates it lower.
         let relevance = relevance_without_script(path);
         return NameCandidate { name, relevance };
     };
@@ -213,10 +217,15 @@ fn relevance_without_script(path: &str) -> Relevance {
 /// `timeout 60 backup.sh` is named `backup.sh`.
 ///
 /// Returns `None` if `program` is not a known launcher, or if its arguments are not understood.
-fn name_launched_command(program: &str, arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+fn propose_name_for_launched_command(
+    program: &str,
+    arguments: &[String],
+    context: LineContext<'_>,
+) -> Option<NameCandidate> {
     let call = LauncherCall::parse(program, arguments)?;
+    // `sh -c LINE`
     if let Some(line) = line_passed_to_shell(&call) {
-        return name_line(line, context);
+        return propose_name_for_line(line, context);
     }
 
     // Give up at an unknown option. The next word might be a password, which must not appear in a name.
@@ -226,19 +235,21 @@ fn name_launched_command(program: &str, arguments: &[String], context: LineConte
     }
 
     match call.syntax() {
-        // `timeout 60 COMMAND` or `flock FILE COMMAND`. The `60` and `FILE` are the launcher's own operands.
+        // `timeout 60 COMMAND` or `flock FILE COMMAND`. The `60` and `FILE` are the launcher's own operands. A shell
+        // without `-c`, as in `sh job.sh`, starts its command in the same way.
         Syntax::Command(own_operand_count) | Syntax::Shell(own_operand_count) => {
-            name_wrapped_command(call.words_after_operands(own_operand_count), context)
+            propose_name_for_wrapped_command(call.words_after_operands(own_operand_count), context)
         }
         // `ssh HOST LINE`
         Syntax::Remote => {
             let words_after_host = call.words_after_operands(1);
-            name_line(&words_after_host.join(" "), context)
+            propose_name_for_line(&words_after_host.join(" "), context)
         }
-        // `rake db:backup` or `docker run IMAGE job.py`
+        // `docker run IMAGE job.py` is named after its script. Any other call, such as `rake db:backup`, has no such
+        // script, and is named after its subcommand.
         Syntax::Subcommand(words_max) => {
-            let script = name_script_after_image(&call, context);
-            script.or_else(|| Some(name_subcommand(&call.name, call.operands, words_max)))
+            let script = propose_name_for_container_script(&call, context);
+            script.or_else(|| Some(propose_name_for_subcommand(&call.name, call.operands, words_max)))
         }
     }
 }
@@ -254,26 +265,26 @@ fn line_passed_to_shell<'a>(call: &LauncherCall<'a>) -> Option<&'a str> {
 
 /// Names the work that a wrapper such as `flock FILE` runs. The `words` after the wrapper are either a command, or
 /// `-c` and a line of shell.
-fn name_wrapped_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+fn propose_name_for_wrapped_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
     match words {
-        [option, line, ..] if is_dash_c_option(option) => name_line(line, context),
-        command => name_command(command, context),
+        [option, line, ..] if is_dash_c_option(option) => propose_name_for_line(line, context),
+        command => propose_name_for_command(command, context),
     }
 }
 
 /// Names the script in a call such as `docker run IMAGE job.py`, because it makes a better name than the image.
 /// Returns `None` if the launcher is not a `run` subcommand, or is given no script.
-fn name_script_after_image(call: &LauncherCall<'_>, context: LineContext<'_>) -> Option<NameCandidate> {
+fn propose_name_for_container_script(call: &LauncherCall<'_>, context: LineContext<'_>) -> Option<NameCandidate> {
     if !call.name.ends_with(" run") {
         return None;
     }
 
     let (_image, arguments) = call.operands.split_first()?;
-    name_script_argument(arguments, context)
+    propose_name_for_script_argument(arguments, context)
 }
 
 /// Names a command after its program and up to `operands_max` operands, as in `rake db:backup`.
-fn name_subcommand(program: &str, operands: &[String], operands_max: usize) -> NameCandidate {
+fn propose_name_for_subcommand(program: &str, operands: &[String], operands_max: usize) -> NameCandidate {
     let mut words = vec![program];
     for operand in operands.iter().take(operands_max) {
         // Drop the arguments of a Rake task, as in `db:backup[full]`.
@@ -292,8 +303,12 @@ fn name_subcommand(program: &str, operands: &[String], operands_max: usize) -> N
 }
 
 /// Names a command such as `$PHP cron.php` after its script, or else after the variable.
-fn name_variable_command(program: &str, arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
-    if let Some(script) = name_script_argument(arguments, context) {
+fn propose_name_for_variable_command(
+    program: &str,
+    arguments: &[String],
+    context: LineContext<'_>,
+) -> Option<NameCandidate> {
+    if let Some(script) = propose_name_for_script_argument(arguments, context) {
         return Some(script);
     }
 
@@ -306,19 +321,19 @@ fn name_variable_command(program: &str, arguments: &[String], context: LineConte
 }
 
 /// Names the command of a home-made `flock`, as in `with-lock -n /run/payout.lock /opt/payout`.
-fn name_command_after_lock_file(arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+fn propose_name_after_lock_file(arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
     let lock_file = arguments.iter().position(|word| extension(word) == "lock")?;
     match &arguments[lock_file + 1..] {
-        [line] if line.contains('/') => name_line(line, context),
-        command if command.first()?.contains('/') => name_command(command, context),
+        [line] if line.contains('/') => propose_name_for_line(line, context),
+        command if command.first()?.contains('/') => propose_name_for_command(command, context),
         _ => None,
     }
 }
 
 /// Names the first argument that is evidently a script.
-fn name_script_argument(arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
+fn propose_name_for_script_argument(arguments: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
     let start = arguments.iter().position(|word| is_script(file_name(word)))?;
-    name_command(&arguments[start..], context)
+    propose_name_for_command(&arguments[start..], context)
 }
 
 /// Describes the URL among the arguments of `curl` or a similar program, for use in a task's name.

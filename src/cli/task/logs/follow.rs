@@ -43,8 +43,10 @@ pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> 
         let has_run_ended = run.outcome.is_some();
         if has_run_ended {
             if !expects_more_output {
+                // The job has stopped, or the wait for that has timed out.
                 break;
             }
+            // The run has ended, but its job is still stopping. `stop_wait` times out after a fixed number of polls.
             stop_wait.count_poll();
         }
 
@@ -93,20 +95,20 @@ impl StopWait {
 
 /// Finds the run to follow. If a run is queued, or the task has yet to run for the first time, waits for that run to
 /// start. So the command can come right after `task create`, `task run` or `task retry`.
+///
+/// `id` is the task's id, and `fire_id` is the id of a run, if the user gave one.
 async fn wait_for_run_to_start(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<Run> {
     let mut waiting = Notice::default();
     loop {
         // Read the task and its queue first, so that a run that starts between the two requests is not missed.
+        // `through_outage` repeats a request while the cluster is unavailable.
         let task = through_outage(async || Ok(client.tasks().get(id).await?)).await?;
         let run = through_outage(async || Run::find(client, id, fire_id).await).await?;
 
+        let awaits_first_run = run.is_none() && fire_id.is_none() && task.paused.is_none();
         if should_wait_for_queued_run(&task, run.as_ref(), fire_id) {
             waiting.show("waiting for the queued run to start".to_owned());
-        } else if run.is_none()
-            && fire_id.is_none()
-            && task.paused.is_none()
-            && let Some(due_at) = task.next_due_at
-        {
+        } else if awaits_first_run && let Some(due_at) = task.next_due_at {
             waiting.show(format!("waiting for the first run, which is due at {due_at}"));
         } else {
             return run.ok_or_else(|| not_found(id, fire_id));
@@ -202,7 +204,8 @@ impl AttemptPrinter {
             let is_last = index + 1 == attempts.len();
             let is_still_writing = is_last && expects_more_output;
             if !is_still_writing {
-                self.print_rest_of_output(attempt)?;
+                // This prints nothing if an earlier poll has already finished the attempt.
+                self.print_rest_of_output_once(attempt)?;
             }
         }
         Ok(())
@@ -210,7 +213,7 @@ impl AttemptPrinter {
 
     /// Prints the part of an ended attempt's output that was not printed while it ran. Does nothing if an earlier poll
     /// has already done that.
-    fn print_rest_of_output(&mut self, attempt: &Attempt) -> io::Result<()> {
+    fn print_rest_of_output_once(&mut self, attempt: &Attempt) -> io::Result<()> {
         if self.is_fully_printed {
             return Ok(());
         }

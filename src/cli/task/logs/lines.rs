@@ -74,7 +74,7 @@ impl Tail {
     ///
     /// If lines may be missing, the result starts with a line that says so.
     fn lines_after(&self, previous: &Self) -> String {
-        // An overlap is the number of this tail's first lines that are not new.
+        // An overlap is the number of this tail's first lines that are not new. The likeliest overlap comes first.
         let mut overlaps = self.possible_seen_line_counts(previous);
         let Some(best_overlap) = overlaps.next() else {
             // All lines are new. If this tail has lost its start, other lines may be missing before them.
@@ -84,11 +84,11 @@ impl Tail {
         };
 
         // If the job repeats its lines, several overlaps fit, and new lines may be mistaken for old ones. That cannot
-        // happen if this tail still has the output from its very beginning.
+        // happen if this tail still has the output from its very beginning. A much shorter overlap is a coincidence.
         let is_ambiguous = self.is_start_cut_off
             && overlaps
                 .next()
-                .is_some_and(|second_best| is_plausible_alternative(second_best, best_overlap));
+                .is_some_and(|second_best| is_at_least_half_as_long(second_best, best_overlap));
         let mark = if is_ambiguous { REPEATS_MARK } else { "" };
         format!("{mark}{}", self.lines[best_overlap..].concat())
     }
@@ -110,7 +110,7 @@ impl Tail {
 
 /// Whether a second way to align two tails covers at least half as many lines as the best one. A much shorter match,
 /// such as a single blank line, is probably a coincidence.
-fn is_plausible_alternative(line_count: usize, best_line_count: usize) -> bool {
+fn is_at_least_half_as_long(line_count: usize, best_line_count: usize) -> bool {
     line_count * 2 >= best_line_count
 }
 

@@ -24,20 +24,22 @@ pub(super) struct UpdateContext<'a> {
 ///
 /// For example, `--timezone` alone keeps the stored cron expression, and `--cron` alone keeps the stored zone and
 /// calendar.
-pub(super) fn completed(
+pub(super) fn fill_in_from_stored(
     mut new: Schedule,
     mut stored: Schedule,
     context: UpdateContext<'_>,
 ) -> anyhow::Result<Schedule> {
-    // Read the zone first, because a reset may remove the part of the schedule that holds it.
+    // A reset removes a stored option at the user's request. Read the zone first, because it may be removed with one.
     let stored_zone = zone(&stored).map(str::to_owned);
     apply_resets(&mut stored, context.resets, &new)?;
 
     complete_when_to_run(&mut new, &stored, context.next_due_at)?;
 
+    // A combined schedule has several entries, such as two cron expressions, and each may need the zone.
     if is_combined(&new) {
         keep_combined_zones(&mut new, &stored, stored_zone.as_deref());
     } else {
+        // Even a schedule without local times keeps its zone if the callback's template formats times in it.
         keep_single_zone(&mut new, &stored, stored_zone.as_deref(), context.callback_uses_zone);
     }
 
@@ -310,7 +312,7 @@ mod tests {
     }
 
     fn whole(new: Schedule, stored: Schedule, next_due_at: Option<Timestamp>) -> Schedule {
-        completed(
+        fill_in_from_stored(
             new,
             stored,
             UpdateContext {
@@ -335,14 +337,14 @@ mod tests {
         let new = || schedule(&json!({"cron": "@weekly"}));
         assert_eq!(whole(new(), schedule(&any("@daily")), None), schedule(&any("@weekly")));
         let two = || schedule(&json!({"any": [{"cron": "@daily"}, {"cron": "@monthly"}]}));
-        let refusal = completed(new(), two(), UpdateContext::default()).expect_err("one would be lost");
+        let refusal = fill_in_from_stored(new(), two(), UpdateContext::default()).expect_err("one would be lost");
         assert!(refusal.to_string().contains("--reset any"), "{refusal}");
         let reset = UpdateContext {
             resets: &[Reset::Any],
             ..UpdateContext::default()
         };
         assert_eq!(
-            completed(new(), two(), reset).ok(),
+            fill_in_from_stored(new(), two(), reset).ok(),
             Some(schedule(&json!({"cron": "@weekly", "timezone": "UTC"})))
         );
     }
