@@ -76,7 +76,7 @@ struct Leader {
     shared: Arc<Shared>,
     group: LedGroup,
     /// The parent queries being polled and the child tasks waiting on each, by namespace.
-    watched: BTreeMap<String, BTreeMap<Question, WatchedQuestion>>,
+    watched_questions: BTreeMap<String, BTreeMap<Question, WatchedQuestion>>,
     /// Times at which child tasks must be checked again, even if no parent has changed.
     rechecks: BTreeSet<(u64, TaskKey)>,
     silent_parents: SilentParents,
@@ -109,7 +109,7 @@ fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
     let leader = Leader {
         shared,
         group,
-        watched: BTreeMap::new(),
+        watched_questions: BTreeMap::new(),
         rechecks: BTreeSet::new(),
         silent_parents: SilentParents::default(),
         searched_at_index: None,
@@ -128,13 +128,16 @@ impl Leader {
 
         let mut round = 0;
         loop {
+            // Both calls below skip their searches of the store if no log entry has been applied since the last time.
             let applied_index = self.group.applied_index();
 
-            // A frozen clock is the test clock. The code that advances it checks the periods itself, with `check_now`.
+            // There is no wall time while the clock is distrusted. A frozen clock is the test clock, and the code that
+            // advances it checks the periods itself.
             let clock = &self.shared.parts.trusted_clock;
             if let Some(now_ms) = clock.wall_ms()
                 && !clock.is_frozen()
             {
+                // The round number lets it take turns in polling the parents.
                 self.check_waiting_periods(round, applied_index, now_ms).await?;
             }
 
@@ -212,10 +215,11 @@ impl Leader {
 
     /// Asks parent tasks whether they have finished the periods that their children wait for.
     ///
-    /// Each answer is `None` if the parent has finished them, and otherwise names the unmet dependency. A question
-    /// without a response is left out, until its parent has been silent for so long that it counts as unreachable.
+    /// Maps each question to the dependency that is still unmet, or to `None` if nothing is unmet. A question without a
+    /// response is left out, until its parent has been silent for so long that it counts as unreachable.
     async fn ask_parents(&mut self, questions: Vec<Question>) -> ParentAnswers {
         let parts = &self.shared.parts;
+        // Stop tracking the silence of parents that have not been asked for a while.
         self.silent_parents.forget_unasked(parts.trusted_clock.best_ms());
 
         let ask_parent = |question: Question| async move {
@@ -231,9 +235,10 @@ impl Leader {
         let now_ms = parts.trusted_clock.best_ms();
         let mut answers = ParentAnswers::new();
         for (question, reply) in replies {
-            let is_unreachable = self.silent_parents.record(question.parent, reply.is_some(), now_ms);
-            if let Some(answer) = reply {
-                answers.insert(question, answer);
+            let has_responded = reply.is_some();
+            let is_unreachable = self.silent_parents.record(question.parent, has_responded, now_ms);
+            if let Some(unmet_dependency) = reply {
+                answers.insert(question, unmet_dependency);
             } else if is_unreachable {
                 // An unreachable parent is an unmet dependency about which no details are known.
                 answers.insert(question, Some(Unmet::default()));
@@ -242,20 +247,22 @@ impl Leader {
         answers
     }
 
-    /// Selects the questions to send to parent tasks again in this polling round, and marks them as asked. The least
-    /// recently asked go first.
+    /// Selects the open questions to ask again in this polling round, and marks them as asked. The least recently asked
+    /// go first.
+    ///
+    /// A task that depends on a parent task asks it questions such as "have you finished 2 March?".
     fn select_questions_to_repeat(&mut self, round: u64) -> Vec<Question> {
         let mut questions = Vec::new();
-        for namespace_questions in self.watched.values_mut() {
+        for namespace_questions in self.watched_questions.values_mut() {
             let mut oldest_first = Vec::from_iter(namespace_questions);
-            oldest_first.sort_by_key(|(_, watched)| watched.last_asked_round);
+            oldest_first.sort_by_key(|(_, polling)| polling.last_asked_round);
             // Each namespace has a budget per round on this node, which is divided among the groups that the node
             // leads.
             let questions_max = self.group.part_of(QUESTIONS_PER_NAMESPACE);
             oldest_first.truncate(questions_max);
 
-            for (question, watched) in oldest_first {
-                watched.last_asked_round = round;
+            for (question, polling) in oldest_first {
+                polling.last_asked_round = round;
                 questions.push(question.clone());
             }
         }
@@ -280,7 +287,7 @@ impl Leader {
     /// child tasks that were waiting for their answers.
     fn stop_watching(&mut self, should_stop: impl Fn(&Question, &WatchedQuestion) -> bool) -> BTreeSet<TaskKey> {
         let mut children = BTreeSet::new();
-        for namespace_questions in self.watched.values_mut() {
+        for namespace_questions in self.watched_questions.values_mut() {
             let removed = namespace_questions.extract_if(.., |question, watched| should_stop(question, watched));
             for (_, watched) in removed {
                 children.extend(watched.children);
@@ -288,7 +295,7 @@ impl Leader {
         }
 
         // Forget the namespaces that have no question left.
-        self.watched.retain(|_, questions| !questions.is_empty());
+        self.watched_questions.retain(|_, questions| !questions.is_empty());
         children
     }
 
@@ -310,15 +317,19 @@ impl Leader {
             let key = view.task.id.key();
             let decision = decide_periods(&self.group, &view, parent_progress, now_ms)?;
 
+            // A task that keeps waiting is checked again at a set time, or when the answer of a parent changes.
             self.schedule_rechecks(key, &decision);
             let namespace = view.task.id.namespace();
             self.watch_blocking_parents(namespace, key, decision.blocked_by, parent_progress);
+
+            // This is the log operation that updates the task's periods, for example by starting the ready ones.
             if let Some(op) = decision.op {
                 changed_keys.push(key);
                 ops.push(op);
             }
         }
 
+        // If the write fails, these tasks are checked again.
         self.commit_or_recheck(changed_keys, ops).await;
         Ok(())
     }
@@ -369,8 +380,9 @@ impl Leader {
                 continue;
             };
 
-            // Namespaces take turns at background work, so that a large one cannot hold up the others. The read above
-            // has to come first, because a key does not tell its namespace.
+            // Wait for the namespace's turn, which paces this loop to one task per turn, so that a large namespace
+            // cannot hold up the others. The turn lasts over the yield, during which other groups queue for theirs. The
+            // read above has to come first, because a key does not tell its namespace.
             let _turn = self.group.turn(view.task.id.namespace()).await;
             questions.extend(unanswered_questions(&view, answers, now_ms));
             views.push(view);
@@ -383,7 +395,7 @@ impl Leader {
 
     /// Keeps asking a parent task the `question`, so that `child` is checked again when the `answer` changes.
     fn watch_question(&mut self, namespace: &str, child: TaskKey, question: Question, answer: Option<Unmet>) {
-        let namespace_questions = self.watched.entry(namespace.to_owned()).or_default();
+        let namespace_questions = self.watched_questions.entry(namespace.to_owned()).or_default();
         let watched = namespace_questions.entry(question).or_insert(WatchedQuestion {
             answer,
             ..WatchedQuestion::default()

@@ -168,17 +168,18 @@ impl<'l> Search<'l> {
         parts.groups.is_in_burst() && !parts.trusted_clock.is_frozen()
     }
 
-    /// Checks the next page of each index for overdue work, and some further tasks that the scans could miss. Then
-    /// raises the alerts and updates the metric.
+    /// Runs one iteration (step) of the search for overdue work. Checks the next page of each index, and some further
+    /// tasks that the scans could miss. Then raises the alerts and updates the metric.
     async fn take_step(&mut self, scans: &mut [IndexScan]) -> Result<(), StoreError> {
         self.advance_step_number();
-        let Some(context) = self.context_if_ready(scans) else {
+        let Some(context) = self.time_and_settings_if_ready(scans) else {
             return Ok(());
         };
 
         let leader = self.leader;
         let mut checker = TaskChecker::new(&leader.group, context, rules_to_report(leader)?);
         for scan in &mut *scans {
+            // A scan that has reached the end of its index sits out a few steps before it starts over.
             if !scan.is_pausing(self.step_number) {
                 self.check_next_page(scan, &mut checker).await?;
             }
@@ -189,7 +190,8 @@ impl<'l> Search<'l> {
         checker.write_pending_alerts().await;
         self.publish_metric();
 
-        self.rest_after_checking(checker.unfinished_items_checked).await;
+        // One task can have thousands of unfinished runs, so limit the load by sleeping after an expensive step.
+        self.sleep_in_proportion_to(checker.unfinished_items_checked).await;
         Ok(())
     }
 
@@ -203,7 +205,7 @@ impl<'l> Search<'l> {
 
     /// Returns the time and the cluster settings by which this step judges what is overdue. Returns `None` if the clock
     /// is not trusted, all scans are pausing, or the settings are not loaded yet.
-    fn context_if_ready(&self, scans: &[IndexScan]) -> Option<OverdueContext> {
+    fn time_and_settings_if_ready(&self, scans: &[IndexScan]) -> Option<OverdueContext> {
         let parts = &self.leader.shared.parts;
         let now_ms = parts.trusted_clock.wall_ms()?;
         if scans.iter().all(|scan| scan.is_pausing(self.step_number)) {
@@ -219,7 +221,7 @@ impl<'l> Search<'l> {
 
     /// Sleeps for one step per step's worth of work that it took to check `item_count` unfinished runs and periods.
     /// This limits the search's load even if single tasks have thousands of them.
-    async fn rest_after_checking(&self, item_count: usize) {
+    async fn sleep_in_proportion_to(&self, item_count: usize) {
         let items_per_step = ITEMS_PER_TASK * self.tasks_per_step();
         let steps_spent = item_count / items_per_step;
 
@@ -234,7 +236,7 @@ impl<'l> Search<'l> {
     }
 
     /// Checks the tasks on the next page of an index for overdue work, and collects their findings for the health
-    /// report. After the last page, publishes the findings of the whole scan, and pauses the scan.
+    /// report. Pauses the scan after the last page.
     async fn check_next_page(&self, scan: &mut IndexScan, checker: &mut TaskChecker<'_>) -> Result<(), StoreError> {
         let store = self.leader.group.store();
         let entries = scan.read_next_page(store, checker.context.now_ms, self.tasks_per_step())?;
@@ -242,14 +244,16 @@ impl<'l> Search<'l> {
         let mut findings = Vec::new();
         for entry in entries {
             if let Some(problems) = checker.check(entry.key).await? {
-                // A task can have entries in several indexes, but the health report must count it only once.
-                let is_first_entry_of_task = scan.index.counts(entry, &problems.task);
-                if is_first_entry_of_task {
+                // A task can have entries in several indexes. Only one of them counts, so that the health report does
+                // not show the task twice.
+                let does_entry_count = scan.index.counts(entry, &problems.task);
+                if does_entry_count {
                     findings.extend(problems.findings);
                 }
             }
         }
 
+        // On the last page, this also replaces the findings of the previous scan.
         self.update_health_findings(|results| add_page_findings(results, scan, findings));
         if !scan.has_more_pages() {
             scan.start_pause(self.step_number);
@@ -257,22 +261,23 @@ impl<'l> Search<'l> {
         Ok(())
     }
 
-    /// Chooses the tasks to check in this step in addition to the regular `scans` of the indexes.
-    ///
-    /// These always include some recurring tasks, whose overdue work the indexes do not always list. While a backlog
-    /// makes a scan slow, they also include the urgent tasks that it would reach too late.
+    /// Chooses extra tasks to check for overdue work, which the page-by-page `scans` of the indexes would miss or reach
+    /// too late. The search calls this in each of its steps, about once a second.
     fn choose_spot_checks(
         &mut self,
         scans: &[IndexScan],
         checker: &TaskChecker<'_>,
     ) -> Result<Vec<TaskKey>, StoreError> {
         let limit = self.tasks_per_step().div_ceil(SPOT_CHECK_DIVISOR);
+        // The indexes do not list all overdue work of recurring tasks.
         let mut keys = self.next_recurring_tasks(limit)?;
 
+        // A backlog can make one scan take minutes. Meanwhile, check the most urgent tasks directly: those that have
+        // been due longest, and those of namespaces that have asked for alerts about overdue work.
         if scans.iter().any(|scan| scan.is_slow(self.step_number)) {
-            let longest_due = self.longest_due_tasks(checker.context.now_ms, limit)?;
-            keys.extend(longest_due.iter().map(|entry| entry.key));
-            keys.extend(self.next_tasks_with_overdue_rules(&checker.rules, limit)?);
+            let oldest = self.tasks_with_oldest_timers(checker.context.now_ms, limit)?;
+            keys.extend(oldest.iter().map(|entry| entry.key));
+            keys.extend(self.next_tasks_of_alerting_namespaces(&checker.rules, limit)?);
         }
         Ok(keys)
     }
@@ -288,7 +293,7 @@ impl<'l> Search<'l> {
 
     /// Returns up to `limit` of the tasks that have been due longest. They are the first page of the due index, which
     /// lists the group's timers by time.
-    fn longest_due_tasks(&self, now_ms: u64, limit: usize) -> Result<Vec<WorkCandidate>, StoreError> {
+    fn tasks_with_oldest_timers(&self, now_ms: u64, limit: usize) -> Result<Vec<WorkCandidate>, StoreError> {
         let index_start = IndexPosition::default();
         let (oldest, _next_page) = WorkIndex::Due.read(self.leader.group.store(), &index_start, now_ms, limit)?;
         Ok(oldest)
@@ -296,7 +301,7 @@ impl<'l> Search<'l> {
 
     /// Returns about `limit` tasks of the namespaces that have an alert rule for overdue work. Each call continues
     /// where the previous one has stopped, so that repeated calls cycle through all their tasks.
-    fn next_tasks_with_overdue_rules(&mut self, rules: &RuleSet, limit: usize) -> Result<Vec<TaskKey>, StoreError> {
+    fn next_tasks_of_alerting_namespaces(&mut self, rules: &RuleSet, limit: usize) -> Result<Vec<TaskKey>, StoreError> {
         let overdue_rules = rules.rules.iter().filter(|rule| rule.when.reports_overdue());
         let namespaces = overdue_rules.map(|rule| rule.namespace.as_str()).collect();
         self.namespace_scans
@@ -429,13 +434,14 @@ impl<'g> TaskChecker<'g> {
     fn assess_and_queue_alerts(&mut self, key: TaskKey, task: &SurveyedTask) -> Vec<HealthFinding> {
         let assessment = task.assess(&self.context);
 
-        // The search rests after a step that has checked many unfinished runs and periods.
+        // Count the unfinished runs and periods, by which the caller measures its load and throttles itself.
         let unfinished_item_count = assessment.owed_count();
         self.unfinished_items_checked += unfinished_item_count;
 
         // Several indexes may list the same task, but it must raise its alerts only once.
         let is_first_check = self.checked_tasks.insert(key);
         if is_first_check {
+            // This appends to `pending_alerts`, and sends nothing yet.
             assessment.report(key, &self.rules, &mut self.pending_alerts);
         }
 
@@ -482,8 +488,11 @@ pub(crate) async fn report_now(
     Ok(next_deadline_ms)
 }
 
-/// Has the `checker` collect alerts for its Raft group's overdue work, before the test clock jumps to the time of
-/// `after_jump`. Returns the next time at which more of the group's work becomes overdue.
+/// Prepares one Raft group for a jump of the test clock, say from 10:00 (the time of `checker`) to 12:00 (the time of
+/// `after_jump`).
+///
+/// Collects alerts in `checker` for the work that is overdue at 10:00. Returns the next time after 10:00 at which more
+/// work becomes overdue, so that the clock can stop there.
 async fn check_group_before_jump(
     checker: &mut TaskChecker<'_>,
     after_jump: &OverdueContext,
@@ -498,7 +507,7 @@ async fn check_group_before_jump(
         };
         next_deadline_ms = earliest(next_deadline_ms, forecast.next_deadline_ms);
 
-        // A task that is not overdue even after the jump cannot be overdue before it.
+        // This condition only saves work: a task that is not overdue at 12:00 cannot be overdue at 10:00.
         if forecast.is_overdue_after_jump {
             checker.check(key).await?;
         }
@@ -513,10 +522,8 @@ struct Forecast {
     is_overdue_after_jump: bool,
 }
 
-/// Forecasts a task for a jump of the test clock from `jump_from_ms` to the time of `after_jump`. Returns `None` if the
-/// task would have neither unfinished nor failed work.
-///
-/// For example, the clock jumps from 10:00 to 12:00. A run that is due at 10:30 would become overdue at 10:45.
+/// Predicts when a task would become overdue if the test clock jumped from `jump_from_ms` to the time of `after_jump`.
+/// For example, in a jump from 10:00 to 12:00, a run that is due at 10:30 would become overdue at 10:45.
 async fn forecast_task(
     group: &Group,
     key: TaskKey,
@@ -524,20 +531,26 @@ async fn forecast_task(
     after_jump: &OverdueContext,
 ) -> Result<Option<Forecast>, StoreError> {
     let Some(task) = SurveyedTask::read(group.store(), key, after_jump.now_ms).await? else {
+        // The task would have neither unfinished nor failed work.
         return Ok(None);
     };
 
     // An assessment covers only the runs that are due by its time, so make it for the end of the jump.
     let assessment = task.assess(after_jump);
+    // Of its deadlines, the first one after the start of the jump is when there is next something to report.
+    let next_deadline_ms = assessment.next_report_ms(jump_from_ms);
     Ok(Some(Forecast {
-        next_deadline_ms: assessment.next_report_ms(jump_from_ms),
+        next_deadline_ms,
         is_overdue_after_jump: assessment.overdue_count() > 0,
     }))
 }
 
 /// Reads the group's indexes to their ends, and returns every task that could become overdue by `until_ms`.
 fn all_candidates(group: &Group, until_ms: u64) -> Result<BTreeSet<TaskKey>, StoreError> {
+    // The size only bounds a single read, because all pages are read.
     const PAGE_SIZE: usize = ALERT_SWEEP_TASKS_PER_SECOND;
+
+    // Work that comes due in the last second before `until_ms` cannot be overdue by then.
     let due_before_ms = until_ms.saturating_sub(TOO_RECENT_TO_BE_OVERDUE_MS);
 
     let mut keys = BTreeSet::new();

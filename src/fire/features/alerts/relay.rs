@@ -102,13 +102,13 @@ impl<'l> Relay<'l> {
             return Ok(has_rules);
         }
 
-        let stored = self.update_stored_rules(stored, &wanted).await?;
-        // Which rows are unneeded is known only once the stored rules have caught up.
-        let is_cleaned_up = self.cleaned_up_version == Some(stored.version);
-        if !is_cleaned_up && stored.rules == wanted.rules {
-            let has_removed_all = self.remove_unneeded_alert_rows(&stored).await?;
+        // The update can fail or be postponed. Which rows are unneeded is known only once it has succeeded.
+        let updated = self.update_stored_rules(stored, &wanted).await?;
+        let is_cleaned_up = self.cleaned_up_version == Some(updated.version);
+        if !is_cleaned_up && updated.rules == wanted.rules {
+            let has_removed_all = self.remove_unneeded_alert_rows(&updated).await?;
             if has_removed_all {
-                self.cleaned_up_version = Some(stored.version);
+                self.cleaned_up_version = Some(updated.version);
             }
         }
 
@@ -137,11 +137,12 @@ impl<'l> Relay<'l> {
                 self.ahead_since = None;
                 let op = AlertOp::SetRules {
                     rules: wanted.clone(),
-                    // The rules replace any lower version.
+                    // Only a rollback has to name the version that it replaces. An upgrade needs none.
                     replaces: None,
                 };
                 self.propose_rules(op).await;
             }
+            // Usually this node's settings only lag. This sets `ahead_since`, and rolls back if the lag persists.
             RulesStatus::GroupIsAhead => self.wait_for_settings_or_roll_back(&stored).await,
         }
         self.leader.rules()
@@ -194,7 +195,8 @@ impl<'l> Relay<'l> {
     async fn remove_unneeded_alert_rows(&self, rules: &RuleSet) -> Result<bool, StoreError> {
         let store = self.leader.group.store();
 
-        let mut unneeded = rule_copies_of_other_groups(store).await?;
+        // A Raft group needs one copy of the rules, but has several if a restore has merged groups.
+        let mut unneeded = surplus_rule_copies(store).await?;
         add_rows_of_deleted_rules(&mut unneeded, store, rules).await?;
         add_rows_of_namespaces_without_rules(&mut unneeded, store, rules).await?;
         add_orphaned_mailboxes(&mut unneeded, store, rules).await?;
@@ -255,7 +257,7 @@ fn warn_of_older_release(leader: &Leader) {
 ///
 /// Each group stores one copy, whose key contains the group's `home`. But restoring a backup of 8 groups into 4 leaves
 /// each new group with the copies of two old ones.
-async fn rule_copies_of_other_groups(store: &GroupStore) -> Result<Vec<AuxKey>, StoreError> {
+async fn surplus_rule_copies(store: &GroupStore) -> Result<Vec<AuxKey>, StoreError> {
     let mut copies = keys(alert_rows::<RuleSet>(store, ALL_ROWS).await?);
     copies.retain(|copy| copy.home != store.home());
     Ok(copies)
@@ -363,9 +365,11 @@ async fn forward_rule_outbox(leader: &Leader, id: OutboxId) -> Result<(), StoreE
     Ok(())
 }
 
-/// Forwards one batch of alert events from the outbox that a namespace's rules share to the Raft group that sends the
-/// namespace's messages. The batch stays in the outbox until that group has committed it.
+/// Moves one batch of a namespace's alert events to the Raft group that sends its messages. The events come from the
+/// shared outbox, which is a stored queue for all of the namespace's rules. They stay there until the destination has
+/// committed them.
 async fn forward_shared_outbox(leader: &Leader, outbox_key: AuxKey) -> Result<(), StoreError> {
+    // Sealing freezes and numbers the batch, so that the destination can recognise a repeated transfer.
     let Some((number, mut events)) = seal_next_shared_batch(leader, &outbox_key).await? else {
         return Ok(());
     };
@@ -404,21 +408,18 @@ async fn seal_next_shared_batch(
 async fn transfer_shared_batch(leader: &Leader, outbox_key: &AuxKey, number: BatchNumber, events: Addressed) -> bool {
     let parts = &leader.shared.parts;
 
-    // An outbox is stored under its namespace's name, and a key that stands for the group that raised its events.
-    let AuxKey {
-        order: namespace_bytes,
-        home: source_group_key,
-        ..
-    } = outbox_key;
-    let namespace = String::from_utf8_lossy(namespace_bytes).into_owned();
+    // A row's key has a sort key (`order`) and a hash that selects its Raft group (`home`). An outbox is sorted by its
+    // namespace's name, and is stored in the group that raised its events.
+    let namespace = String::from_utf8_lossy(&outbox_key.order).into_owned();
+    let source = outbox_key.home;
 
-    // The hash of the namespace's name decides which group sends its messages.
-    let namespace_hash = home_of(&namespace);
-    let destination = parts.groups.group_of(namespace_hash);
+    // The inbox's `home` is the hash of the namespace's name.
+    let inbox_home = home_of(&namespace);
+    let destination = parts.groups.group_of(inbox_home);
 
     let collect = SharedOp::Collect {
         namespace,
-        source: *source_group_key,
+        source,
         number,
         events,
     };

@@ -138,13 +138,14 @@ impl Sender<'_> {
         self.collect_finished_sends();
 
         let mut by_channel = BTreeMap::<String, Vec<Mailbox>>::new();
-        for mailbox in self.compose_due_messages().await? {
+        for mailbox in self.refresh_mailboxes().await? {
             let key = mailbox.id.channel_key();
             by_channel.entry(key).or_default().push(mailbox);
         }
         // Forget the channels that no longer have a mailbox.
         self.channel_states.retain(|key, _| by_channel.contains_key(key));
 
+        // The directory is the replicated store of the cluster settings.
         let cluster_settings = self.leader.shared.directory();
         for (key, mailboxes) in &by_channel {
             let channel_state = self.channel_states.entry(key.clone()).or_default();
@@ -250,7 +251,7 @@ impl Sender<'_> {
 
     /// Composes the alert messages that are due, and clears outdated send failures. Returns the updated mailboxes,
     /// each of which holds one rule's unsent events for one channel. Mailboxes of deleted rules are left out.
-    async fn compose_due_messages(&mut self) -> Result<Vec<Mailbox>, StoreError> {
+    async fn refresh_mailboxes(&mut self) -> Result<Vec<Mailbox>, StoreError> {
         let leader = self.leader;
         let store = leader.group.store();
         let mut rows = alert_rows::<Mailbox>(store, ALL_ROWS).await?;
@@ -261,12 +262,13 @@ impl Sender<'_> {
         let rules = leader.rules()?;
         let at_ms = leader.shared.parts.trusted_clock.best_ms();
         let cluster_settings = leader.shared.directory();
+        // A message may be delayed to collect more events. Once its mailbox is empty, the next delay starts afresh.
         self.forget_delays_of_empty_mailboxes(&rows);
 
         let mut proposals = Vec::new();
         // Nothing is composed until this node has loaded the cluster settings.
         if let Some(cluster_settings) = &cluster_settings {
-            for (mailbox_key, mailbox) in &rows {
+            for (row_key, mailbox) in &rows {
                 if !cluster_state_allows_sending(cluster_settings, mailbox) {
                     continue;
                 }
@@ -276,7 +278,7 @@ impl Sender<'_> {
                 }
 
                 if let Some(rule) = mailbox.id.rule_in(&rules)
-                    && self.is_message_due(cluster_settings, rule, mailbox_key, mailbox, at_ms)
+                    && self.is_message_due(cluster_settings, rule, row_key, mailbox, at_ms)
                 {
                     let mailbox = mailbox.id.clone();
                     proposals.push(leader.propose(AlertOp::Compose { mailbox, at_ms }));
@@ -376,6 +378,7 @@ fn op_to_clear_outdated_failure(cluster_settings: &Directory, mailbox: &Mailbox,
 /// the result to the Raft log.
 async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Mailbox) {
     let parts = &leader.shared.parts;
+    // A panic here is reported as a fault of the node, which would otherwise look healthy and send nothing.
     let _guard = parts.failure.on_panic("sending an alert");
     let Some(message) = &mailbox.message else { return };
 
@@ -390,7 +393,8 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
         mailbox: &mailbox,
         message,
         at_ms,
-        can_close: all_nodes_support_close(&leader),
+        // Giving a message up is recorded as `AlertOp::Close`, which older releases cannot read.
+        can_record_giving_up: all_nodes_support_close(&leader),
     };
     let op = attempt.op_for_result(result);
     leader.propose(op).await;
@@ -410,7 +414,7 @@ struct SendAttempt<'a> {
     /// When the attempt ended.
     at_ms: u64,
     /// Whether every node can read [`AlertOp::Close`], which ends a message that was not fully delivered.
-    can_close: bool,
+    can_record_giving_up: bool,
 }
 
 impl SendAttempt<'_> {
@@ -419,7 +423,9 @@ impl SendAttempt<'_> {
     fn op_for_result(&self, result: Result<Receipt, NotSent>) -> AlertOp {
         match result {
             // While some node is too old to record a partial delivery, it counts as a full one.
-            Ok(receipt) if self.can_close && receipt.is_partial => self.op_for_partial_delivery(receipt.reply),
+            Ok(receipt) if self.can_record_giving_up && receipt.is_partial => {
+                self.op_for_partial_delivery(receipt.reply)
+            }
             Ok(_) => self.op_for_delivery(),
             Err(error) => self.op_for_failure(error),
         }
@@ -455,14 +461,14 @@ impl SendAttempt<'_> {
         self.op_to_close_message(MessageEnd::Partly(failure))
     }
 
-    /// Returns the operation that records a failed attempt, and either schedules a retry or gives the message up. While
-    /// some node is too old to record the latter, every failure is retried.
+    /// Returns the operation that records a failed attempt, and either schedules a retry or gives the message up.
     fn op_for_failure(&self, error: NotSent) -> AlertOp {
         let rule = self.message.rule.as_str();
         let (failure, reason_to_give_up) = assess_failure(self.mailbox, self.channel, error, self.at_ms);
 
-        if self.can_close
-            && let Some(ending) = reason_to_give_up
+        // While a node of an older release could not read such a record, every failure is retried.
+        if self.can_record_giving_up
+            && let Some(reason) = reason_to_give_up
         {
             tracing::warn!(
                 channel = self.channel_key,
@@ -470,7 +476,7 @@ impl SendAttempt<'_> {
                 cause = failure.cause.as_str(),
                 "cannot send an alert; later ones no longer wait for it"
             );
-            return self.op_to_close_message(ending);
+            return self.op_to_close_message(reason);
         }
 
         log_retry(self.channel_key, rule, &failure);

@@ -67,17 +67,17 @@ impl<P> IndexScan<P> {
         self.next.is_some() || self.last_step_ms.is_none_or(|ms| now_ms.abs_diff(ms) >= pause_ms)
     }
 
-    /// Reads the next page of tasks to check for an alert condition. Returns an empty list during the pause between two
-    /// passes over the index, or if no rule uses the condition.
+    /// Reads the next page of tasks to check for an alert condition, or returns an empty list if no read is due.
     ///
-    /// `threshold_ms` is the condition's shortest threshold in any rule, such as 20 s for "late by 20 s". A shorter
-    /// threshold gives a shorter pause. `read` takes the position of the page, or `None` for the first page.
+    /// `threshold_ms` is the shortest duration that any rule sets for the condition, or `None` if no rule uses it.
+    /// `read` takes the position of the page, or `None` for the first page.
     fn next_page_if_due(
         &mut self,
         threshold_ms: Option<u64>,
         now_ms: u64,
         read: impl FnOnce(Option<P>) -> Result<CandidatePage<P>, StoreError>,
     ) -> Result<Vec<TaskKey>, StoreError> {
+        // No read is due without a rule, or during the pause between two passes over the index.
         if !self.should_read_page(threshold_ms, now_ms) {
             return Ok(Vec::new());
         }
@@ -122,7 +122,8 @@ impl CandidateScans {
         }
     }
 
-    /// Returns the next tasks to check for time-based alerts: about `limit` from each scan that is not pausing.
+    /// Returns the next tasks to check for time-based alerts: about `limit` from each of three scans. A scan pauses for
+    /// a while after each pass over its index, and contributes nothing meanwhile.
     async fn next_candidates(
         &mut self,
         store: &GroupStore,
@@ -136,8 +137,9 @@ impl CandidateScans {
         candidates.extend(self.next_recurring_tasks(store, rules, limit, now_ms)?);
 
         // All namespaces share the scans above, so one namespace's backlog could delay the alerts of the others. While
-        // a scan takes several steps, also scan each namespace's tasks separately.
+        // any scan is in the middle of a pass, also scan each namespace's tasks separately.
         if self.late_scan_pacing.is_unfinished() || self.running.is_unfinished() || self.recurring.is_unfinished() {
+            // Only the namespaces with a rule for at least one of the three time-based conditions need this.
             let namespaces = namespaces_with(rules, |when| {
                 when.late_ms.or(when.running_longer_than_ms).or(when.no_success_for_ms)
             });
@@ -162,6 +164,7 @@ impl CandidateScans {
         }
 
         let namespaces = namespaces_with(rules, |when| when.late_ms);
+        // `should_read_page` is false if there is no `late` rule, so the default of 0 is never used.
         let due_before_ms = now_ms.saturating_sub(shortest_lateness_ms.unwrap_or(0));
         let keys = self
             .late_scan
@@ -235,7 +238,7 @@ fn namespaces_with(rules: &RuleSet, condition: fn(&Conditions) -> Option<u64>) -
     matching.map(|rule| rule.namespace.as_str()).collect()
 }
 
-/// Checks the candidates against the rules, and commits the resulting alerts together.
+/// Checks the candidates against the rules, and writes the resulting alerts to the Raft log.
 async fn raise_alerts(
     leader: &Leader,
     rules: &RuleSet,
@@ -252,6 +255,7 @@ async fn raise_alerts(
         }
     }
 
+    // Await the proposals concurrently. Failures are ignored, because the next scan finds the same tasks again.
     join_all(proposals).await;
     Ok(())
 }
@@ -318,7 +322,8 @@ pub(super) fn recurring_tasks() -> Facet {
 /// Returns the log operation that raises time-based alerts for the task, or `None` if no rule has anything new to
 /// report.
 fn alert_op_for(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Result<Option<AlertOp>, StoreError> {
-    // Observe before reading the state, so that a request that ends in between is not missed.
+    // Note whether the task has a request in flight before reading the stored state. In the other order, a request that
+    // ends between the two reads would show up in neither.
     let observation = observe_task(leader, key, at_ms);
     let store = leader.group.store();
     let Some(state) = store.state(key)? else {
@@ -330,8 +335,8 @@ fn alert_op_for(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> R
         return Ok(Some(AlertOp::Inspect(key, observation)));
     }
 
-    // That check reports a lack of success only after the task's next due time. This is too late for a task that is due
-    // too rarely.
+    // `exceeds_unreported_limit` reports a lack of success only after the task's next due time. That is too late for a
+    // task that has daily work but runs only weekly.
     alert_op_if_scheduled_too_rarely(leader, rules, key, &state, at_ms)
 }
 
@@ -353,7 +358,7 @@ fn exceeds_unreported_limit(
         let newly_exceeded_limits = rule.overdue(key, state, observation, created_ms);
         !newly_exceeded_limits.is_empty()
     };
-    let task_if_alerting = read_task_if_any_rule(store, key, rules, has_new_alert)?;
+    let task_if_alerting = read_task_if_any_rule_alerts(store, key, rules, has_new_alert)?;
     Ok(task_if_alerting.is_some())
 }
 
@@ -362,10 +367,11 @@ fn has_request_in_flight(leader: &Leader, key: TaskKey) -> bool {
     window.with(|window| window.has_begun(key)) == Some(true)
 }
 
-/// Returns the log operation that raises a `no_success_for` alert if the task is scheduled too rarely for its work.
+/// Returns a log operation that makes each replica check the task's `no_success_for` rules at once, if the task is
+/// scheduled too rarely for its work.
 ///
-/// For example, a task exports one day per run, but an edit has made it run weekly. The usual check would not alert
-/// before the next due time, although days go unprocessed meanwhile.
+/// For example, a task exports one day (its period) per run, but an edit has made it run weekly. The usual check would
+/// not alert before the next due time, although days go unprocessed meanwhile.
 fn alert_op_if_scheduled_too_rarely(
     leader: &Leader,
     rules: &RuleSet,
@@ -380,14 +386,14 @@ fn alert_op_if_scheduled_too_rarely(
     }
 
     let is_alert_due = |rule: &GroupRule, created_ms| lacks_success_for_too_long(rule, key, state, at_ms, created_ms);
-    let Some(task) = read_task_if_any_rule(leader.group.store(), key, rules, is_alert_due)? else {
+    let Some(task) = read_task_if_any_rule_alerts(leader.group.store(), key, rules, is_alert_due)? else {
         return Ok(None);
     };
     if !is_due_less_often_than_its_period(&task, state) {
         return Ok(None);
     }
 
-    // This makes each replica check `no_success_for` without waiting for the task's next due time.
+    // A schedule is called coarse if it is due less often than its period.
     let check_now = SharedOp::InspectCoarse { key, at_ms };
     Ok(Some(AlertOp::Shared(check_now)))
 }
@@ -407,7 +413,7 @@ fn is_due_less_often_than_its_period(task: &Task, state: &TaskState) -> bool {
 }
 
 /// Returns the task if `raises_alert` holds for some rule, given the task's creation time in milliseconds.
-fn read_task_if_any_rule(
+fn read_task_if_any_rule_alerts(
     store: &GroupStore,
     key: TaskKey,
     rules: &RuleSet,

@@ -39,7 +39,9 @@ impl ExpiryWarnings {
         }
 
         let store = leader.group.store();
+        // This holds the calendar's id, and the time at which its current contents took effect.
         let calendar = version_of(copy);
+        // A replica that runs an older release could not read the warning's log entry.
         if may_have_replica_too_old_for_warning(store, copy) || count_tasks_using(store, calendar.id)? == 0 {
             return Ok(());
         }
@@ -112,15 +114,15 @@ async fn matching_tasks(
     rules.retain(|rule| rule.namespace == namespace);
 
     let mut tasks = Vec::new();
-    let first_page = Vec::new();
-    let mut next_page = Some(first_page);
+    // The cursor is an index key. The empty key is the start of the index, and `None` is its end.
+    let mut cursor = Some(Vec::new());
     while !rules.is_empty()
-        && let Some(from) = next_page.take()
+        && let Some(from) = cursor.take()
     {
         // Namespaces take turns at background work, so that a large one cannot hold up the others.
         let _turn = leader.group.turn(namespace).await;
         let (keys, next) = leader.tasks_of(calendar, &from)?;
-        next_page = next;
+        cursor = next;
 
         for key in keys {
             let Some(state) = store.state(key)?.filter(|state| state.life == Life::Pending) else {

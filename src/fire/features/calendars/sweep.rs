@@ -91,10 +91,8 @@ async fn reschedule_page(
     Ok(next_page)
 }
 
-/// Brings the tasks in line with this `version` of their calendar.
-///
-/// A task's periods (the days, weeks or months that it must process) are updated in a log entry of their own. The new
-/// due times of all tasks share one entry. If that write fails, the tasks stay outdated, and a later scan finds them.
+/// Brings the tasks in line with a new `version` of their calendar. If a write fails, the tasks stay outdated, and a
+/// later scan finds them.
 async fn reschedule_tasks(leader: &Leader, version: SeenCalendar, keys: &[TaskKey]) -> Result<(), StoreError> {
     let mut moves = Vec::new();
     for chunk in keys.chunks(TASKS_AT_ONCE) {
@@ -102,12 +100,14 @@ async fn reschedule_tasks(leader: &Leader, version: SeenCalendar, keys: &[TaskKe
             let Some(TaskView { task, state }) = read_task_if_outdated(leader.group.store(), version, key)? else {
                 continue;
             };
+            // The calendar also decides which days, weeks or months the task must process. Write those at once.
             update_periods(leader, &task, &state).await?;
             moves.extend(recompute_due_time(&leader.parts, key, &task, &state).await);
         }
         tokio::task::yield_now().await;
     }
 
+    // Write all new due times in one log entry, which names the version that they were computed from.
     if !moves.is_empty() {
         leader.propose(CalendarOp::Move { seen: version, moves }).await;
     }
@@ -124,7 +124,8 @@ fn read_task_if_outdated(
     let Some(state) = store.state(key)? else {
         return Ok(None);
     };
-    // A version is identified by the time at which it took effect.
+    // A version is identified by `since_ms`, the time at which it took effect. A task stores that of the version under
+    // which it was scheduled in `calendar_ms`.
     let is_up_to_date = state.calendar_ms == version.since_ms;
     if is_up_to_date {
         return Ok(None);
@@ -132,6 +133,7 @@ fn read_task_if_outdated(
 
     let Some(task) = store.task(key)? else { return Ok(None) };
     let was_edited_between_reads = task.revision != state.revision;
+    // `extract` is the state's copy of some fields of the task's definition.
     let still_uses_calendar = state.extract.calendar == Some(version.id);
     if was_edited_between_reads || !still_uses_calendar {
         return Ok(None);

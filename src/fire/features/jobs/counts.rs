@@ -81,18 +81,20 @@ impl JobCounts {
         }
     }
 
-    /// Replaces the set of flows whose running jobs are counted.
+    /// Replaces the set of flows whose running jobs are counted. A flow is a queue of tasks that share limits, and a
+    /// [`Target`] is its id. Flows that were watched before keep their counts.
     pub(crate) fn watch(&mut self, flows: impl Iterator<Item = Target>) {
         let mut previous = std::mem::take(&mut self.flows);
 
         for flow in flows {
+            // The store reports changed job counts under this key, so the map uses it too.
             let key = index_key(flow);
             if let Some(jobs) = previous.remove(&key) {
                 self.flows.insert(key, jobs);
                 continue;
             }
 
-            // The flow is new, so the next update must count its jobs in every group.
+            // The flow is new. Mark its count as stale in every Raft group, so that the next update computes it.
             let by_group = BTreeMap::new();
             self.flows.insert(key, FlowJobs { flow, by_group });
             let uncounted = self.led_groups.keys().map(|group| (*group, key));

@@ -28,7 +28,7 @@ type FlowKey = Target;
 #[derive(Default)]
 pub(super) struct LateRuns {
     /// Where the current pass resumes in the due index. `None` between passes.
-    next: Option<Position>,
+    resume_at: Option<Position>,
     bookmarks: Bookmarks,
     flow_namespaces: FlowNamespaces,
 }
@@ -36,7 +36,7 @@ pub(super) struct LateRuns {
 impl LateRuns {
     /// Whether the current pass is unfinished, or has left some timers to the next pass.
     pub(super) fn has_more(&self) -> bool {
-        self.next.is_some() || !self.bookmarks.stopped_at.is_empty()
+        self.resume_at.is_some() || !self.bookmarks.stopped_at.is_empty()
     }
 
     /// Continues the pass over the stored timers, and returns up to about `limit` tasks of the given `namespaces` that
@@ -50,13 +50,16 @@ impl LateRuns {
         before_ms: u64,
         limit: usize,
     ) -> Result<Vec<TaskKey>, StoreError> {
-        if self.next.is_none() {
+        let is_between_passes = self.resume_at.is_none();
+        if is_between_passes {
             self.start_pass(store);
         }
+
+        // The loop below caches the namespace of each timer's flow, so keep that cache bounded.
         self.flow_namespaces.clear_if_too_large();
 
         let mut selection = Selection::new(namespaces, limit);
-        let mut budget = ReadBudget::worth_tasks(limit);
+        let mut budget = ReadBudget::enough_for_tasks(limit);
         while !budget.is_used_up()
             && let Some(timers) = self.read_next_page(store, before_ms)?
         {
@@ -68,7 +71,8 @@ impl LateRuns {
         Ok(selection.into_keys())
     }
 
-    /// Offers the task of each timer that starts an attempt to the `selection`.
+    /// Adds the tasks of the `timers` that start an attempt to `selection`, the tasks to check for `late` alerts. Once
+    /// a namespace has used up its quota, `self.bookmarks` records where it continues in the next pass.
     fn select_from_page(
         &mut self,
         store: &GroupStore,
@@ -82,10 +86,11 @@ impl LateRuns {
                 continue;
             }
 
-            // A timer names its flow (its task's queue), but not its namespace.
+            // A timer does not name its namespace. Its `target` identifies the task's flow (queue), which belongs to
+            // one namespace.
             let flow = timer.target;
             if let Some(namespace) = self.flow_namespaces.get_or_read(store, flow, key, budget)? {
-                selection.offer(namespace, (at_ms, key), &mut self.bookmarks);
+                selection.add_within_quota(namespace, (at_ms, key), &mut self.bookmarks);
             }
         }
         Ok(())
@@ -95,19 +100,19 @@ impl LateRuns {
     fn start_pass(&mut self, store: &GroupStore) {
         self.bookmarks.resume_from = std::mem::take(&mut self.bookmarks.stopped_at);
         let no_timer_before_ms = store.low_water_ms();
-        self.next = Some((no_timer_before_ms, LOWEST_KEY));
+        self.resume_at = Some((no_timer_before_ms, LOWEST_KEY));
     }
 
     /// Reads the next page of the timers that were due before `before_ms`. Returns `None` at the end of the pass.
     fn read_next_page(&mut self, store: &GroupStore, before_ms: u64) -> Result<Option<Vec<Due>>, StoreError> {
-        let Some(from) = self.next.take().filter(|(at_ms, _)| *at_ms < before_ms) else {
+        let Some(from) = self.resume_at.take().filter(|(at_ms, _)| *at_ms < before_ms) else {
             return Ok(None);
         };
 
         // Read one extra row, at which the next page starts, unless the store has stopped before it.
         let mut page = store.dues_bounded(from, before_ms, ROWS_AT_ONCE + 1)?;
         let extra_row = page.found.get(ROWS_AT_ONCE).map(|(at_ms, key, _)| (*at_ms, *key));
-        self.next = extra_row.or(page.stopped_at);
+        self.resume_at = extra_row.or(page.stopped_at);
 
         page.found.truncate(ROWS_AT_ONCE);
         Ok(Some(page.found))
@@ -161,11 +166,13 @@ impl<'n> Selection<'n> {
 
     /// Selects the task of the timer at `position`, if its namespace wants alerts and is within its quota. If the quota
     /// is used up, sets a bookmark instead, so that the next pass continues from this timer.
-    fn offer(&mut self, timer_namespace: &str, position: Position, bookmarks: &mut Bookmarks) {
+    fn add_within_quota(&mut self, timer_namespace: &str, position: Position, bookmarks: &mut Bookmarks) {
+        // Use the set's own copy of the name, which lives long enough to be a key in `keys_by_namespace`.
         let Some(&namespace) = self.namespaces.get(timer_namespace) else {
             // The namespace has no `late` rule.
             return;
         };
+        // Skip timers that the previous pass has covered, and all further ones once the quota is used up.
         if bookmarks.should_skip(namespace, position) {
             return;
         }
@@ -192,7 +199,7 @@ struct ReadBudget {
 
 impl ReadBudget {
     /// A budget that is worth reading `task_count` tasks.
-    fn worth_tasks(task_count: usize) -> Self {
+    fn enough_for_tasks(task_count: usize) -> Self {
         Self {
             timers_left: task_count * ALERT_SWEEP_ROWS_PER_TASK,
         }
