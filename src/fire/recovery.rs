@@ -46,7 +46,7 @@ pub(crate) struct Recovery {
     groups: Groups,
     entropy: Arc<dyn Entropy>,
     routes: Mutex<WatchedRoutes>,
-    last_round: tokio::sync::Mutex<LastRound>,
+    round_state: tokio::sync::Mutex<RoundState>,
     sweep_started: Notify,
 }
 
@@ -57,14 +57,14 @@ struct WatchedRoute {
 }
 
 #[derive(Default)]
-struct LastRound {
+struct RoundState {
     at_ms: u64,
     /// The groups that this node led, each with its generation.
     leaderships: BTreeSet<(GroupId, u64)>,
     lister: RouteLister,
 }
 
-impl LastRound {
+impl RoundState {
     /// Stores the groups that this node leads now. Returns whether it has gained any since the last round.
     fn update_and_detect_new_groups(&mut self, leaderships: BTreeSet<(GroupId, u64)>) -> bool {
         let has_new_groups = !leaderships.is_subset(&self.leaderships);
@@ -102,7 +102,7 @@ impl Recovery {
             groups,
             entropy,
             routes: Mutex::default(),
-            last_round: tokio::sync::Mutex::default(),
+            round_state: tokio::sync::Mutex::default(),
             sweep_started: Notify::new(),
         }
     }
@@ -137,7 +137,7 @@ impl Recovery {
     pub(crate) async fn last_round_ms_if_any_parked(&self) -> Result<Option<u64>, StoreError> {
         for group in self.led_groups() {
             if index::first_from(&group, Route::default()).await?.is_some() {
-                return Ok(Some(self.last_round.lock().await.at_ms));
+                return Ok(Some(self.round_state.lock().await.at_ms));
             }
         }
         Ok(None)
@@ -151,13 +151,13 @@ impl Recovery {
         let groups = self.led_groups();
         let leaderships = leaderships_of(&groups);
 
-        let mut last_round = self.last_round.lock().await;
-        last_round.at_ms = now_ms;
+        let mut round = self.round_state.lock().await;
+        round.at_ms = now_ms;
         // A Raft group that this node has newly come to lead brings parked runs that earlier rounds have not seen.
-        let has_new_groups = last_round.update_and_detect_new_groups(leaderships);
+        let has_new_groups = round.update_and_detect_new_groups(leaderships);
 
         // A route stands for one endpoint of a receiver.
-        let failing_routes = last_round.lister.list(&groups).await?;
+        let failing_routes = round.lister.list(&groups).await?;
         self.begin_round(&failing_routes, has_new_groups).await?;
 
         let probes = self.choose_probes(&failing_routes, now_ms).await?;

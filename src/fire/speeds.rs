@@ -174,7 +174,8 @@ impl Speeds {
         flow
     }
 
-    /// Evicts an eighth of the flows, starting with the least recently used flows of the namespaces that have the most.
+    /// Frees an eighth of the capacity, `WATCHED_FLOWS_MAX`. Evicts the least recently used flows of the namespaces
+    /// that have the most.
     ///
     /// For example, one namespace has 100 flows and another 10. The first loses its 90 least recently used flows before
     /// the second loses any.

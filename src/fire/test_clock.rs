@@ -157,6 +157,7 @@ impl TestClock {
     ) -> Result<(), StoreError> {
         // These are the timers that earlier advances have given up waiting for. The lock keeps other advances out.
         let mut stalled_timers = self.stuck.lock().await;
+        // Callback attempts are recorded for `events` until this guard is dropped.
         let _recording = self.observed.record();
 
         let stalled = StalledWork::new(&mut stalled_timers, job_timeout);
@@ -291,6 +292,8 @@ impl TestClock {
             let unchanged_for = self.clock.monotonic().saturating_sub(changed_at);
             stalled.update(&current, unchanged_for);
 
+            // Two snapshots in a row must agree on the next due time, because a write may commit while one is being
+            // taken.
             let must_wait = is_working
                 || !current.confirms_next_due_time_of(&previous)
                 || stalled.leaves_work_to_await(&current, unchanged_for);
@@ -310,8 +313,8 @@ impl TestClock {
     }
 
     /// Prompts every Raft group to look for due runs, and returns the due timers, running jobs and next due time of
-    /// all. Timers that remove expired tasks count only with `awaits_expiry`.
-    fn wake_groups_and_take_snapshot(&self, awaits_expiry: bool) -> Result<WorkSnapshot, StoreError> {
+    /// all. Timers that remove expired tasks count only with `include_expiry`.
+    fn wake_groups_and_take_snapshot(&self, include_expiry: bool) -> Result<WorkSnapshot, StoreError> {
         let mut snapshot = WorkSnapshot::default();
         for group in self.groups.with_tasks() {
             // A group's window holds its earliest timers in memory. Waking it makes the group dispatch the due ones.
@@ -321,7 +324,7 @@ impl TestClock {
 
             // The stored timers are not enough, because only those in memory have the new times of postponed runs.
             snapshot.add_timers_in_memory(window, now_ms);
-            snapshot.add_stored_timers(&group, awaits_expiry, now_ms)?;
+            snapshot.add_stored_timers(&group, include_expiry, now_ms)?;
             snapshot.add_jobs(&group)?;
         }
         Ok(snapshot)
@@ -357,8 +360,8 @@ impl WorkSnapshot {
 
     /// Adds the group's stored timers that are due by `now_ms`, and notes the time of the first later one.
     ///
-    /// The clock never stops just to remove an expired task. Such timers are added only with `awaits_expiry`.
-    fn add_stored_timers(&mut self, group: &Group, awaits_expiry: bool, now_ms: u64) -> Result<(), StoreError> {
+    /// The clock never stops just to remove an expired task. Such timers are added only with `include_expiry`.
+    fn add_stored_timers(&mut self, group: &Group, include_expiry: bool, now_ms: u64) -> Result<(), StoreError> {
         let store = group.store();
         let no_timer_before_ms = store.low_water_ms();
 
@@ -370,7 +373,7 @@ impl WorkSnapshot {
             for (at_ms, key, entry) in page.timers {
                 let is_expiry = entry.kind == TimerKind::Expire;
                 if at_ms <= now_ms {
-                    if !is_expiry || awaits_expiry {
+                    if !is_expiry || include_expiry {
                         self.due.insert((at_ms, key));
                     }
                 } else if !is_expiry {

@@ -12,7 +12,7 @@ const ROUND_TRIP_US_MIN: u64 = 2_000;
 const ROUND_TRIP_US_MAX: u64 = 400_000;
 /// How long after its due time a run that has not started is still expected, in microseconds. After that, no rate-limit
 /// slot is requested for it in advance, because its task may have been deleted.
-const PATIENCE_US: u64 = 10_000;
+const START_GRACE_US: u64 = 10_000;
 /// Two scans may compute the same due time this far apart, in microseconds.
 const SCAN_TOLERANCE_US: u64 = 1_000;
 
@@ -23,7 +23,7 @@ pub(super) struct UpcomingRuns {
     /// Due times within one round trip, each with the number of runs that have not started.
     expected_soon: VecDeque<(u64, usize)>,
     /// The latest due time taken from `due_later`, so that a new scan does not count it twice.
-    counted_to_us: u64,
+    last_counted_due_us: u64,
     round_trip_us: u64,
 }
 
@@ -56,7 +56,7 @@ impl UpcomingRuns {
         let horizon_us = now_us + self.round_trip_us;
         while let Some((due_us, run_count)) = self.due_later.pop_front_if(|(due_us, _)| *due_us <= horizon_us) {
             // A later scan lists this due time again, and must then skip it.
-            self.counted_to_us = due_us;
+            self.last_counted_due_us = due_us;
 
             // If the due time has passed, it is too late to ask in advance. The runs then ask as they are queued.
             if due_us > now_us {
@@ -67,7 +67,8 @@ impl UpcomingRuns {
 
     /// Stops expecting the runs that should have started by now, because their tasks may have been deleted.
     fn stop_expecting_missing_runs(&mut self, now_us: u64) {
-        self.expected_soon.retain(|(due_us, _)| now_us < due_us + PATIENCE_US);
+        self.expected_soon
+            .retain(|(due_us, _)| now_us < due_us + START_GRACE_US);
     }
 
     /// Replaces the due times that are more than one round trip away with those of a new scan. Skips the ones that have
@@ -76,7 +77,7 @@ impl UpcomingRuns {
         self.due_later = scanned
             .into_iter()
             .map(|(at, run_count)| (u64::try_from(at.as_micros()).unwrap_or(u64::MAX), run_count))
-            .filter(|(due_us, _)| *due_us > self.counted_to_us + SCAN_TOLERANCE_US)
+            .filter(|(due_us, _)| *due_us > self.last_counted_due_us + SCAN_TOLERANCE_US)
             .collect();
     }
 
@@ -105,7 +106,7 @@ impl UpcomingRuns {
             .map(|(at_us, _)| at_us.saturating_sub(self.round_trip_us));
         next_request_us
             .into_iter()
-            .chain(self.expected_soon.front().map(|(at_us, _)| at_us + PATIENCE_US))
+            .chain(self.expected_soon.front().map(|(at_us, _)| at_us + START_GRACE_US))
             .min()
     }
 }
@@ -141,7 +142,7 @@ mod tests {
     fn a_fire_that_does_not_come_is_given_up() {
         let mut expected = expecting(40_000);
         assert_eq!(
-            [960_000, 1_000_000 + PATIENCE_US].map(|now_us| expected.advance(None, now_us)),
+            [960_000, 1_000_000 + START_GRACE_US].map(|now_us| expected.advance(None, now_us)),
             [3, 0]
         );
     }

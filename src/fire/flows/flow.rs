@@ -307,6 +307,7 @@ impl Flow {
         };
         let now_us = iteration.now_us;
 
+        // While the limiter's response is late, as during an election, this node grants itself a few slots.
         let due_slots = DueSlots {
             granted: self.take_granted_slots(demand.waiting_runs, now_us),
             self_granted: self.self_grants.take_due_slots(pace, iteration.groups, now_us),
@@ -318,6 +319,7 @@ impl Flow {
             let response = limiter.ask_by_age(flow_key, request, pace, demand.oldest_due_ms);
             iteration.deliver_response_later(flow_key, response);
         } else if self.is_limiter_unreachable(now_us) && demand.waiting_runs > 0 {
+            // Keep the flow going at this node's share of the rate.
             self.schedule_slot_during_long_outage(pace, iteration.groups, now_us);
         }
 
@@ -452,6 +454,7 @@ impl Flow {
         }
 
         let slots_at_hand = just_taken as usize + self.count_future_slots();
+        // Runs that were due soon may be waiting by now, so adding the two counts could count them twice.
         let runs_needing_slots = demand.waiting_runs.max(self.runs_due_soon);
         let wanted = runs_needing_slots.saturating_sub(slots_at_hand);
         let held = demand.occupied_slots + slots_at_hand;

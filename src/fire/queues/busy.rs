@@ -56,8 +56,9 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.flow_queues.get(&flow)?.capacity.as_ref()
     }
 
-    /// Updates the estimate of how many requests the flow's receiver can take at once, from a request that has ended
-    /// but still counts as in flight. Its `signal` is a busy response, any other response, or a timeout.
+    /// Updates the estimate of how many requests the flow's receiver can take at once, from the result of one request.
+    /// Its `signal` is a busy response, any other response, or a timeout. Call this before subtracting the request from
+    /// those in flight.
     ///
     /// `node_count` is the number of nodes that send the flow's runs. Returns how long to pause before repeating a
     /// request that found the receiver busy.

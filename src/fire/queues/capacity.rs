@@ -118,7 +118,9 @@ impl Capacity {
 
     /// Lowers the limit after a request that has timed out, or has waited in a queue at the receiver.
     fn note_delayed(&mut self, in_flight: usize, node_count: usize, now: Duration) {
+        // The streak counts only explicit "busy" responses in a row, so even a timeout ends it.
         self.busy_streak = 0;
+
         // Delays alone never bring the whole cluster below the initial limit.
         let lowest_limit = FIRST_LIMIT.div_ceil(node_count);
         self.lower(in_flight, lowest_limit, now);

@@ -187,7 +187,7 @@ impl<K: Copy + Ord + Hash> Share<K> {
     /// Updates this namespace's permit counts and wait queues after a change of `flow`, for example because it has
     /// started a request. `before` and `after` say how many permits it holds, and whether it waits for another.
     ///
-    /// Flows wait for permits within their host, and hosts within the namespace.
+    /// Flows wait for permits within their host, and hosts within the namespace. The key type `K` identifies both.
     pub(super) fn update(&mut self, host_key: K, flow: K, before: Standing, after: Standing) {
         // A new host joins the round robin at the same position as its first flow.
         let host = self.hosts.entry(host_key).or_insert_with(|| Host::new(after.turn));

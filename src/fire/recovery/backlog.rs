@@ -181,6 +181,7 @@ impl Backlog {
         }
 
         for run in runs {
+            // To wake a run is to make it due ahead of its backoff.
             state.note_woken(run, is_first_try, now_ms);
         }
     }
