@@ -273,7 +273,8 @@ fn suggest_remedy(visit: &Visit, finding: &HealthFinding, covers_several_tasks: 
     }
 }
 
-/// Suggests the finding's CLI command if the dashboard has no page for the affected runs. Otherwise returns `None`.
+/// Suggests the finding's CLI command in the two cases for which the dashboard has no page: retired periods, and
+/// failures that have expired. Returns `None` for any other finding.
 fn suggest_command(visit: &Visit, finding: &HealthFinding) -> Option<Suggestion> {
     // The server calls a task's periods "retired" once the task is deleted, or no longer has a `period` setting.
     let has_retired_periods = finding.cause.as_deref() == Some("retired");
@@ -286,6 +287,7 @@ fn suggest_command(visit: &Visit, finding: &HealthFinding) -> Option<Suggestion>
         _ => return None,
     };
 
+    // A `Pattern` is shown without a copy button, because the visitor has to fill in its placeholders first.
     let command_with_placeholders = finding.command.clone().unwrap_or_default();
     let remedy = Remedy::Pattern(command_with_placeholders);
     Some(Suggestion { label, remedy })
@@ -387,7 +389,7 @@ fn cause_text(visit: &Visit, finding: &HealthFinding) -> String {
 /// Describes a task's overdue, failed or retrying runs in the visitor's language. `omitted_runs` counts the runs of
 /// further tasks that have no row of their own, so that the text can mention them.
 fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, omitted_runs: u64) -> String {
-    // For a transactional timer, `name` is the key that its application gave it.
+    // Prefer the name that an application has given the task, if any, to its id.
     let task = finding.name.as_ref().or(finding.task.as_ref());
     let (Some(task), Some(oldest_due_at)) = (task, finding.since) else {
         // Fall back to the server's English text.
@@ -398,7 +400,7 @@ fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, omitted_runs
     let has_periods = !finding.periods.is_empty();
     let periods = list_periods(finding);
 
-    // Each sentence ends with a placeholder for the cause, which is filled after the `match`.
+    // Each `with` fills the next `{}`. The last `{}` of every sentence is the cause, which is filled after the `match`.
     let sentence = match finding.kind {
         FindingKind::Retrying => visit.t("A run of {} is being retried: {}").with(task),
         FindingKind::Overdue if has_periods => visit

@@ -188,6 +188,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 /// Handles the form that edits a calendar. The visitor first gets a preview of the runs that the edit would move, and
 /// can then save exactly that edit.
 pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
+    // This loads the stored calendar, and builds `page.draft`, the edited calendar, from the submitted form.
     let mut page = CalendarPage::read(&visit).await?;
     if let Some(Err(error)) = visit.fields.given("valid_until").map(read_date) {
         return Err(PageError::bad_request(format!("`valid_until` {error}")));

@@ -74,15 +74,17 @@ impl ManualRun {
         };
 
         let has_running_job = !task.running.is_empty();
-        let link_to_waiting_run = oldest_waiting.map(|run| due_time_and_link(Some(&run.fire_id), run.due_at));
-        let link_to_failed_run = latest_failure.map(|run| due_time_and_link(run.fire_id.as_deref(), run.due_at));
+        let waiting_run_time_and_link = oldest_waiting.map(|run| due_time_and_link(Some(&run.fire_id), run.due_at));
+        let failed_run_time_and_link = latest_failure.map(|run| due_time_and_link(run.fire_id.as_deref(), run.due_at));
 
         Ok(Self {
+            // The manual run would execute at the same time as that job.
             is_beside_job: has_running_job,
             method: task.definition.callback.method.unwrap_or_default(),
             request,
-            waiting: link_to_waiting_run,
-            open: link_to_failed_run,
+            waiting: waiting_run_time_and_link,
+            // A failure is "open" until somebody resolves it.
+            open: failed_run_time_and_link,
         })
     }
 }
@@ -96,19 +98,24 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         .ok_or_else(|| visit.unknown_action())?;
     let question = match about_setting(&visit, what, name) {
         Some(question) => question,
-        None => about_task(&visit, what, name).await?,
+        None => confirm_task_action(&visit, what, name).await?,
     };
     Ok(visit.show(&question.title, &question))
 }
 
 /// Builds the confirmation page for an action on a task. `subject` is the task's id, optionally followed by a space and
 /// a run id or a period, as in `my-task 2027-03-02`.
-async fn about_task<'a>(visit: &'a Visit, action: &'a str, subject: &'a str) -> Result<Question<'a>, PageError> {
+async fn confirm_task_action<'a>(
+    visit: &'a Visit,
+    action: &'a str,
+    subject: &'a str,
+) -> Result<Question<'a>, PageError> {
     let (id, run_or_period) = subject.split_once(' ').unwrap_or((subject, ""));
     let task_request = visit.api.tasks().get(id);
     let task = visit.in_namespace(task_request).await?;
     let wording = task_wording(visit, action, &task)?;
 
+    // Before a run outside the schedule, the page also shows its request and the state of earlier runs.
     let manual_run = if starts_extra_run(action, &task) {
         Some(ManualRun::of(visit, &task).await?)
     } else {

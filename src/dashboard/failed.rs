@@ -70,6 +70,7 @@ impl Failures {
         // The API can return empty pages, so keep reading until there is an entry.
         let wanted_entries = 1;
         let mut list = list::read(request, page_token, wanted_entries).await?;
+        // `redriving` means that a manual retry is under way. If that holds for every entry, this page ends up empty.
         list.entries.retain(|fire| !fire.outcome.redriving);
 
         let recent_runs = if list.entries.is_empty() {

@@ -75,11 +75,11 @@ pub fn routes<H: Host>(host_of: impl Fn(&Request) -> H + Send + Sync + 'static) 
 /// This function is not generic, so that the pages are compiled in this crate and not in the server's.
 fn pages(server_for: ServerForRequest) -> Router {
     Router::new()
-        .route("/forecast", without_form(forecast::page))
-        .route("/schedules", without_form(tasks::schedules))
-        .route("/timers", without_form(tasks::timers))
-        .route("/search", without_form(search::page))
-        .route("/confirm", without_form(confirm::page))
+        .route("/forecast", get_page(forecast::page))
+        .route("/schedules", get_page(tasks::schedules))
+        .route("/timers", get_page(tasks::timers))
+        .route("/search", get_page(search::page))
+        .route("/confirm", get_page(confirm::page))
         .route("/runs", with_form(runs::page, failed::retry))
         .route("/tasks/{id}/runs/{run}", with_form(run::page, run::retry))
         .route("/calendars", with_form(calendars::list, calendars::change))
@@ -101,7 +101,7 @@ fn pages(server_for: ServerForRequest) -> Router {
         .route("/cluster", with_form(cluster::page, cluster::drain))
         .route("/tokens", with_form(admin::tokens, admin::change_token))
         .route("/namespaces", with_form(admin::namespaces, admin::set_quota))
-        .route("/audit", without_form(admin::audit))
+        .route("/audit", get_page(admin::audit))
         .route("/login", with_form(login::page, login::log_in))
         .route("/logout", with_form(login::page, login::log_out))
         .route("/language", with_form(login::page, login::set_language))
@@ -121,7 +121,7 @@ fn boxed_home(host: Box<dyn Host>, request: Request) -> BoxFuture<'static, Respo
 }
 
 /// Routes GET to `page`.
-fn without_form<P: Future<Output = PageResult> + Send + 'static>(
+fn get_page<P: Future<Output = PageResult> + Send + 'static>(
     page: fn(Arc<Visit>) -> P,
 ) -> MethodRouter<ServerForRequest> {
     get(move |State(server_for): State<ServerForRequest>, request| async move {
@@ -136,8 +136,9 @@ where
     P: Future<Output = PageResult> + Send + 'static,
     S: Future<Output = PageResult> + Send + 'static,
 {
-    without_form(page).merge(post(
+    get_page(page).merge(post(
         move |State(server_for): State<ServerForRequest>, request| async move {
+            // The router's state is a function that gives this request its access to the server.
             let visit = Visit::new(server_for(&request), request).await;
             // The visit already has an error if the request's body could not be read.
             if visit.error().is_none() {

@@ -93,11 +93,15 @@ async fn load_run_history(visit: &Visit) -> Result<RunHistory, PageError> {
     Ok(history)
 }
 
-/// Pages through the task's history, newest first, and collects the entries of the run in the page's URL.
+/// Collects the history entries of the run that the visitor has requested, reading the task's history newest first.
+///
+/// A run has one entry for each manual retry, and one for its original execution. That is the oldest, so the search
+/// ends there.
 async fn search_task_history(visit: &Visit) -> Result<RunHistory, PageError> {
     let mut search = HistorySearch {
         visit,
         found: RunHistory::default(),
+        // Retries that ended before sending a request. They have no run id, and are matched to their run later.
         unsent_retries: Vec::new(),
     };
     let mut request = visit
@@ -143,6 +147,7 @@ impl HistorySearch<'_> {
     /// The history lists the newest entry first. So the search meets the run's manual retries first, and is complete
     /// when it reaches the original run.
     fn scan_page(&mut self, page: FirePage<TrackedOutcome>) -> SearchState {
+        // The API calls a run a "fire". `visit.run` is the id of the run that the visitor has requested.
         let mut runs_in_progress = page.in_progress.into_iter();
         if let Some(run) = runs_in_progress.find(|run| run.fire_id == self.visit.run) {
             let is_original = !is_manual_retry(run.trigger);
@@ -163,12 +168,14 @@ impl HistorySearch<'_> {
 
     /// Adds a history entry to `self.found` if it belongs to the requested run. Entries must be passed newest first.
     fn scan_finished_entry(&mut self, entry: Fire<TrackedOutcome>) -> SearchState {
+        // A retry that ended before sending a request has no run id, so set it aside until its run turns up.
         self.remember_if_unsent_retry(&entry.outcome);
         if !is_requested_run(self.visit, entry.outcome.fire_id.as_deref(), entry.outcome.due_at) {
             return SearchState::KeepSearching;
         }
 
         let was_manual_retry = is_manual_retry(entry.outcome.trigger);
+        // If such a retry was set aside for this run, it is newer, so its outcome is shown instead.
         let outcome = self.latest_outcome(entry.outcome);
         self.found.add_older_entry(outcome, entry.log);
 

@@ -96,13 +96,16 @@ async fn find_matches(visit: &Visit, text: &str) -> Result<Matches, PageError> {
     })
 }
 
-/// Shows the results of a search for `text`. The list of timers begins with those that have `text` as their key, and
-/// shows each timer only once.
+/// Shows the results of a search for `text`.
+///
+/// Timers are listed once each, in this order: those whose application-chosen key is `text`, those whose id starts with
+/// `text`, and those that the search by name has found.
 fn show_matches(visit: &Visit, text: &str, timers_with_key: List<TaskInfo>, matches: Matches) -> PageResult {
     let view_all_link = link_to_all_matching_timers(visit, text, &matches.timers_by_id_prefix);
 
     let mut timers = timers_with_key;
     add_distinct(&mut timers.entries, matches.timers_by_id_prefix.entries);
+    // The search by name makes one request per subset of the timers, and each request can fail.
     for found in matches.timers_by_name {
         add_distinct(&mut timers.entries, found?.entries);
     }

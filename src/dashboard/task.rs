@@ -70,8 +70,10 @@ impl<'a> TaskDetails<'a> {
         }
     }
 
-    /// Loads the page's overview of past runs, and the task's open failures. The overview lists the periods if the task
-    /// has any, and is otherwise a month view. If only the overview fails, the page is shown with the error.
+    /// Loads the page's overview of past runs, and the task's open (unresolved) failures.
+    ///
+    /// The overview lists the task's periods. If it has none, or they cannot be loaded, it is a month view. If only the
+    /// overview fails, the page is shown with the error.
     async fn load_sections(&mut self) -> Result<(), PageError> {
         let visit = self.v;
         let schedule = &self.task.definition.schedule;

@@ -165,7 +165,8 @@ pub(crate) async fn timers(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
     let filters = timer_list_filters(&visit);
 
-    // Each tab has a label, and the name and value of the filter that it sets. An empty value means no filter.
+    // Each tab has a label, and the name and value of the filter that it sets. "Upcoming" is the default list, so its
+    // empty value sets no filter.
     let tabs = [
         Tab::new(visit.t("Upcoming"), "status", ""),
         Tab::new(visit.t("Failed"), "failed", "true"),
@@ -173,6 +174,7 @@ pub(crate) async fn timers(visit: Arc<Visit>) -> PageResult {
         Tab::new(visit.t("Paused"), "status", "paused"),
         Tab::new(visit.t("Finished"), "status", "finished"),
     ];
+    // Fetch one page of `ROWS` timers while counting the timers of each tab.
     let listing = rows(&visit, &filters, visit.fields.given("page_token"), ROWS);
     let counting = join_all(tabs.map(|tab| with_timer_count(&visit, &filters, tab)));
     let (mut page, tabs) = join(listing, counting).await;

@@ -84,6 +84,7 @@ impl Messenger for NetworkMessenger {
     ) -> BoxFuture<'static, Result<Receipt, NotSent>> {
         let messenger = self.clone();
         let message = message.clone();
+        // The keys that encrypt secret callback headers also encrypt the channels' secrets. "Open" means decrypt.
         let decrypted_channel = self.header_keys.open_channel(storage_key, channel.clone());
 
         Box::pin(async move {
@@ -93,6 +94,7 @@ impl Messenger for NetworkMessenger {
                     "the channel's secrets are encrypted with a key that this node's header_key_file lacks",
                 ));
             }
+            // Boxed separately to keep the enclosing future small.
             Box::pin(messenger.send_decrypted(&decrypted_channel, &message)).await
         })
     }

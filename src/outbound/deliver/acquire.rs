@@ -48,7 +48,7 @@ enum Handshake {
 }
 
 /// What came of one turn in the target's queue. Without a connection, the attempt queues again.
-enum TurnResult {
+enum SlotResult {
     Connected(Link, Permit),
     HandshakeStalled,
     /// The pooled connection was broken, or the turn only allowed a test of the target.
@@ -59,7 +59,7 @@ impl Acquiring<'_> {
     /// Obtains an open connection, and a permit under the target's concurrency limit. Returns `None` if the wait times
     /// out because the target is still busy with this node's other requests.
     ///
-    /// The attempt waits in the target's queue for a slot, which is its turn to get a connection. If that does not
+    /// The attempt waits in the target's queue for a slot, which is one chance to get a connection. If that does not
     /// work out, it queues again. `initial_slot` is a slot that the caller already holds.
     pub(super) async fn run(self, mut initial_slot: Option<RequestSlot>) -> Result<Option<(Link, Permit)>, Failure> {
         let mut stalled_handshakes = 0;
@@ -67,43 +67,49 @@ impl Acquiring<'_> {
         let mut queue_timeout = pin!(sleep(Duration::from_millis(TARGET_QUEUE_MS_MAX)));
 
         while let Some(slot) = self.next_slot(initial_slot.take(), queue_timeout.as_mut()).await {
-            // Neither queueing nor an unsuccessful earlier turn uses up the attempt's timeout, so give that time back.
+            // Only `queue_timeout` limits the waiting. `deadline` is for the request itself, so postpone it by the time
+            // spent on queueing and on unsuccessful slots.
             let now = self.clients.now();
             *self.deadline += now.saturating_sub(deadline_extended_at);
             deadline_extended_at = now;
 
             match self.use_slot(slot, stalled_handshakes).await? {
-                TurnResult::Connected(link, permit) => return Ok(Some((link, permit))),
-                TurnResult::HandshakeStalled => stalled_handshakes += 1,
-                TurnResult::NoConnection => {}
+                SlotResult::Connected(link, permit) => return Ok(Some((link, permit))),
+                SlotResult::HandshakeStalled => stalled_handshakes += 1,
+                SlotResult::NoConnection => {}
             }
         }
         Ok(None)
     }
 
-    /// Does what a slot from the target's queue allows: take a pooled connection, open a new one, or test whether the
-    /// target could handle more requests at once. `stall_count` is how many of this attempt's handshakes have stalled.
-    async fn use_slot(&self, slot: RequestSlot, stall_count: u32) -> Result<TurnResult, Failure> {
+    /// Tries to get a connection in the way that a slot from the target's queue allows.
+    ///
+    /// `stall_count` is how many of this attempt's handshakes have stalled. Each one gives the next handshake more
+    /// time.
+    async fn use_slot(&self, slot: RequestSlot, stall_count: u32) -> Result<SlotResult, Failure> {
         match slot {
+            // Reuse a pooled connection.
             RequestSlot::Send(mut link, permit) => {
                 if link.connection.is_usable() {
-                    return Ok(TurnResult::Connected(link, permit));
+                    return Ok(SlotResult::Connected(link, permit));
                 }
                 self.endpoint.note_broken(&link);
-                Ok(TurnResult::NoConnection)
+                Ok(SlotResult::NoConnection)
             }
+            // Open a new connection.
             RequestSlot::Connect(mut permit) => {
                 let handshake = self.connect_before_deadline(&permit, stall_count).await?;
                 let Handshake::Completed(link) = handshake else {
                     permit.finish(Outcome::Dropped);
-                    return Ok(TurnResult::HandshakeStalled);
+                    return Ok(SlotResult::HandshakeStalled);
                 };
                 permit.connected();
-                Ok(TurnResult::Connected(link, permit))
+                Ok(SlotResult::Connected(link, permit))
             }
+            // The concurrency limit is reached. Test whether the target could take more, and then queue again.
             RequestSlot::ProbeForFreeWorker(probe) => {
                 self.probe_for_free_worker(probe).await;
-                Ok(TurnResult::NoConnection)
+                Ok(SlotResult::NoConnection)
             }
         }
     }
@@ -129,8 +135,11 @@ impl Acquiring<'_> {
         Some(slot)
     }
 
-    /// Tests whether the target could serve one more request, and reports the result to `probe`. The test runs in the
-    /// background if the pool has room for its socket. Otherwise this attempt waits for it.
+    /// Tests whether the target has a free worker, by checking whether it accepts one more connection. Reports the
+    /// result to `probe`.
+    ///
+    /// The test runs in the background if the pool has room for its socket. Otherwise this attempt waits for the test,
+    /// so that the two never hold a socket each.
     async fn probe_for_free_worker(&self, probe: Probe) {
         let connector = self.clients.connector().clone();
         let uri = self.site.uri.clone();
@@ -216,9 +225,11 @@ fn is_timeout_from_our_own_load(failure: &Failure, permit: &Permit) -> bool {
 
 /// Completes if a TCP handshake exceeds its time limit, and otherwise never completes. `tcp_done` signals the end of
 /// the handshake.
+///
+/// The limit is `STALL_MARGIN` plus twice the target's usual handshake time, which `permit` knows. It doubles with each
+/// of the attempt's `stall_count` earlier stalls.
 async fn detect_tcp_stall(permit: &Permit, stall_count: u32, tcp_done: oneshot::Receiver<()>) {
-    // The limit depends on the usual handshake time, which a concurrent connection may be about to measure. So wait
-    // for the shortest possible limit before computing the real one.
+    // A concurrent connection may be about to measure the usual time, so compute the limit as late as possible.
     let initial_wait = STALL_MARGIN;
     sleep(initial_wait).await;
 

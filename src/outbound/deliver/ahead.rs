@@ -62,16 +62,17 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
         endpoint: &endpoint,
         expected,
         attempts_due_at: clients.now() + expected.due_in,
+        // An idle connection can block a small server, so close it if no attempt takes it just after the due time.
         close_unused_after: SAFETY_MARGIN,
     };
 
     let longest_allowed_lead_time = expected.ahead_max;
-    preconnector.sleep_until_due_in(longest_allowed_lead_time).await;
+    preconnector.sleep_until_before_due(longest_allowed_lead_time).await;
     preconnector.fill_dns_cache().await;
     let target = preconnector.check_target().await?;
 
-    // An untested receiver may accept only one connection in its life, as `nc -l` does. Keep that one open for longer,
-    // because closing it before a slightly late attempt would fail the run.
+    // An untested receiver may accept only one connection in its life, as `nc -l` does. Give that one the much longer
+    // `UNUSED_TIMEOUT`, because closing it before a slightly late attempt would fail the run.
     if target.is_untested && expected.connections == 1 {
         preconnector.close_unused_after = UNUSED_TIMEOUT;
     }
@@ -151,7 +152,7 @@ impl Preconnector<'_> {
     }
 
     /// Sleeps until the attempts are due in `lead`, or in the configured maximum if that is shorter.
-    fn sleep_until_due_in(&self, lead: Duration) -> Sleep {
+    fn sleep_until_before_due(&self, lead: Duration) -> Sleep {
         let lead = lead.min(self.expected.ahead_max);
         sleep(self.attempts_due_at.saturating_sub(self.clients.now() + lead))
     }
@@ -177,6 +178,8 @@ impl Preconnector<'_> {
             self.open_early(early_count, at_once, target.connect_time).await?;
         }
 
+        // The second stage pays off only if connecting is slow. After early connections it also needs TLS, because only
+        // a TLS handshake shows that the server has room for another connection.
         let total_count = wanted_count.min(self.connections_max(concurrency_limits));
         if target.may_connect_slowly() && self.should_open_more(early_count, total_count) {
             self.open_just_in_time(total_count, target.connect_time).await?;
@@ -185,7 +188,7 @@ impl Preconnector<'_> {
     }
 
     /// The time by which the attempts will have started: their due time, plus this node's delay in starting them.
-    fn attempts_started_by(&self) -> Duration {
+    fn latest_start_time(&self) -> Duration {
         self.attempts_due_at + DISPATCH_DELAY_MAX
     }
 
@@ -253,7 +256,7 @@ impl Preconnector<'_> {
     /// spare.
     async fn open_early(&self, count: usize, at_once: usize, connect_time: Duration) -> Result<(), Failure> {
         let lead = early_lead_time(count, at_once, connect_time);
-        self.sleep_until_due_in(lead).await;
+        self.sleep_until_before_due(lead).await;
         self.open_up_to(count, at_once, connect_time).await
     }
 
@@ -261,7 +264,7 @@ impl Preconnector<'_> {
     /// that, closes the unused ones that may be occupying a worker of the target.
     async fn open_just_in_time(&self, count: usize, connect_time: Duration) -> Result<(), Failure> {
         let lead = connect_time + DISPATCH_DELAY_MAX + self.tls_contention_delay(count);
-        self.sleep_until_due_in(lead).await;
+        self.sleep_until_before_due(lead).await;
 
         let close_unused = async {
             let close_at = self.attempts_due_at + self.close_unused_after;
@@ -305,7 +308,9 @@ impl Preconnector<'_> {
         drop(place_in_pool);
 
         let connect_time = self.clients.now().saturating_sub(began);
+        // Connect times vary, and `count` concurrent handshakes slow each other down, so some earliness is normal.
         let allowed_earliness = self.timing_tolerance(connect_time, count);
+        // `pending_connection` is the placeholder that an attempt may be waiting on. The real connection replaces it.
         self.pool_or_close(Some(pending_connection), connection, allowed_earliness);
         Ok(())
     }
@@ -324,10 +329,11 @@ impl Preconnector<'_> {
     /// Plans the further connections that the target needs to have `count` when the attempts start. Plans fewer if this
     /// node's connection pool has no room for them.
     fn plan_missing_connections(&self, count: usize) -> Vec<PlannedConnection> {
-        // Each pending connection makes one attempt wait for it, instead of opening its own. Dropping it ends the wait.
+        // A pending connection is a placeholder that tells one attempt to wait, instead of opening its own connection.
+        // Those for which the pool has no room are dropped below, which withdraws them.
         let pending_connections = self
             .endpoint
-            .announce_missing_connections(count, self.attempts_started_by());
+            .announce_missing_connections(count, self.latest_start_time());
 
         let mut planned = Vec::new();
         for pending_connection in pending_connections {
@@ -375,7 +381,7 @@ impl Preconnector<'_> {
 
     /// Pools a test connection if the target has no other and tolerates an idle one. Otherwise closes it.
     fn pool_or_close_test_connection(&self, connection: Connection) {
-        let needed_at = self.attempts_started_by();
+        let needed_at = self.latest_start_time();
         let mut pending = self.endpoint.announce_missing_connections(1, needed_at).pop();
         if self.endpoint.tolerated_idle_connections() == 0 {
             pending = None;

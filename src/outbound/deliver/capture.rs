@@ -146,6 +146,7 @@ impl Reading {
     ) -> (TargetAnswer, Option<Box<Captured>>) {
         let condition = self.condition(response.status().as_u16());
         let needs_whole_body = condition.is_some() || self.batch.is_some();
+        // If only the start is needed, read a little extra, so that a secret that crosses the cut is still redacted.
         let bytes_max = bytes_to_read(needs_whole_body, secrets);
         let body = ReadBody::of(&mut response, bytes_max, deadline.as_mut()).await;
 
@@ -156,6 +157,7 @@ impl Reading {
         let rejection = condition.and_then(|condition| reason_to_reject(condition, &body));
         let captured = self.copy_if_kept(&response, &body, rejection, secrets);
 
+        // If the whole body was needed and some is still unread, it has exceeded the size limit and is not drained.
         if !needs_whole_body && body.has_unread_rest() {
             drain_to_reuse_connection(response.into_body(), deadline).await;
         }

@@ -108,16 +108,16 @@ impl Connection {
 
         let mut exchange = Exchange::new(request);
         let until_head_or_deadline = poll_fn(|context| self.poll_exchange(context, &mut exchange));
-        // The caller has just checked that this node may still send, so writing must begin in this very poll. Without
-        // `unconstrained`, Tokio's cooperative scheduling could postpone it.
+        // Writing must begin in this very poll, or the node could lose its right to send first, for example by losing
+        // its Raft leadership. `unconstrained` keeps Tokio's cooperative scheduling from postponing it.
         unconstrained(until_head_or_deadline).await?;
 
         let Some(head) = exchange.response_head else {
             // The deadline came first.
             return Ok(None);
         };
-        let response_with_body = head.map(|()| self);
-        Ok(Some(response_with_body))
+        let (status_and_headers, ()) = head.into_parts();
+        Ok(Some(Response::from_parts(status_and_headers, self)))
     }
 
     /// Forgets the previous request and its response, and sets the timer to the new request's `deadline`.

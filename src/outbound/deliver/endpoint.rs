@@ -247,7 +247,9 @@ impl Endpoint {
     }
 
     /// Queues an attempt until the target's concurrency limit lets it proceed. Attempts are served by the priority of
-    /// their `request_class`, and then in order of arrival. `flow` only labels the attempt in statistics.
+    /// their `request_class`, and then in order of arrival.
+    ///
+    /// `flow` identifies the group of tasks that the attempt belongs to, and is used only for statistics.
     pub(super) async fn wait_for_slot(
         self: &Arc<Self>,
         flow: Target,
@@ -263,8 +265,8 @@ impl Endpoint {
         });
 
         loop {
-            // The queue advances whenever a request ends. Poll it as well, because it regularly asks a waiting attempt
-            // to test whether the target could handle more requests, and no event announces that.
+            // Waiters are normally served when a request ends. But even if none ends, a waiter is due to probe the
+            // target for spare capacity every so often. So also serve the queue once per `PROBE_INTERVAL`.
             self.serve_waiters(self.state.lock());
             if let Ok(slot) = timeout(PROBE_INTERVAL, &mut slot_receiver).await {
                 // The channel cannot be closed: the queue keeps our sender for as long as we are waiting.
@@ -323,7 +325,8 @@ impl Endpoint {
     /// Tries to get a connection for the attempt at `index` in the queue. In order of preference, that is a pooled
     /// connection, one that is still being opened in advance, or a new one.
     ///
-    /// Of the connections that are still being opened, `promised_connections` will go to attempts ahead of this one.
+    /// `promised_connections` is how many attempts ahead of this one wait for a connection that is being opened. For
+    /// example, if 3 are being opened and 2 are promised, this attempt waits for the third.
     fn try_admit_waiter(
         self: &Arc<Self>,
         state: &mut State,
@@ -412,12 +415,14 @@ impl Endpoint {
         link.connection.close();
     }
 
-    /// Updates what is known about the target's keep-alive support, after a response on `link`.
+    /// Updates what is known about the target's keep-alive support, after a response on `link`. `can_stay_open` is
+    /// whether the connection is still usable after that response.
     fn track_keep_alive(&self, state: &mut State, link: &mut Link, can_stay_open: bool) {
         // Each keep-alive connection holds a clone of `keep_alive_token`, and the endpoint holds the original.
         let keep_alive_connections = Arc::strong_count(&self.keep_alive_token) - 1;
 
         if link.was_kept_alive() {
+            // The connection had stayed open after an earlier response, and has now served another request.
             state.note_successful_reuse(keep_alive_connections);
         } else if can_stay_open {
             // This was the connection's first response. From now on, it counts as a keep-alive connection.

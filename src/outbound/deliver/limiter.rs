@@ -283,7 +283,8 @@ impl Limiter {
 
     /// Stops counting a request as in flight, and adjusts the concurrency limits according to its outcome.
     pub(super) fn finish(&mut self, ticket: Ticket, outcome: Outcome, now: Duration) {
-        // `mark_connected` counts every request that gets a connection, even an exempt one. Balance that count first.
+        // `connected_count - finished_count` is the number of requests that await a response, including exempt ones. A
+        // ticket has a `connection_order` if it was added to `connected_count`.
         let was_connected = ticket.connection_order.is_some();
         if was_connected {
             self.finished_count += 1;
@@ -420,12 +421,14 @@ impl Limiter {
             self.is_target_queueing = false;
         }
 
-        // Only several delayed responses in a row are evidence of a queue.
+        // Only several delayed responses in a row are evidence of a queue. After a change of baseline above, the round
+        // is judged against the new one.
         if round.delayed_every_request(self.baseline_time) {
             self.consecutive_delayed_responses += round.samples;
         } else {
             self.consecutive_delayed_responses = 0;
         }
+        // When the delays stop, the flag stays set until the limiter is next idle.
         if self.consecutive_delayed_responses >= QUEUE_SAMPLES_MIN {
             self.is_target_queueing = true;
         }
@@ -482,14 +485,16 @@ impl Limiter {
     /// For example, a target with a short queue finishes 16 requests a second, and the timeout is 10 s. It is allowed
     /// the 40 requests that it finishes in a quarter of the timeout. A target without a queue gets a larger fraction.
     fn load_limit_for_healthy_target(&self, round: &RoundSummary, request_weight: u64) -> u64 {
-        // The target has a short queue. Allow at least a little more than it just had, to discover any spare capacity.
+        // The target queues requests, but has kept up, so its queue is short. Allow at least 1/16 more than it just
+        // had, to discover any spare capacity.
         if self.is_target_queueing {
             let recent_load = self.load_limit.min(round.peak_load);
             let slightly_more = recent_load * 17 / 16;
             return round.load_finishable_within(QUARTER_OF_TIMEOUT).max(slightly_more);
         }
 
-        // The target is fast. Even if its throughput rises no further, requests will use only 80% of their timeout.
+        // The target has served many requests together almost as fast as a single one, so raise the limit boldly. Even
+        // if its throughput rises no further, requests will use only 80% of their timeout.
         if round.was_fast_and_parallel(request_weight) {
             return round.load_finishable_within(FOUR_FIFTHS_OF_TIMEOUT);
         }

@@ -146,11 +146,13 @@ impl Secrets {
 
         let matcher = self.build_matcher();
 
-        // Search the verbatim text too, because unescaping can destroy a secret: in `%41abc`, it alters `41abc`.
+        // Search the verbatim text too, because unescaping can destroy a secret. If the secret `41abc` happens to
+        // follow a `%`, unescaping turns the two into `Aabc`.
         for haystack in [MappedText::verbatim(text), unescaped(text)] {
             for secret in matcher.find_overlapping_iter(&haystack.bytes) {
                 let start = haystack.source_offsets[secret.start()];
                 let end = haystack.source_offsets.get(secret.end()).copied().unwrap_or(text.len());
+                // `NO_SECRET` is 0, so any real end replaces it.
                 ends[start] = ends[start].max(end);
             }
 

@@ -102,7 +102,8 @@ impl Decoder {
             return Ok(None);
         };
 
-        // Skip empty lines before the head. There can be some only while `searched` is 0, so it stays correct.
+        // Skip empty lines before the head. Once part of the head has arrived, `input` starts with it and nothing is
+        // skipped, so `searched` remains a valid offset.
         let leading_line_breaks = input.iter().take_while(|byte| b"\r\n".contains(byte)).count();
         input.advance(leading_line_breaks);
 

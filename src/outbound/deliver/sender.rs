@@ -89,8 +89,10 @@ impl Sender {
     /// Makes one attempt of a callback. `extras` says how to check and store the response, and `pacing` how the attempt
     /// queues for its target. `may_send` is called just before the request is written, and can withdraw the attempt.
     ///
-    /// Returns `((result, history_entry), observations)`. The history entry is the response or error to store, if any.
-    /// The observations are what the attempt has shown about the target's load and connections.
+    /// Returns two parts:
+    ///
+    /// - `Exchanged`: the attempt's result, and the response or error to store in the task's history, if any.
+    /// - `Learned`: what the attempt has shown about the target's load and connections.
     pub(super) async fn attempt(
         self: Arc<Self>,
         attempt: Attempt,
@@ -109,8 +111,10 @@ impl Sender {
         ((result, history_entry), progress.observations)
     }
 
-    /// Logs an attempt that got no response. Returns its result, and the error to keep in the task's history, if any.
-    /// `is_sent` means that part of the request may have reached the target.
+    /// Logs an attempt that got no response. Returns its result (`Delivered` covers failures too), and the error to
+    /// keep in the task's history, if any.
+    ///
+    /// `extras` says whether to keep errors. `is_sent` means that part of the request may have reached the target.
     fn handle_failure(
         &self,
         attempt: &Attempt,
@@ -138,11 +142,14 @@ impl Sender {
     /// Builds the redacted error to store in the task's history for an attempt that got no response. Returns `None` if
     /// the task's `capture` setting says to store nothing.
     fn error_for_history(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Option<Box<Captured>> {
-        if extras.reading.capture == Capture::Never {
+        let capture_setting = &extras.reading.capture;
+        if *capture_setting == Capture::Never {
             return None;
         }
 
-        let secrets = request_secrets(attempt, extras, None, None);
+        let credential = None;
+        let oauth_token = None;
+        let secrets = request_secrets(attempt, extras, credential, oauth_token);
         let message = secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX);
         let address = if failure.has_tried_target() {
             self.clients.addresses_of(&attempt.url)
@@ -264,6 +271,7 @@ impl Sender {
             signing_secret: &self.secret,
             pacing,
             request_class,
+            // Time spent in the queue postpones `deadline`, but not `original_deadline`.
             original_deadline: deadline,
             deadline,
         };
@@ -326,6 +334,7 @@ impl Sending<'_> {
         headers: &HeaderMap,
         progress: &mut Progress,
     ) -> Result<Option<ResponseResult>, Failure> {
+        // A link is a connection together with the pool's bookkeeping about it.
         let Some((mut link, permit)) = self.acquire_connection(endpoint, site).await? else {
             progress.record_queue_timeout();
             return Ok(None);
@@ -394,14 +403,14 @@ impl Sending<'_> {
             endpoint.try_take_connection(self.request_class)
         };
 
-        let slot_for_slow_path = match pooled {
-            // This target may not support keep-alive. The slow path checks that the connection stays open.
-            Some((link, permit)) if link.is_first_reuse => Some(RequestSlot::Send(link, permit)),
-            Some((link, permit)) => return Ok(Some((link, permit))),
-            // The slow path queues for a connection.
-            None => None,
-        };
+        // A pooled connection is used at once, unless it is the first that this node reuses for the target. The
+        // target may turn out not to support keep-alive, so the slow path checks that connection first.
+        if pooled.as_ref().is_some_and(|(link, _)| !link.is_first_reuse) {
+            return Ok(pooled);
+        }
 
+        // Without a usable connection, the slow path queues for one.
+        let slot_for_slow_path = pooled.map(|(link, permit)| RequestSlot::Send(link, permit));
         let slow_path = Acquiring {
             clients: self.clients,
             endpoint,

@@ -60,7 +60,9 @@ impl State {
                 continue;
             }
 
-            // The first time that a connection is reused shows whether the target really supports keep-alive.
+            // A pooled connection was either opened in advance, or kept alive after a response. Until one of the latter
+            // has been reused, it is unknown whether this target really supports keep-alive. Mark the link that will
+            // show it.
             link.is_first_reuse = link.was_kept_alive() && self.reuse == Reuse::Untried;
             if link.connection.is_usable() {
                 return Some(link);

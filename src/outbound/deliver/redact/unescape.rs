@@ -120,14 +120,15 @@ fn normalise_backslashes_and_plus(text: MappedText) -> MappedText {
 
 /// Decodes the escape sequence at the end of `text`. Returns `None` if there is none, or its digits are invalid.
 ///
-/// The caller builds `text` byte by byte, and replaces each escape as soon as it is complete. So `text` has no earlier
-/// escape that can be decoded by itself.
+/// The caller calls this after each byte that it appends, and replaces the escape at once.
 fn trailing_escape(text: &[u8]) -> Option<Escape> {
+    // Each `"...".len()` gives the length of the escape by an example of its kind.
     match *text {
         [.., b'%', d1, d2] => Escape::of_byte("%2F".len(), [d1, d2]),
         [.., b'\\', b'x', d1, d2] => Escape::of_byte(r"\x2F".len(), [d1, d2]),
         [.., b';'] => trailing_html_entity(text),
-        // The first `\u` escape could not be decoded by itself, so it is the high half of a UTF-16 surrogate pair.
+        // Two `\u` escapes in a row are a UTF-16 surrogate pair. Had the first been a whole character, the caller would
+        // have replaced it already.
         [.., b'\\', b'u', h1, h2, h3, h4, b'\\', b'u', l1, l2, l3, l4] => {
             let high = parse_number(&[h1, h2, h3, h4], 16)?;
             let low = parse_number(&[l1, l2, l3, l4], 16)?;
