@@ -317,14 +317,15 @@ fn scan_recurring_tasks(
     // Recurring tasks are indexed under an internal label.
     let recurring_index = Facet::Label(secondary_index::periodic());
     let Some(rows) = store.with_facet_bounded(recurring_index, &cursor.recurring, RECURRING_ROWS)? else {
-        // The group has too many recurring tasks to index them, so only the scan by due time finds them.
+        // `None` means that the group has too many recurring tasks to index them. The scan by due time finds them.
         return Ok(());
     };
 
-    cursor.recurring = match rows.found.get(RECURRING_ROWS - 1) {
+    let last_row_of_full_page = rows.found.get(RECURRING_ROWS - 1);
+    cursor.recurring = match last_row_of_full_page {
         // The page is full. Appending a zero byte gives the first key after its last row.
         Some((row, _)) => [row, &[0][..]].concat(),
-        // The read has reached either its work limit, or the end of the index.
+        // `stopped_at` is where to resume if the read ran into its work limit, and `None` at the end of the index.
         None => rows.stopped_at.unwrap_or_default(),
     };
 

@@ -143,11 +143,15 @@ pub(crate) async fn review(api: &ApiState) {
     }
 }
 
-/// Reviews each mailbox that this node is responsible for. A mailbox queues one alert rule's events for one channel.
+/// Reviews each mailbox that this node is responsible for: updates its incidents from the cluster's health, and queues
+/// a notice if one is due.
+///
+/// A mailbox queues the events of one subscription, which is one alert rule paired with one channel.
 async fn review_all(api: &ApiState) {
     let Some(directory) = api.directory.known() else {
         return;
     };
+    // During an upgrade, wait until every node can store incidents.
     if !api.tasks.supports(Feature::Incidents) {
         return;
     }
@@ -233,13 +237,16 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Brings the incidents of one mailbox up to date with the cluster's health, and queues a notice if it is time to
-    /// tell the channel. An incident is one cause of trouble, such as a failing task.
+    /// Brings a subscription's incidents up to date with the cluster's health, and queues a notice if one is due.
+    ///
+    /// A subscription pairs an alert rule with a channel, such as a chat room. Its mailbox stores the incidents and the
+    /// unsent notices. An incident is one cause of trouble, such as a failing task.
     async fn review_mailbox(&self, subscription: &Subscription<'_>) {
         let Subscription { mailbox_id, rule, .. } = subscription;
         let api = self.api;
 
         let health = self.health_visible_to(subscription).await;
+        // Only the leader of the mailbox's Raft group may review it.
         let Some((mailbox, old_incidents)) = api.alerts.led_mailbox(mailbox_id) else {
             // This node no longer leads the mailbox's Raft group, or cannot read its store.
             return;
@@ -269,7 +276,8 @@ impl<'a> Review<'a> {
         VisibleHealth { findings, absent_nodes }
     }
 
-    /// Collects the current facts about each incident, from the cluster's health, new events and the state of its task.
+    /// Collects the current facts about each incident. They come from the health report's findings, from the new events
+    /// that `incidents` has recorded, and from the state of the incident's task.
     async fn collect_facts(
         &self,
         subscription: &Subscription<'_>,
@@ -281,6 +289,7 @@ impl<'a> Review<'a> {
             rule_name,
             rule,
         } = subscription;
+        // `Evidence` bundles the inputs for `observe`: the alert rule and the health report.
         let mut evidence = Evidence::new(mailbox_id, rule_name, rule, self.directory, health.findings);
         evidence.absent_nodes = &health.absent_nodes;
 

@@ -102,6 +102,7 @@ impl ServiceRequest<'_> {
             return Err(ServiceError::unsent(Failure::new(NoAnswer::BadUrl, "invalid URL")));
         };
 
+        // The connector resolves the host, checks its address, and connects through the proxy.
         let proxy_connector = clients.connector().clone();
         let on_tcp_connected = || ();
         let opening = Box::pin(Connection::open(proxy_connector, site.uri.clone(), on_tcp_connected));
@@ -111,6 +112,7 @@ impl ServiceRequest<'_> {
         let mut request = RequestBytes::new(method, &path, &self.headers, self.body.as_deref().unwrap_or_default());
         request.header("host", site.host.as_bytes());
         request.header("connection", b"close");
+        // The request comes as two buffers, so that a large body need not be copied.
         let (head_and_body_start, body_rest) = request.finish();
 
         let is_head_request = false;

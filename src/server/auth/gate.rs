@@ -40,7 +40,7 @@ enum AuditPolicy {
     Never,
     Always,
     /// The request writes many tasks, and each recurring one among them gets an entry.
-    EachRecurringTask,
+    OneEntryPerRecurringTask,
     /// The request gets an entry if it writes a recurring task, or is one of the [`OVERRIDING_OPERATIONS`] and does
     /// override something.
     IfOverrideOrRecurringTask,
@@ -59,10 +59,10 @@ impl AuditPolicy {
             Some(Scope::Operate) if is_write => Self::Always,
             Some(Scope::Write) if is_write && audit.logs_all_task_writes() => Self::Always,
 
-            // Writes to tasks can be very frequent. By default, they are logged only if they override the recorded
-            // outcome of a run, or change a recurring task.
+            // The writes to tasks that no arm above has matched can be very frequent. They are logged only if they
+            // override the recorded outcome of a run, or change a recurring task.
             _ if OVERRIDING_OPERATIONS.contains(&operation.id) => Self::IfOverrideOrRecurringTask,
-            Some(Scope::Write) if is_write && writes_many_tasks => Self::EachRecurringTask,
+            Some(Scope::Write) if is_write && writes_many_tasks => Self::OneEntryPerRecurringTask,
             Some(Scope::Write) if is_write => Self::IfRecurringTask,
 
             _ => Self::Never,
@@ -87,7 +87,7 @@ pub(crate) async fn authorize_and_audit<Fut: Future<Output = Response>>(
     match policy {
         AuditPolicy::Never => handler(request).await,
         AuditPolicy::Always => Box::pin(run_and_log_always(endpoint, context, request, handler)).await,
-        AuditPolicy::EachRecurringTask => {
+        AuditPolicy::OneEntryPerRecurringTask => {
             Box::pin(run_and_log_each_recurring_task(endpoint, context, request, handler)).await
         }
         AuditPolicy::IfOverrideOrRecurringTask => {
@@ -247,6 +247,7 @@ async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut 
 
     RequestDetails {
         who: caller.map(|caller| context.server.audit.caller_label(&caller.name, person)),
+        // The log's space is divided into shares, so that one caller's flood of entries cannot evict another's.
         share: share_of_audit_log(endpoint, identity, request.uri()).into(),
         from: context.client,
         method: endpoint.operation.method,

@@ -103,20 +103,20 @@ fn parse_limit(text: &str) -> Option<u64> {
 }
 
 impl Config {
-    /// Derives the cache and buffer sizes from `memory_bytes`. Changes only the settings for whose key `is_default`
-    /// returns true.
+    /// Derives the cache and buffer sizes from `memory_bytes`, except those that the operator has chosen. `is_default`
+    /// returns whether the operator has left the setting with a given key unset.
     ///
     /// The cache (1/16), three memtables (1/12 each) and the tasks that are loaded ahead of their due time (1/5) take
     /// about half of the available memory. The rest is left for the allocator and for compactions.
     pub fn divide_memory(&mut self, is_default: impl Fn(&str) -> bool) {
-        // For `memory_bytes` and `memtable_bytes`, 0 means that the size is chosen automatically.
+        // `memory_bytes` and `memtable_bytes` need no `is_default`, because their value 0 means "choose automatically".
         if self.memory_bytes == 0 {
             self.memory_bytes = memory_budget();
         }
         let available = self.memory_bytes.saturating_sub(FIXED_BYTES);
 
-        // If the operator has sized the cache, leave `memtable_bytes` alone too. The store then derives an automatic
-        // memtable size from the cache's size.
+        // The memtables are sized here only along with the cache. If the operator has sized the cache, `memtable_bytes`
+        // can stay 0, and the store derives it from the cache's size.
         if is_default("store.cache_bytes") {
             self.store.cache_bytes = (available / 16).clamp(16 * MIB, 128 * MIB);
             if self.store.memtable_bytes == 0 {

@@ -85,8 +85,9 @@ impl Config {
                 continue;
             };
 
-            // Some settings are capped by another one: `header_timeout_ms` cannot exceed `request_timeout_ms`. If both
-            // are 5, only `request_timeout_ms` needs the warning.
+            // A setting's range can end at another setting's value: `header_timeout_ms` cannot exceed
+            // `request_timeout_ms`. If both are 5, the first is as large as it may be, so only the second needs the
+            // warning.
             let is_capped = value == *number.range.end();
             let is_suspiciously_small = value > 0 && value < threshold.minimum;
             if is_suspiciously_small && !is_capped {

@@ -25,7 +25,9 @@ impl Tenant {
 
     /// Returns the tenant that is charged for the memory of a request and its response.
     pub(crate) fn of(request: &Request) -> Self {
-        let caller = match request.extensions().get() {
+        // `Identified` holds the result of checking the request's API token.
+        let token_check = request.extensions().get::<Identified>();
+        let caller = match token_check {
             Some(Identified(Ok(caller))) => caller,
             // A job's report has no API token, so the token check fails, but its signed URL proves the namespace.
             Some(Identified(Err(Unidentified::Job(namespace)))) => return Self::named(namespace.as_str()),

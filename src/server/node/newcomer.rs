@@ -63,10 +63,14 @@ async fn remove_newcomer_marker(node: &Node) -> Result<(), IdentityError> {
 
 /// Polls the Raft groups until several checks in a row confirm that no group has a dead voter left to replace. Updates
 /// `unready_reason` after each check.
+///
+/// A check cannot inspect a group that has no leader. So two streaks are counted: `without_dead_voter` for checks that
+/// found no dead voter, and `conclusive` for those that also inspected every group.
 async fn wait_for_dead_voters_to_be_replaced(node: &Node, unready_reason: &UnreadyReason) {
     let mut streaks = CheckStreaks::default();
     while streaks.conclusive < CONCLUSIVE_CHECKS_MIN {
         tokio::time::sleep(POLL_INTERVAL).await;
+        // `takeover` only reports how far the replacement has come.
         let voter_replacement = node.cluster.takeover().await;
         streaks.record(&voter_replacement);
 
@@ -75,7 +79,8 @@ async fn wait_for_dead_voters_to_be_replaced(node: &Node, unready_reason: &Unrea
         } else if streaks.without_dead_voter < CHECKS_BEFORE_READY_WITHOUT_LEADERS {
             Some(CHECKING.to_owned())
         } else {
-            // Some groups have long had no leader, and so cannot be checked. Become ready anyway, but keep polling.
+            // No dead voter has been seen for a long time, yet the loop has not ended, so some groups must have lacked
+            // a leader. Become ready anyway, but keep polling.
             None
         };
         *unready_reason.lock() = reason;

@@ -113,7 +113,8 @@ fn check_secret(
     if !allows_other_secret {
         return Err(failed(OTHER_SECRET));
     }
-    // Each line of such a file would count as a key, even the `BEGIN` line that everybody knows.
+    // Every line of a secret counts as a key. In a PEM or SSH key file, that would include the `BEGIN` line, which
+    // everybody knows.
     if is_from_pem_or_ssh_file(secret) {
         return Err(failed(format!("the new cluster secret is refused: {PEM_REFUSAL}")));
     }
@@ -307,8 +308,10 @@ impl Restores for Uploads {
         self.current.try_lock().map_or(true, |current| current.is_some())
     }
 
-    /// Accepts one step of the backup upload `id`. Returns the new cluster once the restore has finished, and `None`
+    /// Handles one step of the backup upload `id`. Returns the new cluster once the restore has finished, and `None`
     /// while it is still in progress.
+    ///
+    /// A node handles one upload at a time, so a new `id` replaces any upload in progress.
     fn take(
         self: Arc<Self>,
         id: u32,
@@ -328,6 +331,7 @@ impl Restores for Uploads {
                 let existing = self.existing_cluster().await?;
                 return Err(InitError::Member(existing.cluster));
             }
+            // `step_number` only orders the steps within an upload, so the first step does not need it.
             *current = Some(self.begin(id, step)?);
             Ok(None)
         })

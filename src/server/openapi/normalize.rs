@@ -83,6 +83,9 @@ fn merge_one_of_constants_into_enum(schema: &mut Map<String, Value>) {
 
 /// Rewrites the schema of a nullable map from `type: [object, null]` to `anyOf: [map, null]`. Nullable structs already
 /// have that form.
+///
+/// If the map belongs to a JSON merge patch, this also removes its size limit. A patch lists the entries to delete as
+/// well, so it can be larger than the map that results.
 fn split_nullable_map(schema: &mut Map<String, Value>) {
     if schema.get("type") != Some(&json!(["object", "null"])) {
         return;

@@ -101,8 +101,9 @@ fn result_notification(common_parameters: &[Value], generator: &mut SchemaGenera
 
 /// Describes the request that delivers several runs at once, as an OpenAPI path item.
 ///
-/// Tasks with `callback.batch` send this request to their usual URL, in place of the single-run webhook that the
-/// document calls `callback`. Unlike there, not even the status 410 makes a task end.
+/// Tasks with `callback.batch` send this request to their usual URL, instead of one request per run.
+///
+/// The status 410 ends a task if it is the response to a single run. For a batch, it is retried like any other error.
 #[inline]
 fn batched_callback(generator: &mut SchemaGenerator) -> Value {
     let run_count_header = BATCH_HEADERS[0];

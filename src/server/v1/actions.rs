@@ -130,6 +130,7 @@ async fn run(
     check_run_note(&request)?;
 
     let must_identify = request.identify;
+    // The audit entry records the period options. A plain run has no such details to add.
     let (audit_change, intent) = if has_period_options(&request) {
         (Some(Change::of("run", &request)), Intent::RunPeriod(request))
     } else {
@@ -140,6 +141,7 @@ async fn run(
     let id = task.id().to_owned();
     let timeout = action.timeout;
     let QueuedRun { revision, stored_key } = queue_run(&api, action, intent).await?;
+    // Find the new run by the idempotency key that was stored with the write.
     let report = started_run::report_after_write(&api, timeout, task, stored_key, must_identify).await?;
 
     let body = RunTaskResponse {
@@ -164,8 +166,10 @@ async fn queue_run(api: &ApiState, action: PreparedAction, intent: Intent) -> Re
     let key = action
         .idempotency_key
         .unwrap_or_else(|| random_key(api.entropy.as_ref()));
+    // Hash the key with the action's name and body, so that the same key on another request does not count as a retry.
     let stored_key = action.key_to_store(Some(key), "run").expect("a key was given");
 
+    // `wording` supplies the verb and the advice on retrying for the error message, should the write fail.
     let wording = action.error_wording_with_retry_warning("run");
     // Free the request's body before waiting for the write.
     drop(action.body);
@@ -202,7 +206,7 @@ static TOUCH: Operation = Operation {
     ..Operation::post("/v1/tasks/{id}/touch")
 };
 
-/// Moves the task's next run to the time `at`, or to `after` from now.
+/// Reschedules the task's next run to the time `at`, or to `after` from now. The API calls this a "touch".
 async fn touch(
     State(api): Shared,
     Action(action, request): Action<TouchRequest, BODY_REQUIRED>,
@@ -215,11 +219,13 @@ async fn touch(
 
     // Errors say that the task was not "rescheduled", and blame the field `at` for an invalid time.
     let wording = error_wording_for_time_field("rescheduled", "at");
+    // This name is hashed into the idempotency key, to tell this action from others.
     let action_name = "touched";
     let id = action.task.id().to_owned();
     let written = action.write(&api, action_name, Intent::Touch(when), wording).await?;
 
     let revision = written.revision;
+    // A run that has moved to another day fills the placeholder `{{due}}` with another date, which may surprise.
     let warning = warning_if_touch_changed_date(written);
     Ok(response_with_notes(revision, TaskRevision { id, revision }, warning))
 }
@@ -305,6 +311,7 @@ async fn backfill(
     if from_ms >= to_ms {
         return range_error();
     }
+    // The stored task only names its calendar. Load the calendar's dates, because they affect the due times.
     attach_calendar(&api, action.timeout, id.namespace(), &mut task.definition.bounds).await?;
 
     let wording = action.error_wording_with_retry_warning("backfilled");
@@ -399,15 +406,16 @@ async fn plan_due_time_backfill(
     }
     to_ms = to_ms.min(api.clock.wall_ms());
 
+    // Some definitions call for a warning about backfills. Get it now, because `task` moves into the search.
     let warning = notes::of_backfill(&task.definition);
     let search =
         move || dues_to_backfill(&task, from_ms, to_ms).map_err(|error| ApiError::new(Code::BadSchedule, error));
     let due_times = offload_if_slow(api, namespace, search).await?;
 
     let mut details = Backfilled::default();
+    // The warning goes into the response's notes only if something will run.
     if !due_times.is_empty() {
-        let warnings = &mut details.notes.notes;
-        warnings.extend(warning);
+        details.notes.notes.extend(warning);
     }
 
     // One request queues at most `REPLAYS_MAX` runs. The next request continues at the due time after those.

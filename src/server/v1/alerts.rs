@@ -199,7 +199,8 @@ impl ApiResource for Rule {
             rule.when.lost = false;
         }
 
-        // Alerts about the cluster would reveal details of its nodes, which need a token for all namespaces.
+        // Only a token for all namespaces may see details of the cluster's nodes. For other callers, refuse a rule that
+        // asks for cluster alerts, and turn them off where they are only implied.
         if request.caller.is_limited_to_one_namespace() {
             exclude_cluster_alerts(&mut rule, request)?;
         }

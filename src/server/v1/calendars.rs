@@ -63,7 +63,7 @@ static DELETE: Operation = Operation {
 /// Sends the calendar's newest version to every Raft group, and returns the groups that did not confirm.
 ///
 /// Fails if that version cannot be read, or if the request times out.
-async fn send_to_all_groups(request: &ResourceRequest) -> Result<Vec<u16>, ApiError> {
+async fn send_newest_version_to_groups(request: &ResourceRequest) -> Result<Vec<u16>, ApiError> {
     let api = &request.api;
     let sending = async {
         let Ok(cluster_settings) = api.directory.newest().await else {
@@ -153,9 +153,9 @@ impl ApiResource for xcron_schedule::Calendar {
     /// Sends the stored calendar to the Raft groups. If its dates have changed, also adds notes on the affected tasks
     /// to the response, as a dry run does, and waits until the new dates take effect.
     async fn after_write(&self, request: &ResourceRequest, response: &mut Self::Response) -> Result<(), ApiError> {
-        response.unconfirmed_groups = send_to_all_groups(request).await?;
+        response.unconfirmed_groups = send_newest_version_to_groups(request).await?;
 
-        // `request` still sees the calendars as they were before the write.
+        // The call above has read the newest calendar afresh. `request` itself holds a snapshot from before the write.
         let old = match request.stored_resource::<Self>() {
             Ok(old) if old.days != self.days => old,
             _ => return Ok(()),
@@ -194,7 +194,7 @@ impl ApiResource for xcron_schedule::Calendar {
         }
 
         request.edit(Self::remove(request.resource_key())).await?;
-        send_to_all_groups(request).await
+        send_newest_version_to_groups(request).await
     }
 
     /// Summarises the calendar for the audit log with counts, because the dates would not fit on one line.

@@ -67,7 +67,7 @@ async fn advance(
     let now = Timestamp::from_millis(api.clock.wall_ms());
     let goal = parse_goal(&request, now)?;
 
-    // The clock does not move on while a long job runs, but waits for its report for at most this long.
+    // While a long job runs, the test clock stands still. This limits how long it waits for the job to report.
     let job_timeout = request.wait.map_or(DEFAULT_JOB_TIMEOUT, Into::into);
 
     let (event_sender, event_receiver) = mpsc::channel(LINES_MAX);
@@ -76,7 +76,7 @@ async fn advance(
             tracing::error!(%error, "cannot advance the test clock");
         }
         // Work may have become overdue. Review incidents before the response ends, so that a test can rely on their
-        // alerts being queued by then.
+        // alerts being queued by then. The review is boxed to keep this future small.
         Box::pin(crate::incidents::review(&api)).await;
     };
 

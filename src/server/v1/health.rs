@@ -245,6 +245,8 @@ fn has_recently_started_node(status: &ClusterStatus) -> bool {
 
 /// Adds a finding for each thing that no alert rule covers, because nobody would hear of trouble there. That can be one
 /// of the `namespaces`, overdue work that is in `findings` already, or the cluster itself.
+///
+/// `sees_cluster` is whether the caller may see findings about the cluster as a whole.
 #[inline]
 fn add_gaps_in_alerting(
     api: &ApiState,
@@ -254,6 +256,7 @@ fn add_gaps_in_alerting(
     findings: &mut Vec<HealthFinding>,
 ) {
     findings.extend(coverage::namespaces_without_rules(directory, namespaces));
+    // Rules can alert on overdue work and on the cluster only once every node supports incidents.
     if api.tasks.supports(Feature::Incidents) {
         let unreported_work = coverage::unreported_overdue_work(directory, findings);
         findings.extend(unreported_work);

@@ -119,6 +119,7 @@ async fn overdue(
     Context { timeout, .. }: Context,
     QueryFirst(query): QueryFirst<OverdueQuery>,
 ) -> Result<Json<OverduePage>, ApiError> {
+    // The token encodes where to continue: a Raft group, which must exist, and a time and a task within it.
     let token = query.page_token.as_deref().unwrap_or(FIRST_PAGE_TOKEN);
     let from = parse_cursor(token)
         .filter(|(GroupId(number), ..)| *number < api.tasks.group_count())
@@ -126,6 +127,7 @@ async fn overdue(
 
     // The record of the restore, in this node's copy of the cluster settings, decides which runs are withheld.
     let restore_record = directory::known(&api)?.restored().unwrap_or_default();
+    // `continuity` is the service that deals with restores. It reads the overdue runs from the Raft groups.
     let read_from_raft_groups = api.continuity.overdue(from, restore_record);
     let message_on_failure = "could not list the runs";
     let (runs, next) = await_group_call(timeout, message_on_failure, read_from_raft_groups).await?;

@@ -335,6 +335,8 @@ enum ReportResult {
 }
 
 /// Sends a job's report to the task's leader, with the details about its sender if every node supports those.
+///
+/// The details can include a claim, by which a worker asks to be the only one that runs the job.
 async fn store_report(
     jobs: &Jobs,
     sender: ReportSender,
@@ -346,20 +348,20 @@ async fn store_report(
         match jobs.calls.report_by(sender, ticket, report.clone()).await? {
             Some(response) => return Ok(ReportResult::Handled(response)),
             // Some node is too old for the details. Go on without them only if that is safe.
-            None if could_job_run_twice_without(&sender) => return Ok(ReportResult::NeedsUpgrade),
+            None if needs_details_to_prevent_double_run(&sender) => return Ok(ReportResult::NeedsUpgrade),
             None => {}
         }
     }
 
     let response = jobs.calls.report(ticket, report).await?;
-    // Only a worker that has claimed the sole right to run the job gets a token as proof, and this one has not.
+    // A successful claim is answered with a token. This report made no claim.
     let claim_token = None;
     Ok(ReportResult::Handled(ClaimResponse::new(response, claim_token)))
 }
 
 /// Whether a job could run twice if its report were stored without the details about its `sender`.
 #[inline]
-fn could_job_run_twice_without(sender: &ReportSender) -> bool {
+fn needs_details_to_prevent_double_run(sender: &ReportSender) -> bool {
     // A claim keeps other workers from running the same job.
     let claims_job = sender.claimant.is_some();
     // "In doubt" warns against a retry, because the failed job may have done its work.

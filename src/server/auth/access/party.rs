@@ -29,7 +29,8 @@ impl Party {
     pub(crate) fn of(Identified(token_check): &Identified, query: &str) -> Self {
         let caller = match token_check {
             Ok(caller) => caller,
-            // A job's report has no API token, but its signed URL proves the namespace.
+            // A job's report fails the token check because it has no API token. It is still legitimate: its signed URL
+            // proves the namespace.
             Err(Unidentified::Job(namespace)) => return Self::Jobs(namespace.clone()),
             Err(_) => return Self::Unknown,
         };
@@ -37,6 +38,7 @@ impl Party {
         if let Some(namespace) = &caller.namespace {
             return Self::NamespaceTokens(namespace.clone());
         }
+        // On a node that requires no token, a caller without one gets the placeholder name `ANYBODY`.
         let has_token = &*caller.name != ANYBODY;
         if has_token {
             return Self::Token(caller.name.clone());

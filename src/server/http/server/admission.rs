@@ -80,6 +80,8 @@ impl Admission {
         let identity = access.identify(request.headers(), request.uri().path(), source.client.ip());
         let context = self.new_context(&source, server);
 
+        // A request is unsafe if, for example, it comes from a foreign web page or names a host that this node does not
+        // serve.
         let Verdict { permits, refusal } = match self.refusal_if_unsafe(&request, accepted_host, &source, context.id) {
             Some(refusal) => Verdict::refuse(refusal),
             None => self.apply_concurrency_limits(&request, &identity, context.id),
@@ -89,7 +91,7 @@ impl Admission {
             _permits: permits,
         };
 
-        let token_revoked = self.wait_for_revocation(&identity, request.headers());
+        let token_revoked = self.revocation_signal(&identity, request.headers());
         request.extensions_mut().insert(identity);
         self.route_or_refuse(request, context, refusal, busy_connection, token_revoked)
     }
@@ -140,7 +142,7 @@ impl Admission {
 
     /// Returns a future that completes when the request's token is revoked. It never completes if the request has no
     /// valid token.
-    fn wait_for_revocation(
+    fn revocation_signal(
         &self,
         identity: &Identified,
         headers: &HeaderMap,

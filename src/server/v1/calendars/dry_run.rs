@@ -93,7 +93,7 @@ pub(super) struct CalendarTasks {
 
 impl CalendarTasks {
     /// Adds a task if it is still pending and uses the calendar.
-    fn add_if_pending_user(&mut self, TaskView { mut task, state }: TaskView, calendar_id: CalendarId) {
+    fn add_if_pending_and_using_calendar(&mut self, TaskView { mut task, state }: TaskView, calendar_id: CalendarId) {
         let uses_calendar = state.extract.calendar == Some(calendar_id);
         if state.life == Life::Pending && uses_calendar {
             // Bodies can be large, and do not affect the schedule.
@@ -103,7 +103,7 @@ impl CalendarTasks {
     }
 
     /// Cuts the tasks down to their limit, and marks the tasks or the notes as incomplete if they reached theirs.
-    fn apply_limits(&mut self) {
+    fn truncate_and_mark_if_incomplete(&mut self) {
         self.has_more |= self.tasks.len() > CALENDAR_DRY_RUN_TASKS_MAX;
         self.tasks.truncate(CALENDAR_DRY_RUN_TASKS_MAX);
         if self.notes.len() >= NOTES_MAX {
@@ -136,13 +136,13 @@ pub(super) async fn read_calendar_tasks(
                 let notes = notes_on_past_dates(&view, &old.days, &new.days, api.clock.wall_ms());
                 found.notes.extend(notes);
             }
-            found.add_if_pending_user(view, calendar_id);
+            found.add_if_pending_and_using_calendar(view, calendar_id);
         }
         next_page = page.next;
     }
 
     found.has_more = next_page.is_some();
-    found.apply_limits();
+    found.truncate_and_mark_if_incomplete();
     Ok(found)
 }
 

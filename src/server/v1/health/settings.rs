@@ -34,7 +34,7 @@ const SHOULD_MATCH: &[&str] = &[
     NodeSettings::BACKUP_KEYS,
 ];
 
-/// Returns findings for settings that differ between nodes, and for publicly known keys. The findings quote no values,
+/// Returns findings for settings that differ between nodes, and for guessable secrets. The findings quote no values,
 /// because a `read` token may see them.
 ///
 /// During a rolling restart a difference is only a note, so that a script can go on to the next node.
@@ -50,11 +50,11 @@ pub(super) fn findings(
     nodes.sort_by_key(|(name, _)| *name);
 
     let mut findings = Vec::new();
-    for file in [NodeSettings::SECRET, NodeSettings::HEADER_KEYS] {
-        findings.extend(guessable_key_finding(&nodes, file));
+    for secret_setting in [NodeSettings::SECRET, NodeSettings::HEADER_KEYS] {
+        findings.extend(guessable_key_finding(&nodes, secret_setting));
     }
-    for key in MUST_MATCH.iter().chain(SHOULD_MATCH) {
-        findings.extend(disagreement_finding(&nodes, key, is_rolling_restart));
+    for setting in MUST_MATCH.iter().chain(SHOULD_MATCH) {
+        findings.extend(disagreement_finding(&nodes, setting, is_rolling_restart));
     }
     findings
 }

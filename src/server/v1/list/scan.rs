@@ -36,7 +36,8 @@ pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut v
     while let Some((group, result)) = pending_reads.next().await {
         let rest_of_group = match result {
             Ok(page) => {
-                tasks_read += visit_matching_tasks(page.tasks, filter, &mut visit);
+                let tasks_in_namespace = visit_matching_tasks(page.tasks, filter, &mut visit);
+                tasks_read += tasks_in_namespace;
                 // After a group's last page, `next` points into the following group. That group is read separately.
                 page.next.filter(|next| next.group == group)
             }
@@ -45,8 +46,10 @@ pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut v
                 None
             }
         };
-        let next_read = rest_of_group.or_else(|| unread_groups.next());
-        pending_reads.extend(next_read.map(read_page));
+        let next_cursor = rest_of_group.or_else(|| unread_groups.next());
+        if let Some(next_read) = next_cursor.map(read_page) {
+            pending_reads.push(next_read);
+        }
 
         if tasks_read > read_max {
             scanned.has_more = true;

@@ -111,8 +111,9 @@ pub(super) async fn search(
 ) -> FailurePage {
     let began = api.clock.monotonic();
     let is_wanted = |failure: &FailedFire| {
-        let is_selected = filter.includes(failure) && !failure.is_redriven && accepts(&failure.outcome);
-        // A read can only start at a time and a task. That task may have failures on the previous page too.
+        let is_being_retried = failure.is_redriven;
+        let is_selected = filter.includes(failure) && !is_being_retried && accepts(&failure.outcome);
+        // A read returns all failures of its first task at that time. Skip those that the previous page had.
         is_selected && FailurePosition::of(failure) >= *start
     };
 
@@ -129,6 +130,7 @@ pub(super) async fn search(
             .failures_of(&filter.namespace, from.time_and_task, before_ms, room);
         let mut found = reading.await;
         found.fires.retain(is_wanted);
+        // This also advances `page.next`, and records the groups that could not be read.
         page.append(found, room);
     }
     page

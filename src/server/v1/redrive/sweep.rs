@@ -152,6 +152,7 @@ impl BulkRetry<'_> {
         let clock = &self.api.clock;
         let deadline = clock.monotonic() + SEARCH_TIME;
 
+        // `page` may come with unreadable groups from an earlier search. Then nothing more is read.
         while page.unreadable_groups.is_empty() && clock.monotonic() < deadline {
             let found = match self.read_tasks_with_waiting_runs(&from).await {
                 Ok(found) => found,
@@ -240,8 +241,8 @@ impl BulkRetry<'_> {
         }
     }
 
-    /// Turns a run that waits for its next attempt into a candidate for the bulk retry. `task_position` is where a page
-    /// would start in order to read its task again.
+    /// Turns a run that waits for its next attempt into a candidate for the bulk retry. `task_position` is the cursor
+    /// of the run's task, from which a later request can resume.
     ///
     /// Returns `None` if the run is not waiting, was due too late for the filter, or has been retried already.
     fn candidate_from_waiting_run(
@@ -266,6 +267,7 @@ impl BulkRetry<'_> {
         Some(Candidate {
             task: task.id.clone(),
             id: run_id,
+            // If this is set, as for a paused task, the run is reported as left out instead of being retried.
             omission: self.cause_to_omit_waiting_run(state, run, reason, last_attempt),
             resume_at: ResumePoint::InWaitingRuns(task_position.clone()),
             fire: run_key,
