@@ -46,8 +46,8 @@ pub fn escaped_json(json: &str) -> String {
 /// Quotes text as one POSIX shell word that contains no raw [control character](is_control). A zero byte cannot be
 /// represented.
 ///
-/// Ordinary text is put in single quotes. Text with control characters becomes `"$(printf %b '...')"` with escapes,
-/// because some shells still lack the simpler `$'...'`.
+/// Ordinary text is put in single quotes. Text with control characters becomes `"$(printf %b '...')"` with escapes.
+/// Some shells still lack the simpler `$'...'`, so that is used only as a last resort, for trailing line feeds.
 pub fn shell_word(text: &str) -> String {
     if !text.contains(is_control) {
         return format!("'{}'", text.replace('\'', r"'\''"));

@@ -81,7 +81,7 @@ impl Worker {
             return self.handle_test_call(&config, request).await;
         }
 
-        // The run executes in its own Tokio task, so a client that disconnects cannot leave it half started.
+        // For a new run, `admit` spawns a Tokio task, so a client that disconnects cannot leave the run half started.
         let admission = self.with_run_store(|run_store| self.admit(run_store, &config, request))?;
         match admission {
             Admission::Repeat(status, text) => Ok((status, text.to_owned())),
@@ -213,7 +213,8 @@ fn record_repeat_of_unfinished_run(run_store: &mut RunStore, request: &RunReques
 
 /// Returns the HTTP status and text with which the worker responds to a new run.
 ///
-/// Several workers may get the same run, so each must claim it from xcron first. This waits for xcron's decision.
+/// Several workers may get the same run, so each must first claim it from the xcron server. This waits for the server's
+/// decision.
 async fn respond_when_claim_is_decided(
     pending_claim: oneshot::Receiver<ClaimResult>,
 ) -> Result<(StatusCode, String), Refusal> {
@@ -228,7 +229,8 @@ async fn respond_when_claim_is_decided(
         // has assigned the run to this worker, and learns of the failure from the final report.
         ClaimResult::WonButDiskWriteFailed(reason) => &format!("not started: {reason}"),
         ClaimResult::Lost => "not started: another worker has the run, or it has ended",
-        // The setting `origins` lists the xcron nodes to which the worker sends its claims and reports.
+        // The server has rejected the claim request itself. The text names `origins`, the worker's setting that lists
+        // the server's addresses.
         ClaimResult::Refused(cause) => {
             return Err(unavailable(&format!(
                 "the worker's `origins` refuse the claim: {cause}"

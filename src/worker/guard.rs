@@ -97,6 +97,7 @@ async fn guard() -> io::Result<()> {
     };
 
     let (mut output, output_writer) = open_output_pipe()?;
+    // If the command redirects its output, as in `backup >> backup.log`, copy that file into the pipe as it grows.
     let redirection_follower = follow_redirected_output(&launch, &output_writer).await?;
     let mut tree = ProcessTree::spawn(launch, output_writer)?;
 
@@ -104,7 +105,8 @@ async fn guard() -> io::Result<()> {
     let exit = capture_output_until(exited, &mut output, capture).await;
     report_exit(exit, to_worker, run_log);
 
-    outlive_background_processes(&mut tree, &mut output).await;
+    // Stay alive while background processes hold the pipe, because writing to a closed pipe would kill them.
+    drain_output_of_background_processes(&mut tree, &mut output).await;
     Ok(())
 }
 
@@ -136,7 +138,7 @@ async fn wait_for_exit(tree: &mut ProcessTree, stop: impl Future, follower: Opti
 
 /// Discards the `output` of the command's background processes until they have all closed the pipe. If the guard exited
 /// earlier, their next write would kill them.
-async fn outlive_background_processes(tree: &mut ProcessTree, output: &mut pipe::Receiver) {
+async fn drain_output_of_background_processes(tree: &mut ProcessTree, output: &mut pipe::Receiver) {
     tokio::select! {
         () = read_all(output, |_| {}) => {}
         // This branch never completes. It only reaps the background processes that exit.
@@ -306,23 +308,24 @@ impl ProcessTree {
         }
 
         // Without an exit status, `stop` came first and the command is still running.
-        let was_terminated = self.exit_status.is_none();
+        let is_still_running = self.exit_status.is_none();
         // A job can list nonzero codes that count as success in its `harmless_exit_codes`.
         let has_succeeded = self.exit_status == Some(0) || self.has_harmless_exit_code();
 
         // Survivors are processes that had to be terminated, but could not be.
         let has_survivors = if has_succeeded {
             false
-        } else if was_terminated {
+        } else if is_still_running {
             !self.try_terminate_all().await
         } else {
+            // The command has failed. Its other processes get a moment to finish before they are terminated.
             !self.try_end_leftover_processes().await
         };
 
         Exit {
             status: self.exit_status,
             is_harmless: self.has_harmless_exit_code(),
-            was_terminated,
+            was_terminated: is_still_running,
             has_survivors,
             ..Exit::default()
         }

@@ -132,6 +132,7 @@ impl Cursor {
 
         let end = file.metadata()?.len();
         let added_count = end.saturating_sub(self.offset);
+        // Read the last `added_count` bytes before `end`. If they are too many, a note replaces the older ones.
         let bytes = read_with_size_limit(&file, end, added_count)?;
 
         if added_count > 0 {

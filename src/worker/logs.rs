@@ -71,8 +71,10 @@ pub(crate) fn prune(state_directory: &Path, now_ms: u64, unreported_ids: &[Strin
         .flatten()
         .filter_map(|entry| PrunableLog::from_entry(&entry, unreported_ids))
         .collect();
+    // Logs sort oldest first, by `sent_secs`, the time at which the server sent the run.
     logs.sort_unstable();
 
+    // Logs have the same limits on age and count as the worker's records of past runs.
     let cutoff_secs = now_ms.saturating_sub(WORKER_REMEMBERED_MS) / 1_000;
     let mut total_bytes = 0;
     let newest_first = logs.iter().rev();

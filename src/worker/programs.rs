@@ -132,9 +132,10 @@ impl ProgramChecker<'_> {
         if SHELLS.contains(&name)
             && let ["-c", script, ..] = arguments
         {
-            // Each shell has its own builtins, so look programs up with this one. It stays selected after `script`,
-            // which matters only if a script of one shell starts a different shell.
+            // Each shell has its own builtins, so use this shell for lookups from here on. The previous shell is not
+            // restored afterwards, which matters only in a case such as `bash -c` inside an `sh` script.
             self.shell = file;
+            // The nested script runs in its own process, so it cannot affect the outer script's later commands.
             self.check_script(script);
         }
         NextStep::Continue

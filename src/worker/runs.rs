@@ -122,8 +122,8 @@ impl Worker {
         block_in_place(|| work(&mut self.run_store.lock()))
     }
 
-    /// Saves a new run, and spawns a Tokio task that asks xcron for the sole right to execute it and then does so. The
-    /// returned channel gets xcron's decision.
+    /// Saves a new run, and spawns a Tokio task that asks the xcron server for the sole right to execute it and then
+    /// does so. The returned channel gets the server's decision.
     pub(crate) fn start_run(
         self: &Arc<Self>,
         run_store: &mut RunStore,
@@ -200,8 +200,9 @@ impl Run {
     /// Claims the run, executes its command and reports the result. A claim asks xcron for the sole right to execute
     /// the run, and `claim_sender` gets xcron's decision.
     async fn execute(&self, job: &Job, request: RunRequest, claim_sender: oneshot::Sender<ClaimResult>) {
-        // xcron may retry as soon as it learns of a failure. A retry within the same second would have this request's
-        // `webhook-timestamp`, and be refused as a replay. So no failure is reported during the first second.
+        // Start a one-second timer now, and wait for it before reporting a failure. The server may retry as soon as it
+        // gets the report. Within the same second, the retry would have this request's `webhook-timestamp`, and this
+        // worker would refuse it as a replay.
         let first_second = sleep(TIMESTAMP_STEP);
 
         let report = match self.claim_unless_stopped(request.headers.timeout).await {
@@ -209,6 +210,7 @@ impl Run {
                 // Ignore errors: the request handler may have stopped waiting for the claim.
                 drop(claim_sender.send(claim_result.clone()));
                 match claim_result {
+                    // `fence` is a rising number with which the command's database can reject earlier executions.
                     ClaimResult::Won { fence } => self.run_with_heartbeats(job, request, fence).await,
                     ClaimResult::WonButDiskWriteFailed(reason) => {
                         failure(format!("the command has not started, because {reason}"))
@@ -313,11 +315,11 @@ impl Run {
         self.with_heartbeats(command, &cancelled, Some(cleaner)).await
     }
 
-    /// Runs the command while streaming its output to xcron, and returns the final report. If `stop` completes, the run
-    /// ends early, and the text from `stop` is reported as the reason.
+    /// Runs the command while streaming its output to the xcron server, and returns the final report. If `stop`
+    /// completes, the run ends early, and the text from `stop` is reported as the reason.
     ///
-    /// First waits for any command of the same job that a crashed worker has left running. xcron cannot prevent that
-    /// overlap, because it gives up on a run whose heartbeats have stopped.
+    /// First waits for any command of the same job that a crashed worker has left running. The server cannot prevent
+    /// that overlap, because it gives up on a run whose heartbeats have stopped.
     async fn run_command(&self, job: &Job, request: RunRequest, stop: impl Future<Output = String>) -> ClaimedReport {
         let mut stop = pin!(stop);
         let has_leftover = |run_store: &RunStore| run_store.has_run_from_before_restart(&request.job);
@@ -338,6 +340,8 @@ impl Run {
         info!(job = request.job, id = self.id, "job started");
         let lock_path = self.command_lock_path();
         let log_path = self.worker.log_path(&request);
+        // The command writes to `live_output`, and `send_output` forwards that to the server. `send_output` never
+        // returns, so the `select!` ends when the command does.
         let live_output = watch::Sender::default();
         tokio::select! {
             report = command::run(job, request, &lock_path, log_path, &live_output, stop) => report,
@@ -415,8 +419,8 @@ impl Run {
     /// Sends heartbeats until the future is dropped, and notifies `cancelled` when xcron cancels the run. Heartbeats
     /// continue after a cancellation, because xcron holds back the task's next run until this one has ended.
     ///
-    /// Heartbeats carry the progress that the command writes to `progress_file`, after `cleaner` has redacted its
-    /// secrets. Without a cleaner, no progress is sent.
+    /// Heartbeats carry the progress that the command writes to `progress_file`. That text may be sent only after
+    /// `cleaner` has redacted its secrets, so without a cleaner no progress is sent.
     async fn send_heartbeats(
         &self,
         progress_file: &Path,
@@ -444,6 +448,7 @@ impl Run {
             if schedule.is_due(clock.monotonic()) || record.report_urls() != previous_urls {
                 let sent_at = clock.monotonic();
                 let results = self.send_to_all_urls(&record, heartbeat.clone().into()).await;
+                // If the server has sent the run again in the meantime, it wants the run after all.
                 if is_cancelled(&results) && !self.was_sent_again_since(&record) {
                     cancelled.notify_one();
                 }
@@ -528,8 +533,8 @@ impl Run {
             if self.is_worth_retrying(&results, ending) {
                 self.log_retry_of_result(&results, &backoff);
             } else {
-                // Whether the report was accepted or is given up, these URLs are done. Loop again only if xcron has
-                // added another URL during the request.
+                // Whether the report was accepted or is given up, these URLs are done. But the server may have sent the
+                // run again during the request, which adds a report URL to the record. Then loop again.
                 let is_finished = self.try_finish_reporting(record.report_urls(), &results);
                 if is_finished {
                     return;

@@ -183,8 +183,10 @@ impl Replacement {
         let now_ms = api.clock.wall_ms();
         let parsed = read::replacement(&self.json.bytes, id.namespace(), now_ms);
 
-        // A parse error is not final yet: the body may be invalid only because it lacks a stored field.
+        // A parse error is not final yet: the body may be invalid only because it lacks a stored field. So
+        // `fields_to_keep` gets the result of parsing, whether good or bad.
         let body = &*self.text();
+        // `knows` needs the body because, for some older clients, only the body reveals which fields they know.
         let kept_fields = fields_to_keep(body, &parsed, |field| self.client.knows(field, body));
 
         if !kept_fields.is_empty()

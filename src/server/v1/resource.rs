@@ -186,20 +186,21 @@ async fn put<R: ApiResource>(
     // Even a dry run returns a copy of the directory that includes the edit.
     let edited_directory = request.commit_or_dry_run(edit, &query).await?;
     let new_version = &R::table(&edited_directory)[&request.resource_key()];
+    // The response shows the resource, and who manages it if it has an owner.
     let mut body = request.response_with_owner(&edited_directory, &request.name, new_version);
 
     let audit_change = if query.dry_run == Some(true) {
-        complete_dry_run(new_version, &request, &mut body).await?;
+        add_predicted_effects(new_version, &request, &mut body).await?;
         None
     } else {
-        complete_write(new_version, &request, &mut body).await?;
+        propagate_and_add_status(new_version, &request, &mut body).await?;
         Some(new_version.audit_change())
     };
     Ok(WithExtension(Json(body), audit_change))
 }
 
 /// Adds the effects that storing `new_version` would have to the response's `body`.
-async fn complete_dry_run<R: ApiResource>(
+async fn add_predicted_effects<R: ApiResource>(
     new_version: &R,
     request: &ResourceRequest,
     body: &mut ResponseBody<R>,
@@ -210,7 +211,7 @@ async fn complete_dry_run<R: ApiResource>(
 
 /// Does the follow-up work after `new_version` has been stored, such as sending it to every Raft group. Adds the result
 /// and the resource's live status to the response's `body`.
-async fn complete_write<R: ApiResource>(
+async fn propagate_and_add_status<R: ApiResource>(
     new_version: &R,
     request: &ResourceRequest,
     body: &mut ResponseBody<R>,

@@ -130,6 +130,10 @@ struct RunFacts {
 }
 
 impl RunFacts {
+    /// Extracts the same set of facts from a finished run or from one in progress.
+    ///
+    /// A run's `fire` is the key that identifies it within its task. `id_revision` is the revision of the task from
+    /// which the run's public id is computed.
     fn of(stage: RunStage) -> Self {
         match stage {
             RunStage::Finished(outcome) => Self {

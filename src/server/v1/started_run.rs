@@ -147,10 +147,11 @@ fn known_runs(state: &TaskState) -> impl Iterator<Item = RunIdentity> {
     unfinished.chain(ended)
 }
 
-/// Finds the manual run that is due at the time of the write with the idempotency key `request_key`. Returns `None` if
-/// there is no certain match. `writes` must be sorted oldest first.
+/// Finds the manual run that was started by the write with the idempotency key `request_key`. Returns `None` if there
+/// is no certain match. `writes` are the task's records of completed writes, oldest first.
 ///
-/// Several writes can share a millisecond. If this one is the second of them, it has started the second of their runs.
+/// A manual run is due at the time of its write. If writes A and B happened in the same millisecond, two runs are due
+/// then: A started the first, and B the second.
 fn match_run_by_write_time(request_key: u128, writes: &[Answered], mut runs: Vec<RunIdentity>) -> Option<RunIdentity> {
     let is_own_write = |write: &&Answered| write.request == request_key;
     let written_ms = writes.iter().find(is_own_write)?.at_ms;

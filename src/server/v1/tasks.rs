@@ -113,8 +113,10 @@ async fn create(
         .await;
     }
 
+    // With neither an id nor a key from the client, the id is random.
     let id = stable_id.unwrap_or_else(|| random_id(&api, &namespace));
     let wording = error_wording_with_advice(verb_in_errors, format!("It is safe to retry with the id {}", id.id()));
+    // Some notes need the definition, which the write consumes, so begin them now and finish them afterwards.
     let notes = ResponseNotes::before_write(&api, &id, &intent);
 
     let written = match write(&api, timeout, idempotency_key, id.clone(), intent, &wording).await {
@@ -181,7 +183,8 @@ async fn replace(
         &body.json.bytes,
     );
 
-    // An older `xcron apply` may remove a field only after a dry run has shown it that removal.
+    // An older `xcron apply` may remove a field only after a dry run has shown it that removal. The dry run sets a mark
+    // in the revision that it returns, and the client confirms by sending that revision as its condition.
     let removal_confirmation = body.removal_confirmation();
 
     let (definition, kept_fields_note) = body.parse_keeping_unknown_fields(&api, &id).await?;
@@ -190,6 +193,7 @@ async fn replace(
         .check(&api, options.timeout, Some(&id), &definition.callback)
         .await?;
 
+    // The leader compares plain revisions, so this strips the mark from the condition.
     let condition = condition_for_leader(&api, &options, sent_condition, removal_confirmation);
     let intent = put_mode.intent(definition, condition);
     let WithEtag(revision, mut response) = apply_edit(&api, options, open_runs_policy, id, intent).await?;
@@ -375,7 +379,8 @@ async fn apply_edit(
         .await;
     }
 
-    // The response has notes that warn of likely mistakes, and of unexpected effects on the task's runs.
+    // The response has notes that warn of likely mistakes, and of unexpected effects on the task's runs. Those about
+    // the definition are begun now, because the write consumes it. The others are added after the write.
     let mut notes = ResponseNotes::before_write(api, &id, &intent);
     let is_timer_restart = restarts_timer(&intent);
 
@@ -391,7 +396,8 @@ async fn apply_edit(
     )
     .await?;
 
-    // The notes on runs cost an extra read. Restarts of a debounce timer skip it, because they are very frequent.
+    // The notes on runs cost an extra read. Skip it for a `PUT` with `restart=true`, which applications send very often
+    // in order to postpone a timer.
     if may_have_changed_existing_task(written) && !is_timer_restart {
         let notes_on_runs = Box::pin(read_notes_on_runs(api, timeout, &id, idempotency_key)).await;
         notes.add_missing(notes_on_runs);

@@ -176,6 +176,7 @@ async fn test(
     let request = parse_request(&body.bytes)?;
     let _permit = api.test_calls.try_permit(&namespace, api.clock.as_ref())?;
 
+    // `view` is the temporary task with its state. The future is boxed to keep this handler's own future small.
     let view = Box::pin(build_test_task(&api, request_timeout, &namespace, request)).await?;
     let fire = FireKey {
         due_ms: api.clock.wall_ms(),
@@ -185,6 +186,7 @@ async fn test(
     let callback = render_callback(&api, &namespace, view.clone(), fire).await?;
 
     let timeout = request_timeout.map_or(TEST_TIMEOUT, |timeout| timeout.min(TEST_TIMEOUT));
+    // `extras` says how to check the response, and where a long job reports.
     let (attempt, extras) = build_attempt(&api, &namespace, &view, &callback, fire);
     let result = send(&api, attempt, extras, timeout).await?;
 
@@ -256,12 +258,13 @@ async fn attempt_once(
         return Ok(CallOutcome::timed_out(timeout));
     };
 
-    let (delivered, response_or_error) = exchange;
-    match delivered {
+    // `captured` is a copy of the response, or the error's text. `answer` is only the status or the kind of failure.
+    let (attempt_result, captured) = exchange;
+    match attempt_result {
         Delivered::Ended { answer, is_sent } => Ok(CallOutcome {
             answer,
             is_sent,
-            captured: response_or_error,
+            captured,
         }),
         // The HTTP client gave up before sending, because the receiver was busy with earlier requests.
         Delivered::Withdrawn => Ok(CallOutcome::timed_out(timeout)),
@@ -292,7 +295,8 @@ fn evaluate(outcome: &CallOutcome, rules: &Reading, run_id: FireId) -> TestCallR
     // A response whose body has failed the callback's check is not a `Status` but `Rejected`, so it is no success.
     let is_request_successful = matches!(outcome.answer, TargetAnswer::Status { code, .. } if rules.is_success(code));
 
-    // The receiver of a batch can reject one run in an otherwise successful response.
+    // The receiver of a batch can reject one run in an otherwise successful response. The HTTP client has recorded such
+    // rejections in `rules.batch` while reading the response.
     let run_rejection = if is_request_successful {
         rejection_within_batch(rules, run_id)
     } else {
@@ -305,6 +309,7 @@ fn evaluate(outcome: &CallOutcome, rules: &Reading, run_id: FireId) -> TestCallR
     };
 
     let (response, error, failed_body_check) = details::captured(outcome.captured.as_deref(), UrlVisibility::Whole);
+    // `reason` says how the attempt ended. `cause` adds the detail, preferably what was wrong with the body.
     let fault_in_body = run_rejection.or(failed_body_check).map(BodyFault::name);
 
     let mut result = TestCallResult::default();
@@ -333,6 +338,7 @@ async fn build_test_task(
     namespace: &Namespace,
     request: WithPeriod<TestCallRequest>,
 ) -> Result<TaskView, ApiError> {
+    // `WithPeriod` adds the optional period fields to the `base` request.
     let requested_id = request.base.id.as_deref();
     let names_task = requested_id.is_some();
     let id = task_id("id", requested_id.unwrap_or("test"), namespace)?;
@@ -352,6 +358,7 @@ async fn build_test_task(
     // The callback's placeholders can count business days, so they need the dates of the task's calendar.
     let directory = load_directory(api, timeout).await?;
     directory.attach_calendar(namespace.as_str(), &mut definition.bounds);
+    // A test call must not reach a receiver for which an operator has paused the real runs.
     check_not_paused(&directory, &id, &definition)?;
 
     Ok(with_stored_or_new_state(id, definition, stored, now_ms))
@@ -364,6 +371,7 @@ fn validate_as_task_definition(
     namespace: &Namespace,
     now_ms: u64,
 ) -> Result<Definition, Invalid> {
+    // The request is a plain test call, plus the optional fields that describe a task's period.
     let WithPeriod {
         base: test_call,
         fields: period_fields,
@@ -371,7 +379,7 @@ fn validate_as_task_definition(
     let mut spec = TaskSpec::new(test_call.schedule.unwrap_or_else(Schedule::manual), test_call.callback);
     spec.flow = test_call.flow;
 
-    // The validation is part of parsing a definition, so the task has to go through JSON.
+    // `read::whole` validates a complete definition while parsing it, so the task has to go through JSON.
     let json =
         serde_json::to_vec(&WithPeriod::new(spec, period_fields)).expect("a body that was read from JSON encodes");
     read::whole(&json, namespace.as_str(), now_ms)
@@ -438,6 +446,7 @@ fn build_attempt(
     // Use a random task key, so that the call's id matches no real run and a job's report changes nothing.
     let task_key = random_id(api, namespace).key();
     let fire_id = id_with_test_prefix(task_key, fire);
+    // The generation counts Raft leaders, and a receiver may reject a lower one than it has seen.
     let generation = highest_generation(&view.state);
 
     let body = if callback.batch_max().is_some() {
@@ -461,6 +470,7 @@ fn build_attempt(
     let attempt = Attempt {
         url: callback.url.as_str().into(),
         method: callback.method,
+        // This adds `xcron-test`.
         headers: request_headers(callback, &body).into(),
         body: body.into(),
         task_id: view.task.id.clone(),
@@ -470,6 +480,7 @@ fn build_attempt(
         attempt: 1,
         run: RUN_NUMBER,
         generation,
+        // A test call is due at the moment when it is made.
         now_ms: fire.due_ms,
         timeout_ms: callback.timeout_ms,
         sign_with: callback.sign_with.as_deref().map(Into::into),
@@ -531,10 +542,11 @@ fn job_report_address(api: &ApiState, callback: &Callback, key: TaskKey, fire: F
         terms,
         attempt: 1,
         expire_ms: fire.due_ms + terms.timeout_ms + REPORT_LATE_MS_MAX,
-        // The temporary task has never been edited.
+        // A test call runs as a temporary task that is never stored, so it has no real revision and no edits.
         revision: JobTicket::TEST_REVISION,
         edits: 0,
-        // It follows no schedule: its run is due when expected, skips no earlier due times, and has no successor.
+        // For a real run, these fields record its place in the task's schedule. A test call has no schedule, so they
+        // are neutral.
         expected_ms: fire.due_ms,
         skipped: Skipped::default(),
         next_due_ms: None,

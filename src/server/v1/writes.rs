@@ -78,11 +78,11 @@ pub(super) fn notes_on_ineffective_options(
     explain::without_effect(task, |flow| may_have_limits(api, id, flow), language)
 }
 
-/// Whether rate limits may apply to the flow (a named queue of callbacks) that the task `id` names. If not, naming that
-/// flow has no effect.
+/// Whether rate limits may apply to `flow`, a named queue of callbacks in the namespace of the task `id`. If not,
+/// putting the task in that flow has no effect.
 fn may_have_limits(api: &ApiState, id: &TaskId, flow: &str) -> bool {
-    // The SDKs generate flow names such as `timers-HASH:HANDLER`. Those flows need no limits of their own, because the
-    // limits for the callback's host apply to them.
+    // The SDKs generate flow names such as `timers-HASH:HANDLER`. Such a flow inherits the limits for the callback's
+    // host, so it may have limits even without settings of its own.
     let is_generated_by_sdk = timers_flow_of(flow).is_some();
     if is_generated_by_sdk {
         return true;

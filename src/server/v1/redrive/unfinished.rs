@@ -181,9 +181,11 @@ async fn retry_batch(bulk_retry: &BulkRetry<'_>, runs: &[Candidate], response: &
 
 /// Validates the request's filter. An empty one needs `all`, so that nobody retries everything by mistake.
 ///
-/// Returns the conditions on namespace, label, target and `since`. [`BulkRetry`] reads `until` from the request itself.
+/// Returns the conditions that a failed run must meet: namespace, label, target and `since`. `until` is only validated
+/// here, because [`BulkRetry`] reads it from the request itself.
 fn parse_filter(namespace: Namespace, request: &RetryRunsRequest) -> Result<Wanted, ApiError> {
     let filter = FailedFilter {
+        // A bulk retry does not select runs by how they ended.
         verdict: None,
         since: request.since,
         label: Vec::from_iter(request.label.clone()),

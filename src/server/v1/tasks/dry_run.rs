@@ -72,8 +72,8 @@ impl WriteSimulation {
         match self.run() {
             // A deleted task leaves its state behind, which records its periods.
             Ok(Some(deleted)) => {
-                let write_changed_task = true;
-                Ok(effect::of_write(&deleted, write_changed_task, self.request.received_ms))
+                let is_task_changed = true;
+                Ok(effect::of_write(&deleted, is_task_changed, self.request.received_ms))
             }
             // If nothing is left of the task, there are no periods to report.
             Ok(None) => Ok(LedgerPreview::default()),
@@ -114,6 +114,7 @@ pub(super) async fn simulate_write(
     let directory = simulation.directory.clone();
 
     let result = offload_if_slow(api, namespace, move || simulation.run_with_step_limit(verb)).await?;
+    // The simulation returns `None` if no task exists after the write.
     let mut after = result.ok_or_else(|| rejection_error(verb, Rejection::NotFound))?;
 
     let has_new_definition = before
@@ -123,7 +124,8 @@ pub(super) async fn simulate_write(
         check_size_quota(api, &after, verb)?;
     }
 
-    // The simulated task only names its calendar. The response lists its next runs, which needs the calendar's dates.
+    // The task's `bounds` only name its calendar. Listing the next runs needs the calendar's dates, so copy them from
+    // the directory, which holds the cluster's settings.
     directory.attach_calendar(namespace, &mut after.task.definition.bounds);
     build_response(api, after, id.as_ref(), before).await
 }
@@ -201,10 +203,10 @@ fn restart_without_revive(intent: &Intent) -> Option<&Definition> {
     }
 }
 
-/// Fails if a write that restarts a timer uses the id of a recently deleted task. `verb` is the verb for the error.
+/// Fails if a `PUT` with `restart=true` uses the id of a recently deleted task. `verb` is the verb for the error.
 ///
-/// After a delete, the task's id stays reserved for a while. A `PUT` with `restart=true` may reuse it only if it also
-/// has `revive=true`. Other writes are not checked here.
+/// Such an id stays reserved for a while, so that a late restart cannot bring a deleted timer back by accident. The
+/// client can override that with `revive=true`.
 async fn check_id_not_reserved(
     api: &ApiState,
     timeout: Option<Duration>,
@@ -215,8 +217,9 @@ async fn check_id_not_reserved(
         return Ok(());
     };
 
-    // A read cannot distinguish a reserved id from an unused one, but the rejection of a write can. This write changes
-    // nothing, because it requires revision 0, which no task has.
+    // A read cannot distinguish a reserved id from an unused one, but the rejection of a write can: the leader checks
+    // the reservation before the revision. This write changes nothing, because it requires revision 0, which no task
+    // has.
     let probe = intent::Request {
         intent: Intent::Put(definition.clone(), Condition::Revision(0)),
         ..request.clone()
@@ -256,8 +259,8 @@ async fn build_response(
 
     // Add the effects on the task's periods and unfinished runs. A write that changes nothing keeps the revision.
     let is_edited = old.as_ref().is_some_and(|old| old.revision != view.state.revision);
-    let write_changed_task = old.is_none() || is_edited;
-    let preview = effect_on_periods(api, &view, write_changed_task).await?;
+    let is_task_changed = old.is_none() || is_edited;
+    let preview = effect_on_periods(api, &view, is_task_changed).await?;
     body.periods = preview.periods;
     body.notes.extend(preview.notes);
     if is_edited {
@@ -273,6 +276,7 @@ async fn build_response(
         body.request = Some(render_request(&view, next_run));
     }
 
+    // Nothing was stored, so the response has no `ETag` or `Location` header.
     Ok(WithEtag(NO_ETAG, Upserted { body, location: None }))
 }
 
@@ -308,13 +312,13 @@ pub(super) async fn simulate_delete(
 pub(super) async fn effect_on_periods(
     api: &ApiState,
     view: &TaskView,
-    write_changed_task: bool,
+    is_task_changed: bool,
 ) -> Result<LedgerPreview, ApiError> {
     let task = view.clone();
     let now_ms = api.clock.wall_ms();
     let search = move || {
         with_step_limit(COMPLEX_SCHEDULE_ADVICE, || {
-            effect::of_write(&task, write_changed_task, now_ms)
+            effect::of_write(&task, is_task_changed, now_ms)
         })
     };
     offload_if_slow(api, view.task.id.namespace(), search).await
@@ -335,8 +339,10 @@ async fn check_parent_tasks(
     }
 }
 
-/// Fails if the stored task would be larger than its namespace's quota allows.
+/// Fails if the stored task would be larger than its namespace's quota allows. `verb` says in the error what was not
+/// done, such as "created".
 fn check_size_quota(api: &ApiState, TaskView { task, .. }: &TaskView, verb: &'static str) -> Result<(), ApiError> {
+    // No quota applies until this node has loaded the directory, which holds the cluster's settings.
     let quota = api
         .directory
         .known()
@@ -345,6 +351,7 @@ fn check_size_quota(api: &ApiState, TaskView { task, .. }: &TaskView, verb: &'st
 
     match quota {
         Some(most) if bytes > u64::from(most) => {
+            // Return the same error as the real write would.
             let exceeded = NotDone::Quota(Exceeded::TaskBytes { bytes, most });
             Err(error_wording(verb).error(Failed::NotDone(exceeded)))
         }

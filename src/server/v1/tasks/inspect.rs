@@ -60,7 +60,8 @@ pub(super) async fn request(
     Ok(Json(request))
 }
 
-/// Finds the due time and trigger of the run with this id, which are needed to fill in the callback's placeholders.
+/// Finds the key (due time and trigger) with which to fill in the callback's placeholders for the run `fire_id`. "Fire"
+/// is the internal word for a run. For a run from the history, this is the key that its retry would have.
 ///
 /// The id is a hash and cannot be decoded. So this compares it with the ids of the task's unfinished runs, its
 /// failures, and its recent history.

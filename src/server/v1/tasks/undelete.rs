@@ -65,12 +65,14 @@ pub(super) async fn undelete(
         Err(reason_to_leave_alone) => return Ok(Json(stored.response(reason_to_leave_alone))),
     };
 
+    // Apply the same checks as for a new task: a long job needs a URL to report to, and the callback has size limits.
     api.jobs.require_public_url_for_job(&definition)?;
     let task_to_replace = None;
     sizes
         .check(&api, timeout, task_to_replace, &definition.callback)
         .await?;
 
+    // The directory holds the cluster's settings, such as calendars, which the simulation below may need.
     let directory = read_directory_if_needed(&api, timeout, &definition).await?;
     let intent = Intent::Undelete(definition, delete_to_undo);
 
@@ -86,7 +88,8 @@ pub(super) async fn undelete(
     Ok(Json(response))
 }
 
-/// Simulates the `request` that revives a deleted task, and returns the response that describes the revived task.
+/// Simulates the `request` that revives a deleted task, and returns the response that describes the revived task. Fails
+/// if the write would be rejected, or if the schedule takes too many steps to evaluate.
 async fn simulate_undelete(
     api: &ApiState,
     namespace: &str,
@@ -104,6 +107,7 @@ async fn simulate_undelete(
     };
     let verb_in_errors = "revived";
     let simulate = move || simulation.run_with_step_limit(verb_in_errors);
+    // `None` means that the simulation has left no task to describe, so the response gets no details of its state.
     if let Some(revived) = offload_if_slow(api, namespace, simulate).await? {
         add_revived_state(&mut response, &revived.state);
     }

@@ -40,6 +40,7 @@ pub(crate) fn task_info(TaskView { task, state }: &TaskView, visibility: UrlVisi
 
     info.created_at = Timestamp::from_millis(task.created_ms);
     info.next_due_at = state.next_due_ms.map(Timestamp::from_millis);
+    // `delay_ms` is the jitter: how long after its due time the next run starts.
     let has_jitter = state.delay_ms != 0;
     if has_jitter {
         info.next_start_at = state.next_start_ms().map(Timestamp::from_millis);
@@ -48,7 +49,8 @@ pub(crate) fn task_info(TaskView { task, state }: &TaskView, visibility: UrlVisi
     // Group the unfinished runs in `state.live` by their phase.
     info.queued = state.live.iter().filter_map(as_queued_run).collect();
     info.retrying = state.live.iter().filter_map(as_retrying_run).collect();
-    // The response has room for only one claimed run, so show the last.
+    // A claimed run is one that was recorded as started before its request was sent. The response has room for only
+    // one, so show the last.
     info.claimed = state.live.iter().rev().find_map(as_claimed_run);
     info.running = crate::v1::tasks::running::jobs(state, key, visibility);
     info.outcomes = state
