@@ -18,7 +18,7 @@ const LEDGER_IS_KEPT: &str = "The ledger is kept. If `period` returns, closed pe
 /// false if the write left the task unchanged.
 ///
 /// The preview depends on the task's holidays. If the task names a calendar, the caller must therefore have loaded it
-/// into `task.definition.attached`.
+/// into `task.definition.bounds.calendar`.
 pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u64) -> LedgerPreview {
     let mut preview = LedgerPreview::default();
 
