@@ -30,7 +30,7 @@ const WITNESSES_MAX: usize = 4;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// When this node and a peer take turns probing a callback target, each probe may take this long plus twice the
 /// duration of the peer's first probe.
-const ROUND_ALLOWANCE: Duration = Duration::from_millis(250);
+const SHORT_PROBE_TIMEOUT_BASE: Duration = Duration::from_millis(250);
 /// Number of rounds in which this node's probe must fail while the peer's succeeds, before this node counts as blocked.
 ///
 /// A receiver that is slow or fails at random produces that result in at most one round of four. Together with the
@@ -109,12 +109,14 @@ impl Cluster {
     /// the target while this node cannot.
     ///
     /// Returns `None` if this node connects after all, or if the connection probes are inconclusive.
+    ///
+    /// If no peer connects either, the target is down. Evidence from before that outage is then returned, as long as
+    /// this node still cannot connect.
     async fn examine(&self, suspect: &Suspect) -> Option<BlockEvidence> {
         // Every probe waits this long first, so that the target is not flooded with connections.
         let pause = self.probe_pause(&suspect.namespace);
 
         let Some(witness) = self.find_witness(suspect, pause).await else {
-            // No peer connects either, so the target is down. No new evidence is possible then.
             return self.keep_earlier_evidence_if_still_failing(suspect, pause).await;
         };
         if !self.is_block_confirmed(suspect, witness, pause).await {
@@ -141,15 +143,16 @@ impl Cluster {
     /// Whether further probes confirm that this node cannot connect to a target that the peer `witness` has just
     /// connected to. Each probe waits for `pause` first.
     async fn is_block_confirmed(&self, suspect: &Suspect, witness: Witness, pause: Duration) -> bool {
-        let short_timeout = ROUND_ALLOWANCE + 2 * witness.latency;
+        // A working connection from this node should not take much longer than the witness's did.
+        let short_timeout = SHORT_PROBE_TIMEOUT_BASE + 2 * witness.latency;
 
         // The target may just be flaky. Rule that out with a series of probes, unless an earlier series already has.
         let was_confirmed_before = suspect.block_evidence.is_some();
-        if !was_confirmed_before
-            && !self
+        let is_flakiness_ruled_out = was_confirmed_before
+            || self
                 .only_witness_connects(suspect, witness.node, pause, short_timeout)
-                .await
-        {
+                .await;
+        if !is_flakiness_ruled_out {
             return false;
         }
 
@@ -158,16 +161,17 @@ impl Cluster {
         self.fails_to_connect(suspect, pause, long_timeout).await
     }
 
-    /// Handles a target to which no peer can connect. Returns evidence only if this node was already known to be
-    /// blocked from the target, and still cannot connect.
+    /// Handles a target that is down for all peers. Returns evidence only if this node was already known to be blocked
+    /// from the target, and a probe after `pause` still fails.
     ///
-    /// If the outage erased that evidence, this node would take its leaderships back, and its callbacks would keep
-    /// failing after the target has recovered.
+    /// The evidence keeps this node from leading Raft groups. It must outlast the outage, because this node will still
+    /// be blocked when the target recovers.
     async fn keep_earlier_evidence_if_still_failing(
         &self,
         suspect: &Suspect,
         pause: Duration,
     ) -> Option<BlockEvidence> {
+        // The witness is the peer that proved the block earlier, by connecting when this node could not.
         let witness = suspect.block_evidence.as_ref()?.witness;
         if !self.fails_to_connect(suspect, pause, PROBE_TIMEOUT).await {
             return None;
@@ -175,6 +179,7 @@ impl Cluster {
 
         Some(BlockEvidence {
             witness,
+            // No peer reaches the target at present.
             reached_by: BTreeSet::new(),
         })
     }
@@ -313,8 +318,7 @@ impl Cluster {
     /// Asks a peer to send an alert, unless this node can itself connect to the channel's service. Returns the
     /// service's reply, or `None` if no peer has confirmed sending the alert.
     ///
-    /// Alerts are sent by Raft leaders. A node with a faulty network normally hands its leaderships to its peers, but
-    /// only a limited number of nodes may do so at once. The others need this fallback.
+    /// This is the fallback for a node that has a faulty network but still leads a Raft group, and so must send alerts.
     pub async fn send_alert_through_peer(
         &self,
         key: String,
@@ -331,7 +335,7 @@ impl Cluster {
             Some((_, server)) if channel.mail.is_some() => format!("http://{server}"),
             _ => channel.target.clone(),
         };
-        // If this node can connect, a peer would do no better.
+        // If this node can connect, a peer would do no better. `None` means that the probe could not be made.
         if self.can_connect(&message.namespace, &origin, PROBE_TIMEOUT).await == Some(true) {
             return None;
         }

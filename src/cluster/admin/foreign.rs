@@ -121,11 +121,13 @@ impl ForeignTraffic {
             return;
         };
         let Some(own_cluster) = state.cluster else {
-            // This node has not created or joined a cluster yet.
+            // This node has no cluster yet. Gossip from a stranger, meaning anyone but a new node that waits to join
+            // this one, suggests that a cluster already exists. The record stops this node from creating a second.
             state.record_if_stranger(sender, from);
             return;
         };
 
+        // A sender without a cluster is just a new node, and is ignored.
         if let Some(senders_cluster) = sender.cluster
             && senders_cluster != own_cluster
         {

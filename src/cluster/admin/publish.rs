@@ -156,25 +156,26 @@ impl Cluster {
     /// `store_health` is the result of the store's separate check. The diagnosis has the worse of the two results.
     fn diagnose(&self, monitors: &mut Monitors, store_health: Health, view: &ClusterView) -> Diagnosis {
         let lost_leases = self.0.groups.take_lost_leases();
-        let own_measurements = self.update_vitals(monitors, lost_leases);
-        let peer_measurements = self.peer_readings(view);
+        let own_vitals = self.update_vitals(monitors, lost_leases);
+        let peer_vitals = self.peer_readings(view);
         let egress_block = self.unreachable_targets().and_then(SuspectTargets::egress_block);
 
         let faults = ObservedFaults {
             has_lost_lease: lost_leases > 0,
             is_blocked: egress_block.is_some(),
-            is_disk_slow: monitors.disk.observe(&own_measurements, &peer_measurements),
+            is_disk_slow: monitors.disk.observe(&own_vitals, &peer_vitals),
         };
         let stand_down_health = monitors.stand_down.observe(faults, view);
 
         let diagnosis = Diagnosis {
             // `Health` is ordered from best to worst.
             health: store_health.max(stand_down_health),
-            vitals: own_measurements,
+            vitals: own_vitals,
+            // Unlike `faults.is_disk_slow`, this stays true for a while after the disk has recovered.
             has_slow_disk: monitors.stand_down.is_caused_by_slow_disk(),
             unblocked_peers: egress_block.map(|block| block.unblocked_peers),
         };
-        self.publish_successors(&diagnosis, peer_measurements);
+        self.publish_successors(&diagnosis, peer_vitals);
         diagnosis
     }
 
@@ -279,6 +280,7 @@ impl Cluster {
 
     /// Gossips which live nodes this one cannot reach over TCP, if that has changed. Warns when a node joins the list.
     fn publish_links(&self, view: &ClusterView) {
+        // A link is `cut` if the peer does not respond at all. Peers that are merely slow are not published.
         let mut unreachable = self.failing_links(view).cut;
         self.0.metrics.peers_unreachable.set(unreachable.len());
         unreachable.truncate(UNREACHABLE_MAX);

@@ -83,7 +83,8 @@ impl Cluster {
     }
 }
 
-/// Checks whether the Raft voters on dead nodes have been replaced, as far as running nodes are available for that.
+/// Checks whether the Raft voters on dead nodes have been replaced. A dead voter is ignored if no running node could
+/// take its place.
 fn voter_replacement_progress(status: &ClusterStatus) -> Takeover {
     if let Some(id) = find_replaceable_dead_voter(status) {
         return Takeover::Pending(format!(
@@ -91,7 +92,7 @@ fn voter_replacement_progress(status: &ClusterStatus) -> Takeover {
         ));
     }
 
-    // Only a leader reports its group's voters. So if a group has none, the result covers only the led groups.
+    // Only a leader reports its group's voters, so a group without a leader could not be checked.
     let has_unchecked_groups = status.all_groups().any(GroupStatus::is_leaderless);
     if has_unchecked_groups {
         Takeover::DoneWhereLed

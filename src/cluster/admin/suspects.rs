@@ -160,17 +160,18 @@ impl SuspectTargets {
     pub(super) fn egress_block(&self) -> Option<EgressBlock> {
         let by_namespace = self.by_namespace.lock();
         let suspects = by_namespace.values().flatten();
-        let mut blocked_targets = suspects
+        let mut all_evidence = suspects
             .filter_map(|suspect| suspect.block_evidence.as_ref())
             .peekable();
-        let is_any_target_blocked = blocked_targets.peek().is_some();
+        let is_any_target_blocked = all_evidence.peek().is_some();
         if !is_any_target_blocked {
             return None;
         }
 
-        // Ignore a target that has since gone down, because it would rule out every peer.
-        let running_targets = blocked_targets.filter(|target| !target.is_down_for_everyone());
-        let unblocked_peers = intersection(running_targets.map(|target| &target.reached_by));
+        // Ignore a target that has since gone down, because it would rule out every peer. If all targets are down, no
+        // peer is listed.
+        let evidence_of_running_targets = all_evidence.filter(|evidence| !evidence.is_down_for_everyone());
+        let unblocked_peers = intersection(evidence_of_running_targets.map(|evidence| &evidence.reached_by));
         Some(EgressBlock { unblocked_peers })
     }
 

@@ -19,13 +19,13 @@ pub(super) fn combine(
     let pending = nodes.iter().map(|(_, pending)| pending).sum();
     let by_group = findings_by_group(nodes.into_iter().flat_map(|(results, _)| results));
 
-    let unverified = group_count
-        .with_directory()
-        .filter(|group| !by_group.contains_key(group));
+    // Besides the groups of tasks, there is the directory group, which holds the cluster's settings.
+    let all_group_ids = || group_count.with_directory();
+    let unverified = all_group_ids().filter(|group| !by_group.contains_key(group));
     Verification {
         run: format!("{verification_id:016x}"),
         pending,
-        groups: group_count.with_directory().count(),
+        groups: all_group_ids().count(),
         intact: by_group.values().filter(|findings| findings.is_empty()).count(),
         unverified: unverified.map(|group| group.0).collect(),
         findings: by_group.into_values().flatten().collect(),

@@ -74,7 +74,9 @@ impl VitalsHistory {
     /// led. The caller fills in the result's `bottleneck`.
     pub fn observe(&mut self, disk_probe: ProbeState, cpu_delay: Duration, lost_permille: u64) -> Vitals {
         match disk_probe {
+            // The probe began at this sample, so it has no age yet.
             ProbeState::Started => {}
+            // The probe began at an earlier sample, and is still running.
             ProbeState::Waiting => self.pending_probe_age += SAMPLE_INTERVAL,
             ProbeState::Finished(took) => {
                 self.pending_probe_age = Duration::ZERO;
@@ -92,6 +94,7 @@ impl VitalsHistory {
             disk_typical_ms: self.disk_typical_ms(),
             disk_latest_ms,
             cpu_delay_ms: self.cpu_delays_ms.iter().sum::<u64>() / DELAYS_KEPT as u64,
+            // Despite its name, this field is a rate: the leases lost in the window, per thousand groups led.
             lost_leases: self.lease_losses.iter().sum(),
             bottleneck: None,
         }

@@ -175,7 +175,8 @@ impl Cluster {
         // Older releases do not spread replicas by zone. Reporting that would block a rolling upgrade, in which the
         // operator waits for a status without problems after each node.
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
-        if !all_nodes_spread_by_zone(&self.0.view.borrow(), &directory) {
+        let do_all_releases_support_zones = all_nodes_spread_by_zone(&self.0.view.borrow(), &directory);
+        if !do_all_releases_support_zones {
             return Vec::new();
         }
 
@@ -185,6 +186,7 @@ impl Cluster {
             // A lack of disk space may be the reason why the replicas have not been spread.
             problems.extend(self.disk_space_problems().await);
         } else {
+            // No zone holds a majority, but zones may still be lost, or have missing or misspelt names.
             problems.extend(unusable_zones_problem(status));
         }
         problems
@@ -226,28 +228,29 @@ impl Cluster {
     ///
     /// A node needs space for the replicas that the placement plan has yet to move to it, and always for at least one.
     async fn disk_shortfall_by_node(&self) -> BTreeMap<NodeId, u64> {
-        let parts = &self.0;
+        let this_node = &self.0;
         let mut disks = BTreeMap::new();
         for (node, answer) in self.ask_all(Request::DiskUse).await {
             if let Answer::DiskUse(disk) = answer {
                 disks.insert(node, disk);
             }
         }
-        disks.insert(parts.node, self.disk_use());
+        disks.insert(this_node.node, self.disk_use());
 
         // Assume that every new replica has the cluster's average size.
         let total_bytes: u64 = disks.values().map(|disk| disk.table_bytes).sum();
         let total_replicas: u64 = disks.values().map(|disk| disk.replicas).sum();
         let bytes_per_replica = (total_bytes / total_replicas.max(1)).max(1);
 
-        let view = parts.view.borrow().clone();
-        let directory = parts.directory.borrow().clone().unwrap_or_default();
-        let now_ms = parts.clock.monotonic_ms();
-        let plan = current_plan(&view, &directory, &parts.groups, now_ms, parts.replace_after_ms);
+        let view = this_node.view.borrow().clone();
+        let directory = this_node.directory.borrow().clone().unwrap_or_default();
+        let now_ms = this_node.clock.monotonic_ms();
+        let plan = current_plan(&view, &directory, &this_node.groups, now_ms, this_node.replace_after_ms);
 
+        let all_groups = this_node.groups.count();
         let mut shortfalls = BTreeMap::new();
         for (node, disk) in disks {
-            let group_ids = parts.groups.count().iter();
+            let group_ids = all_groups.iter();
             let planned_replicas = group_ids.filter(|group| plan.replicas(*group).contains(&node)).count() as u64;
             let incoming_replicas = planned_replicas.saturating_sub(disk.replicas).max(1);
             // An incoming replica is on disk both as a snapshot and as the tables built from it.

@@ -51,15 +51,17 @@ fn task_state(old: &old::State, callback_target: Target, encoded_task: Option<&[
     let defaults = TaskState::new(placeholder_due_ms, callback_target);
 
     TaskState {
-        // These values are unchanged. Two of them have a different name in the current format.
+        // These values are unchanged. `life` is the task's stage, such as pending or finished.
         revision: old.revision,
         life: old.life,
         next_due_ms: old.next_due_ms,
         expire_ms: old.expire_ms,
         counts: old.counts,
+        // These two are only renamed.
         dues_past: old.due_times_passed,
         repeated: old.duplicate_reports,
 
+        // These are derived above.
         begun: begun_runs,
         extract: fields_copied_from_definition,
         failed: retryable_failures(old, &outcomes),
@@ -151,15 +153,18 @@ fn live_runs(state: &old::State) -> Vec<LiveFire> {
     live
 }
 
-/// Converts a task's outcomes, oldest first, and infers the task's revision for each, which format 1 does not record.
+/// Converts the outcomes of a task's runs, oldest first. Infers the task's revision for each, which format 1 does not
+/// record.
 ///
-/// This walks back in time from the current revision. For example, if the task is at revision 3, the outcomes after its
-/// last update get revision 3. The runs that this update has cancelled get revision 2, and so do the ones before them.
+/// This walks back in time through the operations that recorded the outcomes. It starts at the current revision, and
+/// subtracts 1 at each update of the task.
 fn outcomes(state: &old::State) -> Vec<Outcome> {
     let mut revision = state.revision;
     let mut outcomes = Vec::new();
 
     for operation in operations_newest_first(state) {
+        // An update's own outcomes are the runs that it cancelled, which belong to the revision before it. For example,
+        // an update from revision 2 to 3 cancels runs of revision 2.
         if operation.is_update() {
             revision = revision.saturating_sub(1).max(1);
         }

@@ -103,7 +103,7 @@ struct ReplayState<'a> {
     tasks: BTreeMap<TaskKey, Option<Rows>>,
     fingerprint: &'a mut Fingerprint,
     /// The new index of the entry that has begun a change of voters, until a later entry completes that change.
-    voter_change_new_index: Option<u64>,
+    unfinished_voter_change_index: Option<u64>,
     /// The entry that the old log has saved as its last committed one.
     saved_commit: Option<old::LogId>,
     /// The new index of the last entry so far that is known to be committed.
@@ -113,7 +113,7 @@ struct ReplayState<'a> {
 impl ReplayState<'_> {
     /// Whether the log ends in the middle of a change of voters that is not known to be committed.
     fn has_uncommitted_voter_change(&self) -> bool {
-        self.voter_change_new_index
+        self.unfinished_voter_change_index
             .is_some_and(|index| index > self.committed_new_index)
     }
 }
@@ -148,8 +148,9 @@ impl GroupMigration<'_> {
         let vote = saved_vote(&log)?;
         let log_span = self.log_span(&log)?;
 
+        // This node may once have deleted a replica of the group. The tombstone is the record that it kept of that.
         let last_removal = self.old_state.last_removal(self.old_group)?;
-        let condition = self.condition(last_removal.as_ref())?;
+        let condition = self.detect_unfinished_removal_or_install(last_removal.as_ref())?;
         let earlier_tombstone = last_removal.map(|removal| Tombstone::from_old_format(&removal.tombstone));
         Ok(OldReplica {
             condition,
@@ -162,6 +163,8 @@ impl GroupMigration<'_> {
 
     /// Migrates the replica's rows, and then the log entries that are not applied to those rows yet. Adds the resulting
     /// tasks to the checksum `fingerprint`.
+    ///
+    /// Format 1 counts log entries from 0, and the current format from 1. So each entry has an old and a new index.
     fn migrate_rows_and_log(
         &self,
         writer: &mut Writer,
@@ -170,20 +173,22 @@ impl GroupMigration<'_> {
     ) -> Result<(), MigrationError> {
         let (old_meta, applied_position) = self.read_meta_and_position()?;
         let last_applied = applied_position.applied;
-        self.require_log_to_reach_state(replica.log_span, &applied_position)?;
+        self.require_no_gap_between_log_and_rows(replica.log_span, &applied_position)?;
         self.write_rows(&old_meta, &applied_position, fingerprint)?;
         self.start_new_log_after(writer, last_applied)?;
 
         if !self.log_continues_after(replica.log_span, last_applied)? {
             return Ok(());
         }
+        // Translating an entry needs the group's state before it, which `replay` tracks.
         let replay = ReplayState {
             leader_generation: old_meta.generation,
             tasks: BTreeMap::new(),
             fingerprint,
-            voter_change_new_index: None,
+            unfinished_voter_change_index: None,
+            // The last committed entry, according to the old log.
             saved_commit: saved_commit(&replica.log)?,
-            // An applied entry is always committed.
+            // An applied entry is always committed. This advances when the translation reaches `saved_commit`.
             committed_new_index: last_applied.index,
         };
         self.write_entries(writer, replica.log_span.old_indexes_after(last_applied), replay)
@@ -214,7 +219,11 @@ impl GroupMigration<'_> {
     }
 
     /// Fails if entries are missing between the old log and the `position` up to which the store has applied it.
-    fn require_log_to_reach_state(&self, span: LogSpan, position: &AppliedPosition) -> Result<(), MigrationError> {
+    fn require_no_gap_between_log_and_rows(
+        &self,
+        span: LogSpan,
+        position: &AppliedPosition,
+    ) -> Result<(), MigrationError> {
         let applied = position.applied;
         let starts_too_late = applied.index < span.purged.index;
         let ends_too_early = span.last.index < applied.index;
@@ -266,7 +275,10 @@ impl GroupMigration<'_> {
         self.old_group != self.new_group
     }
 
-    fn condition(&self, last_removal: Option<&Removal>) -> Result<ReplicaCondition, MigrationError> {
+    fn detect_unfinished_removal_or_install(
+        &self,
+        last_removal: Option<&Removal>,
+    ) -> Result<ReplicaCondition, MigrationError> {
         if last_removal.is_some_and(|removal| !removal.is_done) {
             Ok(ReplicaCondition::PartlyRemoved)
         } else if self.old_state.is_installing(self.old_group)? {
@@ -309,12 +321,12 @@ impl GroupMigration<'_> {
     /// Reads the log entry at a format 1 index, and returns its id in the current format.
     fn id_at_old_index(&self, index: u64) -> Result<LogId, MigrationError> {
         let entries = self.old_log.read(self.old_group.0, index, index + 1, BATCH_BYTES_MAX)?;
-        let entry = entries.first().ok_or_else(|| self.missing(index))?;
+        let entry = entries.first().ok_or_else(|| self.missing_entry_error(index))?;
         let (id, _): (old::LogId, Payload<'_>) = old::read("log entry", entry)?;
         Ok(convert::log_id(id))
     }
 
-    fn missing(&self, index: u64) -> MigrationError {
+    fn missing_entry_error(&self, index: u64) -> MigrationError {
         MigrationError::Damaged(format!("group {}: log entry {index} is missing", self.old_group))
     }
 
@@ -372,19 +384,21 @@ impl GroupMigration<'_> {
         Ok(RowWriter::new(store, new_meta))
     }
 
-    /// Converts each task of the group, and adds it to `row_writer` and to the new store's checksum, `fingerprint`.
-    /// Fails if the old tasks are damaged, which the old store's own checksum reveals.
+    /// Converts each task of the group, and adds it to `row_writer` and to `new_checksum`. Fails if the old tasks are
+    /// damaged, which the old store's own checksum reveals.
     fn copy_tasks(
         &self,
         old_meta: &Meta,
         row_writer: &mut RowWriter,
-        fingerprint: &mut Fingerprint,
+        new_checksum: &mut Fingerprint,
     ) -> Result<(), MigrationError> {
         let old_checksum = old_meta.digest;
+        // The old store has all tasks in one table. The number of groups and this group's id select the range to read.
+        let group_count = self.identity.groups;
         self.old_state
-            .visit_and_verify_tasks(self.identity.groups, self.new_group, old_checksum, |key, old_rows| {
+            .visit_and_verify_tasks(group_count, self.new_group, old_checksum, |key, old_rows| {
                 let new_rows = convert::rows(old_rows);
-                fingerprint.add(key, &new_rows);
+                new_checksum.add(key, &new_rows);
                 row_writer.add_task(key, new_rows)?;
                 Ok(())
             })
@@ -411,8 +425,10 @@ impl GroupMigration<'_> {
         self.save_commit_index(&replay)
     }
 
-    /// Reads one batch of format 1 log entries from the start of `old_indexes`, and translates them. Updates `replay`
-    /// with their effects. Returns at least one entry, or fails if the log has a gap.
+    /// Reads one batch of format 1 log entries from the start of `old_indexes`, and translates them. Returns at least
+    /// one entry, or fails if the log has a gap.
+    ///
+    /// `replay` is the group's state after the entries translated so far. Each entry is applied to it.
     fn translate_first_batch(
         &self,
         old_indexes: &Range<u64>,
@@ -422,17 +438,18 @@ impl GroupMigration<'_> {
             .old_log
             .read(self.old_group.0, old_indexes.start, old_indexes.end, BATCH_BYTES_MAX)?;
         if old_entries.is_empty() {
-            return Err(self.missing(old_indexes.start));
+            return Err(self.missing_entry_error(old_indexes.start));
         }
 
         let mut new_entries = Vec::new();
         for (bytes, expected_index) in old_entries.into_iter().zip(old_indexes.start..) {
             let (id, payload): (old::LogId, Payload<'_>) = old::read("log entry", &bytes)?;
             if id.index != expected_index {
-                return Err(self.missing(expected_index));
+                return Err(self.missing_entry_error(expected_index));
             }
 
             new_entries.push(self.translate_entry(id, &payload, replay)?);
+            // If the old log has saved this entry as its last committed one, the new log must commit it too.
             if Some(id) == replay.saved_commit {
                 replay.committed_new_index = to_new_index(id.index);
             }
@@ -469,8 +486,9 @@ impl GroupMigration<'_> {
             }
             Payload::Members(members) => {
                 // While the voters change, the membership lists both the old set and the new set.
-                let is_changing_voters = members.voters.len() > 1;
-                replay.voter_change_new_index = is_changing_voters.then_some(to_new_index(id.index));
+                let voter_sets = &members.voters;
+                let is_changing_voters = voter_sets.len() > 1;
+                replay.unfinished_voter_change_index = is_changing_voters.then_some(to_new_index(id.index));
                 Content::Members(convert::members(members))
             }
         };
@@ -516,16 +534,17 @@ impl GroupMigration<'_> {
     ) -> Result<EncodedOps, MigrationError> {
         let task: &mut Option<Rows> = self.load_task_once(key, &mut replay.tasks)?;
 
-        let rows_before = task.as_ref().map(convert::rows);
+        // `task` has the rows in format 1, and `convert::rows` translates them to the current format.
+        let converted_before = task.as_ref().map(convert::rows);
         // This changes `task` in place.
         let new_definition = machine::apply(op, task)?;
-        let rows_after = task.as_ref().map(convert::rows);
+        let converted_after = task.as_ref().map(convert::rows);
 
-        // The fingerprint is the checksum that the new store must have after its whole log, so it follows each change.
+        // Keep the expected checksum of the new store up to date: take out the former rows, and add the new ones.
         replay
             .fingerprint
-            .replace(key, rows_before.as_ref(), rows_after.as_ref());
-        Ok(store_rows_op(key, rows_after, new_definition))
+            .replace(key, converted_before.as_ref(), converted_after.as_ref());
+        Ok(store_rows_op(key, converted_after, new_definition))
     }
 
     /// Returns a task's entry in `cache`, which is loaded from the old store on first use. The entry is `None` while

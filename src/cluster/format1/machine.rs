@@ -136,7 +136,8 @@ fn record_attempt(state: &mut State, run: &RunRef, report: &AttemptReport) {
     // Only a run that must be delivered at most once is claimed before its attempt.
     let is_at_most_once = state.claim.is_some_and(|claim| claim.due_ms == run.due_ms);
 
-    // Take the run out of the task's state. It is put back below if it needs a retry.
+    // Take the run out of the task's state. This clears its claim, or removes its retry, or advances the schedule to
+    // `report.next_due_ms`. The run is put back below if it needs a retry.
     let Some(run_number) = take_pending_run(state, run, report.attempt, report.at_ms, report.next_due_ms) else {
         // The report is a duplicate, and is only counted.
         state.duplicate_reports += 1;
@@ -209,13 +210,13 @@ fn record_run_end(state: &mut State, due_ms: u64, attempts: u16, verdict: Verdic
 /// already reported.
 ///
 /// The run is either claimed, or retrying, or the next one in the schedule. In the last case, the schedule advances to
-/// `next_due_ms`.
+/// `following_due_ms`.
 fn take_pending_run(
     state: &mut State,
     run: &RunRef,
     attempt: u16,
     at_ms: u64,
-    next_due_ms: Option<u64>,
+    following_due_ms: Option<u64>,
 ) -> Option<u64> {
     if let Some(claim) = state.claim.take_if(|claim| claim.due_ms == run.due_ms) {
         return Some(claim.run_number);
@@ -228,12 +229,13 @@ fn take_pending_run(
         return Some(state.retrying.remove(index).run_number);
     }
 
-    // `oldest_due_ms` was the task's next due time when the run started.
+    // One run can cover several missed due times. If 9:00 was missed and the run is for 10:00, then `due_ms` is 10:00,
+    // while `oldest_due_ms` and the task's schedule are still at 9:00.
     let is_next_in_schedule = state.next_due_ms == Some(run.oldest_due_ms);
     if !is_next_in_schedule {
         return None;
     }
-    Some(advance_schedule(state, run, at_ms, next_due_ms))
+    Some(advance_schedule(state, run, at_ms, following_due_ms))
 }
 
 /// Advances the task's schedule past `run` to `next_due_ms`, and returns the run's number.

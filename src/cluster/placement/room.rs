@@ -72,7 +72,9 @@ impl RoomCheck {
             }
         }
 
+        // A placement step adds at most one replica, so only the first new node needs space now.
         let first_new_node = planned_nodes.iter().find(|node| is_new(node));
+        // Checking is turned off by providing no function that fetches the nodes' reports.
         let is_checking_off = self.fetch_space_reports.is_none();
         is_checking_off || first_new_node.is_some_and(|node| self.has_reported_room(*node))
     }

@@ -30,7 +30,11 @@ impl Group {
         let mut pending_changes = self.0.calendar_changes.lock();
         match result {
             // The committed version also supersedes the older pending versions of this calendar.
-            Ok(_) => pending_changes.retain(|other| other.id != change.id || other.version > change.version),
+            Ok(_) => pending_changes.retain(|other| {
+                let is_same_calendar = other.id == change.id;
+                let is_settled = is_same_calendar && other.version <= change.version;
+                !is_settled
+            }),
             // The change may still be committed, so it stays pending.
             Err(ProposeError::Unknown) => {}
             // The change will never be committed.

@@ -97,12 +97,14 @@ async fn check_snapshot(
     pace: CheckPace,
     publish: watch::Sender<Progress>,
 ) {
+    // The snapshot is taken when this replica reaches the log position at which all replicas check their rows.
     let Ok(Ok((snapshot, position))) = timeout(POSITION_TIMEOUT, pending_snapshot).await else {
         // The snapshot has not arrived in time, or never will.
         return;
     };
     let shared = &group.0.shared;
     let Some(checked_chunks) = check_all_chunks(shared, snapshot.chunks(), pace, &publish).await else {
+        // A read has failed. That is already reported, and stops the node.
         return;
     };
 

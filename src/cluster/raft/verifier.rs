@@ -55,7 +55,9 @@ impl Groups {
                 pause = pause.min(FIRST_PAUSE_MAX);
             }
 
-            let on_demand_request = self.0.shared.demand.wake.notified();
+            let on_demand_queue = &self.0.shared.demand;
+            let on_demand_request = on_demand_queue.wake.notified();
+            // A request cancels the pause or verification in progress. The next iteration starts that step again.
             tokio::select! {
                 biased;
                 () = on_demand_request => self.verify_queued_groups().await,

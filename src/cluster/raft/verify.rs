@@ -41,6 +41,8 @@ impl Groups {
         let mut verdicts = judge(&check_results, &members.voters());
         self.send_verdicts(group, &verdicts).await;
 
+        // A replica that already knew of its damage has said so in its acknowledgement, and has run no check. It needs
+        // no verdict sent to it, but belongs in the result.
         add_known_damage(&mut verdicts, acknowledgements);
         Some(verification_result(group, &members, verdicts))
     }
@@ -48,7 +50,8 @@ impl Groups {
     /// Asks each replica that is caught up to check its stored data for damage. Returns each node's immediate answer,
     /// which is `None` if it did not respond.
     ///
-    /// The check does not start yet. It starts when a marker entry follows `last_entry` in the log.
+    /// The check does not start yet, because all replicas must check the same state. The caller next appends a marker
+    /// entry to the Raft log, somewhere after `last_entry`. Each replica starts its check on reaching that marker.
     async fn request_checks(
         &self,
         group: &Group,

@@ -218,8 +218,10 @@ fn messages(store: &GroupStore, namespace: &str, rule_name: &str) -> Result<Vec<
         };
         let mailbox: Option<Mailbox> = store.row(&id.row())?;
         if let Some(mailbox) = mailbox {
-            let not_sent_yet = None;
-            messages.extend(KeptMessage::of(&mailbox, not_sent_yet));
+            // A mailbox holds at most one message, which has no time of sending yet.
+            let sent_ms = None;
+            let unsent_message: Option<KeptMessage> = KeptMessage::of(&mailbox, sent_ms);
+            messages.extend(unsent_message);
         }
     }
 

@@ -99,6 +99,9 @@ impl Replicas {
 
 /// Reads one page of the runs that are overdue in a group after a backup was `restored`. Returns the runs, and the
 /// cursor of the next page, which may be in the next group.
+///
+/// Each run is `(task id, due time, is withheld)`. A withheld run waits for a person's decision, because the old
+/// cluster may already have sent it.
 fn read_overdue_page(
     group: &Group,
     cursor: OverdueCursor,
@@ -112,7 +115,8 @@ fn read_overdue_page(
     let earliest_possible = (store.low_water_ms(), FIRST_KEY);
     let start = (from_ms, from_key).max(earliest_possible);
 
-    // Read one extra timer, which is where the next page begins.
+    // Scan the timers that are due by now, as `(time, task key, timer)` in order of time. Read one extra timer, which
+    // is where the next page begins.
     let mut timers = store.dues_bounded(start, now_ms + 1, OVERDUE_ROWS_MAX + 1)?;
     let next_page_start = match timers.found.get(OVERDUE_ROWS_MAX) {
         Some((at_ms, key, _)) => Some((*at_ms, *key)),
@@ -124,6 +128,7 @@ fn read_overdue_page(
     let mut runs = Vec::new();
     for (at_ms, key, timer) in timers.found {
         let starts_attempt = matches!(timer.kind, TimerKind::Fire | TimerKind::Retry);
+        // Only the task's definition matters here, so its calendar is not loaded.
         if starts_attempt && let Some(task) = store.task_without_calendar(key)? {
             let is_withheld = must_withhold_run(&task, at_ms, restored);
             runs.push((task.id, at_ms, is_withheld));
@@ -224,13 +229,15 @@ impl ContinuityCalls for Router {
     fn read_logs<'r>(&'r self, positions: &'r [u64]) -> BoxFuture<'r, CallResult<LogRead>> {
         Box::pin(async move {
             self.require(Feature::Continuity)?;
-            let (requests, mut replies) = prepare_log_reads(self.groups().count(), positions);
+            // `collected` starts with an empty slice of log entries for each group. A reply replaces that slice.
+            let (requests, mut collected) = prepare_log_reads(self.groups().count(), positions);
 
-            let store_reply = |group, slice: LogSlice| replies.store(group, slice);
+            let store_reply = |group, slice: LogSlice| collected.store(group, slice);
+            // Failed reads are ignored. Such a group keeps its empty slice, as if it had no new entries.
             self.scatter(requests.into_iter(), GROUPS_AT_ONCE, store_reply).await;
 
             Ok(LogRead {
-                slices: replies.slices,
+                slices: collected.slices,
                 release: self.oldest_release_in_cluster(),
                 ..LogRead::default()
             })

@@ -58,38 +58,41 @@ impl History {
 
     /// Builds a history that consists of one unresolved failed run.
     ///
-    /// `cause` is the stored response or job report that explains the failure, with the key of its attempt. That
-    /// attempt's record may have been pruned, so it is rebuilt from `outcome`.
-    pub(super) fn of_open_failure(outcome: Outcome, cause: Option<(AttemptKey, AttemptDetail)>) -> Self {
+    /// `failed_attempt` has the key of the attempt that explains the failure, and its stored response or job report.
+    /// That attempt's record may have been pruned, so it is rebuilt from `outcome`.
+    pub(super) fn of_open_failure(outcome: Outcome, failed_attempt: Option<(AttemptKey, AttemptDetail)>) -> Self {
         let mut history = Self::default();
         let mut attempts = Vec::new();
-        if let Some((key, detail)) = cause {
+        if let Some((key, detail)) = failed_attempt {
             attempts.push(AttemptRecord {
                 reason: outcome.reason,
                 is_sent: outcome.is_sent,
                 ..placeholder_attempt(key, outcome.at_ms)
             });
-            history.details.push((key, outcome.at_ms, detail));
+            let attempt_ended_ms = outcome.at_ms;
+            history.details.push((key, attempt_ended_ms, detail));
         }
 
-        history.ended.fires.push(EndedFire { outcome, attempts });
+        let finished_runs = &mut history.ended.fires;
+        finished_runs.push(EndedFire { outcome, attempts });
         history
     }
 
-    /// Builds a page of a task's history from `ended`, the finished runs before the cursor `before`. The first page
-    /// also lists the runs in progress.
+    /// Builds a page of a task's history from `finished`, the page's finished runs. `page_cursor` is the position in
+    /// the history at which they were read, or `NEWEST` for the first page. That page also lists the runs in
+    /// progress.
     ///
     /// `details` are the stored HTTP responses and job reports, which are attached to their attempts. The page is cut
     /// short if they reach their size limit.
     pub(super) fn new(
-        mut ended: Fires,
+        mut finished: Fires,
         state: &TaskState,
-        before: u64,
+        page_cursor: u64,
         details: Vec<(AttemptKey, AttemptDetail)>,
     ) -> Self {
         let mut matcher = DetailMatcher::new(state, details);
 
-        let is_first_page = before == NEWEST;
+        let is_first_page = page_cursor == NEWEST;
         let in_progress = if is_first_page {
             matcher.match_runs_in_progress()
         } else {
@@ -97,15 +100,15 @@ impl History {
             Vec::new()
         };
 
-        let finished_runs = &mut ended.fires;
+        let finished_runs = &mut finished.fires;
         let runs_that_fit = matcher.match_finished_runs(finished_runs);
         if runs_that_fit < finished_runs.len() {
             finished_runs.truncate(runs_that_fit);
-            ended.next = Some(next_page_cursor(state, before, runs_that_fit));
+            finished.next = Some(next_page_cursor(state, page_cursor, runs_that_fit));
         }
 
         Self {
-            ended,
+            ended: finished,
             open: in_progress,
             details: matcher.attached_details,
         }
@@ -260,21 +263,25 @@ impl<'a> DetailMatcher<'a> {
     /// `attached_details`, and discards those that fit none of its attempts. Adds a placeholder to `run_attempts` for
     /// an attempt that has a report but no record.
     fn attach_details_of(&mut self, run_key: FireKey, run_attempts: &mut Vec<AttemptRecord>) {
-        for (key, detail) in self.pending_details.extract_if(.., |(key, _)| key.fire == run_key) {
-            let attempt = run_attempts.iter().rfind(|attempt| attempt.number == key.number);
+        let is_of_this_run = |(attempt_key, _): &mut (AttemptKey, AttemptDetail)| attempt_key.fire == run_key;
+        for (attempt_key, detail) in self.pending_details.extract_if(.., is_of_this_run) {
+            let attempt = run_attempts
+                .iter()
+                .rfind(|attempt| attempt.number == attempt_key.number);
             let ended_ms = attempt.map(|attempt| attempt.at_ms);
 
-            // A run's key is its due time. So after an edit of the task, two runs can have the same key.
-            if is_detail_of_other_run(self.state, key, ended_ms) {
+            // A run's key is its due time, so after an edit of the task, two runs can have the same attempt keys. The
+            // detail belongs to the newest such attempt. If that did not end at `ended_ms`, it is another run's.
+            if is_detail_of_other_run(self.state, attempt_key, ended_ms) {
                 continue;
             }
 
             if let Some(at_ms) = ended_ms {
-                self.attached_details.push((key, at_ms, detail));
+                self.attached_details.push((attempt_key, at_ms, detail));
             } else if let Some(at_ms) = time_of_job_report(&detail) {
                 // The leader died before it could record the attempt, but the job's report proves that it was made.
-                insert_placeholder_attempt(run_attempts, key, at_ms);
-                self.attached_details.push((key, at_ms, detail));
+                insert_placeholder_attempt(run_attempts, attempt_key, at_ms);
+                self.attached_details.push((attempt_key, at_ms, detail));
             }
         }
     }

@@ -70,24 +70,24 @@ fn half_silent_problem(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &
         });
     }
 
-    // A node that gossips but does not respond is reported only if it leads a group. Skip it if a broken link to it is
-    // already reported, because that has the same cause.
+    // The opposite case: the node gossips, but does not respond. That is reported only if no broken link to the node is
+    // reported already, and the node leads a group.
     let is_reported_as_cut = status
         .nodes
         .iter()
         .any(|other| other.alive && other.unreachable.contains(&node.id));
-    if is_reported_as_cut || !is_unresponsive_leader(status, node) {
-        return None;
+    if !is_reported_as_cut && gossips_as_leader_without_responding(status, node) {
+        return Some(ClusterProblem::LeaderSilent {
+            node: node.id.clone(),
+            address: node.peer.clone(),
+            starved: is_short_of_cpu,
+        });
     }
-    Some(ClusterProblem::LeaderSilent {
-        node: node.id.clone(),
-        address: node.peer.clone(),
-        starved: is_short_of_cpu,
-    })
+    None
 }
 
 /// Whether the node claims a group's leadership in gossip, but has not responded to the request for its status.
-fn is_unresponsive_leader(status: &ClusterStatus, node: &NodeStatus) -> bool {
+fn gossips_as_leader_without_responding(status: &ClusterStatus, node: &NodeStatus) -> bool {
     status
         .all_groups()
         .any(|group| group.gossiped_leader.as_ref() == Some(&node.id))

@@ -129,6 +129,7 @@ fn remove_newly_finished_runs(state: &mut TaskState, read_later: &Fires) {
 impl Router {
     /// Fetches a page of a task's history from its leader: up to `limit` finished runs before the cursor `before`.
     pub(in crate::router) async fn history(&self, id: TaskId, before: u64, limit: usize) -> CallResult<History> {
+        // The `ReadHistory` request came with the release that began to store callback responses.
         if self.supports(Feature::Responses) {
             return self.call(ReadHistory(id, before, limit)).await?.ok_or(NOT_FOUND);
         }
@@ -136,6 +137,7 @@ impl Router {
         // An older release has no request for the whole history, so read the task's state and its finished runs
         // separately.
         let mut state = self.read(id.clone(), Consistency::Linearizable).await?.state;
+        // "Fire" is the older term for a run.
         let finished_runs = self.fires(id, before, limit).await?;
 
         // A run that has finished between the two reads would otherwise be listed as in progress too.

@@ -121,6 +121,8 @@ impl Replicas {
             return Err(Refusal::Frozen);
         }
 
+        // The lock guards a list of recent edits. This looks there for a change to the entry between `seen_revision`
+        // and the current revision. If there is none, it adds this edit to the list, for later edits to check against.
         let is_up_to_date = lock.record_unless_outdated(edit, seen_revision, current_version);
         if !is_up_to_date {
             return Ok(EditReply::outdated(group.store().directory()?));
@@ -137,12 +139,14 @@ impl Replicas {
     async fn lock_directory_for(&self, edit: &Edit) -> Result<EditLock<'_>, Refusal> {
         let editing = self.editing();
         let acquire_locks = async move {
-            // Queue by namespace first, so that one namespace with many edits cannot starve the others.
-            let namespace_queue = editing.queues.take(edit.namespace(), edit).await;
+            // First wait for a turn among the edits of the same namespace, so that one namespace with many edits cannot
+            // starve the others.
+            let namespace_turn = editing.queues.take(edit.namespace(), edit).await;
+            // The mutex around the list of recent edits also serves as the lock of the whole directory.
             let recent_edits = editing.recent_edits.lock().await;
             EditLock {
                 recent_edits,
-                _namespace_queue: namespace_queue,
+                _namespace_queue: namespace_turn,
             }
         };
 
