@@ -75,7 +75,7 @@ requests! { |replicas, group|
     ReadWork(id: GroupId, only: Option<String>) -> String {
         wire: ([28, 3], [18, 3], Feature::Alerts),
         to: (Route::Leader, id),
-        serve: serde_json::to_string(&replicas.work(group, only.as_deref()).await?).expect("plain structs always encode"),
+        serve: serde_json::to_string(&replicas.report_work(group, only.as_deref()).await?).expect("plain structs always encode"),
     }
     CloseExpired(id: GroupId, namespace: String) -> u64 {
         wire: ([28, 4], [18, 4], Feature::Overdue),
@@ -238,16 +238,20 @@ struct GatheredFindings {
 }
 
 impl GroupReportBuilder<'_> {
-    /// Gathers the group's findings from all sources, and returns its report.
+    /// Gathers the group's findings, such as overdue or failed runs, and returns its report.
     async fn build(mut self) -> Result<WorkReport, StoreError> {
+        // Read the start of each index of unfinished work.
         for index in WorkIndex::ALL {
             self.add_index(index).await?;
         }
+        // Add what the leader has recently found by checking single tasks.
         self.add_spot_check_findings();
 
-        // Merge the possible duplicates last, so that they can be compared with all other findings.
+        // Add what the leader's background scans have found in the indexes that are too long to read here.
         self.merge_background_findings().await?;
+        // The sources above overlap. Findings that may be duplicates were set aside, and are now added only if new.
         self.merge_possible_duplicates().await?;
+        // Expired tasks are in none of those sources, so their failures cannot be duplicates.
         add_expired_failures(self.group.store(), self.only_namespace, &mut self.gathered.summary).await?;
 
         // The last step reads the store without yielding, so let other async tasks run first.
@@ -272,9 +276,9 @@ impl GroupReportBuilder<'_> {
         let store = self.group.store();
         let now_ms = self.context.now_ms;
 
-        // The index of due times is read only up to the present. Include the present itself, because a retry that is
-        // due right now may be its task's only entry.
-        let (entries, next_page) = index.read(store, &IndexPosition::default(), now_ms + 1, self.tasks_max)?;
+        // Only the index of due times uses this bound. The `+ 1` includes the work that is due right now.
+        let due_before_ms = now_ms + 1;
+        let (entries, next_page) = index.read(store, &IndexPosition::default(), due_before_ms, self.tasks_max)?;
         let needs_background_scan = next_page.is_some();
         if needs_background_scan {
             self.add_background_scans(index);
@@ -282,7 +286,8 @@ impl GroupReportBuilder<'_> {
 
         for entry in entries {
             if let Some(task) = SurveyedTask::read(store, entry.key, now_ms).await? {
-                // The task may already be counted by the background scan, or at another of its index entries.
+                // The task may already be counted by the background scan, or at another of its index entries. If so,
+                // `add_task` sets its findings aside, to be merged later without counting them twice.
                 let may_be_duplicate = needs_background_scan || has_earlier_index_entry(&task, index, entry);
                 self.add_task(&task, index, may_be_duplicate);
             }
@@ -391,13 +396,15 @@ fn add_unless_counted(summary: &mut WorkSummary, finding: HealthFinding) {
 
 impl Replicas {
     /// Reports the overdue and failed work in one group, of `only_namespace` or of all namespaces.
-    async fn work(&self, group: &Group, only_namespace: Option<&str>) -> Result<WorkReport, Refusal> {
+    async fn report_work(&self, group: &Group, only_namespace: Option<&str>) -> Result<WorkReport, Refusal> {
+        // This is the state that all health reports share: scan results, a queue of readers, and the settings.
         let background_scans = self.background_scans();
 
         // Health reports read one group at a time, and the namespaces take turns.
+        let permits = 1;
         let _turn = background_scans
             .readers
-            .acquire(only_namespace.unwrap_or_default(), 1)
+            .acquire(only_namespace.unwrap_or_default(), permits)
             .await;
         // Whether a task is overdue depends on the cluster's settings, so fail until this node has loaded them.
         let context = background_scans
@@ -520,8 +527,7 @@ fn namespaces_with_pending_tasks(
 ///
 /// The index has sorted entries of the form `namespace/id`, so reading one entry per namespace is enough.
 fn list_namespaces(store: &GroupStore) -> Result<Vec<String>, StoreError> {
-    // The default namespace's entries have the form `/id`, so the loop below lists it as "". That extra name is
-    // harmless, because no task is counted under it. The real name has to be added here.
+    // The index omits the default namespace's name, as in `/id`, so add that name here.
     let mut names = vec![DEFAULT.to_owned()];
     let mut from = Vec::new();
 
@@ -529,6 +535,7 @@ fn list_namespaces(store: &GroupStore) -> Result<Vec<String>, StoreError> {
         let Some(entry) = seek_id(store, &from)? else {
             break;
         };
+        // For `/id`, this gives "". Listing that is harmless, because no task is counted under it.
         let name = entry.split(|byte| *byte == b'/').next().unwrap_or_default();
         names.push(String::from_utf8_lossy(name).into_owned());
 

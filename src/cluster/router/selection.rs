@@ -129,13 +129,17 @@ fn has_few_tasks(store: &GroupStore, namespace: &str) -> Result<bool, StoreError
 type MatchingTasks = ScanPage<TaskRow>;
 
 impl TaskPageQuery {
-    /// Reads a page of the namespace's tasks from whichever index is cheapest. An empty page with a cursor means that
-    /// the scan has reached its limit without a match.
+    /// Reads a page of the namespace's tasks that match the filter. An empty page with a cursor means that the scan
+    /// has reached its limit without a match.
+    ///
+    /// The search reads only the tasks' states. `Rows::of_states` then loads the definitions of the matches.
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Rows, Refusal> {
+        const NO_NEXT_PAGE: Option<Vec<u8>> = None;
+
         // If only a few tasks are left in the filter's index, they are the last page.
         if let Some(keys) = self.remaining_keys_if_few(store)? {
-            let matching = self.read_matching(store, keys, None).await?;
-            return Rows::of_states(store, matching.rows, None);
+            let matching = self.read_matching(store, keys, NO_NEXT_PAGE).await?;
+            return Rows::of_states(store, matching.rows, NO_NEXT_PAGE);
         }
 
         let mut from = self.from.clone();
@@ -236,30 +240,30 @@ impl TaskPageQuery {
     }
 
     /// Reads the tasks in `keys`, and returns those that match, up to a full page. The next page begins at the first
-    /// key that was not read, or at `after_keys` if all were.
+    /// key that was not read. If all were read, it begins at `cursor_after_all_keys`.
     async fn read_matching(
         &self,
         store: &GroupStore,
         keys: Vec<TaskKey>,
-        after_keys: Option<Vec<u8>>,
+        cursor_after_all_keys: Option<Vec<u8>>,
     ) -> Result<MatchingTasks, StoreError> {
         let mut matches = Vec::new();
         let mut reader = YieldingReader::new(store);
-        for key in keys {
+        for task_key in keys {
             if matches.len() == PAGE_ROWS_MAX {
-                let next = Some(key::task(key).to_vec());
+                let next = Some(key::task(task_key).to_vec());
                 return Ok(MatchingTasks { rows: matches, next });
             }
-            if let Some(state) = reader.state(key).await?
+            if let Some(state) = reader.state(task_key).await?
                 && self.matches_filter(&state)
             {
-                let storage_key = key::task(key).to_vec();
-                matches.push((storage_key, key, state));
+                let storage_key = key::task(task_key).to_vec();
+                matches.push((storage_key, task_key, state));
             }
         }
         Ok(MatchingTasks {
             rows: matches,
-            next: after_keys,
+            next: cursor_after_all_keys,
         })
     }
 }
@@ -320,10 +324,11 @@ impl TimelineQuery {
         [small, medium, large]
     }
 
-    /// Appends the namespace's entries from `from` on to `entries`, reading about `rows_max` rows at most.
+    /// Appends the namespace's entries to `entries` in order of time, reading about `rows_max` rows at most. An entry
+    /// also serves as a cursor: `from` is the earliest one that may be appended.
     ///
-    /// If the namespace has no more tasks than that, reading them all is sure to finish the page. Otherwise this scans
-    /// the index of times, which all namespaces share.
+    /// A namespace with at most `rows_max` tasks is read whole, which is sure to finish the page. For a larger one,
+    /// this scans the index of times, which all namespaces share.
     async fn fill_page(
         &self,
         store: &GroupStore,
@@ -334,6 +339,7 @@ impl TimelineQuery {
         match namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
             Some(all_tasks) => {
                 entries.extend(self.entries_of_tasks(store, all_tasks, from).await?);
+                // The entries are sorted, so the first one that does not fit is where the next page begins.
                 let next_page = entries.get(self.page_size()).copied();
                 entries.truncate(self.page_size());
                 Ok(Filling::Finished { next_page })
@@ -343,6 +349,10 @@ impl TimelineQuery {
     }
 
     /// Scans up to `rows_max` rows of the index that all namespaces share, and appends this namespace's to `entries`.
+    ///
+    /// Returns `Finished` if the page is full or the index has ended. Returns `StoppedAt` if the scan has used up
+    /// `rows_max` first, so that the caller can go on filling the same page. Cursors such as `from` are simply the
+    /// entry at which to continue.
     async fn fill_page_from_shared_index(
         &self,
         store: &GroupStore,

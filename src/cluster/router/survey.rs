@@ -145,7 +145,8 @@ fn read_facet_index(
     limit: usize,
 ) -> Result<CandidatePage, StoreError> {
     let Some(page) = scan::facet_index(store, facet, &from.row_key, limit)? else {
-        // The store keeps no index for this property. It does for all those that indicate unfinished work.
+        // The store keeps no index for this property. That cannot hide any work: callers ask only about properties that
+        // indicate unfinished work, and those all have an index.
         return Ok((Vec::new(), None));
     };
 

@@ -72,8 +72,10 @@ impl Tasks for Router {
             let mut results = if requests.iter().any(must_check_parents) {
                 Box::pin(self.route_writes_with_valid_parents(requests)).await
             } else {
-                let no_failed_checks: &[CallResult<()>] = &[];
-                self.route_writes(requests, no_failed_checks).await
+                // `route_writes` skips each write that has an error at its index in this list. So an empty list sends
+                // all.
+                let parent_checks: &[CallResult<()>] = &[];
+                self.route_writes(requests, parent_checks).await
             };
 
             // A new calendar takes a moment to reach every group, so "unknown calendar" may be a temporary error.

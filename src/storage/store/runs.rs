@@ -32,9 +32,9 @@ impl GroupStore {
         let mut batch = Batch::new(self, meta.state);
         batch.restore_usage(all_old_counter_keys, runs.by_namespace)?;
 
-        // Write the new counters for output.
+        // The batch has no special method for the output counters, so write them as plain rows.
         for (namespace, usage) in output.by_namespace {
-            // A row about the whole group is stored under the group's own key, its `home`.
+            // A namespace's counter belongs to no task, so its key uses the group's `home` in place of a task's key.
             let row_key = OutputUsage::row(&namespace, self.home());
             batch.restore_row(row_key, usage.encode().into())?;
         }
@@ -44,7 +44,8 @@ impl GroupStore {
         self.commit(meta, &mut changes)
     }
 
-    /// Adds up each namespace's stored runs and hourly counts. This scans three types of rows, one after the other.
+    /// Recomputes each namespace's usage counters from its stored runs and hourly counts. Also returns the keys of the
+    /// old counters, for the caller to delete.
     fn measure_run_usage(&self) -> Result<Recount<RunUsage>, StoreError> {
         let mut by_namespace = BTreeMap::<String, RunUsage>::new();
         self.for_each_row_of_type::<RunRow>(|key, run| {
@@ -53,9 +54,11 @@ impl GroupStore {
         })?;
         self.for_each_row_of_type::<HourCounts>(|key, counts| {
             let usage = by_namespace.entry(namespace_of(&key)).or_default();
+            // Usage tracks only how many hourly rows exist, and which is the oldest.
             usage.add_hour(counts.hour);
         })?;
 
+        // Only the old counters know up to which time runs have been pruned, so carry those times over.
         let mut old_counter_keys = Vec::new();
         self.for_each_row_of_type::<RunUsage>(|key, old_usage| {
             let usage = by_namespace.entry(namespace_of(&key)).or_default();

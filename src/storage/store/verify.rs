@@ -103,13 +103,15 @@ impl RowCheck {
     pub fn add_row(&mut self, view: &dyn ReadKv, table: Table, row_key: &[u8], value: &[u8]) -> Result<(), KvError> {
         self.add_to_digest(table, row_key, value);
 
-        // Auxiliary rows, such as responses, are stored in the table of the indexes (`Facet`).
+        // `Table::Facet` holds the secondary indexes, and also auxiliary rows such as stored responses. Those are not
+        // index entries, and count towards the checksum of `Table::State` instead.
         let is_auxiliary = table == Table::Facet && key::is_auxiliary(row_key);
         if is_auxiliary {
             self.add_auxiliary_row_to_checksum(row_key, value);
             return Ok(());
         }
 
+        // Checking a row decodes it, and yields the hash that it adds to its table's checksum.
         match self.check_row(view, table, row_key, value)? {
             Some(row_hash) => add(&mut self.actual_checksums[table as usize], row_hash),
             // The row cannot be decoded.

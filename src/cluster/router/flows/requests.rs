@@ -67,8 +67,11 @@ impl Replicas {
         Ok(rate_limiter.grant(leadership_id, flow, request, no_logged_slot, self.0.clock.as_ref()))
     }
 
-    /// Grants at most one rate-limit slot of a slow flow. The slot is first committed to the Raft log, so that a new
-    /// leader does not grant the next one too early.
+    /// Grants a rate-limit slot of a slow flow, which is a set of tasks that may start a callback only rarely, such as
+    /// once per hour. The slot is first committed to the Raft log, so that a new leader does not grant the next one too
+    /// early.
+    ///
+    /// The grant has at most one slot, because the rate limiter only grants slots that begin within the next second.
     async fn grant_and_log_slot(
         &self,
         group: &Group,
@@ -86,6 +89,7 @@ impl Replicas {
             return Ok(grant);
         }
 
+        // In the log, a slot is called a turn.
         let record_slot_op = Op::Turn(granted_slot(flow, &grant, clock.wall_ms()));
         if let Err(refusal) = self.propose(group, &record_slot_op).await {
             // Reset the flow's state in memory, so that it does not wait a whole interval because of an unused slot.

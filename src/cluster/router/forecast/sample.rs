@@ -69,10 +69,12 @@ type Timers = BTreeMap<(u64, TaskKey), DueEntry>;
 
 /// Reads all of a group's timers in the day from `from_ms`. Returns `None` if one short scan cannot find them all.
 fn timers_of_day_if_few(store: &GroupStore, from_ms: u64) -> Result<Option<Timers>, StoreError> {
+    // `DayCount` defines the bounds of a forecast's day. Its `next` scan position is initially the day's start.
     let day = DayCount::new(from_ms);
-    // A new `DayCount` has read nothing yet, so its next scan position is the start of the day.
-    let start = day.next();
-    let scanned = store.dues_bounded(start, day.end_ms(), SMALL_DAY_ROWS)?;
+    let day_start = day.next();
+
+    // Scan the timers in order of due time, up to `SMALL_DAY_ROWS` of them.
+    let scanned = store.dues_bounded(day_start, day.end_ms(), SMALL_DAY_ROWS)?;
 
     // A scan also stops early if it has skipped many deleted rows.
     let may_have_more = scanned.found.len() == SMALL_DAY_ROWS || scanned.stopped_at.is_some();
@@ -181,8 +183,10 @@ impl Router {
     pub(in crate::router) async fn sample_day(&self, from_ms: u64) -> (Forecast, Vec<Missing>) {
         let mut forecast = Forecast::default();
         let mut large_groups = BTreeSet::new();
-        let requests = self.groups().count().iter().map(|group| CountCheaply(group, from_ms));
-        let add_reply = |group, (counted, has_uncounted_runs)| {
+        let group_ids = self.groups().count().iter();
+        let requests = group_ids.map(|group| CountCheaply(group, from_ms));
+        let add_reply = |group, reply: (Forecast, bool)| {
+            let (counted, has_uncounted_runs) = reply;
             forecast.add(counted);
             if has_uncounted_runs {
                 large_groups.insert(group);

@@ -107,10 +107,10 @@ fn response_for_missing_task(
         return acknowledgement_without_cancel();
     }
 
-    // This normally tells the worker to cancel. It may only acknowledge the report if the job had ended before the
-    // task was deleted.
+    // Tell the worker to cancel the job. The exception is a job that had ended before the task was deleted, whose
+    // report may simply be acknowledged.
     let instructions = response_for_state(state, ticket, report);
-    // Without a task, no worker can win a claim and get a fencing token.
+    // A fencing token goes to the one worker that wins the right to run a job. Without a task, no worker can win.
     let fencing_token = None;
     ClaimResponse::new(instructions, fencing_token)
 }
@@ -175,8 +175,8 @@ impl Replicas {
     /// Records a worker's report on a job, and returns the reply. A report is a heartbeat, a result, or a claim to be
     /// the only worker that runs the job.
     ///
-    /// Uses optimistic concurrency: plans an operation from the task's current state and proposes it. If the task has
-    /// changed meanwhile, the operation has no effect, and the next round plans again.
+    /// Uses optimistic concurrency: each round plans an operation from the task's current state and proposes it. The
+    /// rounds repeat until a plan is known to be up to date and has a response.
     pub(super) async fn report(
         &self,
         group: &Group,
@@ -184,49 +184,48 @@ impl Replicas {
         ticket: &JobTicket,
         report: &StoredReport,
     ) -> Result<JobsReply, Refusal> {
+        // During a rolling upgrade, some members of the group may not understand claims yet.
         let supports_claims = self.supports_claims_and_generations(group);
         if needs_claim_support(sender) && !supports_claims {
             return Ok(JobsReply::ClaimsUnsupported);
         }
 
         for round in 0..REPORT_ROUNDS_MAX {
-            // A job's result is recorded even if its task has been deleted or has lost its `period` meanwhile.
+            // A ledger records which days, weeks or months a task has processed. It is kept as a retired ledger when
+            // the task is deleted or loses its `period`, and must still get the job's result.
             if let Some(op) = self.op_for_retired_ledger(group, sender, ticket, report)? {
                 self.propose(group, &op).await?;
             }
 
             let plan = self.plan_report(group, *ticket, sender, report)?;
             let proposal = self.propose_if_needed(group, plan.op, supports_claims).await?;
-            if proposal == Proposal::Conflicted {
-                continue;
-            }
-
-            // The first plan may come from stale state, and without a proposal no conflict would reveal that. So wait
-            // until this replica has applied all committed writes, and plan again.
-            if proposal == Proposal::NotNeeded && round == 0 {
-                self.barrier(group).await?;
-                continue;
-            }
-
-            // A new claim has no response yet. It gets one in the next round, now that it is recorded.
-            if let NextStep::Respond(response) = plan.next_step {
-                return Ok(reply_for_worker(&response));
+            match (proposal, plan.next_step) {
+                // The task has changed since the plan was made, so the operation had no effect. Plan again.
+                (Proposal::Conflicted, _) => {}
+                // The first plan may come from stale state, and without a proposal no conflict would reveal that. Wait
+                // until this replica has applied all committed writes, and plan again.
+                (Proposal::NotNeeded, _) if round == 0 => {
+                    self.barrier(group).await?;
+                }
+                (_, NextStep::Respond(response)) => return Ok(reply_for_worker(&response)),
+                // A new claim is now recorded. Plan again to get its response.
+                (_, NextStep::PlanAgain) => {}
             }
         }
         Err(Refusal::Failed(TOO_MANY_RACES.into()))
     }
 
-    /// Proposes the operation that records a worker's report, if there is one.
+    /// Proposes `planned_op`, if there is one. It is a worker's report together with the leader's ruling on it.
     ///
-    /// Without `supports_claims`, some member of the group runs an older release. Then only the report's heartbeat or
-    /// result is proposed.
+    /// Without `supports_claims`, some member of the group runs an older release. Then only the report's `job` field is
+    /// proposed, which is the operation that stores its heartbeat or result.
     async fn propose_if_needed(
         &self,
         group: &Group,
-        op: Option<RuledReport>,
+        planned_op: Option<RuledReport>,
         supports_claims: bool,
     ) -> Result<Proposal, Refusal> {
-        let Some(report) = op else {
+        let Some(report) = planned_op else {
             return Ok(Proposal::NotNeeded);
         };
 
@@ -269,8 +268,9 @@ impl Replicas {
         let Some(state) = group.store().state(ticket.key)? else {
             return Ok(None);
         };
-        // The result is `None` unless the task has a retired ledger in which the job's period is unfinished.
-        Ok(decide_result(&state, ticket, has_succeeded, self.0.clock.wall_ms()))
+        // An operation is needed only if the task has a retired ledger in which the job's period is unfinished.
+        let ledger_op = decide_result(&state, ticket, has_succeeded, self.0.clock.wall_ms());
+        Ok(ledger_op)
     }
 
     /// Proposes a decided report, and returns whether it took effect.

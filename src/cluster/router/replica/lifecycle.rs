@@ -91,6 +91,8 @@ struct FencedTasks<'a> {
 
 impl<'a> FencedTasks<'a> {
     /// Sets a fence on the task of each write whose index is in `writes_to_fence`.
+    ///
+    /// A fence stops this leader from starting the task's callbacks, but an attempt may already be in flight.
     fn fence(group: &'a Group, writes: &'a [(TaskKey, &'a Request)], writes_to_fence: Vec<usize>) -> Self {
         let generation = group.leads().map_or(NO_LEADERSHIP, |lead| lead.generation);
         let mut fences = Vec::new();
@@ -101,6 +103,7 @@ impl<'a> FencedTasks<'a> {
             writes,
             generation,
             fences,
+            // Every write starts out waiting. It stops waiting once its fence finds no attempt in flight.
             waiting_writes: writes_to_fence,
         };
         fenced.fence_waiting_writes();
@@ -139,7 +142,8 @@ impl<'a> FencedTasks<'a> {
 
 impl Replicas {
     /// Sets a fence on each task that one of `writes` deletes, or whose failure it marks as resolved. Then waits for
-    /// those tasks' attempts in flight, until `deadline` at most. Skips the writes whose index fails `is_unanswered`.
+    /// those tasks' attempts in flight, until `deadline` at most. `is_unanswered(index)` tells whether a write
+    /// still needs a response. Only such writes are fenced.
     ///
     /// A fence stops this leader from starting the task's callbacks, so that the response can say reliably whether one
     /// was sent.
@@ -154,8 +158,10 @@ impl Replicas {
             .filter(|&index| needs_fence(writes[index].1) && is_unanswered(index))
             .collect();
         if writes_to_fence.is_empty() {
+            // No write needs a fence. The result still says whether the cluster supports fences.
             return self.no_fences();
         }
+        // Release 0.1.0 cannot read fenced writes in the log. While a member may run it, the writes go unfenced.
         if !self.can_log_fenced_writes(group) {
             return SendFences::unsupported();
         }
@@ -163,6 +169,7 @@ impl Replicas {
         let mut fenced_tasks = FencedTasks::fence(group, writes, writes_to_fence);
         self.wait_for_attempts(&mut fenced_tasks, deadline).await;
         SendFences {
+            // This identifies the leadership under which the fences were set.
             generation: Some(fenced_tasks.generation),
             fences: fenced_tasks.fences,
         }

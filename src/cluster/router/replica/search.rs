@@ -86,14 +86,14 @@ impl Replicas {
         }
     }
 
-    /// Turns a client write into a log operation or a response on the search thread. This is for a write whose schedule
-    /// takes a long search to find its next due time. The search is charged to `budget`, which a batch of writes
-    /// shares.
+    /// Decides a client write on the search thread, because finding its schedule's next due time takes long. The
+    /// decision is either an operation for the log or an immediate response. The search is charged to `budget`, which a
+    /// batch of writes shares.
     ///
     /// Fails only if the search cannot start. Any verdict on the write itself, even a rejection, is in `Decided`.
     ///
-    /// `unrecorded_sends` says which of the task's callbacks may have been sent without its state showing that yet. A
-    /// delete needs this for its response.
+    /// The response to a delete says whether a callback was sent. `unrecorded_sends` supplies the callbacks that may
+    /// have been sent but are not in the task's stored state yet.
     pub(super) async fn decide_off_thread(
         &self,
         group: &Group,
@@ -109,8 +109,9 @@ impl Replicas {
 
         let request = request.clone();
         let store = group.store().clone();
-        let moment = self.moment();
-        let search = move || steps::counted(|| decide_with(&request, store.as_ref(), moment, unrecorded_sends));
+        let time_and_settings = self.moment();
+        let search =
+            move || steps::counted(|| decide_with(&request, store.as_ref(), time_and_settings, unrecorded_sends));
 
         let (decided, steps_taken) = permit.run(search).await;
         budget.steps += steps_taken;

@@ -200,8 +200,10 @@ impl Eviction {
         row_key: AuxKey,
         output: KeptOutput,
     ) -> Result<Vec<OutputRow>, StoreError> {
-        // Each page of rows repeats the last row of the previous page if that was spared. Do not spare it twice.
-        if self.spared.is_newest(&row_key) {
+        // The caller reads rows in pages, and starts each page at the last row of the previous one. If that row was
+        // spared, it still exists and arrives here a second time.
+        let is_already_spared = self.spared.is_newest(&row_key);
+        if is_already_spared {
             return Ok(Vec::new());
         }
 

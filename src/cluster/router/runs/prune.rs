@@ -164,7 +164,8 @@ async fn upgrade_and_prune(Replicas(parts, ..): Replicas, group: LedGroup) -> Re
             let has_pruned = prune_if_possible(&parts, &group).await?;
             if has_pruned {
                 next_prune_at = parts.clock.monotonic() + PRUNE_INTERVAL;
-                skip_polls_if_upgraded(&group).await;
+                // Frequent polls only matter during an upgrade. Otherwise, one poll per pruning is enough.
+                sleep_until_next_prune_unless_upgrading(&group).await;
             }
         }
     }
@@ -188,7 +189,7 @@ async fn prune_if_possible(parts: &ReplicaParts, group: &LedGroup) -> Result<boo
 }
 
 /// Sleeps until the next pruning is due, unless the group must keep polling because it is waiting for an upgrade.
-async fn skip_polls_if_upgraded(group: &Group) {
+async fn sleep_until_next_prune_unless_upgrading(group: &Group) {
     if !needs_frequent_upgrade_checks(group) {
         tokio::time::sleep(PRUNE_INTERVAL).await;
     }
@@ -276,9 +277,11 @@ async fn prune_namespace(
         prune_list(group, &namespace, verdict, list, limits_of(&list)).await?;
     }
 
-    // Hourly counts expire at the same age as runs. That age is the same for any list, even an empty one.
-    let empty_list = ListUsage::default();
-    let cutoff_hour = limits_of(&empty_list).since_ms / HOUR_MS;
+    // Hourly counts are kept as far back as runs. That cutoff time does not depend on a list's size, so ask for the
+    // limits of an arbitrary list.
+    let any_list = ListUsage::default();
+    let keep_since_ms = limits_of(&any_list).since_ms;
+    let cutoff_hour = keep_since_ms / HOUR_MS;
     if has_hourly_counts_before(usage, cutoff_hour) {
         prune_counts(group, namespace, cutoff_hour).await?;
     }
@@ -374,11 +377,15 @@ impl<'s> OldestRunSearch<'s> {
     ///
     /// The store scans runs only from newest to oldest, so a scan that is cut short misses the oldest ones. This
     /// therefore reads short time ranges completely, one after the other.
+    ///
+    /// `self.span_ms` is the length of the next range. It doubles after a complete read, and is halved if a range has
+    /// too many runs. It carries over to the next batch as a first guess.
     async fn find(&mut self, batch: RemovalBatch, oldest_ms: u64) -> Result<OldestRuns, StoreError> {
         let list_prefix = RunRow::prefix(self.namespace, self.verdict);
         let mut keys = Vec::new();
         let mut unread = oldest_ms..batch.ended_before_ms;
 
+        // A batch takes at most `runs_max` runs. A very large one is satisfied with half, to save scans.
         while !unread.is_empty() && !batch.is_satisfied_by(keys.len()) {
             let still_wanted = batch.runs_max - keys.len();
             let range_end_ms = unread.end.min(unread.start.saturating_add(self.span_ms));

@@ -43,22 +43,28 @@ pub(super) fn lists_by_verdict(usage: &RunUsage) -> impl Iterator<Item = (Verdic
 /// Reads one page of the group's runs that match the request.
 pub(in crate::router) async fn runs(store: &GroupStore, request: &RunsOf) -> Result<FoundRuns, StoreError> {
     let mut page = FoundRuns::default();
+    // The request limits both the runs that are returned and the rows that are scanned to find them.
     let page_size = request.limit.clamp(1, LIST_TASKS_MAX);
-    let scan_limit = request.rows.clamp(1, ROWS_PER_YIELD);
+    let rows_scanned_max = request.rows.clamp(1, ROWS_PER_YIELD);
     let selection = &request.selection;
 
     match selection.kind {
         RunKind::Finished(wanted_verdict) => {
-            // If every row matches, scanning one page of rows is enough.
+            // Finished runs are stored in one list per verdict, such as failed. If the filter accepts every row,
+            // scanning one page of each list is enough.
             let rows_per_list = if selection.may_reject_rows() {
-                scan_limit
+                rows_scanned_max
             } else {
                 page_size
             };
             add_finished(store, request, wanted_verdict, rows_per_list, &mut page).await?;
         }
-        RunKind::Running => add_in_progress(store, request, Facet::Running, page_size, scan_limit, &mut page).await?,
-        RunKind::Retrying => add_in_progress(store, request, Facet::Retrying, page_size, scan_limit, &mut page).await?,
+        RunKind::Running => {
+            add_in_progress(store, request, Facet::Running, page_size, rows_scanned_max, &mut page).await?;
+        }
+        RunKind::Retrying => {
+            add_in_progress(store, request, Facet::Retrying, page_size, rows_scanned_max, &mut page).await?;
+        }
     }
 
     page.sort_and_trim(page_size);
@@ -74,6 +80,8 @@ async fn add_finished(
     rows_per_list: usize,
     page: &mut FoundRuns,
 ) -> Result<(), StoreError> {
+    // The namespace's usage row has the size and pruning time of each list. Like all rows that belong to no single
+    // task, it is stored under the group's own key, `home`.
     let usage_key = RunUsage::key_of(&request.selection.namespace, store.home());
     let usage = store.row::<RunUsage>(&usage_key)?.unwrap_or_default();
 
@@ -184,8 +192,8 @@ impl StoredRunList {
     }
 }
 
-/// Adds matching runs to `page` from the tasks in `index`, which is that of running or of retrying tasks. Stops once
-/// the page has `runs_max` runs, or `tasks_max` tasks have been read.
+/// Adds the runs in progress that match `request` to `page`. `index` selects the store's index of running tasks or that
+/// of retrying tasks. Stops once the page has `runs_max` runs, or `tasks_max` tasks have been read.
 async fn add_in_progress(
     store: &GroupStore,
     request: &RunsOf,
@@ -195,11 +203,12 @@ async fn add_in_progress(
     page: &mut FoundRuns,
 ) -> Result<(), StoreError> {
     let tasks = tasks_to_read(store, request, index, tasks_max)?;
-    // The page cannot go beyond these tasks.
+    // If the index has more tasks, the next page must begin at their cursor, or earlier.
     page.end_no_later_than(tasks.next);
 
     for (tasks_read, task) in tasks.rows.into_iter().enumerate() {
         if page.runs.len() >= runs_max {
+            // The page is full, so the next one begins at this task.
             page.end_no_later_than(Some(cursor_at_task(task)));
             break;
         }
@@ -214,8 +223,8 @@ async fn add_in_progress(
     Ok(())
 }
 
-/// Returns the one task that the request names, or else up to `tasks_max` tasks of `index` from the request's cursor
-/// on.
+/// Returns the tasks whose runs a listing `request` must look at. That is the one task that it names, or else up to
+/// `tasks_max` tasks from `index`, which is the store's index of running tasks or that of retrying tasks.
 fn tasks_to_read(
     store: &GroupStore,
     request: &RunsOf,
@@ -229,8 +238,10 @@ fn tasks_to_read(
         });
     }
 
-    let tasks = scan::tasks_with_facet(store, index, task_part_of(&request.from), tasks_max)?;
-    // `None` would mean that there is no such index, but the store always keeps those of running and retrying tasks.
+    // The request's cursor points at a run, and begins with the key of that run's task.
+    let first_task_key = task_part_of(&request.from);
+    let tasks = scan::tasks_with_facet(store, index, first_task_key, tasks_max)?;
+    // `None` means that the store keeps no such index, which is never so for these two.
     Ok(tasks.unwrap_or(ScanPage {
         rows: Vec::new(),
         next: None,
@@ -257,20 +268,21 @@ fn runs_in_progress(
 ) -> Result<Vec<ListedRun>, StoreError> {
     let selection = &request.selection;
     // The state has a copy of the task's id and labels, so filtering needs no read of the definition.
-    let id = state.extract.id.as_ref();
-    if !id.is_some_and(|id| selection.includes(id, &state.extract.labels, state.target)) {
+    let definition_copy = &state.extract;
+    let id = definition_copy.id.as_ref();
+    if !id.is_some_and(|id| selection.includes(id, &definition_copy.labels, state.target)) {
         return Ok(Vec::new());
     }
 
-    let candidates: Vec<&LiveFire> = match selection.kind {
-        RunKind::Running => state.running_jobs().map(|(live, _)| live).collect(),
+    let unfinished_runs: Vec<&LiveFire> = match selection.kind {
+        RunKind::Running => state.running_jobs().map(|(run, _)| run).collect(),
         // A request for finished runs never reaches this function.
         RunKind::Retrying | RunKind::Finished(_) => state.retrying().collect(),
     };
     let definition = store.task(key)?;
 
     let mut runs = Vec::new();
-    for run in candidates {
+    for run in unfinished_runs {
         let position = position_in_listing(key, run.fire);
         let is_in_time_range = (selection.since_ms..selection.until_ms).contains(&run.fire.due_ms);
         if position < request.from || !is_in_time_range {
@@ -278,6 +290,7 @@ fn runs_in_progress(
         }
 
         let job = state.jobs.get(run.fire);
+        // A summary is missing only if the state lacks the task's id, which was ruled out above.
         if let Some(summary) = summarise(store, key, definition.as_ref(), state, run, job)? {
             runs.push(ListedRun {
                 position,
@@ -353,20 +366,23 @@ pub(in crate::router) async fn counts(store: &GroupStore, period: &Period) -> Re
         step_ms,
     } = period;
 
-    // The counts are stored in one row per hour. `order` returns the position of an hour's row.
-    let end = HourCounts::order(namespace, until_ms.div_ceil(HOUR_MS));
-    let mut next = Some(HourCounts::order(namespace, since_ms / HOUR_MS));
+    // The counts are stored in one row per hour. `order` builds the sort key of an hour's row.
+    let end_key = HourCounts::order(namespace, until_ms.div_ceil(HOUR_MS));
+    let mut next_key = Some(HourCounts::order(namespace, since_ms / HOUR_MS));
 
+    let bucket_length_ms = (*step_ms).max(1);
+    // Read in short pages, and let other async tasks run after each.
+    let rows_per_page = STATES_PER_YIELD;
     let mut buckets = Buckets::new();
-    while let Some(from) = next {
-        let page = scan::rows_between::<HourCounts>(store, &from, &end, STATES_PER_YIELD)?;
-        next = page.next;
+    while let Some(from_key) = next_key {
+        let page = scan::rows_between::<HourCounts>(store, &from_key, &end_key, rows_per_page)?;
+        next_key = page.next;
 
         // A row covers a whole hour, so some of its minutes may lie outside the period.
         for (at_ms, counts) in page.rows.iter().flat_map(|(_, row)| row.by_minute()) {
             if (*since_ms..*until_ms).contains(&at_ms) {
-                let bucket_ms = at_ms - at_ms % step_ms.max(&1);
-                add_counts(&mut buckets, bucket_ms, counts);
+                let bucket_start_ms = at_ms - at_ms % bucket_length_ms;
+                add_counts(&mut buckets, bucket_start_ms, counts);
             }
         }
         tokio::task::yield_now().await;

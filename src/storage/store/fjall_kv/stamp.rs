@@ -64,7 +64,7 @@ pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvErro
     let belongs = match checkpoint.get(TABLE, &RowKey::new(&key::STAMP)) {
         Some(Some(stamps)) => stamps.as_chunks().0.contains(&of_files(layers)?),
         // A checkpoint of release 0.1.0 has no stamp.
-        _ => !has_older_commit(checkpoint, layers)?,
+        _ => !is_checkpoint_stale(checkpoint, layers)?,
     };
     if belongs {
         return Ok(());
@@ -74,10 +74,13 @@ pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvErro
     Err(damaged(&layers.path.join("checkpoint"), &reason))
 }
 
-/// Whether a checkpoint (the saved rows that were not yet flushed to table files) is stale, because the table files
-/// have a later commit for one of its groups.
-fn has_older_commit(checkpoint: &Memtable, layers: &Layers) -> Result<bool, KvError> {
-    // Start after the tasks' rows: the groups' metadata rows have a reserved prefix that sorts last.
+/// Whether a checkpoint is stale, which means that it is behind the table files in `layers` for some Raft group. A
+/// checkpoint is a saved copy of the rows that were not yet flushed to table files.
+///
+/// Each group has one row with the number of its last commit. For example, a checkpoint with commit 7 is stale if the
+/// table files have commit 9.
+fn is_checkpoint_stale(checkpoint: &Memtable, layers: &Layers) -> Result<bool, KvError> {
+    // Skip the tasks' rows. The rows with commit numbers sort after them, under a reserved prefix.
     let start_key = RowKey::new(&key::RESERVED.to_be_bytes());
 
     for (row_key, value) in checkpoint.rows(Table::State, &start_key) {

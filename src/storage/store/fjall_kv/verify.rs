@@ -60,7 +60,7 @@ struct TableFile {
 pub(super) fn check(state: &Path, whole_bytes_max: u64) -> Result<ManifestVersions, KvError> {
     // Take the store's lock, because the files of a running store would change during the check.
     let lock = lock(state)?;
-    let checked = check_locked(state, whole_bytes_max);
+    let checked = verify_store_files(state, whole_bytes_max);
     lock.unlock().map_err(unreadable(state))?;
     checked
 }
@@ -83,8 +83,11 @@ fn lock(state: &Path) -> Result<File, KvError> {
 }
 
 /// Verifies the format marker, manifests and table files of the store in `store_dir`, and returns each table's manifest
-/// version. Up to `whole_bytes_max` of files are checksummed in full. The caller holds the store's lock.
-fn check_locked(store_dir: &Path, whole_bytes_max: u64) -> Result<ManifestVersions, KvError> {
+/// version. The caller holds the store's lock.
+///
+/// The smallest files are checksummed in full, up to a total of `whole_bytes_max`. Of the other files, only the table
+/// of contents is verified.
+fn verify_store_files(store_dir: &Path, whole_bytes_max: u64) -> Result<ManifestVersions, KvError> {
     let marker = store_dir.join("version");
     if read_small(&marker)? != MARKER {
         return Err(damaged(&marker, &"it is not a valid store format marker"));

@@ -114,22 +114,22 @@ impl TaskRows {
 }
 
 impl GroupStore {
-    /// Prefetches the rows of these tasks into a cache, so that their runs need not wait for the disk. Does blocking
-    /// I/O.
+    /// Prepares these tasks for their runs by prefetching their rows into a cache, so that the runs need not wait for
+    /// the disk. Does blocking I/O.
     ///
-    /// `cache_terms` has the cache's size limit, the rows' expiry time, and the namespace to charge. Prefetching stops
-    /// once that namespace's share of the cache is full.
-    pub fn prepare(&self, mut tasks: Vec<TaskKey>, cache_terms: Reserve<'_>) -> Result<(), StoreError> {
+    /// `reservation` says until when the rows stay cached, how large the cache may grow, and which namespace is
+    /// charged. Prefetching stops once that namespace's share of the cache is full.
+    pub fn prepare(&self, mut tasks: Vec<TaskKey>, reservation: Reserve<'_>) -> Result<(), StoreError> {
         // Sort by storage key, which puts the tasks of each shard next to each other.
         tasks.sort_by_cached_key(|task| key::task(*task));
         tasks.dedup();
 
         let mut reader = BulkReader::new(self);
         for tasks_of_shard in tasks.chunk_by(|task, next| task.shard() == next.shard()) {
-            self.prefetch_shard(&mut reader, tasks_of_shard, cache_terms)?;
+            self.prefetch_shard(&mut reader, tasks_of_shard, reservation)?;
 
-            let is_share_of_cache_full = self.room_to_prepare(cache_terms).free == 0;
-            if is_share_of_cache_full {
+            let free_share_of_cache = self.room_to_prepare(reservation).free;
+            if free_share_of_cache == 0 {
                 break;
             }
         }
@@ -166,6 +166,8 @@ impl GroupStore {
     /// Returns `None` if the task does not exist. The definition and state may be of different revisions.
     ///
     /// The values are passed to a closure because they are large, and returning them would copy them twice.
+    ///
+    /// A state that is read from disk is cached briefly, within the cache's size limit `cache_bytes_max`.
     pub fn for_attempt<T>(
         &self,
         key: TaskKey,
@@ -176,8 +178,9 @@ impl GroupStore {
             return Ok(None);
         };
 
+        // `decoded` only adds the group's id to a decoding error.
         let mut task = self.decoded(stored::decode_task(rows.definition()))?;
-        // Decrypt the callback's headers, and load the task's calendar.
+        // Decrypt the callback's headers, which are stored encrypted.
         self.header_keys.open_in_place(&mut task);
         calendars::attach(self, &mut task)?;
         let state = self.decoded(stored::decode_state(rows.state()))?;
