@@ -189,8 +189,8 @@ impl Dispatcher {
         self.0.queues.lock().in_flight_max(namespace)
     }
 
-    /// Starts to open up to `connections_max` connections for a host's upcoming due times. Skips a due time if an
-    /// earlier scan has already requested enough for it.
+    /// Starts to open connections to a host, so that enough are ready at each of its upcoming due times, but no more
+    /// than `connections_max`. `preconnects` remembers what was requested, so that later calls do not repeat it.
     fn preconnect_to_host(
         &self,
         host_key: HostKey,
@@ -199,14 +199,15 @@ impl Dispatcher {
         preconnects: &mut Preconnects,
         now: ScanTime,
     ) {
-        // A due time that needs no more connections than the one just before it will reuse those.
+        // Connections are reused. If three due times in quick succession need 10, 5 and 20 connections, this visits
+        // only the first and the last, and asks for a total of 10 and then a total of 20.
         for (due_ms, demand) in due_times_with_rising_demand(&host.connections_by_due_ms) {
             let wanted_total = demand.min(connections_max);
-            let requested_total = preconnects.requested.entry((due_ms, host_key)).or_default();
+            let already_requested = preconnects.requested.entry((due_ms, host_key)).or_default();
 
-            if wanted_total > *requested_total {
-                *requested_total = wanted_total;
-                let connecting = self.ensure_connections(host, wanted_total, now.monotonic_time_of(due_ms));
+            if wanted_total > *already_requested {
+                *already_requested = wanted_total;
+                let connecting = self.connect_until_total(host, wanted_total, now.monotonic_time_of(due_ms));
                 preconnects.tasks.spawn(connecting);
             }
         }
@@ -336,27 +337,28 @@ impl Dispatcher {
 
     /// Returns a future that opens connections to the host until there are `total` of them, ahead of the monotonic time
     /// `due_at`. The future then records whether the host was reachable.
-    fn ensure_connections(
+    fn connect_until_total(
         &self,
         host: &HostForecast,
         total: usize,
         due_at: Duration,
     ) -> impl Future<Output = ()> + use<> {
-        let upcoming_requests = self.describe_upcoming_requests(host, total, due_at);
-        let connecting = self.0.parts.deliver.connect_ahead(upcoming_requests);
+        let parameters = self.preconnect_parameters(host, total, due_at);
+        let connecting = self.0.parts.deliver.connect_ahead(parameters);
 
         let dispatcher = self.clone();
         let flows = host.flows.clone();
+        // Any one of the host's tasks identifies the namespace.
         let task_id = host.sample_task_id.clone();
         async move {
-            let error = connecting.await;
-            dispatcher.record_preconnect_result(task_id.namespace(), &flows, error);
+            let error_if_unreachable: Option<TargetAnswer> = connecting.await;
+            dispatcher.record_preconnect_result(task_id.namespace(), &flows, error_if_unreachable);
         }
     }
 
     /// Describes, for the HTTP client, the requests that will need `connections` to the host at the monotonic time
     /// `due_at`.
-    fn describe_upcoming_requests(&self, host: &HostForecast, connections: usize, due_at: Duration) -> Expected {
+    fn preconnect_parameters(&self, host: &HostForecast, connections: usize, due_at: Duration) -> Expected {
         let parts = &self.0.parts;
         let lead_time_max = Duration::from_millis(parts.bursts.preconnect_ms);
         Expected {

@@ -196,13 +196,15 @@ struct DueRunSearch {
 }
 
 impl DueRunSearch {
-    /// Takes up to `count_max` of the runs from one Raft group's `window`, and returns the tickets that identify
-    /// them. Takes none if this node does not lead the group.
+    /// Takes up to `count_max` due runs of the flow from one Raft group's `window` (its timers in memory), and returns
+    /// the tickets that identify them. Takes none if this node does not lead the group.
     fn take_from(&self, window: &GroupWindow, count_max: usize) -> Vec<Ticket> {
         let take_due = |timers: &mut Window| {
+            // `count_max` limits this call, and `per_group_max` the flow's total of queued and in-flight runs.
             let tickets = timers.take_due_of(self.flow, self.now_ms, count_max, self.per_group_max);
-            // A namespace may keep only so many flows waiting in memory, so count this one. Being over that limit does
-            // no harm here, because these runs will not wait.
+
+            // Register the flow as active in its namespace. The namespace's limit on flows only restricts runs that
+            // wait in a queue, so it can be ignored for these, which go straight to a batch.
             let _is_within_limit = timers.admit(self.flow, &self.namespace);
             tickets
         };
@@ -232,6 +234,7 @@ impl Dispatcher {
         let batch_kind = first_task.batch_kind();
         let room = usize::from(first_task.batch_max.unwrap_or(0)).saturating_sub(member_count);
 
+        // A run's kind is `Unknown` until its task has been read. Take such a run too: it is checked when it joins.
         let may_join = |run: &WaitingRun| run.batch_kind == BatchKind::Unknown || run.batch_kind == batch_kind;
         let mut candidates = self.0.queues.lock().take_for_batch(flow, room, may_join);
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
@@ -245,6 +248,7 @@ impl Dispatcher {
         let search = DueRunSearch {
             flow,
             now_ms,
+            // The most runs of this flow that one Raft group may have queued or in flight.
             per_group_max: self.per_group_max(flow),
             namespace: first_task.id.namespace().into(),
         };
@@ -253,7 +257,10 @@ impl Dispatcher {
         candidates
     }
 
-    /// Adds the due runs that `search` finds to `candidates`, until there are `wanted` of them. Searches one Raft group
+    /// Tops `candidates` up to `wanted` runs, with runs that are due but have not reached the dispatcher's queues yet.
+    /// `candidates` must start with fewer than `wanted`.
+    ///
+    /// Such runs are still in their Raft group's window, which holds the group's timers in memory. Searches one group
     /// after another, starting with `first_group`.
     fn add_unqueued_candidates(
         &self,
@@ -274,32 +281,32 @@ impl Dispatcher {
         }
     }
 
-    /// Sends a started run of `task` in one request with those `candidates` that fit, and records each run's outcome.
-    /// The other candidates return to their queue.
+    /// Sends one batch request, and records the outcome of each run in it. The batch consists of `first`, a started run
+    /// of `task`, and those `candidates` that fit. The other candidates return to their queue.
     pub(super) async fn gather_and_send_batch(
         &self,
-        active: ActiveRun,
+        first: ActiveRun,
         task: Box<LoadedTask>,
         candidates: Vec<WaitingRun>,
     ) {
-        // The whole request uses the concurrency permit of this one run.
-        let permit_holder = active.run;
+        // The request counts once against the concurrency limits, using the permit that the first run already holds.
+        let permit_holder = first.run;
         let flow = permit_holder.flow();
         let mut batch = OpenBatch::new(permit_holder, &task, candidates.len(), self.batch_bytes_max(flow));
 
-        // If the run turns out to have nothing to send, the batch goes ahead without it.
-        if let Some(member) = self.prepare_member(active, task).await {
+        // The first run becomes the batch's first member, unless it turns out to have nothing to send.
+        if let Some(member) = self.prepare_member(first, task).await {
             batch.members.push(member);
         }
         let left_over = self.fill_batch(&mut batch, candidates).await;
         self.return_to_queue(flow, left_over);
 
-        let reports = self.send_and_free_memory(batch).await;
+        let reports = self.send_and_release_reserved_bytes(batch).await;
         self.finish_batch(permit_holder, reports);
     }
 
     /// Sends the batch, and then returns the bytes that its runs have reserved to their namespace's memory budget.
-    async fn send_and_free_memory(&self, batch: OpenBatch) -> Vec<(ActiveRun, AttemptReport)> {
+    async fn send_and_release_reserved_bytes(&self, batch: OpenBatch) -> Vec<(ActiveRun, AttemptReport)> {
         let reports = self.send_batch(batch.first_run, batch.members).await;
         self.0
             .batch_bytes
@@ -343,6 +350,7 @@ impl Dispatcher {
         let mut rejected = Vec::new();
         let mut tried_count = 0;
 
+        // Each round tries all the candidates, and then fetches new ones for the places that are still free.
         while !candidates.is_empty() {
             let rejected_before = rejected.len();
             for candidate in candidates {
@@ -350,14 +358,15 @@ impl Dispatcher {
                     rejected.push(run);
                 }
 
-                // Trying a candidate reads its task, which blocks this thread. A full batch reads no more tasks.
+                // Each try reads a task from the store, so let other futures run now and then. That is needless once
+                // the batch is full, because `try_join` then rejects candidates without reading.
                 tried_count += 1;
                 if tried_count % CANDIDATES_PER_YIELD == 0 && !batch.is_full {
                     tokio::task::yield_now().await;
                 }
             }
 
-            // Look for more candidates only to replace those that were just rejected.
+            // If all were accepted, either no place is free or no more runs were due.
             let has_rejected_any = rejected.len() > rejected_before;
             if !has_rejected_any || batch.is_full || tried_count >= CANDIDATES_TRIED_MAX {
                 break;
@@ -428,8 +437,8 @@ impl Dispatcher {
         batch.is_full = batch.members.len() >= batch.runs_max;
     }
 
-    /// Turns the next due attempt of the run's `task` into a batch member. If there is nothing to send now, finishes
-    /// the run and returns `None`.
+    /// Prepares a run that the dispatcher has started (`active`) for a batch, by finding the attempt that its `task`
+    /// should make now. If there is nothing to send, finishes the run and returns `None`.
     async fn prepare_member(&self, active: ActiveRun, task: Box<LoadedTask>) -> Option<Member> {
         let action = self.decide_step(&active.group, active.run, &task).await;
 
@@ -439,6 +448,7 @@ impl Dispatcher {
                 is_only_due_attempt,
             } => self.member_unless_skipped(active, task, attempt, is_only_due_attempt),
             Step::ReloadTask => {
+                // `task` is out of date. Make it due again, so that it is queued anew and read afresh.
                 self.finish_unsent(active, AttemptReport::without_outcome(REVISIT_AT_ONCE));
                 None
             }
@@ -458,8 +468,9 @@ impl Dispatcher {
         attempt: DueAttempt,
         is_only_due_attempt: bool,
     ) -> Option<Member> {
-        // A task's attempts never overlap, so any others must go into a later batch.
-        let afterwards = if is_only_due_attempt {
+        // A task makes one attempt at a time. If it has more that are due, the dispatcher must come back to the task as
+        // soon as this one has ended.
+        let next_step: NextStep = if is_only_due_attempt {
             NextStep::Nothing
         } else {
             REVISIT_AT_ONCE
@@ -467,10 +478,10 @@ impl Dispatcher {
 
         if let Some(reason) = attempt.skip {
             let skipped = self.skip_record(active.run, &task, attempt, reason);
-            self.finish_unsent(active, AttemptReport::with_outcome(skipped, afterwards));
+            self.finish_unsent(active, AttemptReport::with_outcome(skipped, next_step));
             return None;
         }
-        Some(Member::new(active, task, attempt, afterwards))
+        Some(Member::new(active, task, attempt, next_step))
     }
 
     /// Finishes a run that sends no request: records any outcome in `report`, and hands the task back to its window.

@@ -102,15 +102,17 @@ impl Dispatcher {
     /// Forecasts a burst of one flow within the wall-clock range `span_ms`. A burst consists of runs that come due
     /// faster than they can be sent.
     ///
-    /// Normally returns the largest burst. If `warns_of_delay` is set, returns the last burst instead, including the
-    /// earlier runs that are queued ahead of it. That search may miss a burst that is sent in less than a second.
+    /// `is_for_delay_warning` selects the question to answer:
+    /// - `false`: which burst in the span is the largest?
+    /// - `true`: will a new task in the span be delayed by a second or more? Returns the span's last burst, together
+    ///   with the backlog from before the span.
     ///
     /// Reads about `rows_max` stored timers from some of the Raft groups, and extrapolates to the whole cluster.
     pub async fn burst(
         &self,
         (directory, flow_key): (&Directory, &str),
         span_ms: Range<u64>,
-        (rows_max, warns_of_delay): (usize, bool),
+        (rows_max, is_for_delay_warning): (usize, bool),
         language: Language,
     ) -> Result<Option<Burst>, StoreError> {
         let query = BurstQuery {
@@ -121,7 +123,7 @@ impl Dispatcher {
             language,
         };
 
-        if warns_of_delay {
+        if is_for_delay_warning {
             self.find_delaying_burst(&query).await
         } else {
             self.find_largest_burst(&query).await
@@ -143,6 +145,7 @@ impl Dispatcher {
     /// Estimates the flow's last burst within the query's time span, including the earlier runs that are queued ahead
     /// of it. Returns `None` if the span seems to have no runs, or if the time to send a run cannot be predicted.
     async fn find_delaying_burst(&self, query: &BurstQuery<'_>) -> Result<Option<Burst>, StoreError> {
+        // Choose the Raft groups to sample, and work out how long it takes to send one run.
         let search = self.plan_burst_search(query, Goal::DelayWarning);
         let mut capacity = self.sending_capacity(query.directory, query.flow_key, &search);
         let Some((ns_per_run, _bottleneck)) = capacity.run_ns() else {
@@ -153,14 +156,17 @@ impl Dispatcher {
         // Tasks are spread evenly over the Raft groups. If the first few groups have no runs, there is no large burst.
         let empty_groups_max = search.empty_groups_to_rule_out_delay(ns_per_run);
         let sample = search.sample_span(empty_groups_max).await?;
+
+        // The sampled tasks may use batches or have further rate limits, which changes how fast they are sent.
         sample.refine_capacity(&mut capacity, query.directory)?;
 
         let mut run_counts = sample.extrapolated_to(search.cluster_group_count);
-        let has_no_runs = run_counts.seconds.is_empty();
-        if has_no_runs {
+        let runs_by_second = &run_counts.seconds;
+        if runs_by_second.is_empty() {
             return Ok(None);
         }
 
+        // Runs that are due before the span may still be in the queue when it begins.
         let earlier_sample = search.sample_earlier().await?;
         let earlier_counts = earlier_sample.extrapolated_to(search.cluster_group_count);
         self.add_earlier_runs(&mut run_counts, earlier_counts, query.span_ms.start);
@@ -170,13 +176,15 @@ impl Dispatcher {
     /// Plans a search for a burst of the flow's runs. Chooses the Raft groups to sample, starting with those that this
     /// node leads.
     fn plan_burst_search(&self, query: &BurstQuery<'_>, goal: Goal) -> BurstSearch {
+        // The query names the flow by a string, but timers store only a hash of it.
         let flow: FlowKey = target_of_flow(query.flow_key);
         let (mut groups, led_group_count) = self.local_groups_with_led_first();
         // A node has an entry in `windows` for every group of the cluster, even those that it does not store.
         let cluster_group_count = self.0.parts.windows.count();
 
         if goal == Goal::DelayWarning {
-            // A client is waiting, so leave out the followers. They must apply their pending log entries before a read.
+            // The warning goes into the response to a client that is creating a task, so be quick. Leave out the groups
+            // in which this node is a follower, because it must apply their pending log entries before a read.
             groups.truncate(led_group_count);
         }
 
@@ -326,7 +334,7 @@ fn common_pace(directory: &Directory, keys: &[String]) -> Option<Pace> {
 ///
 /// The timers of one due time are sorted by task key, which is a hash. So if the scan has found 100 runs and stopped a
 /// quarter of the way through the possible keys, there are about 400.
-fn extrapolate_partly_read_time(runs_by_time: &mut BTreeMap<u64, f64>, stopped_at: DuePosition) {
+fn add_estimate_of_unread_runs(runs_by_time: &mut BTreeMap<u64, f64>, stopped_at: DuePosition) {
     let (due_ms, task_key) = stopped_at;
     if let Some(runs) = runs_by_time.get_mut(&due_ms) {
         let fraction_read = share_below(task_key);
@@ -393,16 +401,19 @@ impl Sample {
     ) -> Result<(), StoreError> {
         let mut page_start = (span_ms.start, LOWEST_KEY);
         let mut rows_read = 0;
+        // The counts are floats because the last one may be an estimate.
         let mut runs_by_time = BTreeMap::<u64, f64>::new();
 
         loop {
             let page = TimerPage::read(group, page_start, span_ms.end)?;
             self.count_runs(group, flow, &page.timers, &mut runs_by_time);
+            // The cost includes deleted rows, which also take time to scan.
             rows_read += page.cost_in_rows();
 
             let Some(next_start) = page.next_start else { break };
             if rows_read >= rows_max {
-                extrapolate_partly_read_time(&mut runs_by_time, next_start);
+                // The scan may stop midway through the timers of one due time, so scale that time's count up.
+                add_estimate_of_unread_runs(&mut runs_by_time, next_start);
                 self.is_truncated = true;
                 break;
             }

@@ -74,8 +74,11 @@ impl Dispatcher {
             Freshness::Uncertain => Some(Step::retry_later()),
             // The loaded calendar is the latest, but the stored due time may have been computed from an older version.
             Freshness::Current => {
-                let rescheduling = self.needed_rescheduling(run.key, task, now_ms).await?;
-                Some(write_rescheduling(group, loaded_calendar, rescheduling).await)
+                match self.needed_rescheduling(run.key, task, now_ms).await {
+                    Some(rescheduling) => Some(write_rescheduling(group, loaded_calendar, rescheduling).await),
+                    // The due time is still right, so the attempt may proceed.
+                    None => None,
+                }
             }
         }
     }

@@ -57,8 +57,9 @@ struct FlowLookup {
 }
 
 impl Dispatcher {
-    /// Queues due runs for sending, and starts as many as the limits allow. Each run comes with the key of the flow
-    /// whose queue it joins. A store error stops the node.
+    /// Queues due runs for sending, and starts as many as the limits allow. A store error stops the node.
+    ///
+    /// Each run comes with a [`Target`]: the hash that identifies the flow whose queue the run joins.
     pub fn queue(&self, runs: impl Iterator<Item = (Target, Queued)>) {
         let mut runs_by_group = BTreeMap::<GroupId, Vec<Queued>>::new();
         for (flow, run) in runs {
@@ -71,6 +72,7 @@ impl Dispatcher {
                 continue;
             };
             if let Err(fault) = self.enqueue_as_due_now(&group, runs) {
+                // Reporting a failure shuts the node down.
                 self.0.parts.failure.report(fault.to_string());
             }
         }
@@ -88,7 +90,7 @@ impl Dispatcher {
     }
 
     /// Queues due runs of one Raft group for sending, and starts as many as the limits allow. Each run comes with the
-    /// time at which it became due.
+    /// time at which it became due, and joins the queue of its flow: the tasks with which it shares rate limits.
     pub(crate) fn queue_due(&self, group: &Group, runs: impl Iterator<Item = (Queued, u64)>) -> Result<(), StoreError> {
         let mut runs: Vec<_> = runs.map(|(run, due_ms)| WaitingRun::new(run, due_ms)).collect();
         let window = self.0.parts.windows.of(group.id());
@@ -96,7 +98,8 @@ impl Dispatcher {
 
         let FlowLookup { flows, deleted_runs } = self.look_up_flows(group, &runs)?;
 
-        // Discard the runs whose tasks no longer exist.
+        // Discard the runs whose tasks no longer exist. The window, which holds the group's timers in memory, counts
+        // them as handed out until they are released.
         for run in &deleted_runs {
             release_unstarted(window, run, now_ms);
         }
@@ -108,8 +111,8 @@ impl Dispatcher {
 
     /// Adds one Raft group's `runs` to the queues of their `flows`, and starts as many as the limits allow.
     ///
-    /// A namespace may keep only a limited number of flows waiting in memory. The runs of further flows either start at
-    /// once or are evicted, to be reloaded from disk later.
+    /// The group's window holds its timers in memory, and has room for only so many flows per namespace. The runs of
+    /// further flows either start at once or are evicted, to be reloaded from disk later.
     fn enqueue_and_start(
         &self,
         group: GroupId,
@@ -118,11 +121,12 @@ impl Dispatcher {
         now_ms: u64,
     ) {
         let window = self.0.parts.windows.of(group);
-        let flows_without_room = reserve_room_for_flows(window, flows);
+        let flows_without_room = admit_flows_and_list_overflow(window, flows);
 
         self.push_to_queues(runs, flows);
         self.start_allowed();
 
+        // Evict those runs of the overflowing flows that did not start just now.
         for (flow, namespace) in flows_without_room {
             let is_of_group = |queued: &WaitingRun| queued.run.group == group;
             let unstarted = self.0.queues.lock().withdraw(flow, is_of_group);
@@ -132,13 +136,17 @@ impl Dispatcher {
         }
     }
 
-    /// Looks up each flow that occurs in `runs`. Also lists the runs whose tasks it finds to be deleted.
+    /// Finds the namespace, host and parent (`FlowFacts`) of each flow in `runs`. A flow is a set of tasks that share a
+    /// queue.
+    ///
+    /// The facts come from the flow's queue if it has them, and otherwise from one run's task. If that task
+    /// turns out to be deleted, its run is listed in `deleted_runs`. The other runs are not checked for deletion.
     fn look_up_flows(&self, group: &Group, runs: &[WaitingRun]) -> Result<FlowLookup, StoreError> {
         let mut lookup = FlowLookup::default();
 
         for WaitingRun { run, .. } in runs {
             let Entry::Vacant(new_flow) = lookup.flows.entry(run.flow()) else {
-                // An earlier run belongs to the same flow.
+                // An earlier run has already supplied this flow's facts.
                 continue;
             };
 
@@ -197,7 +205,7 @@ impl Dispatcher {
 
 /// Reserves room for each flow in a Raft group's `window`, which holds only a limited number of flows per namespace.
 /// Returns the flows that got no room, each with its namespace.
-fn reserve_room_for_flows<'f>(
+fn admit_flows_and_list_overflow<'f>(
     window: &GroupWindow,
     flows: &'f BTreeMap<FlowKey, FlowFacts>,
 ) -> Vec<(FlowKey, &'f Arc<str>)> {
@@ -231,8 +239,9 @@ fn facts_from_task(run: &Queued, task: &Task) -> FlowFacts {
     let flow_name = explicit_flow_name(run, task);
 
     let host = match flow_name {
+        // A named flow is identified by a hash of its name, so the host's hash must be computed from the URL.
         Some(_) => host_key(namespace, &task.definition.callback.url),
-        // By default each host is one flow, so the flow's key is also the host's.
+        // An unnamed flow consists of the tasks that call one host, and is identified by that host's hash.
         None => run.flow(),
     };
 

@@ -30,18 +30,23 @@ impl Dispatcher {
         attempt: DueAttempt,
         now_ms: u64,
     ) -> Option<Box<ReportTo>> {
+        // Only a long job has `job`, which holds its time limits.
         let time_limits = task.job?;
         // The ticket is signed into the report URL, so that a report identifies its attempt.
         let ticket = job_ticket(run.key, task, attempt, time_limits, now_ms);
 
-        // Any node may receive the report, and older releases cannot read a URL whose token contains the namespace.
-        let namespace = self.all_nodes_read_namespace(run.group).then(|| task.id.namespace());
-        Some(Box::new(self.0.parts.report_urls.headers_in(namespace, &ticket)))
+        // Any node may receive the report, and older releases cannot parse a URL that contains the namespace. So leave
+        // it out until all nodes are upgraded.
+        let may_include_namespace = self.all_nodes_support_namespace_in_url(run.group);
+        let namespace = may_include_namespace.then(|| task.id.namespace());
+
+        let headers = self.0.parts.report_urls.headers_in(namespace, &ticket);
+        Some(Box::new(headers))
     }
 
     /// Whether every node can read a report token that contains a namespace. Such tokens came in the same release as
     /// the feature `Tracking`, and a group starts to use that feature only once all nodes support it.
-    fn all_nodes_read_namespace(&self, group: GroupId) -> bool {
+    fn all_nodes_support_namespace_in_url(&self, group: GroupId) -> bool {
         let parts = &self.0.parts;
         let group = parts.groups.get(group);
         group.is_some_and(|group| group.store().has_started_tracking() || parts.nodes.must_start_tracking(&group))
@@ -50,12 +55,12 @@ impl Dispatcher {
     /// Enforces the deadlines of the task's long jobs. Returns the due time and entry of the timer for the next such
     /// check, if one is needed.
     ///
-    /// `leader_times` has the present time, and says since when this leader has been able to receive the jobs' reports.
+    /// `watch` says for how long this leader has been listening for the jobs' reports: from its `since_ms` to `now_ms`.
     pub(crate) async fn end_overdue(
         &self,
         group: &Group,
         key: TaskKey,
-        leader_times: JobWatch,
+        watch: JobWatch,
     ) -> Result<Option<(u64, DueEntry)>, StoreError> {
         // While this node rejects reports, it must not time jobs out: they may have tried to report in time.
         let accepts_reports = has_leader_lease(group);
@@ -63,8 +68,10 @@ impl Dispatcher {
         if let Some(task) = read_task_with_state(group, key)?
             && accepts_reports
         {
-            release_silent_workers(group, &task, leader_times).await;
-            self.time_out_or_extend_jobs(group, &task, leader_times).await;
+            // A worker may outlive its job, and blocks other runs meanwhile. Stop waiting for those that went silent.
+            release_silent_workers(group, &task, watch).await;
+            // Then deal with the jobs that have not ended, but are past their deadline.
+            self.time_out_or_extend_jobs(group, &task, watch).await;
         }
 
         // Those operations may have moved or removed the timer.
@@ -210,8 +217,11 @@ impl JobHost for Dispatcher {
     }
 
     /// Follows up on a committed job operation: frees live output, counts failures, and publishes the run's events.
+    ///
+    /// In the operations, `key` identifies a task, and `fire` one run of that task.
     fn recorded(&self, group: &Group, op: &JobOp) {
         match op {
+            // A first heartbeat may record the job's start, and with it the missed due times that this run skips.
             JobOp::Heartbeat { ticket, report } => self.publish_skipped_due_times(group, ticket, report.at_ms),
             JobOp::Finish { ticket, report, ending } => {
                 let will_rerun = ending.retry_ms.is_some();
@@ -245,7 +255,8 @@ impl JobHost for Dispatcher {
     }
 }
 
-/// Builds the ticket that identifies a long job's `attempt`, which starts at `now_ms`, in the job's reports.
+/// Builds the ticket for a long job's `attempt`, which starts at `now_ms`. It is encoded in the URL to which the
+/// job sends its reports, and tells the server which attempt they are about.
 fn job_ticket(
     task_key: TaskKey,
     task: &LoadedTask,
@@ -257,14 +268,15 @@ fn job_ticket(
     let url_lifetime_ms = task.timeout_ms + time_limits.timeout_ms + REPORT_LATE_MS_MAX;
 
     JobTicket {
-        // Which attempt of which run the reports are about.
         key: task_key,
         revision: task.state.revision,
+        // A run can keep its id when its task is edited. This count leads back to the revision that gave it the id.
         edits: edits_since_run_id(&task.state, attempt.fire),
         fire: attempt.fire,
         attempt: attempt.attempt,
 
-        // How this run advances the schedule. A report needs that if it arrives before the job's start is recorded.
+        // A report that arrives before the job's start is recorded must advance the schedule itself: from the stored
+        // due time `expected_ms`, past the `skipped` due times and this run, to `next_due_ms`.
         expected_ms: attempt.expected_ms,
         skipped: attempt.skipped,
         next_due_ms: attempt.next_due_ms,

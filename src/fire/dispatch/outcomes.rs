@@ -58,9 +58,11 @@ impl ActiveRun {
 }
 
 impl Queued {
-    /// Translates the dispatcher's decision about this run's task (`next_step`) into an instruction (a [`Next`]) for
-    /// the window, which holds the timers in memory. It needs an exact time and a timer for any further try.
+    /// Tells when this run's task should be due again, in the form that the window (the in-memory timer queue) takes.
+    ///
+    /// A [`NextStep`] may just say "try again". The resulting [`Next`] has the exact time, and the timer to insert.
     fn window_instruction(&self, next_step: NextStep, now_ms: u64) -> Next {
+        // A timer stores the key of its flow in the field `target`.
         let target = self.flow();
         let kind = self.timer_kind_for_next_try();
 
@@ -68,7 +70,7 @@ impl Queued {
             NextStep::Nothing => Next::Nothing,
             // Nothing was due yet, so the task waits for its own timers again.
             NextStep::PutBack(stored_timers) => Next::PutBack(stored_timers),
-            // `AT_ONCE` is no real time. Use exactly `now_ms`, because the group's loop is woken only for a due task.
+            // `AT_ONCE` stands for "now". Even a millisecond later, the task would not be due and would wake nobody.
             NextStep::Defer(AT_ONCE) => Next::Defer(now_ms, DueEntry { kind, target }),
             // Wait at least a millisecond, so that a time in the past cannot cause a busy loop.
             NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
@@ -119,8 +121,8 @@ impl Dispatcher {
         None
     }
 
-    /// Finishes a run. If `report` has an outcome, passes it to a background writer, which writes it to the Raft log
-    /// and then hands the task back to its window. Otherwise hands the task back at once.
+    /// Finishes a run, and releases its task so that the task's next run can start. If `report` has an outcome, a
+    /// background writer first writes that to the Raft log.
     ///
     /// `pressure` says how busy the run's queue is, which decides whether the write may be delayed.
     pub(super) fn record_and_release(
@@ -130,14 +132,14 @@ impl Dispatcher {
         pressure: Pressure,
     ) {
         let report = report.unwrap_or(AttemptReport::without_outcome(NextStep::Requeue));
-        let Some(record) = report.outcome else {
+        let Some(outcome) = report.outcome else {
             self.release_task(active, report.next_step, self.0.parts.trusted_clock.best_ms());
             return;
         };
 
-        let outcome = PendingOutcome {
+        let pending_write = PendingOutcome {
             active,
-            record,
+            record: outcome,
             next_step: report.next_step,
             // An at-most-once run cannot be repeated, so this guard makes a stopping node wait for the write.
             _at_most_once_guard: report.at_most_once_guard,
@@ -148,9 +150,9 @@ impl Dispatcher {
         let is_burst = pressure > Pressure::Calm;
         let mut outbox = self.0.outbox.lock();
         if report.may_delay_write && is_burst && outbox.has_room() {
-            self.write_later(&mut outbox, outcome, pressure);
+            self.write_later(&mut outbox, pending_write, pressure);
         } else {
-            self.write_now(&mut outbox, outcome);
+            self.write_now(&mut outbox, pending_write);
         }
     }
 
@@ -270,12 +272,14 @@ impl Dispatcher {
     }
 
     /// Writes run outcomes of one Raft group to its log, in as many entries as they need. Then publishes them to event
-    /// subscribers, and hands their tasks back to the window.
+    /// subscribers, and releases their tasks so that the tasks' next runs can start.
     async fn write_outcomes(&self, mut outcomes: Vec<PendingOutcome>) {
         while let Some(first) = outcomes.first() {
+            // All the outcomes belong to the same Raft group, so take it from the first one's run.
             let group = first.active.group.clone();
             let first_run = first.active.run;
-            // Responses are left out while some node's release cannot read them.
+
+            // During a rolling upgrade, older nodes cannot read a log entry that contains the callbacks' responses.
             let may_store_responses = self.0.parts.nodes.may_record(&group);
             let (entry, outcome_count) = encode_log_entry(&outcomes, first_run.generation, may_store_responses);
 

@@ -15,9 +15,11 @@ use xcron_storage::store::StoreError;
 const EARLY_RETRY_MS: u64 = 10_000;
 
 impl Dispatcher {
-    /// Reports a finished `attempt` to the recovery logic, if its task has persistent retries. That logic retries
-    /// failed runs early once their receiver works again. It may bring forward the retry in this attempt's
-    /// `log_record`.
+    /// Reports how an attempt ended to the recovery logic, which retries failed runs early once their receiver works
+    /// again. Does nothing unless the task has persistent retries.
+    ///
+    /// `log_record` is about to be written to the Raft log, and holds the attempt's result and any retry time. This
+    /// function may move that retry earlier. `attempt` determines the earliest time that is allowed.
     ///
     /// If the retry is still far away, the run is *parked*: this returns the index entry by which the recovery logic
     /// can find it later.
@@ -109,6 +111,9 @@ impl Dispatcher {
 
     /// On the test clock, probes the failing receivers if that is due. A probe retries one run, to find out whether its
     /// receiver works again.
+    ///
+    /// `advance_began_ms` is the time from which the test clock is being fast-forwarded. The further it has moved
+    /// since then, the rarer the probes become, so that a long advance stays fast.
     ///
     /// Returns when to check again, or `None` if no failed run is waiting for a receiver.
     async fn probe_receivers_if_due(&self, now_ms: u64, advance_began_ms: u64) -> Result<Option<u64>, StoreError> {

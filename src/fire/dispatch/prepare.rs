@@ -68,8 +68,8 @@ struct GroupPrefetch {
 }
 
 impl Dispatcher {
-    /// Loads tasks into the cache shortly before they are due, so that a burst does not wait for the disk. Runs until
-    /// the node stops. A store error stops the node.
+    /// Runs the prefetch loop, which loads tasks into the store's cache of "prepared" tasks shortly before they are
+    /// due, so that a burst does not wait for the disk. Runs until the node stops. A store error stops the node.
     pub(crate) async fn prepare(self) {
         let parts = &self.0.parts;
         // The groups whose tasks did not all fit in the cache. They are tried again sooner, as sent runs free up space.
@@ -89,6 +89,7 @@ impl Dispatcher {
             if parts.clock.monotonic() >= last_eviction + EVICTION_INTERVAL {
                 last_eviction = parts.clock.monotonic();
                 for group in parts.groups.with_tasks() {
+                    // Due times are compared with the trusted wall clock. The plain `clock` only paces this loop.
                     group.store().expire_prepared(parts.trusted_clock.best_ms());
                 }
             }
@@ -112,6 +113,7 @@ impl Dispatcher {
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
             return Vec::new();
         };
+        // This setting says how long before its due time a task is loaded. Zero turns prefetching off.
         let prefetch_ahead_ms = parts.bursts.prepare_ms;
         if prefetch_ahead_ms == 0 {
             return Vec::new();
@@ -124,7 +126,8 @@ impl Dispatcher {
                 .remove(&group.id())
                 .filter(|point| now_ms < point.give_up_ms);
 
-            let new_timers = match self.take_new_timers(group.id(), now_ms, to_ms) {
+            // Claiming marks the timers as handled, so that the next plan does not include them again.
+            let new_timers = match self.claim_timers_to_prefetch(group.id(), now_ms, to_ms) {
                 NewTimers::ToLoad(timers) => Some(timers),
                 NewTimers::NothingDue if resume_point.is_some() => None,
                 NewTimers::NothingDue | NewTimers::NotLeader => continue,
@@ -137,6 +140,7 @@ impl Dispatcher {
                 bytes_max: self.0.prepared_bytes_max,
                 new_timers,
                 resume_point,
+                // A lookup cache, which the prefetch fills as it runs.
                 flow_namespaces: BTreeMap::new(),
             });
         }
@@ -145,7 +149,7 @@ impl Dispatcher {
 
     /// Returns the Raft group's timers between `now_ms` and `to_ms` that no earlier prefetch has covered, and marks
     /// them as covered.
-    fn take_new_timers(&self, group: GroupId, now_ms: u64, to_ms: u64) -> NewTimers {
+    fn claim_timers_to_prefetch(&self, group: GroupId, now_ms: u64, to_ms: u64) -> NewTimers {
         let window = self.0.parts.windows.of(group);
         let new_timers_if_leader = window.with(|timers| match timers.begin_prepare(now_ms, to_ms) {
             Some(uncovered) => NewTimers::ToLoad(uncovered),
@@ -266,20 +270,23 @@ impl GroupPrefetch {
         if has_loaded_any {
             Ok(Some((next_due_ms, next_task_key)))
         } else {
-            // The cache is probably full, so skip the other timers of this due time.
+            // Not one task of a whole page was loaded, probably because the cache has no room for them. More pages of
+            // the same burst would fare no better, so jump to the first timer after `next_due_ms`.
             Ok(Some((next_due_ms + 1, LOWEST_KEY)))
         }
     }
 
     /// Loads the tasks of the sorted timer `entries` into the cache, as far as each namespace's share of it allows.
-    /// Sets the resume point if a task does not fit. Returns whether any task was loaded.
+    /// Returns whether any task was loaded.
+    ///
+    /// The first task that does not fit becomes the resume point, from which a later prefetch continues.
     fn prefetch_entries(&mut self, entries: &[Due], only_namespace: Option<&str>) -> Result<bool, StoreError> {
-        // Timers do not contain their namespace, so look it up first. It is kept in `self.flow_namespaces`.
+        // A timer names only its flow, and each flow belongs to one namespace. Fill `self.flow_namespaces` with those.
         self.learn_flow_namespaces(entries)?;
 
         let mut has_loaded_any = false;
         for (namespace, timers) in group_by_namespace(entries, &self.flow_namespaces, only_namespace) {
-            // Tasks that are due earlier must get the room first.
+            // If the resume point is an earlier task of this namespace, leave any free room to that task.
             if self.has_earlier_task_waiting_for_room(namespace, timers[0]) {
                 continue;
             }
@@ -339,16 +346,17 @@ fn attempt_timers(entries: &[Due]) -> impl Iterator<Item = &Due> {
         .filter(|(.., entry)| matches!(entry.kind, TimerKind::Fire | TimerKind::Retry))
 }
 
-/// Groups the due times and task keys of upcoming attempts by namespace. Leaves out timers whose namespace is unknown,
-/// or differs from `only_namespace` if that is set.
+/// Groups the `timers` that start an attempt by namespace, each as its due time and task key. Leaves out those whose
+/// namespace is unknown, or differs from `only_namespace` if that is set.
 fn group_by_namespace<'n>(
-    entries: &[Due],
+    timers: &[Due],
     flow_namespaces: &'n BTreeMap<Target, String>,
     only_namespace: Option<&str>,
 ) -> BTreeMap<&'n str, Vec<DuePosition>> {
     let mut by_namespace = BTreeMap::<&str, Vec<DuePosition>>::new();
-    for (due_ms, key, entry) in attempt_timers(entries) {
-        let flow = entry.target;
+    for (due_ms, key, timer) in attempt_timers(timers) {
+        // A timer stores the key of its flow in the field `target`.
+        let flow = timer.target;
         if let Some(namespace) = flow_namespaces.get(&flow)
             && only_namespace.is_none_or(|wanted| wanted == namespace.as_str())
         {

@@ -86,11 +86,14 @@ impl Dispatcher {
     /// Takes from a stored task the settings that its attempts need, and fills in this node's defaults for those that
     /// the task does not set.
     fn build_loaded_task(&self, run: Queued, stored: Task, state: TaskState, schedule_rules: Rules) -> Box<LoadedTask> {
+        // The dispatcher's `parts` include the node-wide settings for capture, retry and retention.
         let defaults = &self.0.parts;
-        let stored_task = copy_if_needed_later(&stored, &state);
+        // Filling in a template and computing periods need the whole task, which is taken apart below.
+        let stored_task = copy_if_has_template_or_periods(&stored, &state);
 
         let definition = stored.definition;
         let callback = definition.callback;
+        // The rules say which responses count as success, and what to keep of them.
         let response_rules = Reading::of(&callback, defaults.capture);
         let content_type = content_type_header(&callback);
         let batch_max = if run.is_result_notification() {
@@ -147,7 +150,10 @@ impl Dispatcher {
     }
 
     /// Returns the log operation that adds the task's due periods to its ledger, or `None` if there is nothing to
-    /// change. A slow computation runs on the blocking thread, so that it does not delay other callbacks.
+    /// change. The ledger records which periods, such as days, the task has processed. `last_restore` describes the
+    /// latest restore from a backup, after which the ledger must be corrected first.
+    ///
+    /// A slow computation runs on a blocking thread, so that it does not delay other callbacks.
     async fn compute_ledger_update(
         &self,
         task: &LoadedTask,
@@ -156,20 +162,22 @@ impl Dispatcher {
     ) -> Option<Op<'static>> {
         // This is set for every task that has a ledger.
         let stored = task.stored_task.as_deref()?;
-        let compute = move |task: &Task, state: &TaskState| open_due(task, state, last_restore, now_ms);
-        let blocking_thread = self.searches();
+        let open_due_periods = move |task: &Task, state: &TaskState| open_due(task, state, last_restore, now_ms);
+
+        // Reuse the queue in which slow schedule searches wait for the blocking thread.
+        let slow_work_queue = self.searches();
         let namespace = task.id.namespace();
 
         if is_far_behind(&task.state, now_ms) {
             // Catching up on many periods is known to be slow, so wait for the namespace's turn on that thread.
             let stored = stored.clone();
             let state = task.state.clone();
-            let turn = blocking_thread.turn(namespace).await;
-            turn.run(move || compute(&stored, &state)).await
+            let turn = slow_work_queue.turn(namespace).await;
+            turn.run(move || open_due_periods(&stored, &state)).await
         } else {
             // `patiently` tries on this thread first, and moves to the blocking one only if that takes too long.
             let input = (stored, &task.state);
-            blocking_thread.patiently(namespace, input, compute).await
+            slow_work_queue.patiently(namespace, input, open_due_periods).await
         }
     }
 
@@ -181,13 +189,13 @@ impl Dispatcher {
             // The clock is not trusted at the moment.
             return Step::retry_later();
         };
-        // Due times that passed before this node could send count as missed.
         let Some(able_to_send_since_ms) = self.able_to_send_since_ms(run, now_ms) else {
-            // The task has changed, or this node no longer leads its group.
+            // This node may not send the run at all: the task has changed, or the node no longer leads its group.
             return Step::SendNothing(AttemptReport::default());
         };
 
-        // A notification to the task's `on_result` URL does not depend on the state of the task's schedule.
+        // If the task's state needs an update, that takes the place of the attempt, and usually yields `ReloadTask`.
+        // A notification to the task's `on_result` URL does not depend on that state.
         let is_notification = run.is_result_notification();
         if !is_notification && let Some(step) = self.bring_state_up_to_date(group, run, task, now_ms).await {
             return step;
@@ -196,7 +204,7 @@ impl Dispatcher {
         // After a restore from a backup, the old cluster may already have sent this run. This rare check is boxed, to
         // keep the future small.
         if task.at_most_once
-            && let Some(report) = Box::pin(self.missed_run_failure_after_restore(group, run, task, now_ms)).await
+            && let Some(report) = Box::pin(self.failure_if_old_cluster_may_have_sent(group, run, task, now_ms)).await
         {
             return Step::SendNothing(report);
         }
@@ -204,14 +212,17 @@ impl Dispatcher {
         let due = if is_notification {
             due_results(&task.state, now_ms)
         } else {
+            // Due times that passed before this node could send count as missed.
             self.find_due_attempts(task, &task.rules, able_to_send_since_ms, now_ms)
                 .await
         };
         self.first_due_step(group, run, task, &due)
     }
 
-    /// Handles the first change that the task's state needs before an attempt, and returns the step that follows it.
-    /// `None` means that the state is up to date. The rare paths are boxed, to keep this future small.
+    /// Checks whether the task's state needs an update before an attempt. Returns `None` if the attempt may proceed.
+    ///
+    /// Otherwise makes one update, and returns what to do instead of the attempt. That is normally to reload the task,
+    /// or to try again later if the update has failed. The rare paths are boxed, to keep this future small.
     async fn bring_state_up_to_date(&self, group: &Group, run: Queued, task: &LoadedTask, now_ms: u64) -> Option<Step> {
         // An at-most-once attempt stores a claim before it sends, and its outcome removes the claim. So a claim that is
         // found here belongs to an attempt that was cut off, for example by a crash.
@@ -280,15 +291,17 @@ impl Dispatcher {
     /// what to record, and when to look at the task again.
     fn first_due_step(&self, group: &Group, run: Queued, task: &LoadedTask, due: &DueNow) -> Step {
         let Some(&attempt) = due.attempts.first() else {
-            let next_step = match due.waits_until_ms {
+            let when_to_revisit = match due.waits_until_ms {
                 // The run waits for an earlier run of the task.
                 Some(until_ms) => NextStep::Defer(until_ms),
                 // Nothing is due after all, for example because the clock was set back.
                 None => NextStep::wait_for_stored_timers(run, &task.state),
             };
-            return Step::SendNothing(AttemptReport::without_outcome(next_step));
+            return Step::SendNothing(AttemptReport::without_outcome(when_to_revisit));
         };
 
+        // Wait in two cases. A task that processes periods, such as days, must first store this due time as a period,
+        // which the next try does. And just after a clock jump, it is unclear whether the attempt is too late to send.
         if needs_period_recorded_first(task, attempt) || self.may_be_missed_after_clock_jump(task, attempt) {
             return Step::retry_later();
         }
@@ -314,7 +327,7 @@ impl Dispatcher {
 }
 
 /// Copies the task if it has placeholders to fill in, or periods (such as days) to compute. Both need all of the task.
-fn copy_if_needed_later(task: &Task, state: &TaskState) -> Option<Box<Task>> {
+fn copy_if_has_template_or_periods(task: &Task, state: &TaskState) -> Option<Box<Task>> {
     let is_needed = task.definition.callback.is_template() || state.ledger.is_some();
     is_needed.then(|| Box::new(task.clone()))
 }

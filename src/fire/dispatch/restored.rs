@@ -52,18 +52,20 @@ impl Dispatcher {
     ///
     /// The caller has checked that `task` is at-most-once. Returns the failure to record, or `None` if the task can
     /// proceed as usual.
-    pub(super) async fn missed_run_failure_after_restore(
+    pub(super) async fn failure_if_old_cluster_may_have_sent(
         &self,
         group: &Group,
         run: Queued,
         task: &LoadedTask,
         now_ms: u64,
     ) -> Option<AttemptReport> {
+        // The earliest due time that the restored task has not handled yet.
         let next_due_ms = task.state.next_due_ms?;
         if !self.old_cluster_may_have_sent(task, next_due_ms) {
             return None;
         }
 
+        // `run` only says that the task is due. Find the attempt to fail, even if it is late enough to be skipped.
         let attempt = self.first_due_attempt_including_missed(task, now_ms).await?;
         self.failure_after_restore(group, run, task, attempt)
     }
@@ -105,19 +107,21 @@ impl Dispatcher {
         task: &LoadedTask,
         attempt: DueAttempt,
     ) -> Option<AttemptReport> {
-        let result = self.failure_imposed_by_restore(task, attempt)?;
+        let failure = self.failure_imposed_by_restore(task, attempt)?;
         // A notification to the task's `on_result` URL is always sent, and a skipped run sends nothing anyway.
         if run.is_result_notification() || attempt.skip.is_some() {
             return None;
         }
 
-        let result = self.result_readable_by_all_nodes(group, result);
-        let failure = self.failure_record_without_request(run, task, attempt, result);
+        // During a rolling upgrade, older nodes cannot read the `Withheld` kind of failure, so they get a plain one.
+        let failure = self.downgrade_for_older_nodes(group, failure);
+        let record = self.failure_record_without_request(run, task, attempt, failure);
         // Look at the task again without delay, because it may have further runs that are due.
-        Some(AttemptReport::with_outcome(failure, REVISIT_AT_ONCE))
+        Some(AttemptReport::with_outcome(record, REVISIT_AT_ONCE))
     }
 
-    /// Builds the log record of an attempt that a restore has failed with `result`, without a request being made.
+    /// Builds the Raft log record (a `Settle`) that ends an attempt with the failure `result`. It is for an attempt
+    /// that is not sent because the cluster was restored from a backup.
     fn failure_record_without_request(
         &self,
         run: Queued,
@@ -125,7 +129,8 @@ impl Dispatcher {
         attempt: DueAttempt,
         result: AttemptResult,
     ) -> Settle {
-        // A skipped run makes no request either, so its record already has the right identity and times.
+        // Start from the record of a skipped run, which also makes no request and has the right identity and times.
+        // None of the specific reasons for a skip applies, hence `Unknown`.
         let mut record = self.skip_record(run, task, attempt, Reason::Unknown);
         record.attempt = attempt.attempt;
         record.result = result;
@@ -140,7 +145,7 @@ impl Dispatcher {
 
     /// Replaces `result` by a plain failure while some node may run a release that cannot read `Withheld`. A group that
     /// has started tracking has already applied an operation that those releases cannot read.
-    fn result_readable_by_all_nodes(&self, group: &Group, result: AttemptResult) -> AttemptResult {
+    fn downgrade_for_older_nodes(&self, group: &Group, result: AttemptResult) -> AttemptResult {
         if group.store().has_started_tracking() || self.0.parts.nodes.supports(Feature::Continuity) {
             result
         } else {

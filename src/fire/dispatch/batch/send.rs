@@ -29,7 +29,7 @@ mod response;
 
 /// Maximum number of times a batch request is built. It is rebuilt whenever one of its runs fails the check just before
 /// sending. After this many builds, the unsent runs are requeued for later.
-const BUILDS_MAX: usize = 8;
+const SEND_TRIES_MAX: usize = 8;
 const TOO_LARGE: u16 = 413;
 
 /// One flag per member of a batch, which the pre-send check sets to `true` if that run must not be sent.
@@ -80,8 +80,10 @@ struct Exchange {
 }
 
 impl BatchRequest {
+    /// Pairs a batch's `request` with the rules by which the HTTP client checks and captures its response.
     fn new(request: Attempt, response_rules: Reading) -> Self {
-        // Keep a handle to the list in which the reader of the response notes the rejected runs.
+        // A receiver can reject single runs of a batch. The HTTP client lists those in `response_rules.batch`, which is
+        // an `Arc`, so this clone lets us read the list after the request.
         let rejected_runs = response_rules.batch.clone();
         let response_handling = Extras {
             reading: response_rules,
@@ -169,6 +171,8 @@ impl Member {
 impl Dispatcher {
     /// Sends the members in one request, and returns each run's outcome and next step. The request uses the concurrency
     /// permit of the run `permit_holder`.
+    ///
+    /// If a member drops out at the last moment, tries again without it, up to `SEND_TRIES_MAX` tries in all.
     pub(super) async fn send_batch(
         &self,
         permit_holder: Queued,
@@ -176,8 +180,9 @@ impl Dispatcher {
     ) -> Vec<(ActiveRun, AttemptReport)> {
         let mut batch = OutgoingBatch::new(permit_holder, members);
 
-        for _ in 0..BUILDS_MAX {
+        for _ in 0..SEND_TRIES_MAX {
             let Some(now_ms) = self.prepare_to_send(&mut batch).await else {
+                // No member is left, or this node cannot send now.
                 break;
             };
             let exchange = self.send_request(permit_holder, &batch.members, now_ms).await;
@@ -205,10 +210,11 @@ impl Dispatcher {
     /// remaining runs can be sent, and `None` if none remain or this node cannot send now.
     async fn prepare_to_send(&self, batch: &mut OutgoingBatch) -> Option<u64> {
         let parts = &self.0.parts;
-        // All members have the same URL.
+
+        // Wait for the DNS lookup of the URL, which all members share.
         let task = &batch.members.first()?.task;
-        let is_client_ready = parts.deliver.is_ready_for(&task.id, &task.url).await;
-        let can_send = is_client_ready && !self.0.is_stopping.load(Ordering::SeqCst);
+        let is_host_resolved = parts.deliver.is_ready_for(&task.id, &task.url).await;
+        let can_send = is_host_resolved && !self.0.is_stopping.load(Ordering::SeqCst);
 
         // Do this even if nothing can be sent, so that the runs of deleted tasks are not requeued with the rest.
         batch.reports.extend(self.remove_blocked_members(&mut batch.members));
@@ -216,11 +222,13 @@ impl Dispatcher {
             return None;
         }
 
+        // `wall_ms` is `None` while the clock is not trusted, as after a jump. Nothing may be sent then.
         let now_ms = parts.trusted_clock.wall_ms()?;
         can_send.then_some(now_ms)
     }
 
     /// Makes one try to send the `members`, of which there must be at least one, and waits for the response.
+    /// `permit_holder` is the run whose concurrency permit the whole request uses.
     async fn send_request(&self, permit_holder: Queued, members: &[Member], now_ms: u64) -> Exchange {
         let BatchRequest {
             request,
@@ -231,7 +239,10 @@ impl Dispatcher {
 
         let began = self.0.parts.clock.monotonic();
         let (pre_send_check, refusals) = self.build_pre_send_check(permit_holder, members);
-        // During this call, the check fills in `refusals`, and the reader of the response fills in `rejected_runs`.
+
+        // This call fills in two shared lists:
+        // - `refusals`, before sending: the runs that this node may no longer send, such as those of deleted tasks.
+        // - `rejected_runs`, from the response: the runs that the receiver did not accept.
         let ((result, captured), connection_info) = self
             .deliver(permit_holder, first_attempt, request, response_handling, pre_send_check)
             .await;
@@ -247,12 +258,16 @@ impl Dispatcher {
         }
     }
 
-    /// Turns every member into a report, now that the batch's request has ended with `answer`. `is_sent` says whether
-    /// any of the request may have reached the receiver.
+    /// Turns every member into a report, now that the batch's request has ended.
+    ///
+    /// `answer` is the HTTP status or the network error, and `exchange` has the request's timing and other details.
+    /// `is_sent` says whether any of the request may have reached the receiver.
     fn finish_members(&self, batch: &mut OutgoingBatch, exchange: &Exchange, answer: TargetAnswer, is_sent: bool) {
         self.0.parts.metrics.batches.inc();
 
-        let must_split = self.handle_too_large(batch.permit_holder.flow(), &batch.members, answer);
+        // A 413 (Content Too Large) lowers the flow's limit on batch size. A batch of several runs must then be split.
+        let flow = batch.permit_holder.flow();
+        let must_split = self.lower_size_limit_if_too_large(flow, &batch.members, answer);
         if must_split {
             // Make the runs due again at once, so that they form smaller batches.
             let due_again = |member: Member| member.unsent(REVISIT_AT_ONCE);
@@ -303,7 +318,7 @@ impl Dispatcher {
 
     /// Adapts the flow's limit on batch size if the receiver has rejected the request with 413 (Content Too Large).
     /// Returns whether the runs should be sent again in smaller batches, which is impossible for a single run.
-    fn handle_too_large(&self, flow: FlowKey, members: &[Member], answer: TargetAnswer) -> bool {
+    fn lower_size_limit_if_too_large(&self, flow: FlowKey, members: &[Member], answer: TargetAnswer) -> bool {
         let is_too_large = matches!(answer, TargetAnswer::Status { code: TOO_LARGE, .. });
         // A 413 is not a rejection if a task lists it among its success statuses.
         if !is_too_large || members.iter().any(|member| member.task.success.includes(TOO_LARGE)) {
@@ -356,9 +371,11 @@ impl Dispatcher {
     /// Builds the check that the HTTP client calls once its connection is open, just before it writes the request.
     ///
     /// The check marks as in flight each run that may still be sent, and passes only if all may. It writes one flag per
-    /// member to the returned list: `true` if that run was refused.
+    /// member to the returned list: `true` if that run was refused. `permit_holder` is the run whose concurrency permit
+    /// the whole request uses.
     fn build_pre_send_check(&self, permit_holder: Queued, members: &[Member]) -> (MaySend, Arc<Refusals>) {
         let refusals = Arc::new(Refusals::default());
+        // `members` is already sorted by Raft group, so splitting keeps its order, and the flags line up with it.
         let runs_by_group = split_by_group(members);
 
         let dispatcher = self.clone();

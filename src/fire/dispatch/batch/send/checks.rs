@@ -63,12 +63,12 @@ impl Dispatcher {
         let node_may_send = !self.0.is_stopping.load(Ordering::SeqCst) && group.may_fire();
         let trusted_now_ms = parts.trusted_clock.wall_ms();
 
-        let check_runs = |timers: &mut Window| {
+        let check_runs = |window: &mut Window| {
             let mut verdicts = Vec::with_capacity(runs.len());
             for (run, attempt) in runs {
                 let is_due = trusted_now_ms.is_some_and(|now_ms| now_ms >= attempt.not_before_ms);
                 let verdict = if node_may_send && is_due {
-                    try_mark_in_flight(timers, run, attempt)
+                    try_mark_in_flight(window, run, attempt)
                 } else {
                     Verdict::Refused
                 };
@@ -77,8 +77,8 @@ impl Dispatcher {
             verdicts
         };
 
-        let window = parts.windows.of(group.id());
-        let verdicts_if_leader = window.with(check_runs);
+        // The window holds the group's timers in memory. Only the leader has one, so `with` returns `None` elsewhere.
+        let verdicts_if_leader = parts.windows.of(group.id()).with(check_runs);
         verdicts_if_leader.unwrap_or_else(|| vec![Verdict::Refused; runs.len()])
     }
 }
