@@ -88,7 +88,7 @@ async fn write_flow_limits(client: &Client, flow: &FlowLine, owner: Option<&str>
 /// Builds the query that makes the node accept the flow's name even if it is over today's length limit. An export can
 /// have such a name, because release 0.1.0 had no limit.
 fn allow_long_name(flow: &FlowLine) -> FlowWriteQuery {
-    // Set the parameter only if it is needed, because it requires a token for all namespaces.
+    // The node ignores this parameter if the token is limited to one namespace.
     let is_too_long = flow.name.len() > FLOW_NAME_BYTES_MAX;
     FlowWriteQuery {
         imported: is_too_long.then_some(true),
