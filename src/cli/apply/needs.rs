@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::apply::manifest::{Body, Item, refusal};
 use crate::resource::found;
 use xcron_client::Client;
-use xcron_core::features::periods::form::parents as validate_parent_ids;
+use xcron_core::features::periods::form;
 use xcron_core::features::periods::needs::Ancestors;
 use xcron_types::v1::TaskSpec;
 
@@ -73,7 +73,7 @@ impl<'a> DependencyGraph<'a> {
     /// Counts the ancestors of the task `child`, starting from its direct parents. Fails on a cycle or an unknown
     /// parent.
     async fn count_ancestors_of(&mut self, child: &Item, parent_ids: Vec<String>) -> anyhow::Result<usize> {
-        let Ok(parent_ids) = validate_parent_ids(parent_ids) else {
+        let Ok(parent_ids) = form::parents(parent_ids) else {
             // The node will report the mistake when the task is compared.
             return Ok(0);
         };

@@ -17,7 +17,7 @@ use xcron_core::features::calendars::{CalendarCopy, CalendarId};
 use xcron_core::features::periods::form::{retired_calendar_key, show_retired};
 use xcron_core::features::periods::ledger::Unmet;
 use xcron_core::features::periods::list::{list_periods, list_retired};
-use xcron_core::features::periods::needs::{Ancestors, Question, sibling as id_in_namespace_of};
+use xcron_core::features::periods::needs::{Ancestors, Question, sibling};
 use xcron_core::intent::{Intent, Rejection, Request};
 use xcron_core::release::Feature;
 use xcron_core::secondary_index::{self, Facet};
@@ -302,7 +302,7 @@ impl Router {
         // The search does no I/O: it names the ancestor that it wants next, and this loop looks up that task's parents.
         let mut search = Ancestors::new(write.id.id(), added_parents.into_iter());
         while let Some(name) = search.wanted() {
-            let Some(ancestor) = id_in_namespace_of(&write.id, name) else {
+            let Some(ancestor) = sibling(&write.id, name) else {
                 // The name is not a valid id. That does not happen, because the API validates every parent's name.
                 break;
             };

@@ -7,7 +7,7 @@ use crate::Metrics;
 use crate::flows::expected::UpcomingRuns;
 use crate::flows::followers::{LimitedQueue, Stage, demand_on_earlier_limit, share};
 use crate::flows::slots::{LedGroups, RateSlots, SelfGrants, fallback_slot};
-use crate::flows::{Iteration, Ledgers as Limiter};
+use crate::flows::{Iteration, Ledgers};
 use crate::queues::TargetLoad;
 use xcron_core::flow::{Ask, Grant, Pace};
 use xcron_core::target::Target;
@@ -187,7 +187,7 @@ impl Flow {
         &mut self,
         limit_key: Target,
         queues: &mut [&mut LimitedQueue],
-        limiter: &dyn Limiter,
+        limiter: &dyn Ledgers,
         iteration: &mut Iteration<'_>,
     ) {
         self.update_gauges(queues);
@@ -298,7 +298,7 @@ impl Flow {
         &mut self,
         flow_key: Target,
         demand: &Demand,
-        limiter: &dyn Limiter,
+        limiter: &dyn Ledgers,
         iteration: &mut Iteration<'_>,
     ) -> u32 {
         let Some(pace) = self.pace else {

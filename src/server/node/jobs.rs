@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::config::{Config, NODE_ORIGINS as NODES_PLACEHOLDER};
+use crate::config::{Config, NODE_ORIGINS};
 use crate::node::world::World;
 use xcron_cluster::admin::{Cluster, ClusterCalls};
 use xcron_cluster::gossip::{ClusterView, Member};
@@ -146,7 +146,7 @@ impl MemberOrigins {
     /// unable to reach the nodes directly.
     pub(super) fn new<P>(config: &Config, world: &World<P>) -> Option<Arc<Self>> {
         let template = config.shared_origins();
-        if !config.is_set_up() || !template.iter().any(|origin| origin == NODES_PLACEHOLDER) {
+        if !config.is_set_up() || !template.iter().any(|origin| origin == NODE_ORIGINS) {
             return None;
         }
 
@@ -201,7 +201,7 @@ impl MemberOrigins {
 
         let mut origins = Vec::new();
         for entry in &self.template {
-            if entry == NODES_PLACEHOLDER {
+            if entry == NODE_ORIGINS {
                 self.append_member_origins(&view, &mut origins);
             } else {
                 origins.push(entry.clone());

@@ -25,7 +25,7 @@ use crate::v1::writes::{RETRY_NEEDS_KEY, bind_key_to_request, check_note, error_
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Failed;
 use xcron_core::features::periods::notes;
-use xcron_core::features::periods::request::to_backfill as periods_to_backfill;
+use xcron_core::features::periods::request::to_backfill;
 use xcron_core::intent::{Condition, Intent, When, Written, dues_to_backfill};
 use xcron_core::task::{Definition, Task, TaskState, TaskView};
 use xcron_schedule::Day;
@@ -361,7 +361,7 @@ fn plan_period_backfill(
     wording: &ErrorWording,
 ) -> Result<BackfillPlan, ApiError> {
     let to_ms = range_ms.end;
-    let periods = match periods_to_backfill(task, state, range_ms) {
+    let periods = match to_backfill(task, state, range_ms) {
         Ok(periods) => periods,
         Err(rejection) => return Err(wording.error(Failed::Rejected(rejection))),
     };

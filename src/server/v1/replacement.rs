@@ -19,7 +19,7 @@ use crate::http::{ApiError, Incoming, Input, JsonBytes, Signature, call};
 use crate::v1::writes::error_wording;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::form::read;
-use xcron_core::form::replace::{fields_to_keep, is_written_back, keeping as parse_with_stored_fields};
+use xcron_core::form::replace::{fields_to_keep, is_written_back, keeping};
 use xcron_core::intent::Condition;
 use xcron_core::task::Definition;
 use xcron_types::id::TaskId;
@@ -192,7 +192,7 @@ impl Replacement {
         if !kept_fields.is_empty()
             && let Some(stored) = read_stored_definition(api, self.timeout, id).await?
         {
-            let (definition, note) = parse_with_stored_fields(&kept_fields, body, &stored, id.namespace(), now_ms)?;
+            let (definition, note) = keeping(&kept_fields, body, &stored, id.namespace(), now_ms)?;
             return Ok((definition, note));
         }
 

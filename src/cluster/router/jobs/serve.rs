@@ -12,7 +12,7 @@ use crate::router::replica::{OLDER_RELEASE, Replicas};
 use crate::router::replica::{before_freeze, fail_if_frozen};
 use xcron_core::apply::View;
 use xcron_core::features::jobs::ruling::{ReportDecision, decide_claimed};
-use xcron_core::features::jobs::{decide_cancel, response as response_for_state};
+use xcron_core::features::jobs::{decide_cancel, response};
 use xcron_core::features::periods::retired::decide_result;
 use xcron_core::intent::Rejection;
 use xcron_core::op::job::{JobOp, JobTicket};
@@ -109,7 +109,7 @@ fn response_for_missing_task(
 
     // Tell the worker to cancel the job. The exception is a job that had ended before the task was deleted, whose
     // report may simply be acknowledged.
-    let instructions = response_for_state(state, ticket, report);
+    let instructions = response(state, ticket, report);
     // A fencing token goes to the one worker that wins the right to run a job. Without a task, no worker can win.
     let fencing_token = None;
     ClaimResponse::new(instructions, fencing_token)

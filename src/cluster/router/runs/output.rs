@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::router::alerts::alert_rows as read_all_rows;
+use crate::router::alerts::alert_rows;
 use crate::router::replica::Replicas;
 use crate::router::scan;
 use crate::supervisor::{LeaderLoop, LedGroup, supervise};
@@ -55,7 +55,7 @@ async fn keep(group: LedGroup, share: u64) -> Result<Infallible, StoreError> {
 /// Drops the oldest output of each namespace that has more than `bytes_max` of it in the group.
 async fn prune(group: &LedGroup, bytes_max: u64) -> Result<(), StoreError> {
     let all_namespaces = &[];
-    let usage_by_namespace = read_all_rows::<OutputUsage>(group.store(), all_namespaces).await?;
+    let usage_by_namespace = alert_rows::<OutputUsage>(group.store(), all_namespaces).await?;
 
     for (usage_key, OutputUsage(bytes)) in usage_by_namespace {
         let eviction = Eviction::new(bytes, bytes_max);

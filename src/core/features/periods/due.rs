@@ -38,19 +38,6 @@ impl RestoredLedgers {
 ///
 /// `restored` describes the cluster's latest restore from a backup.
 pub fn review(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
-    pending_ledger_update(task, state, restored, now_ms)
-}
-
-/// Returns the operation that brings the task's ledger (its record of which periods are done) up to date. `None` if the
-/// task has no `period`, or there is nothing to update.
-///
-/// `restored` describes the cluster's latest restore from a backup.
-fn pending_ledger_update(
-    task: &Task,
-    state: &TaskState,
-    restored: RestoredLedgers,
-    now_ms: u64,
-) -> Option<Op<'static>> {
     let ledger = state.ledger.as_deref()?;
     let period_dates = Dates::of(task)?;
 
@@ -160,7 +147,7 @@ fn old_cluster_horizon_ms(ledger: &PeriodLedger, state: &TaskState, restored: Re
 /// A ledger can be out of date, as after an edit or after the restore from a backup that `restored` describes. This
 /// then returns the operation that updates it instead.
 pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_ms: u64) -> Option<Op<'static>> {
-    if let Some(update) = pending_ledger_update(task, state, restored, now_ms) {
+    if let Some(update) = review(task, state, restored, now_ms) {
         return Some(update);
     }
     if state.pause.is_some() {
@@ -328,7 +315,7 @@ pub(crate) fn before_retiring(
 ) -> Option<Op<'static>> {
     // A ledger that is out of date, as after an edit or the latest restore from a backup, must be updated first. The
     // leader then calls this function again.
-    if let Some(update) = pending_ledger_update(task, state, latest_restore, at_ms) {
+    if let Some(update) = review(task, state, latest_restore, at_ms) {
         return Some(update);
     }
 

@@ -12,7 +12,7 @@ use crate::v1::directory::ResourceCaller;
 use crate::v1::reads::failed_read_error;
 use xcron_cluster::router::{Consistency, Cursor, Page};
 use xcron_core::features::calendars::CalendarId;
-use xcron_core::features::periods::notes::of_calendar as notes_on_past_dates;
+use xcron_core::features::periods::notes;
 use xcron_core::secondary_index::Facet;
 use xcron_core::task::{Life, Task, TaskView};
 use xcron_schedule::{Calendar, Day, Timetable, steps};
@@ -133,7 +133,7 @@ pub(super) async fn read_calendar_tasks(
 
         for view in page.tasks {
             if found.notes.len() < NOTES_MAX {
-                let notes = notes_on_past_dates(&view, &old.days, &new.days, api.clock.wall_ms());
+                let notes = notes::of_calendar(&view, &old.days, &new.days, api.clock.wall_ms());
                 found.notes.extend(notes);
             }
             found.add_if_pending_and_using_calendar(view, calendar_id);

@@ -16,7 +16,7 @@ use crate::v1::writes::error_wording;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Failed;
 use xcron_core::directory::Directory;
-use xcron_core::features::undelete::{check as check_eligibility, was_deleted_in_bulk};
+use xcron_core::features::undelete::{check, was_deleted_in_bulk};
 use xcron_core::form::read;
 use xcron_core::intent::{self, Intent};
 use xcron_core::task::{Definition, Life, TaskState};
@@ -60,7 +60,7 @@ pub(super) async fn undelete(
     validate_request(&id, body_id.as_ref(), query.revision)?;
 
     let stored = read_state_and_delete_time(&api, timeout, &id).await?;
-    let delete_to_undo = match check_eligibility(&query, &definition, stored.state.as_ref(), stored.deleted_ms) {
+    let delete_to_undo = match check(&query, &definition, stored.state.as_ref(), stored.deleted_ms) {
         Ok(delete_to_undo) => delete_to_undo,
         Err(reason_to_leave_alone) => return Ok(Json(stored.response(reason_to_leave_alone))),
     };
