@@ -233,7 +233,7 @@ fn read_key_page(store: &GroupStore, namespace: &str, from: &[u8]) -> Result<Ind
     let non_default_name = if namespace == DEFAULT { None } else { Some(namespace) };
 
     // Prefer the namespace's own index, because its hash order gives a less biased sample than the order of ids. The
-    // default namespace and very large ones have no such index.
+    // default namespace has no such index.
     if let Some(name) = non_default_name
         && let Some(page) = store.with_facet_bounded(namespace_index(name), from, ROWS_PER_PAGE)?
     {
