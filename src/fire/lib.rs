@@ -8,6 +8,7 @@ pub mod features;
 pub mod firing;
 pub mod flows;
 pub mod group;
+mod keys;
 mod metrics;
 mod outbox;
 pub mod queues;

@@ -94,7 +94,7 @@ pub struct Queues<K, T> {
     limits: QueueLimits,
     /// A request takes a second permit until it has its connection.
     counts_connecting: bool,
-    flow_queues: FastMap<K, FlowQueue<K, T>>,
+    by_flow: FastMap<K, FlowQueue<K, T>>,
     namespaces: BTreeMap<Arc<str>, Space<K>>,
     /// The namespaces that want a permit. Fewest permits first, then by turn.
     ready: BTreeSet<(usize, u64, Arc<str>)>,
@@ -129,7 +129,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         Self {
             limits,
             counts_connecting: false,
-            flow_queues: FastMap::default(),
+            by_flow: FastMap::default(),
             namespaces: BTreeMap::new(),
             ready: BTreeSet::new(),
             quotas: None,
@@ -156,14 +156,14 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// The owner of a flow, if it is known. A named flow may call another host after a pause.
     pub fn owner(&self, target: K) -> Option<FlowOwner<K>> {
-        let queue = self.flow_queues.get(&target)?;
+        let queue = self.by_flow.get(&target)?;
         (queue.idle.is_none() || queue.owner.host == target).then(|| queue.owner.clone())
     }
 
     /// Adds an item. A flow keeps its owner until it is idle.
     pub fn push_for(&mut self, target: K, owner: &FlowOwner<K>, item: T) {
         self.turns += 1;
-        let queue = self.flow_queues.entry(target).or_insert_with(|| FlowQueue {
+        let queue = self.by_flow.entry(target).or_insert_with(|| FlowQueue {
             owner: owner.clone(),
             waiting: VecDeque::new(),
             in_flight: 0,
@@ -230,7 +230,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Records the result of an attempt for the health of its flow. `began` is the monotonic time of its start.
     pub fn record_reaction(&mut self, target: K, reaction: Reaction, began: Duration) {
         let most = self.limits.in_flight_per_target_max;
-        let Some(queue) = self.flow_queues.get_mut(&target) else {
+        let Some(queue) = self.by_flow.get_mut(&target) else {
             return;
         };
         queue.record.note(reaction, began, most);
@@ -243,7 +243,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// Drops the waiting items for which `keep` returns false.
     pub fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
-        let mut targets: Vec<_> = self.flow_queues.keys().copied().collect();
+        let mut targets: Vec<_> = self.by_flow.keys().copied().collect();
         targets.sort_unstable();
         for target in targets {
             self.change(target, |queue| queue.waiting.retain(&mut keep));
@@ -282,7 +282,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// Whether each attempt of this flow must be counted by a limit, so that an item may make only one.
     pub fn is_metered(&self, target: K) -> bool {
-        let space = || self.namespaces.get(&self.flow_queues.get(&target)?.owner.namespace);
+        let space = || self.namespaces.get(&self.by_flow.get(&target)?.owner.namespace);
         let has_quota = || space().is_some_and(Space::has_quota);
         self.counts_connecting || self.needs_permit(target) || has_quota()
     }
@@ -309,7 +309,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         let Some(granted) = self
             .flow_permits
             .get_mut(&target)
-            .filter(|_| self.flow_queues.contains_key(&target))
+            .filter(|_| self.by_flow.contains_key(&target))
         else {
             return;
         };
@@ -325,7 +325,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// What a limited flow has.
     pub fn load(&self, target: K) -> TargetLoad {
         let granted = self.flow_permits.get(&target).map_or(0, |granted| *granted as usize);
-        let queue = self.flow_queues.get(&target);
+        let queue = self.by_flow.get(&target);
         TargetLoad {
             wanting: queue.map_or(0, |queue| queue.waiting.len()).saturating_sub(granted),
             held: queue.map_or(0, |queue| queue.in_flight) + granted,
@@ -335,12 +335,12 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// The flow's first item that has no flow permit yet.
     pub(crate) fn first_wanting(&self, target: K) -> Option<&T> {
         let granted = self.flow_permits.get(&target).map_or(0, |granted| *granted as usize);
-        self.flow_queues.get(&target)?.waiting.get(granted)
+        self.by_flow.get(&target)?.waiting.get(granted)
     }
 
     /// What a flow has, for people. The queues know neither `attempts` nor `is_failing`.
     pub fn activity(&self, target: K) -> FlowActivity {
-        let Some(queue) = self.flow_queues.get(&target) else {
+        let Some(queue) = self.by_flow.get(&target) else {
             return FlowActivity::default();
         };
         let allowed = queue.record.allowed;
@@ -360,19 +360,19 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// Whether the target of the flow is known not to answer.
     pub fn is_silent(&self, target: K) -> bool {
-        let queue = self.flow_queues.get(&target);
+        let queue = self.by_flow.get(&target);
         queue.is_some_and(|queue| queue.record.health() == Health::Silent)
     }
 
     /// Flows whose targets do not answer, and that have items.
     pub fn silent(&self) -> usize {
-        let busy = self.flow_queues.values().filter(|queue| queue.idle.is_none());
+        let busy = self.by_flow.values().filter(|queue| queue.idle.is_none());
         busy.filter(|queue| queue.record.health() == Health::Silent).count()
     }
 
     /// The items of a flow that wait, and those in flight.
     pub fn counts(&self, target: K) -> (usize, usize) {
-        let queue = self.flow_queues.get(&target);
+        let queue = self.by_flow.get(&target);
         queue.map_or((0, 0), |queue| (queue.waiting.len(), queue.in_flight))
     }
 
@@ -394,7 +394,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// Changes the queue of one flow, and keeps all indexes and counters up to date.
     fn change<R>(&mut self, target: K, change: impl FnOnce(&mut FlowQueue<K, T>) -> R) -> Option<R> {
-        let queue = self.flow_queues.get_mut(&target)?;
+        let queue = self.by_flow.get_mut(&target)?;
         if let Some(since) = queue.idle.take() {
             self.idle.remove(&since);
         }
@@ -444,7 +444,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Remembers an idle flow, if there is something to remember. At the limit the oldest one is forgotten.
     fn remember_idle(&mut self, target: K) {
         self.turns += 1;
-        match self.flow_queues.get_mut(&target) {
+        match self.by_flow.get_mut(&target) {
             Some(queue) if !queue.record.is_blank() => {
                 queue.record.rest();
                 queue.capacity = None;
@@ -452,13 +452,13 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
                 self.idle.insert(self.turns, target);
             }
             _ => {
-                self.flow_queues.remove(&target);
+                self.by_flow.remove(&target);
             }
         }
         if self.idle.len() > REMEMBERED_MAX
             && let Some((_, oldest)) = self.idle.pop_first()
         {
-            self.flow_queues.remove(&oldest);
+            self.by_flow.remove(&oldest);
         }
     }
 }

@@ -1,3 +1,5 @@
+//! Tests of the receiver: signatures, duplicates and fencing.
+
 use std::future::ready;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

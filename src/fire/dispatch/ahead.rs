@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::dispatch::enqueue::{FlowKey, HostKey};
 use crate::dispatch::{Dispatcher, until_next_second};
+use crate::keys::{FlowKey, HostKey};
 use crate::window::UpcomingFires;
 use xcron_core::apply::View;
 use xcron_core::retry::TargetAnswer;

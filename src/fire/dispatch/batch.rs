@@ -7,11 +7,11 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
-use crate::dispatch::enqueue::FlowKey;
 use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::outcomes::{ActiveRun, REVISIT_AT_ONCE};
 use crate::dispatch::read::Step;
 use crate::dispatch::{Dispatcher, Pressure, Queued};
+use crate::keys::FlowKey;
 use crate::window::{Ticket, Window};
 use crate::windows::GroupWindow;
 use xcron_core::batch::item_bytes;

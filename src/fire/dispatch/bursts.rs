@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::dispatch::Dispatcher;
-use crate::dispatch::enqueue::FlowKey;
+use crate::keys::FlowKey;
 use crate::window::DuePosition;
 use xcron_cluster::raft::Group;
 use xcron_core::apply::{TimerKind, View};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::dispatch::batch::WaitingRun;
 use crate::dispatch::{Dispatcher, Queued};
+use crate::keys::{FlowKey, HostKey};
 use crate::queues::FlowOwner;
 use crate::window::Next;
 use crate::windows::GroupWindow;
@@ -18,11 +19,6 @@ use xcron_core::target::{Target, target_in};
 use xcron_core::task::Task;
 use xcron_storage::store::StoreError;
 use xcron_types::id::{GroupId, Namespace, TaskId};
-
-/// The hash that identifies a flow: a set of tasks that share a queue and limits.
-pub(super) type FlowKey = Target;
-/// The hash of a namespace and a URL's scheme, host and port.
-pub(super) type HostKey = Target;
 
 impl Queued {
     /// The flow in whose queue the run waits.
@@ -223,7 +219,7 @@ fn admit_flows_and_list_overflow<'f>(
 }
 
 /// Tells a Raft group's `window` that the dispatcher has given the run up, without scheduling another try.
-pub(super) fn release_unstarted(window: &GroupWindow, run: &Queued, now_ms: u64) {
+fn release_unstarted(window: &GroupWindow, run: &Queued, now_ms: u64) {
     window.released(&run.ticket(), Next::Nothing, now_ms);
 }
 

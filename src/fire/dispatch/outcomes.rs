@@ -11,7 +11,6 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue};
-use crate::dispatch::enqueue::release_unstarted;
 use crate::dispatch::loaded_task::AttemptOutcome;
 use crate::dispatch::responses::push_attempt;
 use crate::dispatch::{Dispatcher, Pressure, Queued, REQUEUE_MS};
@@ -117,7 +116,7 @@ impl Dispatcher {
             return Some(ActiveRun::new(run, group));
         }
 
-        release_unstarted(window, &run, self.0.parts.trusted_clock.best_ms());
+        window.released(&run.ticket(), Next::Nothing, self.0.parts.trusted_clock.best_ms());
         None
     }
 

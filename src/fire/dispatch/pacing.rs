@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::batch::WaitingRun;
-use crate::dispatch::enqueue::FlowKey;
 use crate::dispatch::loaded_task::LoadedTask;
+use crate::keys::FlowKey;
 use crate::queues::Queues;
 use xcron_core::target::Target;
 use xcron_outbound::deliver::{Pacing, Precedence};

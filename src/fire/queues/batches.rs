@@ -44,6 +44,6 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     }
 
     pub fn has_batches(&self, flow: K) -> bool {
-        self.flow_queues.get(&flow).is_some_and(|queue| queue.has_batches)
+        self.by_flow.get(&flow).is_some_and(|queue| queue.has_batches)
     }
 }

@@ -53,7 +53,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     }
 
     fn capacity(&self, flow: K) -> Option<&Capacity> {
-        self.flow_queues.get(&flow)?.capacity.as_ref()
+        self.by_flow.get(&flow)?.capacity.as_ref()
     }
 
     /// Updates the estimate of how many requests the flow's receiver can take at once, from the result of one request.

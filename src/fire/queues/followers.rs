@@ -16,7 +16,7 @@ pub(super) struct Parents<K> {
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Makes a flow that has items a follower, until it is idle. Call this before any of its new items can start.
     pub(crate) fn inherit_limits(&mut self, flow: K, timers: K) {
-        let Some(host) = self.flow_queues.get(&flow).map(|queue| queue.owner.host) else {
+        let Some(host) = self.by_flow.get(&flow).map(|queue| queue.owner.host) else {
             return;
         };
         if self.followers.insert(flow, Parents { timers, host }).is_some() {

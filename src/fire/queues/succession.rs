@@ -22,7 +22,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
 
         // If only the flow's own concurrency limit holds its items back, the freed permit starts exactly one of them.
-        let queue = self.flow_queues.get_mut(&flow)?;
+        let queue = self.by_flow.get_mut(&flow)?;
         let namespace = self.namespaces.get_mut(&queue.owner.namespace)?;
         if !queue.is_responsive_and_at_limit() || namespace.has_quota() {
             return None;

@@ -219,8 +219,8 @@ fn the_number_of_remembered_idle_targets_is_limited() {
         let reaction = [None, Some(Reaction::Answer), Some(Reaction::Silence)][target % 3];
         end(&mut queues, target, reaction);
     }
-    assert_eq!(queues.flow_queues.len(), REMEMBERED_MAX);
-    assert_eq!(queues.idle.len(), queues.flow_queues.len());
+    assert_eq!(queues.by_flow.len(), REMEMBERED_MAX);
+    assert_eq!(queues.idle.len(), queues.by_flow.len());
     assert!(queues.ready.is_empty());
     assert_eq!((queues.waiting(), queues.in_flight()), (0, 0));
 }
@@ -265,7 +265,7 @@ proptest! {
             for _ in 0..flying.remove(&0).unwrap_or(0) {
                 end(&mut queues, 0, Some(Reaction::Answer));
             }
-            while queues.flow_queues[&0].in_flight + queues.flow_queues[&0].waiting.len() > 0 {
+            while queues.by_flow[&0].in_flight + queues.by_flow[&0].waiting.len() > 0 {
                 let next: Vec<_> = drain(&mut queues);
                 prop_assert!(next.iter().any(|(target, ())| *target == 0), "the healthy target waits");
                 for (target, ()) in next {

@@ -10,10 +10,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
-use crate::dispatch::enqueue::FlowKey;
 use crate::dispatch::loaded_task::{AttemptOutcome, EndedAttempt, LoadedTask};
 use crate::dispatch::outcomes::{ActiveRun, REVISIT_AT_ONCE};
 use crate::dispatch::{Dispatcher, Queued};
+use crate::keys::FlowKey;
 use xcron_core::batch::{self, Item};
 use xcron_core::due::DueAttempt;
 use xcron_core::retry::TargetAnswer;

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use crate::features::alerts::channel::word;
-use crate::features::alerts::incidents::MINUTE_MS;
 use crate::features::alerts::incidents::observation::{Observation, Observations, one_line};
 use crate::features::alerts::incidents::subject::Subject;
 use crate::features::alerts::message::EventKind;
@@ -14,6 +13,8 @@ use crate::features::overdue::item::command;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::instant::duration;
 use xcron_types::text::{counted, thousands};
+
+const MINUTE_MS: u64 = 60_000;
 
 /// The number of incidents that get a paragraph. The others are only named.
 const DETAILED_MAX: usize = 8;

@@ -8,7 +8,6 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use xcron_core::apply::{TimerKind, View};
-use xcron_core::target::Target;
 use xcron_storage::store::{Due, GroupStore, StoreError};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{ALERT_SWEEP_ROWS_PER_TASK, WATCHED_FLOWS_MAX};
@@ -21,9 +20,6 @@ const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
 
 /// A timer's place in the due index: its time and its task.
 type Position = (u64, TaskKey);
-
-/// The hash that identifies a flow: a set of tasks of one namespace that share a queue.
-type FlowKey = Target;
 
 #[derive(Default)]
 pub(super) struct LateRuns {
