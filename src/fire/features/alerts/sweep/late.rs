@@ -7,6 +7,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::keys::FlowKey;
 use xcron_core::apply::{TimerKind, View};
 use xcron_storage::store::{Due, GroupStore, StoreError};
 use xcron_types::id::TaskKey;
