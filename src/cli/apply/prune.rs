@@ -45,7 +45,7 @@ pub(super) async fn add_deletes(
 struct OwnTasks {
     /// The id and the revision of each task that is no longer in the files.
     missing_from_files: BTreeSet<(String, u32)>,
-    /// Those of the missing tasks that have a `period`, by id. Renaming such a task could repeat finished work.
+    /// The missing tasks that have a `period`, by id. Renaming such a task could repeat finished work.
     rename_candidates: BTreeMap<String, TaskInfo>,
     /// For each calendar's name, the number of pending tasks that use it.
     pending_per_calendar: BTreeMap<String, u64>,

@@ -418,7 +418,7 @@ fn diff_due_times(old: &[Timestamp], new: &[Timestamp], pairing: &Pairing) -> Ve
     changes
 }
 
-/// Those of `times` that are not in `other`, which must be sorted.
+/// The entries of `times` that are not in `other`, which must be sorted.
 fn difference(times: &[Timestamp], other: &[Timestamp]) -> impl Iterator<Item = Timestamp> {
     times
         .iter()

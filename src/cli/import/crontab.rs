@@ -33,7 +33,8 @@ pub(super) fn read(text: &str, columns: Columns, setting: &Setting<'_>) -> Parse
     read_lines(text, columns, setting, false)
 }
 
-/// The same for `xcron worker`: the callbacks only name their jobs, and the commands are in [`ParsedJobs::commands`].
+/// Like [`read`], but for `xcron worker`. The callbacks only name their jobs, and the commands are in
+/// [`ParsedJobs::commands`].
 pub(super) fn read_for_worker(text: &str, columns: Columns, setting: &Setting<'_>) -> ParsedJobs {
     let mut found = read_lines(text, columns, setting, true);
 
