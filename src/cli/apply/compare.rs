@@ -16,7 +16,7 @@ use xcron_types::json::diff::{FieldChange, changes};
 use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp};
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
-use xcron_types::v1::{Explanation, PauseRequest, TaskDiff, TaskRevision, TaskSpec};
+use xcron_types::v1::{Explanation, PauseRequest, Schedule, TaskDiff, TaskRevision, TaskSpec};
 
 pub(super) const SKIPPED: &str = "skipped: its time has passed, and its schedule has no future run";
 
@@ -225,6 +225,9 @@ impl Comparer<'_> {
         let comparison = match self.dry_run(id, task).await {
             Ok(explanation) => Comparison::of_dry_run(explanation),
             Err(DryRunError::Request(error)) if self.is_calendar_yet_to_be_created(task, &error) => {
+                if self.is_past_end_at(task) {
+                    return self.skip_expired_task(id).await;
+                }
                 self.compare_before_calendar_exists(id, task).await?
             }
             Err(DryRunError::Request(error)) if self.has_schedule_expired(task, &error) => {
@@ -255,11 +258,17 @@ impl Comparer<'_> {
     /// Whether the node has refused `task` because all its runs are in the past, as when a one-shot's time has passed
     /// since the file was written.
     fn has_schedule_expired(&self, task: &TaskSpec, error: &Error) -> bool {
-        let has_no_future_run = has_ended(error);
+        let has_no_future_run = has_ended(&task.schedule, error);
         // A schedule that has no runs although its `start_at` is still ahead is a mistake in the file.
         let start = task.schedule.start_at.and_then(ScheduleTime::timestamp);
         let starts_later = start.is_some_and(|start| start > self.options.now);
         has_no_future_run && !starts_later
+    }
+
+    /// Whether the task's `end_at` has passed, so that it has no future run with any calendar.
+    fn is_past_end_at(&self, task: &TaskSpec) -> bool {
+        let end = task.schedule.end_at.and_then(ScheduleTime::timestamp);
+        end.is_some_and(|end| end < self.options.now)
     }
 
     /// Adjusts the notes that the user sees about a task, and may replace its callback body with an equivalent stored
@@ -440,13 +449,30 @@ fn past_periods_note(task: &TaskSpec) -> Option<String> {
     ))
 }
 
-/// Whether the node has refused a task because it has no future run.
-pub(super) fn has_ended(error: &Error) -> bool {
-    error.problem().is_some_and(|problem| match problem.code {
-        Code::Past | Code::Finished => true,
-        Code::BadSchedule => ScheduleEnd::of_problem(&problem.code, &problem.detail).is_some(),
-        _ => false,
-    })
+/// Whether the node has refused a task because its `schedule` has come to its end.
+///
+/// A schedule that should repeat for ever has not ended if its calendar or its exclusions leave it no run. That is a
+/// mistake in the file, such as a Saturday job on a Monday-to-Friday calendar.
+pub(super) fn has_ended(schedule: &Schedule, error: &Error) -> bool {
+    let Some(problem) = error.problem() else {
+        return false;
+    };
+    if matches!(problem.code, Code::Past | Code::Finished) {
+        return true;
+    }
+
+    match ScheduleEnd::of_problem(&problem.code, &problem.detail) {
+        Some(ScheduleEnd::NoBusinessDay | ScheduleEnd::AllExcluded) => !is_open_ended(schedule),
+        Some(_) => true,
+        None => false,
+    }
+}
+
+/// Whether the schedule has a cron expression or an interval, and no `end_at`.
+fn is_open_ended(schedule: &Schedule) -> bool {
+    let has_repeating_entry = schedule.any.iter().flatten().any(|entry| entry.at.is_none());
+    let repeats = schedule.cron.is_some() || schedule.every.is_some() || has_repeating_entry;
+    repeats && schedule.end_at.is_none()
 }
 
 /// The channels that an alert rule's definition sends to. Empty for any other kind of definition.

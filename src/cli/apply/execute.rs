@@ -58,8 +58,9 @@ async fn execute_step(client: &Client, step: &Step, node_supports_periods: bool)
 
     // Planning normally leaves such a task out, but it cannot check a task whose calendar this same apply creates.
     if step.action == Action::Create
+        && let Some(Body::Task(task)) = &step.body
         && let Some(refusal) = error.downcast_ref::<Error>()
-        && has_no_runs_left(refusal)
+        && has_no_runs_left(task, refusal)
     {
         complain(&format!("note: task {name}: {SKIPPED}"));
         return Ok(StepOutcome::Skipped { task_id: name.clone() });
@@ -73,8 +74,8 @@ async fn execute_step(client: &Client, step: &Step, node_supports_periods: bool)
 
 /// Whether the node has refused a task because its schedule has no run left. A due time that has passed since planning
 /// (`Code::Past`) does not count: the plan has promised that run, so the apply must fail.
-fn has_no_runs_left(refusal: &Error) -> bool {
-    refusal.code() != Some(&Code::Past) && has_ended(refusal)
+fn has_no_runs_left(task: &TaskSpec, refusal: &Error) -> bool {
+    refusal.code() != Some(&Code::Past) && has_ended(&task.schedule, refusal)
 }
 
 /// Sends the request that creates, updates or deletes the step's task or resource.

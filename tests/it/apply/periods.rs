@@ -283,3 +283,37 @@ fn a_plan_refuses_a_new_child_of_a_skipped_parent() {
     ];
     Setup::new().ends("plan", &file(&tasks), 2, "needs parent, which has ended");
 }
+
+/// Builds an apply file with `tasks`, and the Monday-to-Friday calendar `bank`.
+fn file_with_calendar(tasks: &[Value]) -> String {
+    json!({"calendars": [{"name": "bank"}], "tasks": tasks}).to_string()
+}
+
+#[test]
+fn a_plan_sees_that_a_parent_has_ended_before_its_calendar_exists() {
+    let ended = json!({"schedule": {"end_at": "2026-06-01T00:00:00Z", "calendar": {"name": "bank"}}});
+    let tasks = [
+        daily("parent", NOBODY, &ended),
+        daily("child", NOBODY, &json!({"needs": {"tasks": ["parent"]}})),
+    ];
+    Setup::new().ends("plan", &file_with_calendar(&tasks), 2, "needs parent, which has ended");
+}
+
+#[test]
+fn a_task_that_its_calendar_never_lets_run_is_an_error() {
+    let on_saturdays = json!({"schedule": {"cron": "0 1 * * SAT", "calendar": {"name": "bank"}}});
+    let file = file_with_calendar(&[daily("clearing", NOBODY, &on_saturdays)]);
+    let setup = Setup::new();
+
+    // The first apply creates the calendar. From then on, the plan finds the mistake too.
+    setup.ends(APPLY, &file, 2, "no future run on a business day");
+    setup.ends("plan", &file, 2, "no future run on a business day");
+}
+
+#[test]
+fn a_task_with_only_holidays_before_its_end_is_skipped() {
+    let weekend = json!({"schedule": {"cron": "0 1 * * SAT", "end_at": "2027-01-03T00:00:00Z",
+        "calendar": {"name": "bank"}}});
+    let file = file_with_calendar(&[daily("clearing", NOBODY, &weekend)]);
+    Setup::new().ends(APPLY, &file, 0, "skipped: its time has passed");
+}
