@@ -28,6 +28,7 @@ pub(crate) fn problems(job: &Job) -> Vec<String> {
         job,
         directory: job.directory.clone(),
         shell: DEFAULT_SHELL.into(),
+        may_have_new_files: false,
         problems: Vec::new(),
     };
     checker.check_command(&job.argv.iter().map(String::as_str).collect::<Vec<_>>());
@@ -48,6 +49,8 @@ struct ProgramChecker<'j> {
     directory: PathBuf,
     /// The shell that is asked for programs, as each shell has other builtins.
     shell: PathBuf,
+    /// Whether an earlier command of the job has run a program, which may create directories.
+    may_have_new_files: bool,
     problems: Vec<String>,
 }
 
@@ -91,11 +94,14 @@ impl ProgramChecker<'_> {
     fn change_directory(&mut self, directory: &str) -> NextStep {
         self.directory = self.resolve_path(directory);
         if self.directory.is_dir() {
-            NextStep::Continue
-        } else {
-            // The script may create the directory when it runs, so it is unknown which programs will be in it.
-            NextStep::StopChecking
+            return NextStep::Continue;
         }
+
+        if !self.may_have_new_files {
+            self.problems.push(format!("the directory {directory} does not exist"));
+        }
+        // It is unknown which programs will be in the directory once it exists.
+        NextStep::StopChecking
     }
 
     /// Records a problem if `program` cannot be started, and also checks any command in its `arguments`. Returns
@@ -118,7 +124,9 @@ impl ProgramChecker<'_> {
             return NextStep::Continue;
         }
 
-        self.check_nested_command(program, file, arguments)
+        let next_step = self.check_nested_command(program, file, arguments);
+        self.may_have_new_files |= !is_builtin;
+        next_step
     }
 
     /// Checks the command that a wrapper or a shell runs, such as `backup` in `nice backup` or `sh -c backup`. `file`
@@ -132,11 +140,12 @@ impl ProgramChecker<'_> {
         if SHELLS.contains(&name)
             && let ["-c", script, ..] = arguments
         {
-            // Each shell has its own builtins, so use this shell for lookups from here on. The previous shell is not
-            // restored afterwards, which matters only in a case such as `bash -c` inside an `sh` script.
-            self.shell = file;
-            // The nested script runs in its own process, so it cannot affect the outer script's later commands.
+            // The nested script runs in its own process, so its shell and its `cd` do not apply to later commands.
+            let outer_shell = std::mem::replace(&mut self.shell, file);
+            let outer_directory = self.directory.clone();
             self.check_script(script);
+            self.shell = outer_shell;
+            self.directory = outer_directory;
         }
         NextStep::Continue
     }

@@ -30,6 +30,10 @@ fn a_missing_program_is_a_warning() {
         ),
         ("shell = 'ls'\nenvironment.SHELL = '/absent'", "/absent cannot be found"),
         ("shell = 'cd / && A=b ./windows \"$A\"'", "./windows cannot be found"),
+        (
+            "shell = 'cd absent && ./program'",
+            "the directory absent does not exist",
+        ),
         ("shell = 'ls 2>&1 | absent'", "absent is not in"),
         ("shell = 'nice -n 5 flock -n -E 75 lock absent'", "absent is not in"),
     ] {
@@ -47,6 +51,7 @@ fn a_script_that_may_work_gets_no_warning_and_is_not_run() {
     for script in [
         "touch ran > log 2>&1",
         "cd /bin && ./ls",
+        "mkdir -p new && cd new && ./program",
         ". venv/activate; absent",
         "PATH=/opt absent",
         "test -x absent && absent",
