@@ -202,12 +202,11 @@ impl Dispatcher {
     /// Lists the Raft groups whose tasks this node stores, starting with those that it leads. Also returns how many it
     /// leads.
     fn local_groups_with_led_first(&self) -> (Vec<Group>, usize) {
-        let is_led = |group: &Group| group.leads().is_some();
+        let local_groups = self.0.parts.groups.with_tasks();
+        let (mut groups, followed): (Vec<Group>, Vec<Group>) = local_groups.partition(|group| group.leads().is_some());
 
-        let mut groups: Vec<Group> = self.0.parts.groups.with_tasks().collect();
-        // `false` sorts before `true`.
-        groups.sort_by_cached_key(|group| !is_led(group));
-        let led_count = groups.partition_point(is_led);
+        let led_count = groups.len();
+        groups.extend(followed);
         (groups, led_count)
     }
 
