@@ -468,11 +468,24 @@ pub(super) fn has_ended(schedule: &Schedule, error: &Error) -> bool {
     }
 }
 
-/// Whether the schedule has a cron expression or an interval, and no `end_at`.
+/// Whether the schedule repeats for ever: it has an interval or a cron expression without a year, and no `end_at`.
 fn is_open_ended(schedule: &Schedule) -> bool {
-    let has_repeating_entry = schedule.any.iter().flatten().any(|entry| entry.at.is_none());
-    let repeats = schedule.cron.is_some() || schedule.every.is_some() || has_repeating_entry;
-    repeats && schedule.end_at.is_none()
+    if schedule.end_at.is_some() {
+        return false;
+    }
+
+    let is_endless_cron = |cron: Option<&str>| cron.is_some_and(|expression| !has_year(expression));
+    let mut entries = schedule.any.iter().flatten();
+    schedule.every.is_some()
+        || is_endless_cron(schedule.cron.as_deref())
+        || entries.any(|entry| entry.every.is_some() || is_endless_cron(entry.cron.as_deref()))
+}
+
+/// Whether a cron expression names a year. In every dialect, no other field has a number of four digits.
+fn has_year(expression: &str) -> bool {
+    expression
+        .split(|character: char| !character.is_ascii_digit())
+        .any(|number| number.len() == 4)
 }
 
 /// The channels that an alert rule's definition sends to. Empty for any other kind of definition.
