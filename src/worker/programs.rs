@@ -100,7 +100,7 @@ impl ProgramChecker<'_> {
         if !self.may_have_new_files {
             self.problems.push(format!("the directory {directory} does not exist"));
         }
-        // It is unknown which programs will be in the directory once it exists.
+        // The directory does not exist yet, so the programs that later commands start from it cannot be checked.
         NextStep::StopChecking
     }
 
