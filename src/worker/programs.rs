@@ -97,7 +97,9 @@ impl ProgramChecker<'_> {
             return NextStep::Continue;
         }
 
-        if !self.may_have_new_files {
+        // Only the shell knows where a path such as `~billing/bin` leads.
+        let is_path_certain = !directory.starts_with('~');
+        if is_path_certain && !self.may_have_new_files {
             self.problems.push(format!("the directory {directory} does not exist"));
         }
         // The directory does not exist yet, so the programs that later commands start from it cannot be checked.

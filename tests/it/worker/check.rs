@@ -52,6 +52,7 @@ fn a_script_that_may_work_gets_no_warning_and_is_not_run() {
         "touch ran > log 2>&1",
         "cd /bin && ./ls",
         "mkdir -p new && cd new && ./program",
+        "cd ~root && ls",
         ". venv/activate; absent",
         "PATH=/opt absent",
         "test -x absent && absent",
