@@ -274,7 +274,10 @@ fn build(root: &Path, mutations: &[Mutation]) -> anyhow::Result<PathBuf> {
             "--bin",
             "xcron-mutants",
         ])
-        .current_dir(&tree)
+        .arg("--manifest-path")
+        .arg(tree.join("Cargo.toml"))
+        // Cargo looks for `.cargo/config.toml` from its working directory. With other flags, it would rebuild every dependency.
+        .current_dir(root)
         .env("CARGO_TARGET_DIR", &target)
         .output()?;
     // The warnings come from the inserted bugs.
