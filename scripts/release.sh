@@ -23,6 +23,8 @@ fi
 needs_old_glibc() { [ $system = linux ] && [ "${HOST_GLIBC:-}" != 1 ]; }
 
 if needs_old_glibc && [ -z "${XCRON:-}" ]; then use_old_glibc; fi
+# Even an empty RUSTFLAGS replaces the flags of .cargo/config.toml, which give up a little speed for a shorter build.
+export RUSTFLAGS=${RUSTFLAGS-}
 if [ -n "${XCRON:-}" ]; then
     :
 elif [ "$profile" = release ]; then
@@ -31,8 +33,7 @@ elif command -v "${LLVM_PROFDATA:-$(rustc --print target-libdir)/../bin/llvm-pro
     scripts/optimize.sh --features otel
 else
     echo "warning: building without profile-guided optimization; for a faster program, run 'rustup component add llvm-tools'" >&2
-    # Even an empty RUSTFLAGS replaces the flags of .cargo/config.toml, which give up a little speed for a shorter build.
-    RUSTFLAGS=${RUSTFLAGS-} cargo build --locked --profile optimized --features otel
+    cargo build --locked --profile optimized --features otel
 fi
 program=${XCRON:-${CARGO_TARGET_DIR:-target}/$profile/xcron}
 if needs_old_glibc; then check_old_glibc "$program"; fi
