@@ -28,7 +28,7 @@ class JobOutputTest {
     final JobOutput output = new JobOutput(() -> { });
     final BlockingQueue<String> updatePaths = new LinkedBlockingQueue<>();
     volatile int updateStatus = 200;
-    volatile JsonNode lastReport;
+    volatile JsonNode finalReport;
     HttpServer server;
     Sender nodes;
 
@@ -54,8 +54,9 @@ class JobOutputTest {
         if (path.endsWith("/output")) {
             updatePaths.add(path);
             status = updateStatus;
-        } else {
-            lastReport = body;
+        } else if (!body.path("status").asText().equals("running")) {
+            // A heartbeat that was already on its way can arrive after the final report.
+            finalReport = body;
         }
 
         if (status != NO_RESPONSE) {
@@ -72,7 +73,7 @@ class JobOutputTest {
         Run run = Run.read(headers::get, new byte[0]).get(0);
 
         new Job(nodes, run).execute(handler, succeeded -> { });
-        return lastReport.path("output").asText();
+        return finalReport.path("output").asText();
     }
 
     @Test
