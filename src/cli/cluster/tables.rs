@@ -88,6 +88,7 @@ pub(crate) fn nodes_table(status: &ClusterStatus, names: &BTreeMap<String, Strin
         NodeRow {
             node: node.clone(),
             name: names.get(&node.id).cloned(),
+            // How many log entries the slowest replica is behind, among the Raft groups that this node leads.
             lag: led_groups.map(|group| group.lag).max(),
         }
     });

@@ -35,6 +35,7 @@ pub(super) async fn run(api: &Api, show: Show) -> anyhow::Result<()> {
     } else if has_result(ReplicaResult::Damaged) {
         CliError::new(Exit::Failed, "found damaged replicas; they are being repaired")
     } else if verification.intact < verification.groups {
+        // No damage was found, but some Raft groups are not confirmed to be intact.
         CliError::new(Exit::Unavailable, "not every replica could be verified")
     } else {
         return Ok(());
@@ -50,6 +51,7 @@ async fn verify_and_wait(api: &Api) -> anyhow::Result<(bytes::Bytes, Verificatio
 
     loop {
         let response = match api.sdk().verify_cluster().query(&query).send().await {
+            // An older node does not have this route.
             Err(error) if error.status() == Some(hyper::StatusCode::NOT_FOUND) => {
                 return Err(CliError::new(Exit::NotFound, "verification requires xcron 0.2.0 or later").into());
             }
@@ -58,7 +60,8 @@ async fn verify_and_wait(api: &Api) -> anyhow::Result<(bytes::Bytes, Verificatio
 
         let verification = response.value;
         if verification.pending == 0 {
-            // No check is running. An unverified group may be electing a leader, so allow it a few more polls.
+            // No group is queued or being checked. A group that still has no result may be electing a leader, so
+            // poll a few more times before giving up on it.
             idle_polls += 1;
             if verification.unverified.is_empty() || idle_polls > IDLE_POLLS_MAX {
                 return Ok((response.body, verification));

@@ -41,7 +41,7 @@ pub(super) async fn run(api: &Api, args: &Args) -> anyhow::Result<()> {
 async fn wait_until_settled(api: &Api, timeout_ms: u64) -> anyhow::Result<ClusterStatus> {
     let clock = SystemClock::default();
     let deadline = clock.monotonic() + Duration::from_millis(timeout_ms);
-    let mut last_reason = String::new();
+    let mut last_printed_reason = String::new();
     let mut clean_checks = 0;
 
     loop {
@@ -66,15 +66,16 @@ async fn wait_until_settled(api: &Api, timeout_ms: u64) -> anyhow::Result<Cluste
         };
         clean_checks = 0;
 
+        // Only a poll that finds an obstacle can time out, so a series of clean polls may finish after the deadline.
         if clock.monotonic() >= deadline {
             let message = format!("it is not safe to stop a node after {}: {reason}", duration(timeout_ms));
             let error = CliError::new(Exit::Failed, message).next("see 'xcron cluster status'");
             return Err(error.into());
         }
 
-        if reason != last_reason {
+        if reason != last_printed_reason {
             complain(&format!("waiting: {reason}"));
-            last_reason = reason;
+            last_printed_reason = reason;
         }
         sleep(POLL_INTERVAL).await;
     }

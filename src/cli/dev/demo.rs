@@ -32,6 +32,7 @@ const PAYMENT_DEADLINE_SECS: u64 = 30 * 60;
 const PAID_AFTER_ORDERS: u64 = 20;
 
 /// Creates the demo's receivers and tasks, and keeps creating orders in the background until the runtime ends.
+/// `apis` has the nodes' URLs.
 pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()> {
     let client = Client::builder().endpoints(apis).build()?;
     let services = Services::start(apis, client.clone())?;
@@ -148,6 +149,8 @@ async fn create_recurring_tasks(client: &Client, services: &Services, now_ms: u6
 async fn create_pipeline(client: &Client, receiver_url: &str, today: jiff::civil::Date) -> anyhow::Result<()> {
     let end_of_last_month = today.first_of_month().yesterday()?;
     let start_of_last_month = end_of_last_month.first_of_month();
+    // A task's `period` is the day or month that each run processes. `catch_up` limits how many past periods start
+    // at once, and must cover every day since the start of last month.
     let daily = json!({"unit": "day", "first": start_of_last_month.to_string(), "catch_up": 100});
     let monthly = json!({"unit": "month", "first": end_of_last_month.strftime("%Y-%m").to_string()});
     let banks = json!({"tasks": ["bank-a", "bank-b"]});
@@ -176,6 +179,7 @@ async fn create_pipeline(client: &Client, receiver_url: &str, today: jiff::civil
             "callback": {"url": url, "template": true, "body": {"period": "{{period}}"}},
             "retry": "none",
         });
+        // `revive` allows the id of a deleted task to be reused.
         client.tasks().put(id, &new_task(&task)?).revive().await?;
 
         // Make the task due now, so that it catches up on its past periods at once.
@@ -192,6 +196,7 @@ fn new_task(json: &Value) -> serde_json::Result<TaskSpec> {
 
 /// The ids and definitions of the shop's recurring tasks.
 fn recurring_tasks(services: &Services) -> [(&'static str, Value); 7] {
+    // These are the base URLs of the receivers. `ledger` is the shop's accounting service.
     let Services {
         ledger,
         shop,
@@ -210,6 +215,7 @@ fn recurring_tasks(services: &Services) -> [(&'static str, Value); 7] {
     let mut statements = cron_task("Monthly statements", "payments", "0 1 1 * *", ledger, "/statements");
     statements["schedule"]["calendar"] = json!({"name": "bank", "on_holiday": "next"});
 
+    // In a cron expression with six fields, the first is the seconds.
     let rates = cron_task("Exchange rates", "payments", "*/20 * * * * *", ledger, "/rates");
     let stock_sync = cron_task("Stock sync", "warehouse", "* * * * *", warehouse, "/sync");
     let search_index = cron_task("Search index", "catalog", "30 * * * * *", shop, "/reindex");
@@ -259,14 +265,14 @@ fn order_timeout_task(shop: &str, number: u64, after_secs: u64) -> Value {
 
 /// Simulates a shop that takes orders forever. Each order gets a timeout task, which is deleted when the order is paid.
 /// Errors are ignored, because the demo must go on when a node is killed.
-async fn take_orders(client: Client, shop: String, first: u64) {
-    for number in first.. {
+async fn take_orders(client: Client, shop: String, first_order: u64) {
+    for number in first_order.. {
         if let Ok(task) = new_task(&order_timeout_task(&shop, number, PAYMENT_DEADLINE_SECS)) {
             drop(client.tasks().create(&task).await);
         }
 
         // The order that was taken `PAID_AFTER_ORDERS` orders ago is paid now, but every tenth one stays unpaid.
-        if number >= first + PAID_AFTER_ORDERS && number % 10 != 0 {
+        if number >= first_order + PAID_AFTER_ORDERS && number % 10 != 0 {
             let paid_order = format!("order-{}", number - PAID_AFTER_ORDERS);
             drop(client.tasks().delete(&paid_order).await);
         }

@@ -29,7 +29,9 @@ pub(super) async fn write(
     namespace: Option<&str>,
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
+    // The temporary store will hold the users' tasks, so other accounts must not be able to read its files.
     process::make_files_private();
+
     let keys = match header_key_file {
         Some(path) => read_header_keys(path).context("--header-key-file")?,
         None => HeaderKeys::default(),
@@ -89,8 +91,8 @@ impl<W: Write> Exporter<'_, W> {
         store.replay_with(batch, Some(&mut on_delete))?;
         write_result?;
 
-        // A whole batch has all the writes that the cluster had made when the backup began to fetch it. A batch that
-        // was cut short may lack some.
+        // The backup began to fetch this batch at `began_ms`. Unless the batch was cut short, the export now has every
+        // delete up to that time.
         if batch.is_whole() {
             self.complete_until_ms = self.complete_until_ms.max(batch.began_ms);
         }

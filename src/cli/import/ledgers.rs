@@ -71,7 +71,7 @@ pub(super) async fn import(
             // The export has only the ledger, so it gets a result of its own.
             task_results.push(import_without_task(client, &ledger, task_name).await?);
         } else if let Some(refusal) = find_id_taken_refusal(task_results, &task_name) {
-            // The task's id was taken, so neither the task nor its ledger was created.
+            // The node refused the task and its ledger, because the id is taken. Try to import the ledger alone.
             import_and_append_result_to_refusal(client, &ledger, refusal).await?;
         }
     }

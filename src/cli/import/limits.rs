@@ -37,6 +37,9 @@ impl Outcome {
 
 /// Imports a flow's pause, rate limit and concurrency limit. Limits that the cluster already has are not overwritten.
 ///
+/// A flow is a set of tasks that share a queue and limits. `owner` is stored with the limits, and lets `xcron apply`
+/// recognise the flows that it manages.
+///
 /// A failed request aborts the import, because the flow's tasks would otherwise run without their limits or pause.
 pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<&str>) -> anyhow::Result<Outcome> {
     let stored = send_or_abort(flow, client.get_flow(&flow.name)).await?;
@@ -108,14 +111,14 @@ async fn send_or_abort(flow: &FlowLine, request: Request<Flow>) -> anyhow::Resul
 }
 
 /// Imports the quota of a namespace, or the default quota, unless the cluster already has one.
-pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::Result<Outcome> {
+pub(super) async fn import_quota(client: &Client, exported: &QuotaLine) -> anyhow::Result<Outcome> {
     // The responses for a namespace and for the default quota both have `quota`, so one type decodes both.
     #[derive(Deserialize)]
     struct QuotaResponse {
         quota: FullQuota,
     }
 
-    let name = &line.namespace;
+    let name = &exported.namespace;
     let is_default = name == QuotaLine::DEFAULT;
     let get: Request<QuotaResponse> = if is_default {
         client.get_default_quota().decode_as()
@@ -127,7 +130,7 @@ pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::R
     match stored_or_refusal {
         // A "free" quota has no limits, so there is nothing to overwrite.
         Ok(stored) if stored.quota.is_free() => {}
-        Ok(stored) if stored.quota == line.quota => return Ok(Outcome::MatchesExport),
+        Ok(stored) if stored.quota == exported.quota => return Ok(Outcome::MatchesExport),
         Ok(_) => {
             return Ok(Outcome::NotImported(
                 "it has a different quota in this cluster".to_owned(),
@@ -144,7 +147,7 @@ pub(super) async fn import_quota(client: &Client, line: &QuotaLine) -> anyhow::R
     } else {
         client.put_namespace(name, &placeholder).decode_as()
     };
-    let exported_quota = serde_json::to_vec(&line.quota)?;
-    let response = send(put.json(exported_quota)).await?;
+    let quota_json = serde_json::to_vec(&exported.quota)?;
+    let response = send(put.json(quota_json)).await?;
     Ok(Outcome::of_write(response))
 }

@@ -62,6 +62,7 @@ impl<R: BufRead> Lines<R> {
         }
 
         let number = self.line_number;
+        // The envelope is the record's top level, which has its format version. Parsing may append lines to `text`.
         let envelope = self.parse_multiline_record(&mut text, number)?;
         if envelope.v != LINE_V1 {
             bail!("line {number} has version {}: this release reads {LINE_V1}", envelope.v);

@@ -28,10 +28,13 @@ impl Policies {
     /// Sets `overlap` and `overdue_after` for each crontab job that will become a new task, and adds notes about these
     /// settings to the import's preview.
     ///
+    /// `overlap` decides what happens if a run is due before the previous one has ended. `overdue_after` is how long
+    /// after its due time an unfinished run is reported.
+    ///
     /// `updates` has an entry for each job that already has a task. Those jobs are left unchanged.
-    pub(super) fn apply(self, found: &mut ParsedJobs, updates: &Updates, now_ms: u64) {
+    pub(super) fn apply(self, crontab: &mut ParsedJobs, updates: &Updates, now_ms: u64) {
         let overlap = self.overlap.unwrap_or(Overlap::QueueOne);
-        for job in found.jobs.iter_mut().filter(|job| !updates.contains_key(&job.id)) {
+        for job in crontab.jobs.iter_mut().filter(|job| !updates.contains_key(&job.id)) {
             let overdue_after = match self.overdue_after {
                 Some(chosen) => chosen,
                 None if is_frequent(job, now_ms) => FREQUENT_OVERDUE_AFTER,
@@ -46,17 +49,17 @@ impl Policies {
                     "Laravel misses work while a run lasts over a minute; to prevent that: xcron task update {} --overlap allow",
                     job.id
                 );
-                found.notes.push((job.file_position.clone(), advice));
+                crontab.notes.push((job.file_position.clone(), advice));
             }
         }
 
-        let has_new_jobs = found.jobs.len() > updates.len();
+        let has_new_jobs = crontab.jobs.len() > updates.len();
         if has_new_jobs {
-            found.note("new tasks", describe_overlap(overlap));
-            found.note("new tasks", self.describe_overdue_after());
+            crontab.note("new tasks", describe_overlap(overlap));
+            crontab.note("new tasks", self.describe_overdue_after());
         }
         if !updates.is_empty() {
-            found.note(
+            crontab.note(
                 "existing tasks",
                 "they keep their overlap, overdue_after and pause; 'xcron task' changes those",
             );

@@ -53,8 +53,8 @@ fn copy_tasks_with_own_due_time(named_tasks: &[(String, PlannedTask)]) -> TasksB
         .collect()
 }
 
-/// Restores the next due times of those `tasks` that were created successfully, several at a time. Returns the names of
-/// the tasks for which that fails.
+/// Gives each successfully created task in `tasks` the next due time that it had in the export, several at a time.
+/// Returns the names of the tasks for which that fails.
 async fn restore_next_due_times(client: &Client, tasks: &TasksByName, creations: &[TaskResult]) -> Vec<String> {
     let created_tasks = creations
         .iter()

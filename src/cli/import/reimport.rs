@@ -117,6 +117,7 @@ impl ImportedTask {
             None => return None,
         };
 
+        // The label names the crontab from which the task was imported.
         let source = definition.labels.get(LABEL).cloned();
         Some(Self {
             id,
@@ -197,7 +198,7 @@ impl ImportedTask {
         Ok(())
     }
 
-    /// Adds a name and the `crontab` label to `update` if this task lacks them, as the tasks of earlier releases do.
+    /// Adds a name and the `crontab` label to `update` if this task lacks them. Earlier releases did not set them.
     fn plan_missing_name_and_label(&self, job: &Job, crontab_name: &str, update: &mut Update) {
         if self.definition.name.is_none()
             && let Some(name) = job.task["name"].as_str()
@@ -209,6 +210,7 @@ impl ImportedTask {
         // `source` is read from the task's `crontab` label.
         let has_crontab_label = self.source.is_some();
         if !has_crontab_label {
+            // A patch merges labels by key, so the task keeps its other labels.
             let labels = BTreeMap::from([(LABEL.to_owned(), Some(crontab_name.to_owned()))]);
             update.patch.labels = Patch::Set(labels);
             update.changes.push(format!("it gets the label {LABEL}={crontab_name}"));
@@ -291,8 +293,8 @@ fn label_jobs(jobs: &mut [Job], crontab_name: &str) {
     }
 }
 
-/// Plans the update of each job that has a task. For each new job, adds a note to `crontab` if one of the
-/// `unmatched_tasks` already runs the same command.
+/// Plans the update of each job that has a task, and returns the updates by task id. For each new job, adds a note to
+/// `crontab` if one of the `unmatched_tasks` already runs the same command.
 fn plan_updates(
     crontab: &mut ParsedJobs,
     task_of_each_job: &[Option<ImportedTask>],

@@ -173,6 +173,7 @@ impl Undelete {
         let conditions = self.undelete_conditions(api, &task).await?;
         let request = undelete_request(api, &task, &conditions).param("dry_run", is_dry_run);
 
+        // `?` returns a failure to reach the node. An `Err` in `response` is the node's refusal of the request.
         let mut response = send(request.clone()).await?;
         if response.as_ref().is_err_and(|refusal| refusal.code == Code::Outdated) {
             // The task changed during the request, so let the node decide again.
@@ -263,8 +264,8 @@ impl Report {
         }
     }
 
-    /// Adds the result of reviving one task to the totals, and prints it. Nothing is printed for a task that is not
-    /// deleted.
+    /// Adds the result of reviving one task to the totals, and prints it. A task that still exists needs no reviving,
+    /// so it is counted but not printed.
     fn add(&mut self, task: &RevivableTask, result: Result<Undeleted, Problem>) -> anyhow::Result<()> {
         let name = if task.namespace == DEFAULT {
             task.id.clone()
@@ -279,9 +280,9 @@ impl Report {
 
         let response = match result {
             Ok(response) => response,
-            Err(refused) => {
+            Err(refusal) => {
                 self.has_failures = true;
-                complain(&format!("not revived: {name}: {}", refused.detail));
+                complain(&format!("not revived: {name}: {}", refusal.detail));
                 return Ok(());
             }
         };
@@ -366,8 +367,8 @@ impl Report {
 
     /// Warns of what the user should check in the tasks that have come back.
     fn warn_of_revived_tasks(&self) {
-        // A delete by id is usually deliberate, so undoing it may be a mistake. The message gives an example: when an
-        // order is paid, a shop deletes the task that would have cancelled the order.
+        // A delete by id is usually deliberate, so undoing it may be a mistake. For example, a shop deletes an
+        // order's timeout task when the order is paid. That is the "payment" in the message.
         warn_if_any(
             self.revived_after_delete_by_id,
             "selected tasks that were deleted by their id, as a payment does",
@@ -384,7 +385,7 @@ impl Report {
 
     /// Warns of the tasks that the node has not brought back, and says how to get them anyway.
     fn warn_of_tasks_left_deleted(&self) {
-        // The export has an outdated definition of these tasks.
+        // These tasks were edited between the export and their delete, so the exported definition is outdated.
         warn_if_any(
             self.count_of(UndeleteResult::Changed),
             "tasks that were changed after the export",

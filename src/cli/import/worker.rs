@@ -62,6 +62,7 @@ impl<'a> Settings<'a> {
             .jobs
             .iter()
             .filter_map(|job| Some((job.id.as_str(), crontab.commands.get(&job.id)?)));
+        // Count one run for each job, and further runs for the jobs that may overlap themselves.
         let simultaneous_runs_max = crontab.jobs.len() + overlapping_runs(crontab);
 
         Ok(Self {
@@ -126,7 +127,7 @@ fn listen_address(to: &str) -> anyhow::Result<SocketAddr> {
 /// Reads the worker file of an earlier import. Returns `None` if there is no file, and fails if no import wrote it.
 fn read_previous(path: &Path) -> anyhow::Result<Option<String>> {
     let name = path.display();
-    // `Comments::Trailing` tolerates invalid UTF-8 within comments. It does not remove them.
+    // The second argument names the file's comment syntax, so that invalid UTF-8 within comments is tolerated.
     let text = match text_file::read(path, Comments::Trailing) {
         Ok(text) => text,
         Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(None),
@@ -172,7 +173,7 @@ fn check_same_user(previous: &str, settings: &Settings<'_>) -> anyhow::Result<()
     let reason = match (old_user, settings.user) {
         (Some(old), Some(new)) if old == new => return Ok(()),
         (Some(old), Some(new)) => format!("they run as {new}, but its jobs as {old}"),
-        // In all remaining cases at least one user is unknown. Accept that if the same crontab is being imported again.
+        // From here on, at least one user is unknown. That is harmless if the same crontab is being imported again.
         _ if is_same_crontab => return Ok(()),
         (None, Some(new)) => format!("they run as {new}, but it has no `user`: set that if it is the same"),
         (Some(old), None) => format!("they name no user, and would run as {old}: add a user column if that is meant"),
@@ -189,7 +190,7 @@ fn check_same_user(previous: &str, settings: &Settings<'_>) -> anyhow::Result<()
 
 /// Returns the worker file `text` with these jobs added or updated. All other settings and jobs are kept.
 fn merge_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<String> {
-    // Use only the error's message: its full text quotes the line, which may hold the secret.
+    // Use only the error's message: its full text quotes the line, which may hold the signing secret.
     let old: toml::Table = text
         .parse()
         .map_err(|error: toml::de::Error| anyhow::anyhow!("{}", error.message()))?;
@@ -216,7 +217,9 @@ fn update_job(job: &mut toml::Table, command: &Command) -> anyhow::Result<()> {
     if command.directory == "~" && job.contains_key("directory") {
         fields.remove("directory");
     }
-    // Do not add `log_file` to an existing job, because its owner may want to keep that log out of xcron.
+
+    // The worker treats new lines in `log_file` as the job's output. Do not add that setting to an existing job,
+    // because the user may have left it out to keep the log out of xcron.
     let is_existing_job = !job.is_empty();
     if is_existing_job && !job.contains_key("log_file") {
         fields.remove("log_file");
@@ -251,7 +254,8 @@ async fn read_signing_secret(api: &Api) -> anyhow::Result<Option<String>> {
 
 /// The shell command with which an admin saves the signing secret to `file`.
 async fn fetch_secret_command(api: &Api, file: &Path) -> String {
-    // The current token may be bound to a namespace, which the admin's command must then name.
+    // The current token may be bound to a namespace, which the admin's command must then name. If the lookup
+    // fails, the command is still useful as advice, so the error is ignored.
     let token_namespace = api
         .auxiliary_client()
         .whoami()
@@ -317,6 +321,7 @@ impl WorkerFile {
             // This API token may not read the secret. So the worker will read it from a separate file, and the user is
             // given a shell command with which an admin can create that file.
             let secret_file = path.with_extension("secret");
+            // The bare file name is enough, because the worker looks for it beside its configuration file.
             settings.secret_file = secret_file.file_name().map(PathBuf::from);
             Some(fetch_secret_command(api, &secret_file).await)
         };
@@ -388,6 +393,7 @@ impl WorkerFile {
             );
         }
 
+        // The file is new or unchanged, so list all the steps that set up a worker.
         let mut steps = Vec::new();
         if let Some(command) = &self.secret_command {
             steps.push(format!("get the secret with an admin token: {command}"));

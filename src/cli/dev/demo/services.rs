@@ -57,6 +57,7 @@ impl Services {
             has_started_job: AtomicBool::new(false),
         });
 
+        // The receivers behave alike. They have separate ports so that xcron gives each its own queue.
         let start_endpoint = || {
             let listener = listen((Ipv4Addr::LOCALHOST, 0).into()).context("cannot listen for callbacks")?;
             let origin = format!("http://{}", listener.local_addr()?);
@@ -95,8 +96,8 @@ impl Receive for Endpoint {
                 tokio::spawn(self.service.clone().simulate_payment_clearing(job, trigger.to_owned()));
                 (202, r#"{"accepted": true}"#)
             }
-            // Only the scheduled run for that day fails, so that a manual retry succeeds. A scheduled request that has
-            // neither a period nor such a query fails too.
+            // `PERIOD` is the day that the run processes. Only the scheduled run for the late day fails, so that a
+            // manual retry succeeds. Two `None`s would match too, but the demo's task always has a `late` query.
             ("/bank-b", _) if trigger == "schedule" && header(PERIOD) == late_period => {
                 (404, r#"{"error": "the bank has not uploaded this file yet"}"#)
             }
@@ -144,8 +145,8 @@ impl Service {
         };
         drop(self.reporter.send(&job.report_path, &report).await);
 
-        // Keep one job running, so that the dashboard always has one to show. Several runs of a backfill may end at
-        // once, so `is_backfill` lets only the first of them start a job.
+        // Keep one job running, so that the dashboard always has one to show. The runs of a backfill may end
+        // together, and only one of them may start that job.
         self.start_next_job_if_idle(is_backfill).await;
     }
 

@@ -79,6 +79,7 @@ impl Columns {
         if fields.contains(&"?") {
             return refuse("it has ?, which cron does not know: create its task with 'xcron task create --dialect'");
         }
+        // Some versions of cron accept options before the command, such as `-n` to send mail only on failure.
         if command.starts_with('-') {
             let (option, _) = first_word(command);
             return Err(format!(

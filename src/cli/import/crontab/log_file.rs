@@ -12,8 +12,9 @@ use crate::import::crontab::words;
 pub(super) fn find_error_log(command_line: &str, home: &str) -> Option<PathBuf> {
     let mut rest = command_line.trim_end();
     let mut errors_follow_stdout = false;
-    while let Some(start) = rest.strip_suffix("2>&1") {
-        rest = start.trim_end();
+    // Strip the final `2>&1`, including any redundant repeats of it.
+    while let Some(before_suffix) = rest.strip_suffix("2>&1") {
+        rest = before_suffix.trim_end();
         errors_follow_stdout = true;
     }
 

@@ -107,7 +107,8 @@ fn propose_name_for_line(line: &str, context: LineContext<'_>) -> Option<NameCan
 
     for command in &commands {
         let best_relevance = best.as_ref().map(|best| best.relevance);
-        // Once real work has been found, the commands after `||` only handle its failure.
+        // Once real work has been found, the commands after `||` only handle its failure. Setup such as `cd`, and
+        // utilities such as `echo`, rank below `Supporting` and do not count as work.
         let has_found_work = best_relevance.is_some_and(|relevance| relevance >= Relevance::Supporting);
         if command.is_fallback && has_found_work {
             break;
@@ -135,7 +136,7 @@ fn propose_name_for_line(line: &str, context: LineContext<'_>) -> Option<NameCan
 ///
 /// Returns `None` if the command has no recognisable program, or if the line has too many commands.
 fn propose_name_for_command(words: &[String], context: LineContext<'_>) -> Option<NameCandidate> {
-    // All copies of `context` share one budget of commands for the line, which bounds the recursion. Use up one.
+    // Only a limited number of commands is examined per line, including nested ones. That bounds the recursion.
     if !context.try_count_command() {
         return None;
     }
@@ -144,6 +145,7 @@ fn propose_name_for_command(words: &[String], context: LineContext<'_>) -> Optio
     let start = words.iter().position(|word| !word.contains('='))?;
     let (path, arguments) = words[start..].split_first()?;
     if path.starts_with('-') {
+        // This word is an option, so it is unclear which word is the program.
         return None;
     }
 
@@ -186,7 +188,7 @@ fn propose_name_for_program(path: &str, arguments: &[String], context: LineConte
         return NameCandidate { name, relevance };
     };
 
-    // A script as in `source env.sh` usually only sets variables, so it gets a low rating.
+    // A sourced script, as in `source env.sh`, usually only sets variables, so it gets a low rating.
     if [".", "source"].contains(&file_name(path)) {
         return NameCandidate {
             name: script.name,
@@ -194,8 +196,8 @@ fn propose_name_for_program(path: &str, arguments: &[String], context: LineConte
         };
     }
 
-    // A program that does the main work may be a custom wrapper around the script, so name both: `runner job.py`. A
-    // known tool merely handles the script as a file, as in `chmod +x job.py`.
+    // An unfamiliar program is rated `Main`. It may be a wrapper that runs the script, so name both: `runner job.py`.
+    // A common tool only handles the script as a file, so `chmod +x job.py` is named just `chmod`.
     let relevance = relevance_of(path);
     if relevance == Relevance::Main {
         name = with_detail(&name, Some(script.name));
@@ -245,11 +247,10 @@ fn propose_name_for_launched_command(
             let words_after_host = call.words_after_operands(1);
             propose_name_for_line(&words_after_host.join(" "), context)
         }
-        // `docker run IMAGE job.py` is named after its script. Any other call, such as `rake db:backup`, has no such
-        // script, and is named after its subcommand.
-        Syntax::Subcommand(words_max) => {
+        // `docker run IMAGE job.py` is named after its script, and `rake db:backup` after its subcommand.
+        Syntax::Subcommand(operands_max) => {
             let script = propose_name_for_container_script(&call, context);
-            script.or_else(|| Some(propose_name_for_subcommand(&call.name, call.operands, words_max)))
+            script.or_else(|| Some(propose_name_for_subcommand(&call.name, call.operands, operands_max)))
         }
     }
 }
@@ -313,6 +314,7 @@ fn propose_name_for_variable_command(
     }
 
     let variable = program.trim_matches(['$', '{', '}']);
+    // Reject an expansion such as `${PHP:-php}`, which is more than a variable's name.
     let is_name = is_simple_word(variable) && !variable.contains([':', '-', '+']);
     is_name.then(|| NameCandidate {
         name: variable.to_owned(),

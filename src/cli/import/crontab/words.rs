@@ -74,6 +74,7 @@ fn read_token(letters: &mut Letters<'_>) -> Option<Token> {
             letters.next();
             Some(Token::OnFailure)
         }
+        // `&&` is read as two separators, which has the same effect as one.
         (';' | '&' | '|' | '(' | ')', _) => {
             letters.next();
             Some(Token::Separator)
