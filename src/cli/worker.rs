@@ -56,6 +56,7 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
     }
 
     let config = WorkerConfig::load(&args.config, tls::config)?;
+    // Only nodes fill in placeholders such as `{{due}}`, so one in this file would reach its command as plain text.
     for note in config.placeholder_notes() {
         complain(&format!("note: {note}"));
     }
@@ -64,6 +65,7 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
         return print_check_result(&args.config, &config);
     }
 
+    // A wrong user or a missing environment variable does not fail `--check`, which may run on another machine.
     config.check_user()?;
     config.check_variables()?;
 

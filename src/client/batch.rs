@@ -69,7 +69,8 @@ impl TimeBudget {
     }
 }
 
-/// Handles up to `concurrency` runs at once, and returns for each run whether it succeeded.
+/// Handles the `runs` that xcron has sent in one request, up to `concurrency` at once. Returns for each run whether it
+/// succeeded.
 ///
 /// A run starts only if it is expected to finish within 80% of the request's timeout. At 90% this function returns,
 /// and drops the handlers that are still running. Runs that have not finished count as failed.
@@ -101,6 +102,7 @@ pub(crate) async fn run<T, F: Future<Output = StatusCode>>(
         // Wait for one of them to finish.
         let next_handled = match budget.time_until_response() {
             Some(time_left) => timeout(time_left, running.next()).await.ok().flatten(),
+            // There is no time limit if the request states no timeout, or if Tokio's timer is unavailable.
             None => running.next().await,
         };
         let Some(handled) = next_handled else {

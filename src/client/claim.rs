@@ -200,9 +200,11 @@ impl Reporter {
     /// Claims a long job (asks xcron for the sole right to run it) and runs it. Sends heartbeats meanwhile, then
     /// reports the job's output or error, retrying until a node accepts the report.
     ///
-    /// Returns `None` without starting the work if another execution has the job, or if this is a test call. If the job
-    /// is cancelled, drops the work and returns `None`. Fails if the claim or the result cannot be reported within the
-    /// job's timeout, or within a minute if that is longer.
+    /// Returns `None` without starting the work if the job is already claimed, here or by another receiver, or if the
+    /// callback is only a test. If the job is cancelled, drops the work and returns `None`.
+    ///
+    /// Fails if the claim or the result cannot be reported. Each is retried for the job's timeout, but for at least a
+    /// minute, unless the error is permanent.
     pub async fn run_claimed<E: Display, F: Future<Output = Result<String, E>>>(
         &self,
         job: &JobHeaders,
@@ -214,6 +216,7 @@ impl Reporter {
         }
 
         // If xcron repeats the callback of a job that is already running here, do not start the work a second time.
+        // Each attempt has its own report URL, so the running job must report to the new one.
         if let Some(execution) = self.running_execution(run_id) {
             self.switch_to_new_report_url(job, &execution).await?;
             return Ok(None);
@@ -254,7 +257,7 @@ impl Reporter {
             biased;
             () = cancel_on_shutdown(shutdown_phase, &job.cancellation) => WorkEnd::Abandoned,
             end = run_until_cancelled(work, &job.cancellation) => end,
-            // These two never finish. They stop when they are dropped.
+            // The heartbeat and log loops never finish. They are dropped when a branch above completes.
             never = self.send_heartbeats(job.headers, job.execution, &job.cancellation) => match never {},
             never = Box::pin(self.send_log(job.execution, &job.log)) => match never {},
         }
@@ -276,6 +279,7 @@ impl Reporter {
 
     /// Builds the report that tells xcron how a job has ended. The job's log precedes its final output.
     fn final_report(&self, end: WorkEnd, execution: &Execution, log: &Mutex<JobLog>) -> ClaimedReport {
+        // `Abandoned` means that a shutdown has given up waiting for the cancelled work to stop.
         let may_still_be_running = matches!(end, WorkEnd::Abandoned);
         let result = match end {
             WorkEnd::Finished(result) => result,
@@ -286,7 +290,7 @@ impl Reporter {
         let final_output = report.output.take().unwrap_or_default();
         report.output = Some(locked(log).followed_by(&final_output));
         if may_still_be_running {
-            // This keeps xcron from rerunning the job automatically.
+            // xcron does not automatically rerun a job that is in doubt, because its work may have been done.
             report.in_doubt = Some(true);
         }
         report
@@ -352,7 +356,8 @@ impl Reporter {
         execution: &Execution,
         cancellation: &Cancellation,
     ) -> std::convert::Infallible {
-        // Send three heartbeats within the task's limit, so that a lost one does not fail the run.
+        // `job.heartbeat` is the longest silence that the task allows. Send three heartbeats in that time, so that a
+        // lost one does not fail the run.
         let interval = match job.heartbeat {
             Some(limit) => (limit / 3).clamp(HEARTBEAT_INTERVAL_MIN, HEARTBEAT_INTERVAL_MAX),
             None => HEARTBEAT_INTERVAL_MAX,

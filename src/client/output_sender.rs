@@ -50,9 +50,9 @@ impl OutputSender {
     /// Makes one attempt to send a job's live output to a node. Remembers the update if the node has stored it, so that
     /// unchanged output need not be sent every time.
     async fn send(&mut self, reporter: &Reporter, report_path: &str, update: OutputUpdate) {
-        // Until a node confirms this update, it is unknown what it has stored.
+        // What the node holds is unknown until it confirms this update.
         self.last_stored = None;
-        // This counts the unchanged updates that were left out since the last attempt to send.
+        // Restart the count of updates that were skipped for being unchanged.
         self.skipped_updates = 0;
 
         let node_index = self.node_index.unwrap_or_else(|| reporter.current_node_index());
@@ -60,6 +60,7 @@ impl OutputSender {
         let request = reporter.client(node_index).send_job_output(token, &update);
         let error_status = match timeout(REQUEST_TIMEOUT, request).await {
             Ok(Ok(receipt)) => {
+                // A node discards the output if the job is not running, or if another receiver has claimed it.
                 if receipt.kept {
                     self.last_stored = Some(update);
                 }

@@ -289,7 +289,8 @@ impl Receiver {
             Err(rejection) => return rejection.to_response(),
         };
 
-        // A test call needs no claim, and succeeds at once unless the handler has opted in to test calls.
+        // A test call is a callback that a user sends to try out the receiver. It needs no claim, and succeeds at once
+        // unless the receiver has opted in to handling test calls.
         if run.is_test() {
             let claim = Claim::of_test_call(run.id.clone());
             let is_done = !self.takes_test_calls || handle(run, claim).await.is_ok();
@@ -374,7 +375,7 @@ impl Receiver {
         let reservation = if !run.is_test() {
             Some(self.reserve(namespace, &run)?)
         } else if self.takes_test_calls {
-            // Test calls are not deduplicated.
+            // A test call only tries out the receiver, so it needs no reservation to keep duplicates out.
             None
         } else {
             return Err(SkipReason::TestCall);
@@ -390,11 +391,12 @@ impl Receiver {
     /// a node that is no longer the task's leader.
     fn reserve(&self, namespace: &str, run: &ReceivedRun) -> Result<Reservation<'_>, SkipReason> {
         let mut memory = locked(&self.memory);
+        // Reborrow through the guard, so that two fields can be borrowed mutably at once.
         let memory = &mut *memory;
         let state = memory.runs.get_or_insert_default(&run.id);
 
-        // Reject duplicates first. A run's generation comes from an unsigned header, so a replayed request could
-        // otherwise raise `highest_generation` and block all later runs.
+        // Reject duplicates before looking at the generation, whose header is not signed. Otherwise, a request that is
+        // replayed with a forged, huge generation would block all later runs of the task.
         match *state {
             RunState::Available => {}
             RunState::InProgress => return Err(SkipReason::InProgress),
@@ -435,7 +437,7 @@ struct SpawnedJob {
 }
 
 impl SpawnedJob {
-    /// Spawns a task that claims the run, and calls `start_work` if the claim wins. Several workers may receive the
+    /// Spawns a Tokio task that claims the run, and calls `start_work` if the claim wins. Several receivers may get the
     /// same callback, and xcron grants the run to only one of them.
     fn claim_and_run<E, F>(
         reporter: Reporter,
@@ -446,11 +448,11 @@ impl SpawnedJob {
         E: Display + Send + 'static,
         F: Future<Output = Result<String, E>> + Send + 'static,
     {
-        let (claim_won, on_claim_won) = oneshot::channel();
+        let (claim_won_sender, on_claim_won) = oneshot::channel();
         let signal_and_start = move |claim: Claim| {
             // The callback's HTTP handler waits for this signal in order to respond. If it has stopped waiting, the
             // send fails, and the work starts anyway.
-            let _ = claim_won.send(());
+            let _ = claim_won_sender.send(());
             start_work(claim)
         };
 

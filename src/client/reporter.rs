@@ -36,8 +36,8 @@ pub struct JobHeaders {
 }
 
 impl JobHeaders {
-    /// Reads the job headers of a callback. Fails if the callback is not a long job, or if its report URL belongs to
-    /// another run.
+    /// Reads the headers that tell a long job where and when to report its outcome. Fails if the callback is not a long
+    /// job, or if its report URL is malformed or belongs to another run.
     pub fn parse(headers: &HeaderMap) -> Result<Self> {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
 
@@ -47,6 +47,7 @@ impl JobHeaders {
                 webhook::REPORT_URL
             )));
         };
+        // The URL consists of a node's origin, `REPORTS_PATH`, and a token that starts with the run's id.
         let Some((origin, token)) = split_report_url(url, header(webhook::ID)) else {
             let reason = format!("{} is not a report URL of this run", webhook::REPORT_URL);
             return Err(Error::Invalid(reason));
@@ -125,11 +126,12 @@ impl Reporter {
     }
 
     /// Like [`Self::new`], but takes the timeout, TLS settings and transport from `settings`, which must have no
-    /// endpoint.
+    /// endpoint: each of the `origins` (the nodes' base URLs) gets a client with that origin as its only endpoint.
     pub fn with_settings(settings: &Builder, origins: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
         let mut clients = Vec::new();
         for origin in origins {
-            // The clients do not retry, because the reporter moves on to the next origin instead.
+            // The clients do not retry, because the reporter moves on to the next origin instead. They need no
+            // idempotency keys, because a report is safe to repeat.
             let builder = settings.clone().endpoint(origin.as_ref());
             clients.push(builder.retries(0).no_idempotency_keys().build()?);
         }

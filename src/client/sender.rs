@@ -132,7 +132,7 @@ impl Sender {
         self.send(message, |_, body| std::future::ready(Ok(body))).await
     }
 
-    /// Sends `message` with failover and retries. `read` consumes the body of a successful response.
+    /// Sends `message` with failover and retries. `read` gets the URL and the body of a successful response.
     async fn send<B, F>(&self, mut message: Message, read: impl Fn(String, Body) -> F) -> Result<Success<B>>
     where
         F: Future<Output = Result<B>>,
@@ -249,8 +249,8 @@ impl Sender {
         Some(backoff_with_jitter(retries_made))
     }
 
-    /// Sends `message` to `url` once. `read` consumes the body of a successful response, and any other status becomes
-    /// an error. The timeout covers both the request and `read`.
+    /// Sends `message` to `url` once. `read` gets the URL and the body of a successful response. Any other status
+    /// becomes an error. The timeout covers both the request and `read`.
     async fn attempt<B, F>(
         &self,
         url: &str,
@@ -281,7 +281,7 @@ impl Sender {
             Ok(http::Response::from_parts(head, body))
         };
 
-        // The `?` returns a timeout, and leaves the result of the exchange itself.
+        // The outer `Result` fails on a timeout. The inner one is the result of `exchange`.
         within(self.timeout, url, exchange).await?
     }
 

@@ -196,6 +196,7 @@ pub(super) async fn list_ledgers(api: &Api, show: Show, limit: u32) -> anyhow::R
 pub(super) async fn print_unfinished_periods(api: &Api, id: &str) {
     const LABELS_SHOWN_MAX: usize = 8;
 
+    // xcron keeps the periods of a deleted task. None is `Running`, because the deletion has cancelled their runs.
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Waiting, PeriodState::Failed, PeriodState::Missed];
     let Ok(page) = api

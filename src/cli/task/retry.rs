@@ -187,7 +187,7 @@ async fn select_named_run(api: &Api, task_id: &str, id_or_period: &str) -> anyho
         return Err(unknown_period_error(task_id, id_or_period).into());
     }
 
-    // The node may know a run that is not listed here, so let it decide.
+    // The id is not among the unfinished runs. The node may still know the run, so let it accept or refuse the retry.
     Ok(SelectedRun {
         fire_id: id_or_period.to_owned(),
         details: None,
@@ -198,6 +198,8 @@ async fn select_named_run(api: &Api, task_id: &str, id_or_period: &str) -> anyho
 /// share. While it is paused, a retry of their runs is accepted but not sent.
 async fn warn_of_paused_flows(api: &Api) {
     const NAMED_MAX: usize = 10;
+
+    // The notes are only hints, so a failure to list the flows must not fail the command.
     let Ok(list) = api.auxiliary_client().list_flows().await else {
         return;
     };
@@ -251,6 +253,7 @@ async fn unfinished_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRu
     let mut runs = Vec::new();
     for failure in open_failures(api, id).await? {
         runs.push(UnfinishedRun {
+            // The id is optional for other outcomes, but the node always sets it for an open failure.
             fire_id: failure.outcome.fire_id.unwrap_or_default(),
             period: failure.period,
             due_at: failure.outcome.due_at,
@@ -278,7 +281,7 @@ async fn retrying_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRun>
         return Ok(Vec::new());
     }
 
-    // That list lacks each run's failure reason, which is in the task's status, and its period. Fetch both.
+    // `retrying` has neither failure reasons nor periods. The reasons are in the task's status.
     let retry_details = client.tasks().get(id).await?.retrying;
     let periods = running_periods(client, id).await?;
 
@@ -314,8 +317,8 @@ async fn running_periods(client: &Client, id: &str) -> anyhow::Result<Vec<Period
     }
 }
 
-/// Picks the run to act on when the user has named none. The candidates are the runs that have failed for good, or else
-/// the runs that await another attempt.
+/// Picks the run to act on when the user has named none. The candidates are the task's open failures: unresolved runs
+/// that have failed for good. If there are none, the candidates are the runs that await another attempt.
 ///
 /// Fails unless there is exactly one candidate. The error then suggests `xcron task <subcommand>`.
 pub(super) async fn only_unfinished(api: &Api, id: &str, subcommand: &str) -> anyhow::Result<UnfinishedRun> {
@@ -325,7 +328,7 @@ pub(super) async fn only_unfinished(api: &Api, id: &str, subcommand: &str) -> an
     }
 
     if runs.is_empty() {
-        // There is no candidate of either kind. The message names only the usual one, a run that has failed for good.
+        // No run awaits another attempt either, but the message names only the usual kind of candidate.
         let message = format!("{id} has no open failure that waits for a retry");
         return Err(CliError::new(Exit::Conflict, message).into());
     }

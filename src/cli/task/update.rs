@@ -42,10 +42,12 @@ pub(super) struct Update {
 }
 
 impl Update {
-    /// `xcron task update`: sends the flags as a merge patch, and then tells the user about its side effects.
+    /// `xcron task update`: sends the flags as a merge patch. Then tells the user of side effects, such as cancelled
+    /// jobs.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = validate_task_id(&self.id)?;
         let mut patch = self.definition.patch(&self.reset)?;
+        // The API replaces a schedule as a whole, so even `--reset calendar` alone must send a schedule.
         include_schedule_if_reset(&mut patch, &self.reset);
 
         let replacement_body = self.replace_body.as_deref().map(body::read).transpose()?;
@@ -158,7 +160,8 @@ fn needs_stored_values(patch: &TaskPatch) -> bool {
 }
 
 /// If `patch` changes the schedule, fills in the unchanged parts from the stored `task`, except the options in
-/// `resets`. Prints a note for each stored part that the new schedule loses.
+/// `resets`, which the user has cleared with `--reset`. Prints a note for each stored part that the new schedule
+/// loses.
 fn complete_schedule(patch: &mut TaskPatch, task: &TaskInfo, resets: &[Reset]) -> anyhow::Result<()> {
     let stored = &task.definition;
     let context = schedule::UpdateContext {
@@ -218,6 +221,7 @@ async fn report_cancelled(api: &Api, id: &str, running_before: &[String]) {
         return;
     };
 
+    // `outcomes` lists the task's latest ended runs.
     let count = task
         .outcomes
         .into_iter()
@@ -231,17 +235,17 @@ async fn report_cancelled(api: &Api, id: &str, running_before: &[String]) {
     }
 }
 
-/// After `patch` was merged into the callback's body, tells the user which old fields the body still has. The update
-/// has already succeeded, so a failure to read the task is only mentioned, and does not fail the command.
-async fn report_merge(api: &Api, id: &str, patch: &RawJson) {
+/// After `body_patch` was merged into the callback's body, tells the user which old fields the body still has. The
+/// update has already succeeded, so a failure to read the task is only mentioned, and does not fail the command.
+async fn report_merge(api: &Api, id: &str, body_patch: &RawJson) {
     // Only a JSON object is merged. Any other value replaces the whole body.
-    if !patch.as_str().starts_with('{') {
+    if !body_patch.as_str().starts_with('{') {
         return;
     }
 
     let task = api.auxiliary_client().tasks().get(id).await;
     let kept_paths = task.map(|task| match &task.definition.callback.body {
-        Some(merged) => body::kept(merged, patch),
+        Some(merged) => body::kept(merged, body_patch),
         None => Vec::new(),
     });
 

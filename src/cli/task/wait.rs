@@ -114,6 +114,7 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
     let response = start_request(&client, id, period)?.send().await?;
     report_notes(&response.body);
 
+    // The response lacks the run if later runs or writes have already pushed it out of the task's recent runs.
     let Some(started) = response.value.run else {
         let message = format!("a run of {id} was queued, but cannot be identified");
         let advice = format!("'xcron task history {id}' shows its outcome");
@@ -177,6 +178,7 @@ pub(super) async fn through_outage<T>(read: impl AsyncFn() -> anyhow::Result<T>)
                 result => return result,
             };
 
+            // Print only the first error of the outage.
             if last_error.is_none() {
                 complain(&format!("still waiting: {error:#}"));
             }
@@ -188,6 +190,7 @@ pub(super) async fn through_outage<T>(read: impl AsyncFn() -> anyhow::Result<T>)
     let result = timeout(OUTAGE_MAX, polling).await;
     match result {
         Ok(result) => result,
+        // There is no last error if the very first `read` has never returned.
         Err(elapsed) => Err(last_error.unwrap_or_else(|| elapsed.into())),
     }
 }
@@ -243,7 +246,7 @@ async fn find_ended_run(client: &Client, task_id: &str, followed: &FollowedRun<'
     let mut history = client.list_fires(task_id).items();
     let mut fallback = None;
     while let Some(run) = history.try_next().await? {
-        // This compares the run ids. It needs the trigger because a manual retry has the id of the original run.
+        // The id alone may not identify the run, because a manual retry has the id of the original run.
         if followed.matches(run.outcome.trigger, run.outcome.fire_id.as_ref()) {
             return Ok(run);
         }
@@ -268,6 +271,7 @@ async fn describe_period_in_progress(
 ) -> anyhow::Result<Option<String>> {
     let mut query = PeriodQuery::default();
     query.state = vec![PeriodState::Waiting, PeriodState::Running];
+    // A task has at most `PERIODS_UNFINISHED_MAX` periods in these states, so one page holds them all.
     let request = client.list_periods(id, &query).page_size(PERIODS_UNFINISHED_MAX);
 
     for period in request.await?.periods {
@@ -285,6 +289,7 @@ fn describe_run_in_progress(task: &TaskInfo, followed: &FollowedRun<'_>) -> Opti
         return Some(describe_running_job(job));
     }
 
+    // `retrying` has no run ids, so recognise the run by its due time and its number (`retry.run`).
     let mut retries = task.retrying.iter();
     if let Some(retry) = retries.find(|retry| followed.resembles(retry.due_at, retry.run)) {
         return Some(format!(

@@ -84,8 +84,9 @@ impl Tail {
         };
 
         // If the job repeats its lines, several overlaps fit, and new lines may be mistaken for old ones. That cannot
-        // happen if this tail still has the output from its very beginning. A much shorter overlap is a coincidence.
+        // happen if this tail still has the output from its very beginning.
         let is_ambiguous = self.is_start_cut_off
+            // A second overlap that is much shorter, such as one blank line, is probably a coincidence.
             && overlaps
                 .next()
                 .is_some_and(|second_best| is_at_least_half_as_long(second_best, best_overlap));

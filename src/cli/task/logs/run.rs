@@ -136,7 +136,7 @@ impl Run {
 
         let jobs = match client.get_live_output(task_id).await {
             Ok(list) => list.jobs,
-            // This code means that the route is unknown.
+            // `NotFound` means that the node does not know this route.
             Err(error) if error.code() == Some(&Code::NotFound) => {
                 let error = CliError::new(
                     Exit::Unavailable,

@@ -98,6 +98,7 @@ pub(in crate::task) async fn follow(
         return print_no_matches(api, show);
     }
     tally.print(show, verb)?;
+    // An accepted retry is not sent while its task's flow (a queue that tasks share) is paused.
     warn_of_paused_flows(api).await;
     tally.require_success()
 }
@@ -115,7 +116,7 @@ fn print_no_matches(api: &Api, show: Show) -> anyhow::Result<()> {
 }
 
 impl Tally {
-    /// Adds one response of a bulk retry to the totals, and prints its first errors at once.
+    /// Adds one response of a bulk retry to the totals. Prints refusals at once, up to `NAMED_MAX` over all pages.
     fn add_page(&mut self, response: Response<RetryRunsResponse>) -> anyhow::Result<()> {
         let page = response.value;
         self.pages += 1;

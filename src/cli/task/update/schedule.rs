@@ -29,7 +29,7 @@ pub(super) fn fill_in_from_stored(
     mut stored: Schedule,
     context: UpdateContext<'_>,
 ) -> anyhow::Result<Schedule> {
-    // A reset removes a stored option at the user's request. Read the zone first, because it may be removed with one.
+    // Read the zone before applying `--reset`, which can remove the cron entry that holds the zone.
     let stored_zone = zone(&stored).map(str::to_owned);
     apply_resets(&mut stored, context.resets, &new)?;
 
@@ -267,6 +267,7 @@ fn remove_zone_prefixes(schedule: &mut Schedule) {
 /// The new expressions replace the stored ones in order, and entries of other kinds are kept. Fails if too few
 /// expressions are given, so that none is dropped silently.
 fn merge_cron_into_stored_entries(new: &mut Schedule, stored: &[ScheduleEntry]) -> anyhow::Result<()> {
+    // Without entries, the stored schedule is not a combined one, and `new` simply replaces its expression.
     if stored.is_empty() {
         return Ok(());
     }
