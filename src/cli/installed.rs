@@ -52,7 +52,7 @@ pub(super) fn variables<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -
 
 /// Reads a file with one `NAME=value` on each line. A file that does not exist has no variables.
 pub(super) fn read_variables(path: &Path) -> anyhow::Result<BTreeMap<String, String>> {
-    // `Comments::Lines` only allows invalid UTF-8 in comment lines. The loop below skips those lines.
+    // `Comments::Lines` tolerates invalid UTF-8 in comment lines. It leaves those lines in the text.
     let text = match text_file::read(path, Comments::Lines) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         text => text.with_context(|| format!("cannot read {}", path.display()))?,

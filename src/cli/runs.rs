@@ -107,6 +107,8 @@ struct RunQuery {
 
 impl Args {
     /// The queries to send, in display order. By default, a few running and retrying runs precede the finished ones.
+    ///
+    /// `since` and `until` are the two time flags as timestamps.
     fn queries_by_status(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> Vec<RunQuery> {
         let mut queries = Vec::new();
 
@@ -128,10 +130,11 @@ impl Args {
         queries
     }
 
-    /// Builds the API's filter from the command's flags.
+    /// Builds the API's filter from the command's flags. `since` and `until` are the two time flags as timestamps.
     fn filter_from_flags(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> RunFilter {
         // `--status` takes either a run's stage, such as `running`, or the verdict of a finished run, such as `failed`.
-        // The API has a separate field for each, so try to parse the word as both.
+        // The API has a separate field for each, so try to parse the word as both. Without the flag, both parses fail,
+        // and the API lists finished runs by default.
         let word = self.status.as_deref().unwrap_or_default();
         let parsed_verdict = api_word::<Verdict>(word).ok();
         RunFilter {
@@ -158,8 +161,8 @@ impl Args {
 
     /// Prints the runs that the flags select. Fails after printing if some Raft groups did not respond.
     async fn list(&self, api: &Api) -> anyhow::Result<()> {
-        let since = self.resolve_time(api, self.since).await?;
-        let until = self.resolve_time(api, self.until).await?;
+        let since = self.flag_to_timestamp(api, self.since).await?;
+        let until = self.flag_to_timestamp(api, self.until).await?;
         if self.failed {
             return self.list_open_failures(api, since).await;
         }
@@ -184,7 +187,11 @@ impl Args {
     }
 
     /// Converts a flag to a timestamp. A time without an offset is in the task's zone, or in UTC with `--utc`.
-    async fn resolve_time(&self, api: &Api, flag: Option<TimeFlag<ScheduleTime>>) -> anyhow::Result<Option<Timestamp>> {
+    async fn flag_to_timestamp(
+        &self,
+        api: &Api,
+        flag: Option<TimeFlag<ScheduleTime>>,
+    ) -> anyhow::Result<Option<Timestamp>> {
         match on_node_clock(api, flag).await? {
             Some(ScheduleTime(Written::Local(ms))) if self.show.utc => Ok(Some(Timestamp::from_millis(ms))),
             time => in_zone_of(api, self.task.as_deref(), time).await,
@@ -207,6 +214,7 @@ impl Args {
         if runs.has_more {
             notes.push(self.how_to_see_more(filter));
         }
+        // The cluster has discarded some runs that ended before `cutoff`. Say so only if the list goes that far back.
         if let Some(cutoff) = discarded_before
             && reaches_back_to(&runs, cutoff)
         {
@@ -243,6 +251,7 @@ impl Args {
     /// `xcron runs --failed`: prints the failed runs that still need to be retried or resolved.
     async fn list_open_failures(&self, api: &Api, since: Option<Timestamp>) -> anyhow::Result<()> {
         let mut request = api.sdk().list_open_failures(&FailedFilter {
+            // This field has no effect, because the list has only failed runs.
             verdict: Some(FailedVerdict::Failed),
             since,
             label: self.labels.clone(),
@@ -269,7 +278,7 @@ impl Args {
             .list_runs(&self.in_progress_filter(RunStatus::Retrying));
         let runs = match Items::read(request, "runs", IN_PROGRESS_SHOWN).await {
             Ok(runs) if !runs.rows.is_empty() => runs,
-            // Every Raft group has responded, and none has such a run.
+            // The tasks are spread over several Raft groups. Every group has responded, and none has such a run.
             Ok(runs) if runs.missing_groups == 0 => return,
             // The request has failed, or a group that did not respond may have such runs.
             _ => {

@@ -110,6 +110,7 @@ async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
     let mut join_file = new_join_file(args)?;
     check_hosts(args)?;
     let alerting = args.alerting.read()?;
+    // The watchdog is an outside monitor that the nodes ping. Its URL is a setting, so it goes into the join file.
     alerting.add_watchdog(&mut join_file);
     let own_node = join_file.find_self(args.machine.host.as_ref())?;
 
@@ -121,6 +122,7 @@ async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
     }
     node.initialise_cluster(&mut join_file, &alerting).await?;
 
+    // The checksum covers the admin token, which `initialise_cluster` has just added.
     join_file.update_checksum();
     let join_text = join_file.to_json()?;
     let join_path = node.files.write("join.json", Readers::Operator, &join_text)?;
@@ -161,6 +163,7 @@ fn new_join_file(args: &SetupArgs) -> anyhow::Result<JoinFile> {
     let mut file = JoinFile {
         hosts: args.hosts.clone(),
         port: args.port,
+        // The zone (such as a rack) of this first node. Empty if the user gave none.
         first_zone: args.machine.zone.clone().unwrap_or_default(),
         allow_targets: args.allow_targets.clone().unwrap_or_default().to_string(),
         secret: new_secret(),

@@ -63,6 +63,7 @@ impl Args {
     /// Prints how many runs ended with each outcome, per time step and in total. Fails after printing if some Raft
     /// groups did not respond.
     async fn print_counts(&self, api: &Api) -> anyhow::Result<()> {
+        // A flag such as `--since 12h` counts back from the node's current time, not from this machine's.
         let query = StatsQuery {
             since: on_node_clock(api, self.since).await?,
             until: on_node_clock(api, self.until).await?,
@@ -72,7 +73,7 @@ impl Args {
         let stats = &response.value;
 
         let mut buckets = rows::<StatsBucket>(&response.body, "buckets")?;
-        // The default table omits the time steps in which no run ended.
+        // A bucket has the counts of one time step. The default table omits the steps in which no run ended.
         if self.show.form() == Form::Table {
             buckets.retain(|bucket| bucket.value.counts != VerdictCounts::default());
         }
@@ -88,6 +89,7 @@ impl Args {
 
     /// Prints the time range of `stats`, and how many runs ended with each outcome in the whole range.
     fn print_totals(&self, stats: &Stats) -> std::io::Result<()> {
+        // The counts cover all tasks, so no task's time zone applies.
         let times = self.show.times(None);
         let since = times.format(stats.since);
         let until = times.format(stats.until);

@@ -66,7 +66,8 @@ fn read_rules(path: &Path) -> io::Result<TimeZone> {
 
 /// Finds the IANA name of the zone file at `path`, whose content is `rules`.
 ///
-/// A zone file does not contain its name. So this tries a few likely names, and returns the first with the same rules.
+/// A zone file does not contain its name. So this tries a few likely names. It returns the first whose zone shows the
+/// same time as `rules` throughout the year after `now`.
 fn name_of_file(path: &Path, rules: &TimeZone, now: Timestamp) -> Result<String, String> {
     // The file is usually a link to a path such as `/usr/share/zoneinfo/Europe/Berlin`.
     let link_target = fs::canonicalize(path).unwrap_or_default();

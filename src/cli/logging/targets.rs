@@ -111,11 +111,11 @@ pub(super) fn with_published_target(line: &str) -> String {
         return line.to_owned();
     };
 
-    let (before, from_target) = line.split_at(target_start);
-    if let Some(from_module) = from_target.strip_prefix("xcron_") {
+    let (before, target_and_rest) = line.split_at(target_start);
+    if let Some(module_and_rest) = target_and_rest.strip_prefix("xcron_") {
         // `TARGETS` lists a module before its submodules, so search it backwards for the most specific match.
         for (published, module) in TARGETS.iter().rev() {
-            if let Some(after) = from_module.strip_prefix(module) {
+            if let Some(after) = module_and_rest.strip_prefix(module) {
                 return format!("{before}xcron::{published}{after}");
             }
         }

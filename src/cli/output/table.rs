@@ -157,6 +157,7 @@ impl<T> Table<T> {
             json: Box::default(),
         };
         let rows: Vec<_> = values.into_iter().map(to_row).collect();
+        // `Times::default()` prints timestamps unchanged, so the rows need no time zone.
         let grid = Grid::new(self, &rows, is_wide, |_| Times::default());
 
         let Some(width) = crate::terminal::width() else {
@@ -221,6 +222,7 @@ impl<T> Grid<T> {
 
     /// Renders the table for a terminal of this width. Also returns the names of the columns hidden to make it fit.
     pub(super) fn fitted(&self, width: u16) -> (String, Vec<&'static str>) {
+        // `for_people` replaces an API term with the terminal's word for it, such as "delivered" with "succeeded".
         let headings = self.columns.iter().map(|column| for_people(column.name).to_uppercase());
         let mut table = comfy_table::Table::new();
         table.load_style(NOTHING).set_header(headings).add_rows(&self.cells);
@@ -260,7 +262,7 @@ impl<T> Grid<T> {
             widths.push(ColumnWidth::Visible(column.min_width(natural)));
         }
 
-        // Hide one column after another, until the rest fits.
+        // Hide one column after another, until the rest fits. Give up when no more columns may be hidden.
         let mut columns_to_hide = self.hiding_order().into_iter();
         let mut spare = loop {
             if let Some(spare) = Self::spare_width(&widths, available) {

@@ -75,8 +75,8 @@ impl Alerting {
         }
     }
 
-    /// Creates an alert channel for the chat, if one was given, and a rule that reports all tasks to it. Then sends a
-    /// test message, whose failure is only a warning.
+    /// Creates an alert channel for the `--chat` service, such as Slack, and a rule that reports all tasks to it. Then
+    /// sends a test message, whose failure is only a warning. Does nothing without `--chat`.
     pub(super) async fn set_up_chat_alerts(&self, api: &Api) -> anyhow::Result<()> {
         let Some(channel) = &self.chat else { return Ok(()) };
 

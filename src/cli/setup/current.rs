@@ -47,13 +47,15 @@ fn from_local_files(directory: &Path, config: &Config) -> anyhow::Result<JoinFil
     let settings = toml::from_str(&read_text(directory, SETTINGS)?)?;
     let mut file = JoinFile {
         port: config.listen.port(),
-        // `xcron join` compares its `--zone` with this zone if it cannot reach the cluster.
+        // This node stands in for the first one. If `xcron join` cannot reach the cluster, it compares its `--zone`
+        // with this zone.
         first_zone: config.zone.clone(),
         settings: secret_settings(&settings),
         secret: read_keys(&config.secret_file)?,
         ..JoinFile::default()
     };
 
+    // These optional keys encrypt the secret HTTP headers of stored tasks.
     let has_header_keys = config.header_key_file != Path::new("");
     if has_header_keys {
         file.header_keys = Some(read_keys(&config.header_key_file)?);
@@ -87,8 +89,8 @@ fn check_keys(file: &JoinFile, cluster: &RunningCluster) -> anyhow::Result<()> {
         NodeSettings::HEADER_KEYS,
         NodeSettings::BACKUP_KEYS,
     ] {
-        if let Some(key) = cluster.describe_missing_key(file, key_file) {
-            let text = format!("this machine lacks {key}, so a restore could fail");
+        if let Some(missing_key) = cluster.describe_missing_key(file, key_file) {
+            let text = format!("this machine lacks {missing_key}, so a restore could fail");
             let advice = "copy the current key file to every machine";
             return Err(CliError::new(Exit::Conflict, text).next(advice).into());
         }

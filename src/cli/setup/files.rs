@@ -84,8 +84,9 @@ impl NewFiles {
         })
     }
 
-    /// Writes a new file into the settings directory that only `readers` can read, and records it for a rollback.
-    /// Never overwrites a file.
+    /// Writes a new file into the settings directory, and records it for a rollback. Only `readers` can read the file.
+    ///
+    /// An existing file is never overwritten. A repeated `xcron join` moves it aside, and otherwise it is an error.
     pub(super) fn write(&mut self, name: &str, readers: Readers, text: &str) -> anyhow::Result<PathBuf> {
         let path = self.directory.join(name);
 

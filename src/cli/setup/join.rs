@@ -27,10 +27,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The node's settings come from the running cluster. If no cluster responds, they come from the join file.
 pub(super) async fn run(mut file: JoinFile, machine: &Machine, replace: Option<&str>) -> anyhow::Result<()> {
     let mut own_node = file.find_self(machine.host.as_ref())?;
+    // The settings file exists only if a node was installed on this machine before.
     let earlier_config = load_file(&machine.directory.join(SETTINGS)).ok();
     let cluster = RunningCluster::find(&file).await?;
 
-    // The command may be repeated after it has installed the node.
+    // If the user repeats the command after it has installed and started the node, only the wait remains to be done.
     if let Some(cluster) = &cluster
         && let Some(earlier) = &earlier_config
         && is_already_running(earlier, &own_node, machine)
@@ -87,8 +88,8 @@ fn is_already_running(earlier: &Config, own_node: &OwnNode, machine: &Machine) -
 /// Waits until the new node on this machine has joined its cluster, by asking that node itself. Only warns if it has
 /// not joined in time.
 ///
-/// This is used when no other host's API has responded. The node may still join, because nodes talk to each other on a
-/// separate port, which a firewall may leave open.
+/// This is used when `xcron join` has found no cluster on the hosts' API port. The node may still join, because nodes
+/// talk to each other on a separate port, which a firewall may leave open.
 async fn wait_for_own_node(file: &JoinFile, own_node: &OwnNode) -> anyhow::Result<()> {
     let api = file.connect_as_operator(&own_node.host)?;
 
@@ -109,13 +110,14 @@ async fn wait_for_own_node(file: &JoinFile, own_node: &OwnNode) -> anyhow::Resul
 
 /// Prepares the directories for the new node's files.
 ///
-/// `earlier` is the configuration that a previous `xcron join` has left on this machine, if any. Its node is stopped
-/// through systemd. This fails if that node is still running afterwards, or if it has ever joined a cluster.
+/// `earlier` is the configuration that a previous `xcron join` has left on this machine, if any. This stops the earlier
+/// node if systemd manages it. Fails if that node has ever joined a cluster, or if it keeps running.
 fn prepare_files(machine: &Machine, earlier: Option<&Config>) -> anyhow::Result<NewFiles> {
     let Some(earlier) = earlier else {
         return NewFiles::begin(&machine.directory, &machine.data);
     };
 
+    // Check before stopping the node, so that a member of a cluster is left running.
     ensure_no_cluster_data(&[&earlier.data, &machine.data])?;
 
     if machine.uses_systemd() {
@@ -123,6 +125,7 @@ fn prepare_files(machine: &Machine, earlier: Option<&Config>) -> anyhow::Result<
         // Reset the failure count, because systemd refuses to start a unit after several failed starts.
         systemctl(&["reset-failed", "xcron"]);
     }
+    // A running node holds the lock of its data directory. So this also detects a failure of `systemctl stop`.
     if is_locked(&earlier.data) || is_locked(&machine.data) {
         return Err(CliError::new(Exit::Conflict, "the node of an earlier join is running: stop it first").into());
     }
@@ -139,9 +142,9 @@ fn ensure_no_cluster_data(data_directories: &[&Path]) -> anyhow::Result<()> {
     }
 }
 
-/// Warns that no cluster responds, or fails if `--replace` was given, which needs a running cluster.
+/// Tells the user that no cluster responds. This is an error only with `--replace`, which needs a running cluster.
 ///
-/// Otherwise it is only a warning, because restoring a lost cluster starts with joining all its new machines.
+/// A plain join must work without a cluster, because restoring a lost one starts with joining all its new machines.
 fn report_no_cluster(file: &JoinFile, own_node: &OwnNode, replace: Option<&str>) -> anyhow::Result<()> {
     let problem = format!("no cluster responds on port {} of {}", file.port, file.hosts.join(", "));
     if replace.is_some() {
@@ -153,6 +156,7 @@ fn report_no_cluster(file: &JoinFile, own_node: &OwnNode, replace: Option<&str>)
         "{problem}: using the settings in the join file, which may be out of date.\n  \
          If the whole cluster was lost, join every machine, then run 'xcron cluster init --from-backup' (doc/backup.md)."
     ));
+    // A list that lacks this machine was written for an earlier set of machines, so it may lack others too.
     if !file.hosts.contains(&own_node.host) {
         complain(
             "  This node looks only for those hosts. If the cluster has other machines now, repeat with --hosts and all of them.",
@@ -173,7 +177,8 @@ fn choose_name(own_node: &OwnNode, replace: Option<&str>, cluster: &RunningClust
         return Ok(own_node.name.clone());
     }
 
-    // Another machine may have taken this host's name through `--replace`, so append a number.
+    // The name is in use, so append a number. This happens if another machine has replaced an earlier node on this
+    // host, and so has inherited its name.
     for number in 2..u16::MAX {
         let name = format!("{}-{number}", own_node.name);
         if !is_name_of_running_node(&name, cluster) {
@@ -212,15 +217,18 @@ fn is_name_of_running_node(name: &str, cluster: &RunningCluster) -> bool {
 
 /// Checks that the join file has the keys that the cluster currently uses, and that the cluster accepts its API token.
 async fn check_keys_and_token(file: &JoinFile, cluster: &RunningCluster) -> anyhow::Result<()> {
+    // Nodes authenticate each other with the secret, and encrypt the secret HTTP headers of tasks with the header keys.
     for key_file in [NodeSettings::SECRET, NodeSettings::HEADER_KEYS] {
-        if let Some(key) = cluster.describe_missing_key(file, key_file) {
-            return Err(usage(format!("the join file lacks {key}: {GET_CURRENT_FILE}")));
+        if let Some(missing_key) = cluster.describe_missing_key(file, key_file) {
+            return Err(usage(format!("the join file lacks {missing_key}: {GET_CURRENT_FILE}")));
         }
     }
 
     // A node can run without the backup key and the token, so these are only warnings.
-    if let Some(key) = cluster.describe_missing_key(file, NodeSettings::BACKUP_KEYS) {
-        complain(&format!("warning: the join file lacks {key}: {GET_CURRENT_FILE}"));
+    if let Some(missing_key) = cluster.describe_missing_key(file, NodeSettings::BACKUP_KEYS) {
+        complain(&format!(
+            "warning: the join file lacks {missing_key}: {GET_CURRENT_FILE}"
+        ));
     }
     if let Err(error) = file.connect(&cluster.host, file.token.clone())?.sdk().whoami().await {
         complain(&format!(
@@ -235,8 +243,8 @@ fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &RunningC
     let previous_hosts = std::mem::take(&mut file.hosts);
     cluster.update_join_file(file);
 
-    // `file.hosts` now lists only the cluster's current members. If the old list included this machine, it was the list
-    // of all machines that are being installed together. Some may not have joined yet, so keep them.
+    // `file.hosts` now lists only the cluster's current members. An old list that names this machine is taken to be a
+    // list of machines to install, as in `xcron setup A B C`. Some of them may not have joined yet, so keep them.
     if previous_hosts.contains(&own_node.host) {
         append_missing_hosts(&mut file.hosts, previous_hosts);
     }
@@ -267,17 +275,17 @@ fn port_advice(file: &JoinFile) -> String {
     )
 }
 
-/// Waits until the new node sees the same nodes as a member of the cluster does, and then until the data is replicated.
-/// Fails if the first step takes longer than [`CONTACT_DEADLINE`].
+/// Waits until the new node can reach the same nodes as the existing member at `cluster.host`. Then waits until the
+/// data is replicated. Fails if the first step takes longer than [`CONTACT_DEADLINE`].
 async fn wait_until_joined(file: &JoinFile, own_node: &OwnNode, cluster: &RunningCluster) -> anyhow::Result<()> {
     let own_api = file.connect_as_operator(&own_node.host)?;
-    let contact = async {
+    let wait_for_contact = async {
         while !see_same_nodes(&own_api, &cluster.api).await {
             sleep(POLL_INTERVAL).await;
         }
     };
 
-    if timeout(CONTACT_DEADLINE, contact).await.is_err() {
+    if timeout(CONTACT_DEADLINE, wait_for_contact).await.is_err() {
         let text = format!(
             "the cluster responds at {}, but this node could not join it",
             cluster.host

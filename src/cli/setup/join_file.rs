@@ -244,11 +244,12 @@ impl JoinFile {
         let (host, address) = find_local_host(candidates)?;
         let is_dns_name = host != "localhost" && host.parse::<IpAddr>().is_err();
 
-        // Other machines cannot reach a loopback address. It is acceptable only if the user has asked for it, by
-        // `localhost` or an IP address, and the whole cluster runs on this machine.
+        // Other machines cannot reach a loopback address, so it suits only a cluster that runs wholly on this machine.
+        // The user must ask for it explicitly, as `localhost` or an IP address. Any other name that resolves to it is
+        // treated as a mistake in `/etc/hosts`.
         if address.is_loopback() {
-            let is_local_cluster = !is_dns_name && self.hosts.iter().all(|host| is_loopback(host));
-            if !is_local_cluster {
+            let is_loopback_intended = !is_dns_name && self.hosts.iter().all(|host| is_loopback(host));
+            if !is_loopback_intended {
                 return Err(usage(format!(
                     "{host} is {address} on this machine, which no other machine can reach: correct /etc/hosts, or use IP addresses"
                 )));
@@ -303,8 +304,8 @@ impl JoinFile {
         template.replace(own_url_placeholder, &self.url(host))
     }
 
-    /// The configuration of the joining `node`, as keys and string values: the settings that differ between nodes, and
-    /// those that the join file stores in dedicated fields. `directory` has the node's keys.
+    /// The settings that are built for `node` instead of copied from `self.settings`, such as its addresses and paths.
+    /// The values have no TOML quotes yet. `directory` has the node's keys, and `data` is its data directory.
     fn own_settings(&self, node: &OwnNode, zone: &str, directory: &Path, data: &Path) -> Vec<(&'static str, String)> {
         let peer_port = self.port.saturating_add(PEER_PORT_OFFSET);
         let peers: Vec<_> = self
@@ -314,6 +315,7 @@ impl JoinFile {
             .map(|host| with_port(host, peer_port))
             .collect();
 
+        // Despite its singular name, this setting can be a comma-separated list.
         let public_url = self.public_urls_of(&node.host);
 
         let path_of = |name| directory.join(name).display().to_string();
@@ -339,13 +341,14 @@ impl JoinFile {
         own_settings
     }
 
-    /// Returns the text of the TOML settings file for the node `own`, whose keys are in `directory`.
-    pub(super) fn node_settings(&self, own: &OwnNode, zone: &str, directory: &Path, data: &Path) -> String {
+    /// Returns the text of the TOML settings file for `node`. `directory` has the node's keys, and `data` is its data
+    /// directory.
+    pub(super) fn node_settings(&self, node: &OwnNode, zone: &str, directory: &Path, data: &Path) -> String {
         let mut lines = vec![
             "# The settings of this node: see doc/settings.md. Restart the node after a change.\n".to_owned(),
             "require_token = true\n".to_owned(),
         ];
-        for (key, value) in self.own_settings(own, zone, directory, data) {
+        for (key, value) in self.own_settings(node, zone, directory, data) {
             lines.push(format!("{key} = {}\n", toml::Value::String(value)));
         }
 

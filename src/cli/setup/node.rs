@@ -197,14 +197,14 @@ impl NewNode {
     ) -> anyhow::Result<()> {
         let api = self.api()?;
         let mut error_log = tempfile::tempfile()?;
-        let mut node = self.spawn_temporary_node(&error_log)?;
+        let mut node_process = self.spawn_temporary_node(&error_log)?;
 
         let result = tokio::select! {
             result = bootstrap(&api, join_file, alerting) => result,
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         };
 
-        stop_temporary_node(&mut node)?;
+        stop_temporary_node(&mut node_process)?;
         // The node has written to its data directory. If the setup fails, those files must be deleted too.
         self.files.include_data_in_rollback();
 
@@ -236,8 +236,8 @@ impl NewNode {
         let directory = self.files.directory.display().to_string();
         self.write_backup_files(join_file, &directory)?;
 
-        // Save the URL and the token as a profile of the CLI. The result is the `--profile` flag that later commands
-        // need, which is empty if this has become the current profile.
+        // Save the URL and the token as a profile of the CLI. `profile_flag` selects that profile in later commands, as
+        // in ` --profile production`. It is empty if the CLI now uses this profile by default.
         let profile = self.profile(join_file.token.clone());
         let profile_flag = Profiles::read()?.add_new(PROFILE_NAME, profile)?;
 
@@ -254,13 +254,14 @@ impl NewNode {
 
         start_unit("xcron")?;
         if services == Services::NodeAndBackup {
+            // This unit is the backup service.
             start_unit("xcron-follow")?;
         }
         Ok(())
     }
 
-    /// Writes the key and the environment file of the backup service, if the cluster has a backup. `directory` is the
-    /// node's settings directory.
+    /// Writes the key and the environment file of the backup service, `xcron backup follow`, if the cluster has a
+    /// backup. `directory` is the node's settings directory.
     fn write_backup_files(&mut self, join_file: &JoinFile, directory: &str) -> anyhow::Result<()> {
         let Some(key) = &join_file.backup_key else {
             return Ok(());
@@ -268,12 +269,12 @@ impl NewNode {
         self.files.write("backup.key", Readers::Node, key)?;
 
         let ca_file = format!("{directory}/ca.pem");
-        let of_this_node = [("XCRON_API", self.url.as_str()), ("XCRON_CA_FILE", ca_file.as_str())];
-        let of_cluster = join_file
+        let node_variables = [("XCRON_API", self.url.as_str()), ("XCRON_CA_FILE", ca_file.as_str())];
+        let cluster_variables = join_file
             .backup
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        let environment = variables(of_cluster.chain(of_this_node));
+        let environment = variables(cluster_variables.chain(node_variables));
         self.files.write("follow.env", Readers::Operator, &environment)?;
         Ok(())
     }
@@ -322,6 +323,7 @@ fn check_ports_are_free(own_node: &OwnNode, api_port: u16) -> anyhow::Result<()>
 /// Writes the cluster's shared keys and certificate authority, and a new TLS key and certificate for this node.
 fn write_keys_and_certificates(files: &mut NewFiles, join_file: &JoinFile) -> anyhow::Result<()> {
     files.write("secret", Readers::Node, &join_file.secret)?;
+    // These optional keys encrypt the secret HTTP headers of stored tasks.
     if let Some(keys) = &join_file.header_keys {
         files.write(HEADER_KEYS_FILE, Readers::Node, keys)?;
     }
@@ -330,7 +332,7 @@ fn write_keys_and_certificates(files: &mut NewFiles, join_file: &JoinFile) -> an
     files.write(AUTHORITY_KEY_FILE, Readers::Operator, &join_file.authority_key)?;
     files.write("node.key", Readers::Node, &certificates::new_key()?)?;
 
-    // The certificate comes last, because issuing it reads the two keys that were just written.
+    // The certificate comes last, because issuing it reads the authority's key and `node.key` from their files.
     let certificate = issue_certificate(&files.directory)?;
     files.write("node.pem", Readers::All, &certificate)?;
     Ok(())
@@ -354,7 +356,8 @@ fn read_from_start(file: &mut File) -> std::io::Result<String> {
 async fn bootstrap(api: &Api, join_file: &mut JoinFile, alerting: &Alerting) -> anyhow::Result<()> {
     retry_while_unavailable(async || Ok(api.sdk().init_cluster().await?)).await?;
 
-    // Creating a token is not safe to repeat. So first poll the list of tokens, until the cluster can serve them.
+    // A new cluster cannot serve tokens at once. Wait for that with a harmless read, because a request that creates a
+    // token is not safe to repeat.
     retry_while_unavailable(async || Ok(api.sdk().list_tokens().await?)).await?;
     join_file.token = new_admin_token(api, "admin").await?;
 

@@ -63,6 +63,7 @@ impl RunningCluster {
                 // An older release does not report the settings, so prefer a response from a newer one.
                 Ok(cluster) => from_older_release = Some(cluster),
                 Err(error) => match Exit::of_error(&error) {
+                    // The host is unreachable, or has yet to join a cluster.
                     Exit::Unavailable => {}
                     Exit::Unauthorised => {
                         let text = "the cluster refuses the secret in the join file";
@@ -167,7 +168,7 @@ fn store_setting(file: &mut JoinFile, key: String, value: &str, default: &str) {
         return;
     }
 
-    // The API masks a secret value, so keep the one that the join file already has.
+    // The API masks a secret value with `***`, which must not be stored. Keep the join file's own value, if it has one.
     let is_masked = value.contains("***");
     if is_masked {
         if !file.settings.contains_key(&key) {

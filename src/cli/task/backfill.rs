@@ -49,6 +49,7 @@ impl Backfill {
     /// `xcron task backfill`: queues a run for each of the task's due times in a past range.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = validate_task_id(&self.id)?;
+        // Parsing may need a request, because a time without an offset is in the task's time zone.
         let from = parse_bound(api, id, "--from", &self.from).await?;
         let to = parse_bound(api, id, "--to", &self.to).await?;
         let range = BackfillRange { from, to };
@@ -151,6 +152,7 @@ async fn warn_if_run_in_range_is_in_progress(api: &Api, id: &str, range: Backfil
     }
 
     let schedule = &task.definition.schedule;
+    // A date cannot be converted if this program does not know the schedule's time zone. Then skip the warning.
     let (Some(from), Some(to)) = (to_timestamp(range.from, schedule), to_timestamp(range.to, schedule)) else {
         return;
     };

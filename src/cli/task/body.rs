@@ -90,7 +90,8 @@ pub(super) fn kept(stored: &RawJson, patch: &RawJson) -> Vec<String> {
 ///
 /// Fails if `new` adds a null field or changes one to null, because a null in a merge patch removes the field.
 pub(crate) fn patch_between(stored: Option<&RawJson>, new: &RawJson) -> anyhow::Result<RawJson> {
-    // The CLI does not fall back to a `PUT` by itself, because replacing a finished task can make it run again.
+    // A `PUT` of the whole task could store the null. That is left to the user, because replacing a finished task can
+    // make it run again.
     if new.as_str() == "null" {
         return Err(usage(
             "--replace-body cannot set a field to null: leave it out, or replace the task with PUT /v1/tasks/ID",
@@ -100,6 +101,7 @@ pub(crate) fn patch_between(stored: Option<&RawJson>, new: &RawJson) -> anyhow::
     let Some(JsonMembers(new_fields)) = members(new) else {
         return Ok(new.to_owned());
     };
+    // If nothing is stored, or the stored value is not an object, every field counts as new.
     let stored_object = stored.and_then(members).unwrap_or_default();
 
     // Patch each field that is new or has changed.

@@ -22,8 +22,8 @@ impl Ids {
     ) -> anyhow::Result<()> {
         let separator = separator_between_tasks(api, show);
 
-        // A task that fails prints no output, so a separator is due only right after a success. If A succeeds, B fails
-        // and C succeeds, the separator is printed before B is tried, and C needs no second one.
+        // Print a separator only after a success, because a task that fails prints no output. If B fails among A, B
+        // and C, the result is: A's output, one separator, C's output.
         let mut has_previous_task_succeeded = false;
         let print_task = async |id: &str| {
             let leading_separator = has_previous_task_succeeded.then_some(separator);
@@ -75,7 +75,7 @@ pub(super) async fn for_each(
 
     let mut exit_codes = Vec::new();
     for id in ids {
-        // With `--curl`, the client prints the request and stops the command with a special error, which is ignored.
+        // With `--curl`, the client prints the request and returns an error instead of sending it. That is no failure.
         if let Err(error) = validate_and_run(id).await
             && !is_only_printed(&error)
         {

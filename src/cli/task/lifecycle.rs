@@ -31,7 +31,7 @@ impl ArmingFlags {
     }
 
     /// `xcron task create` with `--revive`, which reuses a deleted task's id, or with `--restart`, which replaces the
-    /// task and starts its countdown again.
+    /// task and counts its `--after` delay from now.
     pub(super) async fn run(&self, api: &Api, show: Show, id: &str, definition: DefinitionFlags) -> anyhow::Result<()> {
         let mut request = api.sdk().tasks().put(validate_task_id(id)?, &definition.definition()?);
         if self.revive {
@@ -49,7 +49,7 @@ impl ArmingFlags {
         }
 
         let response = request.raw().await?;
-        // The request can succeed for an existing task: with `--restart`, or if it repeats the original request.
+        // Even `if_absent` succeeds for an existing task if this request is a repeat of the one that created it.
         let existed = response.status != StatusCode::CREATED;
         if !existed {
             print_written(show, "created", id, &response.body)
@@ -98,12 +98,14 @@ async fn delete_task(api: &Api, show: Show, id: &str, if_unsent: bool) -> anyhow
         api.sdk().tasks().delete(id)
     };
     let response = request.send().await?;
-    // If the task processed one period (such as a day) per run, tell the user which ones are left undone.
+    // A task can process one period, such as a day, per run. The record of its periods outlives the task, so the
+    // unfinished ones can still be listed.
     print_unfinished_periods(api, id).await;
 
     let remark = match response.value.fired {
         Some(Fired::No) => "its callback was not sent, and never will be",
         Some(Fired::Yes) => "its callback had already been sent",
+        // The field is absent if the cluster had to stay compatible with release 0.1.0.
         Some(Fired::Maybe) | None => "its callback may have been sent",
     };
 

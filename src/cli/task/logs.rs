@@ -43,7 +43,7 @@ pub(super) struct Logs {
 }
 
 impl Logs {
-    /// `xcron task logs`: prints the output of one run, once or with `--follow` until the run ends.
+    /// `xcron task logs`: prints the output of one run. With `--follow`, keeps printing until the run ends.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = validate_task_id(&self.id)?;
         // The flag `--curl` prints requests instead of sending them, but this command needs the responses.
@@ -83,10 +83,10 @@ impl Logs {
 
         print_status(&run.summary());
         if let Some(received_at) = live.and_then(|live| live.received_at) {
-            note_age(client, received_at).await;
+            note_age_of_output(client, received_at).await;
         }
 
-        // A user who gives no run id often wants to see a failure. If the run shown is not one, mention those that are.
+        // A user who gives no run id is often looking for a failure, which may be in an earlier run than the one shown.
         let has_given_run_id = self.fire_id.is_some();
         let may_want_another_run = !has_given_run_id && !run.is_unresolved_failure();
         if may_want_another_run {
@@ -127,6 +127,7 @@ fn print_output(output: &str, run: &Run) -> io::Result<()> {
         if run.is_job_running_or_stopping() {
             complain("no output has arrived yet; --follow waits for it");
         } else {
+            // The job is not running, and the task's history stores no output for the run's last attempt.
             complain("this run has no kept output");
         }
         return Ok(());
@@ -146,7 +147,7 @@ fn write_output(text: &str) -> io::Result<()> {
     out.flush()
 }
 
-async fn note_age(client: &Client, received_at: Timestamp) {
+async fn note_age_of_output(client: &Client, received_at: Timestamp) {
     if let Ok(clock) = client.clock().await {
         let age_secs = clock.now.as_millis().saturating_sub(received_at.as_millis()) / 1_000;
         complain(&format!("this output was received {age_secs}s ago"));

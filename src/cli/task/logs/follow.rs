@@ -23,12 +23,14 @@ const STOPPING_POLLS_MAX: u32 = 60;
 /// A line without its line feed is shown after this many polls without a new line, because it may explain a hang.
 const QUIET_POLLS: u32 = 5;
 
-/// Prints a run's output as it arrives, across its attempts. `fire_id` is the id of the run, if the user gave one.
+/// Prints a run's output as it arrives, across its attempts. `id` is the task's id, and `fire_id` is the id of a run,
+/// if the user gave one.
 ///
 /// A cancelled run can end while its job is still stopping and printing. So after the run has ended, this waits a
 /// limited time for the job to stop.
 pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<()> {
     let mut run = wait_for_run_to_start(client, id, fire_id).await?;
+    // `run.log` lists the run's attempts. Printing starts at the latest one, so earlier output is not shown.
     let latest_attempt = run.log.last().map_or(1, |last| last.attempt);
     let mut printer = AttemptPrinter::new(latest_attempt);
     let mut status_line = Notice::default();
@@ -100,7 +102,8 @@ impl StopWait {
 async fn wait_for_run_to_start(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<Run> {
     let mut waiting = Notice::default();
     loop {
-        // Read the task and its queue first, so that a run that starts between the two requests is not missed.
+        // Read the task's queue before its history. In the other order, a run that starts between the two requests
+        // would be in neither response.
         // `through_outage` repeats a request while the cluster is unavailable.
         let task = through_outage(async || Ok(client.tasks().get(id).await?)).await?;
         let run = through_outage(async || Run::find(client, id, fire_id).await).await?;
@@ -118,8 +121,8 @@ async fn wait_for_run_to_start(client: &Client, id: &str, fire_id: Option<&str>)
     }
 }
 
-/// Whether the run to follow is still in the task's queue. `found` is the best match in the task's history, and
-/// `fire_id` is the id of the run that the user asked for, if any.
+/// Whether the run to follow is still in the task's queue. `fire_id` is the id of the run that the user asked for, if
+/// any. `found` is that run in the task's history. Without an id, it is the newest running job, or else the latest run.
 fn should_wait_for_queued_run(task: &TaskInfo, found: Option<&Run>, fire_id: Option<&str>) -> bool {
     // A run that is not in the history may not have started yet.
     let Some(run) = found else {
@@ -186,8 +189,8 @@ impl AttemptPrinter {
         }
     }
 
-    /// Prints the remaining output of each attempt that has ended since the last poll. With `expects_more_output`, the
-    /// last attempt does not count as ended.
+    /// Prints the remaining output of each attempt that has ended since the last poll. `expects_more_output` means
+    /// that the job of the last attempt may still be writing, so that attempt does not count as ended.
     fn print_ended_attempts(&mut self, run: &Run, expects_more_output: bool) -> io::Result<()> {
         let attempts = &run.log;
         for (index, attempt) in attempts.iter().enumerate() {
@@ -235,6 +238,7 @@ impl AttemptPrinter {
                 return Ok(());
             }
         };
+        // There is no output if the job is not running, or if none has arrived from it yet.
         let Some(output) = &live.output else {
             return Ok(());
         };
@@ -247,13 +251,13 @@ impl AttemptPrinter {
             return write_output(&new_lines);
         }
 
-        self.count_quiet_poll();
+        self.count_quiet_poll_and_show_unfinished_line();
         Ok(())
     }
 
     /// Counts a poll that found no new line. Every few such polls, shows the line that the job has begun but not
     /// finished, because it may explain why the job hangs.
-    fn count_quiet_poll(&mut self) {
+    fn count_quiet_poll_and_show_unfinished_line(&mut self) {
         self.quiet_polls += 1;
         if self.quiet_polls.is_multiple_of(QUIET_POLLS) && !self.lines.unfinished().is_empty() {
             self.notice
