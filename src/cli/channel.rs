@@ -119,6 +119,7 @@ impl Fields {
         Ok(ChannelDefinition {
             kind: self.kind,
             url,
+            // The signing secret is optional, so omitting it means that the channel has none.
             secret: secret(self.secret, self.secret_file, self.secret_env)?,
             sign_with: self.sign_with,
             from: self.from,
@@ -197,6 +198,7 @@ const CHANNELS: Table<Channel> = Table {
 
 /// Runs one `xcron channel` subcommand against a node.
 pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+    // `raw` keeps the response as JSON, for `show` to format. In `show.one`, "name" is the field that `-o id` prints.
     let client = api.sdk();
     match command {
         Command::List => {
@@ -232,6 +234,7 @@ async fn send_test(api: &Api, show: Show, name: &str) -> anyhow::Result<()> {
         crate::print(&format!("sent to {name}: {reply}\n"))?;
     }
 
+    // `error` is set exactly if `sent` is false.
     match result.error {
         Some(cause) => Err(CliError::new(Exit::Failed, format!("not sent to {name}: {cause}")).into()),
         None => Ok(()),

@@ -39,7 +39,7 @@ pub(super) fn is_meant_as_date(cell: &str) -> bool {
         0 | 1 => false,
         // A date without a year, such as 12/24 or 12月24日.
         2 if starts_with_digit && cell.contains(['/', '月']) => true,
-        // A date such as "24 Dec 2027".
+        // A date such as "24 Dec 2027", but not a sentence that happens to have a month and two numbers.
         2 => cell.len() < PROSE_BYTES_MIN && has_month_name(cell),
         // A date with three or more numbers, such as 24.12.2027.
         _ => starts_with_digit,
@@ -55,8 +55,8 @@ fn has_month_name(cell: &str) -> bool {
 /// Determines the format of the table's dates, such as `dmy` for 24/12/2027. Uses `--date-format` if given, and
 /// otherwise the only format that fits all cells.
 ///
-/// Returns `None` if all dates can be parsed without a format. Fails if no format or several formats fit, or if the
-/// year has two digits: such a format is never chosen without `--date-format`.
+/// Returns `None` if no date needs a format, as with 2027-12-24. Fails if no format or several formats fit, or if the
+/// year has two digits.
 pub(super) fn detect_date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Result<Option<&'r str>, String> {
     if flags.date_format.is_some() {
         return Ok(flags.date_format.as_deref());
@@ -85,7 +85,7 @@ pub(super) fn detect_date_format<'r>(rows: &[Row], flags: &'r ImportFlags) -> Re
         return Ok(None);
     };
     match candidates[..] {
-        // Choose only these two automatically. The others have a two-digit year, which the user must confirm.
+        // Choose only these two. Any other format has a two-digit year, and counts as ambiguous even if it alone fits.
         [only @ ("dmy" | "mdy")] => Ok(Some(only)),
         [] => Err(format!(
             "{file_position}: {cell:?} has another format than later dates: write them all alike"
@@ -191,7 +191,8 @@ pub(super) fn assign_roles<'r>(
         roles.insert(heading, role);
     }
 
-    // The main column of dates needs no check. The row parser reads its dates even if its role is `Unknown`.
+    // One column holds each row's own date. Exempt it from the check below, which rejects dates under an unknown
+    // heading. Its role may stay `Unknown`, because dates are imported from such a column too.
     let main_date_heading = main_date_column(&columns, &roles, rows.len(), date_format);
     if let Some(heading) = main_date_heading {
         columns.remove(heading);
@@ -201,7 +202,7 @@ pub(super) fn assign_roles<'r>(
         row_count: rows.len(),
         date_format,
         has_main_date_column: main_date_heading.is_some(),
-        // A flag such as `--as holidays` says what the file's rows are.
+        // After a flag such as `--as holidays`, an unexplained column of "yes" and "no" is tolerated.
         user_declared_content: flags.declared_content.is_some(),
     };
     // Inspect the cells of the other columns. Ignore a column that adds nothing, such as row numbers, and fail for one
@@ -286,7 +287,7 @@ fn check_unknown_column(cells: &[Cell<'_>], table: &TableContext<'_>) -> Content
     }
 
     if cells.iter().all(|cell| words::yes_or_no(cell.text).is_some()) {
-        // Whether such a column is harmless depends only on the user's flags, not on its cells.
+        // The column may say which rows are holidays. It is unclear, unless `--as` says what all rows are.
         return check_yes_or_no_column(table);
     }
     if cells.iter().all(is_duration) {
@@ -316,8 +317,8 @@ fn is_id_heading(heading: &str) -> bool {
 
 /// Returns the heading of the column that has each row's date, or its start date if the row spans several days.
 ///
-/// Among several columns of dates, prefers a recognised heading, then the fewest empty cells, then the earliest date in
-/// the first cell.
+/// Among several columns of dates, prefers a recognised heading, then the fewest empty cells. A tie goes to the column
+/// whose first cell has the earliest date, because a start precedes its end.
 fn main_date_column<'r>(
     columns: &BTreeMap<&'r str, Vec<Cell<'r>>>,
     roles: &BTreeMap<&str, Column>,

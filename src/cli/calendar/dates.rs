@@ -131,6 +131,8 @@ impl Dates {
     /// Chooses the calendar's `valid_until` after the import of a file whose last date is `last`. An import never
     /// shortens the validity of the `stored` calendar.
     fn infer_valid_until(&self, last: Date, stored: &CalendarDefinition) -> Date {
+        // A file that classifies every day ends exactly on `last`. A list of holidays normally covers the rest of that
+        // year too.
         let lists_every_day = self.fully_listed_range.is_some();
         let file_end = if lists_every_day {
             last
@@ -165,7 +167,8 @@ impl Dates {
         dates
     }
 
-    /// Returns the warnings from reading the input, and those about `new`, the calendar that results from it.
+    /// Returns the warnings for the user: those collected while these dates were read, and those about `new`, the
+    /// calendar with these dates applied.
     pub(super) fn likely_mistakes(&self, new: &CalendarDefinition) -> Vec<String> {
         let mut warnings = self.warnings.clone();
         if let Some(last) = self.days.keys().next_back()
@@ -177,6 +180,7 @@ impl Dates {
             ));
         }
 
+        // For example, importing 2029 into a calendar that ends with 2027 leaves 2028 without holidays.
         if let Some(year) = self.skipped_year(new) {
             warnings.push(format!(
                 "the calendar has no holidays in {year}, but counts as valid then"
@@ -240,7 +244,7 @@ fn assumed_end_of_holiday_list(last: Date) -> Date {
 }
 
 /// Describes how many business days the year that begins on `start` has, as in `250 in 2027`. If the calendar expires
-/// during that year, only the days up to its expiry count.
+/// during that year, only the days up to its expiry count. The calendar's dates must be sorted.
 fn describe_year(calendar: &CalendarDefinition, weekend: &[Weekday], start: Date) -> String {
     let is_business_day = |date: &Date| {
         let is_workday = calendar.workdays.binary_search(date).is_ok();
@@ -249,6 +253,7 @@ fn describe_year(calendar: &CalendarDefinition, weekend: &[Weekday], start: Date
     };
 
     let year_end = Date(start.0.last_of_year());
+    // The range excludes 31 December, because a calendar that is valid until then covers the whole year.
     let expiry_in_year = calendar.valid_until.filter(|until| (start..year_end).contains(until));
     let count = between(start, expiry_in_year.unwrap_or(year_end))
         .filter(is_business_day)
@@ -277,6 +282,7 @@ pub(super) fn weekend_of(names: Option<&Vec<String>>) -> Result<Vec<Weekday>, St
         ..CalendarDefinition::default()
     };
     let parsed = calendar::read(&definition).map_err(|invalid| invalid.message)?;
+    // `show` always fills in the weekend, even if it is the default one.
     let weekend_names = calendar::show(&parsed).weekend.unwrap_or_default();
 
     let mut weekend = Vec::new();

@@ -180,10 +180,12 @@ impl Entry {
         )
     }
 
-    /// Adds the regions of a list such as `BW, BY` or `all except TI`. A list that says "nationwide" adds none.
+    /// Adds the regions of a list such as `BW, BY`. For `all except TI`, adds `TI` and sets `excludes_regions`.
+    ///
+    /// A list that says "nationwide" adds nothing, because an entry without regions applies everywhere.
     pub(super) fn add_regions(&mut self, mut list: &str) {
         const EXCEPT: &str = "all except ";
-        const NATIONWIDE: &str = "all nat national nationwide bundesweit 全国";
+        const NATIONWIDE_WORDS: &str = "all nat national nationwide bundesweit 全国";
 
         if let Some((start, rest)) = list.split_at_checked(EXCEPT.len())
             && start.eq_ignore_ascii_case(EXCEPT)
@@ -196,7 +198,7 @@ impl Entry {
             .split([',', ';', '|'])
             .map(str::trim)
             .filter(|region| !region.is_empty());
-        let is_nationwide = regions.clone().any(|region| words::is_in(NATIONWIDE, region));
+        let is_nationwide = regions.clone().any(|region| words::is_in(NATIONWIDE_WORDS, region));
         if !is_nationwide {
             self.regions.extend(regions.map(str::to_owned));
         }
@@ -237,16 +239,16 @@ impl Entry {
             return;
         }
 
-        // "Workday" within a longer name counts only on a weekend. A weekday is worked anyway, so there the word must
-        // refer to another day.
+        // "Workday" within a longer name counts only if the entry falls on a weekend. On a weekday, it refers to
+        // another date, as in "National Day (work on 11 October)".
         let type_within_name = self
             .names
             .iter()
             .find_map(|name| words::day_type_in_name(name, is_weekend));
         if let Some(day_type) = type_within_name {
             self.apply_type_from_name(day_type);
-            // Chinese calendars append a "rest" tag to the name of every day off. If this name has it, record that the
-            // file states types explicitly, so that its untagged rows are not assumed to be holidays.
+            // A Chinese calendar tags every day off, as in "元旦(休)". If this name has the tag, the rows without it must
+            // not be assumed to be holidays.
             self.count_day_off_tag_as_explicit_type();
         }
     }
@@ -286,8 +288,8 @@ impl Entry {
             self.mark_unclear(&suffix);
         }
 
-        // A part that many rows share, such as "Short day", may name a kind of day. Save both parts under a tag, so
-        // that the import can later compare prefixes with prefixes and suffixes with suffixes.
+        // A part that many rows share, such as "Short day", may name a kind of day. Save both parts, so that the import
+        // can later look for a shared prefix or a shared suffix.
         self.save_text_for_category_search("prefix", prefix);
         self.save_text_for_category_search("suffix", suffix);
     }

@@ -65,20 +65,20 @@ pub(super) fn rejoin_split_characters(bytes: &[u8]) -> Cow<'_, [u8]> {
     // In UTF-8, every byte of a character after the first is a continuation byte.
     let is_continuation = |byte: &u8| (0x80..0xc0).contains(byte);
     let mut repaired = bytes.to_vec();
-    for at in 0..repaired.len() {
-        let fold_length = match &repaired[at..] {
+    for fold_start in 0..repaired.len() {
+        let fold_length = match &repaired[fold_start..] {
             [b'\r', b'\n', b' ' | b'\t', next, ..] if is_continuation(next) => 3,
             [b'\n', b' ' | b'\t', next, ..] if is_continuation(next) => 2,
             _ => continue,
         };
 
-        // Before the fold are the character's first byte, and up to two continuation bytes.
-        let preceding = repaired[..at].iter().rev().take(2);
+        // Find where the split character starts. Its first byte and up to two continuation bytes precede the fold.
+        let preceding = repaired[..fold_start].iter().rev().take(2);
         let continuations = preceding.take_while(|byte| is_continuation(byte)).count();
-        let character_start = at.saturating_sub(continuations + 1);
+        let character_start = fold_start.saturating_sub(continuations + 1);
 
-        // Swap those bytes with the fold.
-        repaired[character_start..at + fold_length].rotate_right(fold_length);
+        // Turn `[start of the character][fold]` into `[fold][start of the character]`.
+        repaired[character_start..fold_start + fold_length].rotate_right(fold_length);
     }
     repaired.into()
 }
@@ -392,6 +392,7 @@ impl YearlyRule {
             }
         }
 
+        // Without `BYMONTH`, a day such as `BYMONTHDAY=1` would repeat in every month.
         if !is_yearly || rule.names_day_without_month(&uppercase) {
             return Err(unsupported());
         }
@@ -411,7 +412,7 @@ impl YearlyRule {
     /// Lists the dates of this rule: `start`, and then at most one in each year. The rule's own `UNTIL` or `COUNT` ends
     /// the list. A rule that has neither stops at the calendar's `valid_until`.
     fn expand(&self, start: civil::Date, valid_until: Option<Date>) -> Result<Vec<civil::Date>, String> {
-        let last = match (self.until, valid_until) {
+        let last_allowed = match (self.until, valid_until) {
             (Some(until), _) => until,
             (None, _) if self.count.is_some() => civil::Date::MAX,
             (None, Some(valid_until)) => valid_until.0,
@@ -429,8 +430,9 @@ impl YearlyRule {
             .chain(repeats)
             .take(self.count.unwrap_or(usize::MAX));
 
+        // Drop the years that a calendar cannot hold only after `take`, because their dates use up `COUNT` too.
         Ok(dates
-            .filter(|date| date.year() >= CALENDAR_YEAR_MIN && *date <= last)
+            .filter(|date| date.year() >= CALENDAR_YEAR_MIN && *date <= last_allowed)
             .collect())
     }
 

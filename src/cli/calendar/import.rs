@@ -27,9 +27,9 @@ const WEEKDAYS_IN_FULL_LIST_MIN: usize = 15;
 /// Fewest worked weekdays in a list of business days that is taken to cover a whole year.
 const WEEKDAYS_IN_FULL_YEAR_MIN: usize = 200;
 /// A year's first business day is expected by this day of the year, after the closure for New Year.
-const LATEST_FIRST_BUSINESS_DAY: i16 = 10;
+const FIRST_BUSINESS_DAY_OF_YEAR_MAX: i16 = 10;
 /// A year's last business day is expected on or after this day of the year, which is about 28 December.
-const EARLIEST_LAST_BUSINESS_DAY: i16 = 362;
+const LAST_BUSINESS_DAY_OF_YEAR_MIN: i16 = 362;
 /// A file lists nearly all weekend days if it has more than this many of them for each one that it omits.
 const WEEKEND_DAYS_LISTED_PER_OMITTED: usize = 8;
 
@@ -45,7 +45,8 @@ pub(super) fn parse(bytes: &[u8], flags: &ImportFlags, target: &CalendarDefiniti
     import.select_and_classify_entries()?;
     import.add_listed_dates()?;
 
-    // A file in xcron's own API format is exact, so it needs no inference or checks.
+    // A file may imply dates by omitting them: in a list of trading days, each missing day is a holiday. A file in
+    // xcron's own API format is exact, so it needs no such inference and no checks.
     if !import.is_api_format() {
         import.add_implied_dates_and_check()?;
     }
@@ -146,7 +147,7 @@ impl<'a> Import<'a> {
     fn check_is_plausible(&mut self, workdays: &ListedWorkdays, coverage: Coverage) -> Result<(), String> {
         let problem = implausible_workdays(workdays, coverage).or_else(|| excess_holidays(&self.result, &self.weekend));
         match problem {
-            Some(problem) => report_implausible_result(&mut self.result, &problem, self.flags.declared_content),
+            Some(problem) => refuse_unless_confirmed(&mut self.result, &problem, self.flags.declared_content),
             None => Ok(()),
         }
     }
@@ -182,8 +183,9 @@ fn refuse_file_without_dates(dates: &Dates) -> Result<(), String> {
     ))
 }
 
-/// Fails with `problem`, unless the user has confirmed the meaning of the dates with `--as`.
-fn report_implausible_result(
+/// Fails with `problem`, which says why the imported dates are implausible, unless the user has confirmed their meaning
+/// with `--as`. `declared_content` is the value of that flag.
+fn refuse_unless_confirmed(
     dates: &mut Dates,
     problem: &str,
     declared_content: Option<FileContent>,
@@ -239,8 +241,8 @@ impl ParsedFile {
 
     /// Reads the rows of a JSON or CSV file.
     fn read_table(text: &str, flags: &ImportFlags) -> Result<Self, String> {
-        // This collects everything except the rows: the calendar settings that a JSON file may state, such as its
-        // weekend, and the notes for the user. A CSV file has no settings, and adds only notes about what was skipped.
+        // This `Dates` gets no days here. It collects the messages for the user, and a JSON file's `weekend` and
+        // `valid_until`.
         let mut settings_and_notes = Dates::default();
 
         let is_json = text.trim_start().starts_with(['{', '[']);
@@ -334,24 +336,25 @@ fn decode_east_asian(bytes: &[u8]) -> Option<Cow<'_, str>> {
     if candidates.next().is_some() { None } else { Some(text) }
 }
 
-/// Adds the weekend days that the file omits as workdays, if the file is a complete list of days off.
+/// With `--as days-off`, the file lists every day off, including weekends. This adds the weekend days that it omits as
+/// workdays.
 ///
-/// `--as days-off` declares such a list, whereas `--as holidays` declares a file that need not list weekends. Without
-/// `--as`, this fails if the file lists nearly all weekend days, because the few omitted ones are probably worked.
+/// Without `--as`, fails if the file lists nearly all weekend days, because the few omitted ones are probably worked.
+/// With any other value of `--as`, does nothing.
 fn add_omitted_weekend_days_if_worked(
     dates: &mut Dates,
     declared_content: Option<FileContent>,
     weekend: &[Weekday],
 ) -> Result<(), String> {
     let covered_dates = dates.span().into_iter().flat_map(|(first, last)| between(first, last));
-    let (listed, missing): (Vec<_>, Vec<_>) = covered_dates
+    let (listed, omitted): (Vec<_>, Vec<_>) = covered_dates
         .filter(|date| weekend.contains(&date.0.weekday()))
         .partition(|date| dates.days.contains_key(date));
     // For example, a file that lists 100 of a year's 104 weekend days.
-    let lists_nearly_all = listed.len() > WEEKEND_DAYS_LISTED_PER_OMITTED * missing.len();
+    let lists_nearly_all = listed.len() > WEEKEND_DAYS_LISTED_PER_OMITTED * omitted.len();
 
-    match (declared_content, missing.first()) {
-        (Some(FileContent::DaysOff), _) => missing.iter().try_for_each(|date| dates.add(*date, Kind::Workday, "")),
+    match (declared_content, omitted.first()) {
+        (Some(FileContent::DaysOff), _) => omitted.iter().try_for_each(|date| dates.add(*date, Kind::Workday, "")),
         (None, Some(date)) if lists_nearly_all => Err(format!(
             "it lists most weekend days, but not {date}: pass --as days-off if such days are worked, or else --as holidays"
         )),
@@ -427,10 +430,10 @@ fn add_unlisted_days_as_holidays(dates: &mut Dates, workdays: &ListedWorkdays) {
     // A year's list may start on 4 January, because the days before are off. So if the list is about a year long,
     // extend its range to a nearby 1 January and 31 December.
     let spans_year = workdays.on_weekdays.len() >= WEEKDAYS_IN_FULL_YEAR_MIN;
-    if spans_year && first.0.day_of_year() <= LATEST_FIRST_BUSINESS_DAY {
+    if spans_year && first.0.day_of_year() <= FIRST_BUSINESS_DAY_OF_YEAR_MAX {
         first = Date(first.0.first_of_year());
     }
-    if spans_year && last.0.day_of_year() >= EARLIEST_LAST_BUSINESS_DAY {
+    if spans_year && last.0.day_of_year() >= LAST_BUSINESS_DAY_OF_YEAR_MIN {
         last = Date(last.0.last_of_year());
     }
 
@@ -458,7 +461,7 @@ fn reduce_to_exceptions(dates: &mut Dates, weekend: &[Weekday]) {
 /// `coverage` says which days the file classifies: only workdays, every day, or only the exceptions to a normal week.
 fn implausible_workdays(workdays: &ListedWorkdays, coverage: Coverage) -> Option<String> {
     match coverage {
-        // The file has no holidays, but marks days such as a Tuesday as workdays. Those are worked anyway, so the file
+        // The file has no holidays, but marks many ordinary weekdays as workdays. Those are worked anyway, so the file
         // is probably meant as a list of all business days.
         Coverage::WorkdaysOnly => {
             let count = workdays.on_weekdays.len();
@@ -479,7 +482,8 @@ fn implausible_workdays(workdays: &ListedWorkdays, coverage: Coverage) -> Option
     }
 }
 
-/// Describes the first stretch of days with more holidays than [`HOLIDAYS_MAX`] allows, if there is one.
+/// Describes the first stretch of days with implausibly many holidays on weekdays, such as 15 within 30 days. Returns
+/// `None` if no limit in [`HOLIDAYS_MAX`] is exceeded.
 fn excess_holidays(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
     let weekday_holidays: Vec<Date> = dates
         .of_kind(Kind::Holiday)

@@ -47,11 +47,11 @@ fn rows_in_field(name: &str, value: &Value) -> Vec<Row> {
         return vec![row_keyed_by_date(name, value)];
     }
 
-    // Truncate the name to bound memory use, because every row gets a copy.
+    // Truncate the name to 60 characters to bound memory use, because every row gets a copy.
     let name = format!("{name:.60}");
 
-    // A generic name, such as `data` or `2027`, says nothing about the dates. Any other name, such as `workdays` or
-    // `scotland`, does, and so has to be recorded in the rows.
+    // A name such as `workdays` or `scotland` says something about the dates, so each row gets it as an extra cell. A
+    // generic name, such as `data` or `2027`, serves only to locate a row in messages.
     if is_generic_name(&name) {
         rows_in_value(&name, value)
     } else {

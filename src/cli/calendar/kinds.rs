@@ -50,6 +50,8 @@ fn group_by_unrecognised_text(entries: &[Entry]) -> BTreeMap<&Field, RowsByText<
 
 /// Whether one of the texts in `field` seems to name a category of days, rather than a single holiday. For example,
 /// "Type B" is a category if both Easter Monday and Christmas Eve have it.
+///
+/// `rows_by_text` groups the file's rows by the text that they have in `field`.
 fn has_categories(field: &Field, rows_by_text: &RowsByText<'_>, file_row_count: usize) -> bool {
     // A text that every row has does not divide the rows.
     let mut groups = rows_by_text.values().filter(|rows| rows.len() < file_row_count);
@@ -62,6 +64,9 @@ fn has_categories(field: &Field, rows_by_text: &RowsByText<'_>, file_row_count: 
             if has_blank_cells {
                 return groups.next().is_some();
             }
+
+            // Otherwise, different holidays must share a text. One that belongs to a single holiday may just describe
+            // it.
             groups.any(|rows| count_distinct_holidays(rows) >= 2)
         }
         // Free text is weaker evidence, so more holidays must share it. It also matters only if one of those rows has
@@ -287,12 +292,15 @@ fn recurs_within_a_year(dates: &[civil::Date]) -> bool {
 }
 
 /// Applies flags such as `--kind 'Bank holiday=skip'`, each of which sets the day type of all entries with a given
-/// label. Fails if ambiguous entries remain, or if no entry has the label of a flag.
+/// label. A label is an entry's name, or the file's word for its kind of day.
+///
+/// Fails if ambiguous entries remain, or if no entry has the label of a flag.
 pub(super) fn apply_kind_flags(entries: &mut [Entry], flags: &ImportFlags) -> Result<(), String> {
     for entry in &mut *entries {
         let chosen_type = labels_of(entry).find_map(|label| user_choice_for(&flags.kinds, label));
         if chosen_type.is_some() {
             entry.day_type = chosen_type;
+            // Record that the user has decided this entry, so that it causes no further question or warning.
             entry.user_chosen_type = chosen_type;
         }
     }

@@ -36,8 +36,8 @@ pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut 
         return Err(region_question(&reason, entries));
     }
 
-    // A remaining "regional holiday" that names its regions applies to the user, and so becomes a day off. One that
-    // names none is left for the user to decide, unless `--region none` has ruled it out.
+    // Decide the remaining entries of the type "regional holiday". One that names its regions applies to the user, and
+    // becomes a day off. For one that names none, the user is normally asked.
     for entry in entries {
         if entry.day_type == Some(DayType::RegionalHoliday) {
             resolve_regional_holiday(entry, flags);
@@ -46,8 +46,8 @@ pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut 
     Ok(())
 }
 
-/// Removes the entries that are outside the `selection`, and adds notes and warnings about them to `dates`. Fails if
-/// they seem to include the nationwide holidays.
+/// Removes the entries that are outside the `selection`, and adds messages about them to `dates`. Fails if the removed
+/// entries seem to include the nationwide holidays.
 fn drop_other_regions(
     entries: &mut Vec<Entry>,
     selection: &Selection,
@@ -129,6 +129,7 @@ fn has_nationwide_rows(entries: &[Entry]) -> bool {
 fn region_question(reason: &str, entries: &[Entry]) -> String {
     let all_labels: BTreeSet<&str> = entries.iter().flat_map(region_labels).collect();
     if all_labels.is_empty() {
+        // In a file without regions, the only possible `reason` is that `--region` names an unknown one.
         return format!("{reason}, nor any other: omit --region, or pass --column HEADING=region");
     }
 
@@ -170,7 +171,9 @@ fn is_code(text: &str) -> bool {
         .all(|part| (1..=3).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_alphanumeric()))
 }
 
-/// The normalised names of the regions in a label: the label itself, and the members of a list such as `BW/BY`.
+/// The normalised names that a region `label` from the file may stand for. `BW/BY` gives `bw` and `by`.
+///
+/// The whole label is included too, because it may be a single name, such as "Newfoundland and Labrador".
 fn members(label: &str) -> Vec<String> {
     let mut members = vec![normalised(label)];
     for part in label
@@ -241,7 +244,7 @@ impl ChosenRegion {
     }
 
     /// Whether an entry that has a list of regions applies in this region.
-    fn observes(&self, entry: &Entry) -> bool {
+    fn has_holiday(&self, entry: &Entry) -> bool {
         let is_listed = lists_any_region(entry, &self.own_and_enclosing_names);
         // An entry such as "All except Ticino" applies in the regions that it does not list.
         if entry.excludes_regions { !is_listed } else { is_listed }
@@ -311,6 +314,7 @@ impl Selection {
     /// Adds the country that the rows of the region `name` belong to. Fails if several countries have such a region,
     /// and none of them is selected yet.
     fn add_country_of_region(&mut self, name: &str, region_rows: Vec<&Entry>) -> Result<(), String> {
+        // This is empty if the rows name no country. Nothing is added then.
         let candidates = countries_of(region_rows);
         let is_already_selected = !candidates.is_disjoint(&self.countries);
         if is_already_selected {
@@ -347,7 +351,7 @@ impl Selection {
             return applies_in_nearly_all_regions;
         }
 
-        self.regions.iter().any(|region| region.observes(entry))
+        self.regions.iter().any(|region| region.has_holiday(entry))
     }
 
     /// Warns about dropped rows that may still apply in the chosen regions. For example, `--region BY` drops the rows
@@ -482,15 +486,16 @@ fn find_nationwide_label<'a>(kept: &'a [Entry], dropped: &'a [Entry]) -> Option<
         return None;
     }
 
-    // A label is certainly a real region if a row lists it beside another one, or if its date is also in a kept row.
+    // A label for "everywhere" would not be listed beside another region, nor would the user's region repeat its dates.
+    // So a label with either trait is a real region.
     let real_regions = labels_of_real_regions(kept, dropped);
     // Nationwide holidays usually outnumber those of one region, so suspect the most frequent of the other labels.
     let (label, row_count) = labels_most_frequent_first(dropped)
         .into_iter()
         .find(|(label, _)| !real_regions.contains(label))?;
 
-    // The user may already have chosen the nationwide label, as in `--region 'BY,Alle Länder'`. Assume so if a kept
-    // label that is not certainly a region has more rows than the dropped one.
+    // The user may already have chosen the nationwide label, as in `--region 'BY,Alle Länder'`. Assume so if one of the
+    // kept labels is a better suspect, because it has more rows.
     let kept_label_row_count = row_count_of_likeliest_kept_nationwide_label(kept, &real_regions);
     if kept_label_row_count > row_count {
         return None;

@@ -7,7 +7,9 @@ use crate::calendar::entry::{ImportFlags, read_date};
 use crate::calendar::words::{self, Column};
 
 /// Reads the data rows of a CSV file. The last line before the data gives the headings. Earlier lines are titles, and
-/// are ignored. Any line before the data that has digits is noted in `skipped`.
+/// are ignored, as are blank lines and `#` comments.
+///
+/// A title or a line of headings that has digits is noted in `skipped`.
 pub(super) fn read(text: &str, flags: &ImportFlags, skipped: &mut Vec<String>) -> Result<Vec<Row>, String> {
     let mut reader = csv::ReaderBuilder::new()
         .delimiter(guess_delimiter(text))

@@ -44,9 +44,11 @@ fn parse_rows(
     roles: &BTreeMap<&str, Column>,
     date_format: Option<&str>,
 ) -> Result<Vec<ParsedRow>, String> {
-    // Some tables mark their holidays in a column, as with an "x" under "Holiday".
+    // Some tables mark their holidays in a column, as with an "x" under "Holiday". A row without the mark may then be
+    // an ordinary day.
     let holiday_heading = holiday_marker_heading(rows, roles);
-    // A column of countries has the role `Region` too, but does not count here.
+    // If a column names the regions, a stray word "regional" under an unknown heading is ignored. A column of countries
+    // has the role `Region` too, but does not count here.
     let table_has_region_column = roles
         .iter()
         .any(|(heading, role)| *role == Column::Region && !is_country(heading));
@@ -70,7 +72,8 @@ fn parse_rows(
         if let Some(holiday_heading) = holiday_heading {
             row.mark_unclear_if_no_holiday_mark(cells, holiday_heading);
         }
-        // A "regional holiday" that names only its country must not become a holiday in all of that country.
+        // A "regional holiday" that names only its country would become a holiday in all of that country. Without the
+        // country, the user is asked about the row instead.
         row.clear_country_if_regions_are_missing();
         parsed_rows.push(row);
     }
@@ -245,13 +248,15 @@ impl ParsedRow {
 
     /// Records one cell in the row, according to the role of its column.
     fn add_cell(&mut self, cell: &Cell<'_>, date_format: Option<&str>) -> Result<(), String> {
-        // A text such as "7 days in all" hints at days that the row does not list. Save it for a warning.
+        // A text such as "7 days in all" hints at days that the row does not list. Save it, so that the import can ask
+        // the user about them.
         self.note_mention_of_further_days(cell);
         // A cell such as "Nationwide: yes" or "Half day: no" says only what is assumed anyway.
         if cell.confirms_default() {
             return Ok(());
         }
 
+        // This is empty unless the whole cell is a date or a list of dates.
         let dates = dates_in(cell.text, date_format).unwrap_or_default();
         if cell.column == Column::EndDate {
             return self.set_end_date(cell, &dates);
@@ -369,8 +374,8 @@ impl ParsedRow {
         if heading_type == DayType::ObservanceOrHalfDay {
             let says_no = cell.yes_or_no == Some(false);
             if !says_no {
-                // This overrides "public holiday" in another cell. The label, such as "Half day: 13:00", is for
-                // messages.
+                // "Half day" overrides "public holiday" in another cell. Messages and `--kind` then refer to the row by
+                // the label, such as "Half day: 13:00".
                 self.refine_day_type(heading_type, &cell.label());
             }
             return Ok(());
@@ -431,7 +436,8 @@ impl ParsedRow {
             // A heading such as "Type" shows that this unknown term matters, so the user has to decide the row.
             self.entry.mark_unclear(cell.text);
         } else {
-            // Under any other heading it may be a harmless remark. Only save it, to compare it with other rows later.
+            // Under any other heading it may be a harmless remark. Only save it: a later comparison with the other rows
+            // may show that it names a kind of day.
             self.add_unrecognised_text(cell);
         }
     }
@@ -483,9 +489,9 @@ impl ParsedRow {
     ///
     /// Each date comes with a `heading_type`: the type of day that its column's heading states, as "Workdays" does.
     fn into_entries(mut self, end_mode: End) -> Result<Vec<Entry>, String> {
-        // The day on which a holiday is observed replaces its nominal date. The heading "Observed" states no type of
-        // day.
+        // A holiday may be observed on another day, such as the Monday after. That day replaces the row's other dates.
         if let Some(observed) = self.observed {
+            // The heading "Observed" states no type of day.
             let heading_type = None;
             self.dates = vec![(observed, heading_type)];
         }

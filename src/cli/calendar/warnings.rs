@@ -38,7 +38,8 @@ pub(super) fn find(
         warnings.extend(years_without_data(dates, first, last));
         warnings.extend(uncovered_new_year(first, last));
     } else if !lists_weekends {
-        // In a list of exceptions, a date that changes nothing is probably a mistake.
+        // The file lists only the days that differ from the normal week. So a date that changes nothing, such as a
+        // holiday on a Sunday, is probably a mistake.
         warnings.extend(holidays_on_weekends(dates, weekend));
         warnings.extend(workdays_on_weekdays(dates, weekend));
     }
@@ -99,7 +100,8 @@ fn has_doubtful_name(entry: &Entry) -> bool {
     })
 }
 
-/// Warns about unrecognised columns with cells such as "3 Tage", which may lengthen or shorten a holiday.
+/// Warns about unrecognised columns with cells such as "3 Tage" (3 days), which may lengthen or shorten a holiday. Only
+/// short cells count, because a longer one is prose or an id.
 fn unrecognised_numeric_columns(entries: &[Entry]) -> Option<String> {
     let mut examples = BTreeMap::new();
     // Rows that the user has decided with `--kind` need no warning.
@@ -146,9 +148,10 @@ fn years_without_data(dates: &Dates, first: Date, last: Date) -> Option<String> 
     )
 }
 
-/// Warns if a file's dates, from `first` to `last`, begin in January and end in December, but omit the first or last
-/// days of the year. Those days may be a closure for New Year. Returns `None` if there is no such gap.
+/// Warns if a file's dates, from `first` to `last`, just fall short of whole years, as 4 January to 30 December does.
+/// The omitted days may be a closure for New Year. Returns `None` if there is no such gap.
 fn uncovered_new_year(first: Date, last: Date) -> Option<String> {
+    // Only a file that runs from January to December seems meant to cover whole years.
     if first.0.month() != 1 || last.0.month() != 12 {
         return None;
     }
@@ -175,8 +178,8 @@ fn holidays_on_weekends(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
         .partition(|date| weekend.contains(&date.0.weekday()));
     on_weekends.retain(|date| !is_in_longer_holiday(dates, *date, weekend));
 
-    // Only the start of a long list is shown, so put the suspicious dates first. A date whose name is also that of a
-    // holiday on a weekday is probably a real holiday, and goes last.
+    // A "holiday" on the weekend may really be a workday that was misread. Put the likeliest of those first, because
+    // only the start of a long list is shown.
     sort_likely_workdays_first(&mut on_weekends, &on_weekdays, dates);
 
     // This gives no warning if the list is empty.

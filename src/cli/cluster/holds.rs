@@ -9,7 +9,7 @@ use crate::{complain, print};
 use xcron_types::backup::OverdueQuery;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const DRAIN_POLLS_MAX: u32 = 1_200;
+const FREEZE_POLLS_MAX: u32 = 1_200;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Resume {
@@ -21,11 +21,11 @@ pub(super) struct Resume {
     overdue: Option<String>,
 }
 
-/// `xcron cluster freeze`: freezes the cluster, and waits until no callback is in flight.
+/// `xcron cluster freeze`: stops all tasks from running or changing, and waits until no callback is in flight.
 ///
-/// The request is safe to repeat, so it also serves to poll for that.
+/// The freeze request is safe to repeat, so this polls by sending it again.
 pub(super) async fn freeze(api: &Api, show: Show) -> anyhow::Result<()> {
-    for poll in 0..DRAIN_POLLS_MAX {
+    for poll in 0..FREEZE_POLLS_MAX {
         let response = api.sdk().freeze().send().await?;
         let groups_with_callbacks_in_flight = response.value.draining;
         if groups_with_callbacks_in_flight == 0 {
@@ -51,6 +51,8 @@ pub(super) async fn resume(api: &Api, show: Show, args: &Resume) -> anyhow::Resu
         return list_overdue(api, show).await;
     }
 
+    // `--overdue fail` records the overdue runs as failures, for the user to retry or resolve. By default, each task's
+    // misfire policy says what happens to its missed runs.
     let should_fail_overdue = args.overdue.as_deref() == Some("fail");
     let mut request = api.sdk().resume_firing();
     if should_fail_overdue {
@@ -66,8 +68,10 @@ pub(super) async fn resume(api: &Api, show: Show, args: &Resume) -> anyhow::Resu
     show.done("cluster", &response.body, message)
 }
 
-/// Prints the runs that have become overdue while the cluster is on hold. There may be millions, so each page is
-/// printed as it arrives. The node lists all missed due times of a task as one entry.
+/// Prints the runs that have become overdue while runs are on hold, for example after a restore from a backup.
+///
+/// There may be millions, so each page is printed as it arrives. The node lists all missed due times of a task as one
+/// entry.
 async fn list_overdue(api: &Api, show: Show) -> anyhow::Result<()> {
     let mut query = OverdueQuery::default();
     let mut count = 0;
@@ -78,7 +82,8 @@ async fn list_overdue(api: &Api, show: Show) -> anyhow::Result<()> {
         for run in page.runs {
             let line = match show.form() {
                 Form::Table | Form::Wide => {
-                    // A withheld run may already have been done before the restore, so a person must decide on it.
+                    // Show what resuming does with the run. A withheld run waits for a person's decision instead of
+                    // being sent, because it may already have been done before the restore.
                     let on_resume = if run.withheld { "withheld" } else { "fires" };
                     format!("{}  {on_resume:<8}  {}  {}", run.due_at, run.namespace, run.task)
                 }

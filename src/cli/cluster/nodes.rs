@@ -26,12 +26,14 @@ enum Prefer {
     DeadNode,
 }
 
-/// `xcron cluster drain`: moves all replicas off a live node, which then exits.
+/// `xcron cluster drain`: moves all replicas off a live node, which then exits. If a live and a dead node have the same
+/// name, the name means the live one.
 pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -> anyhow::Result<()> {
     let cluster = api.auxiliary_client().cluster_with_names().await?;
     let id = resolve_node_id(&cluster, name_or_id, Prefer::LiveNode)?;
 
     let response = api.sdk().drain_node(&id).raw().await?;
+    // Warn if too few zones will remain to survive the loss of one. `cluster` is the state before the drain.
     if let Some(warning) = zone_warning_for_drain(&cluster.status, &id) {
         complain(&format!("warning: {warning}"));
     }
@@ -44,7 +46,8 @@ pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -
     Ok(())
 }
 
-/// `xcron cluster remove`: removes a dead node, so that the other nodes take over its replicas.
+/// `xcron cluster remove`: removes a dead node, so that the other nodes take over its replicas. If a live and a dead
+/// node have the same name, the name means the dead one.
 pub(super) async fn remove(api: &Api, show: Show, name_or_id: &str, wait: bool) -> anyhow::Result<()> {
     let cluster = api.auxiliary_client().cluster_with_names().await?;
     let is_full_id = name_or_id.len() == ID_DIGITS && name_or_id.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -62,7 +65,7 @@ pub(super) async fn remove(api: &Api, show: Show, name_or_id: &str, wait: bool) 
     show.done(&id, &response.body, &message)?;
 
     if wait {
-        wait_until_replaced(api, show, id).await?;
+        wait_until_replicas_moved(api, show, id).await?;
     }
     Ok(())
 }
@@ -98,7 +101,8 @@ async fn wait_until_left(api: &Api, id: &str) -> anyhow::Result<()> {
     loop {
         sleep(POLL_INTERVAL).await;
         let status = match api.auxiliary_client().cluster().await {
-            // Tolerate errors for a while: the node being polled may be the drained one, or may be restarting.
+            // Tolerate errors for a while: the node that answers these polls may itself be the draining one, or may be
+            // restarting.
             Err(_) if failed_polls < FAILED_POLLS_MAX => {
                 failed_polls += 1;
                 continue;
@@ -122,7 +126,7 @@ async fn wait_until_left(api: &Api, id: &str) -> anyhow::Result<()> {
 }
 
 /// Polls until the removed node holds no replicas. Fails if some groups stay without a leader for too long.
-async fn wait_until_replaced(api: &Api, show: Show, id: String) -> anyhow::Result<()> {
+async fn wait_until_replicas_moved(api: &Api, show: Show, id: String) -> anyhow::Result<()> {
     let mut leaderless_polls = 0;
     let mut printed_count = None;
 

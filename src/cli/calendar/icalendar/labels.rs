@@ -10,6 +10,8 @@ impl Event {
         let description = self.text("DESCRIPTION");
         let categories = self.text("CATEGORIES");
         let thunderbird_regions = self.thunderbird_regions();
+
+        // Publishers state the type of day and the regions in different places. Gather the texts that may have them.
         let labels = Labels {
             description: &description,
             headline: headline_of(&description),
@@ -67,7 +69,7 @@ impl Event {
         /// Bounds the work for a name with very many brackets.
         const BRACKETS_TRIED_MAX: usize = 8;
 
-        // The id has the form `HASH-YEAR-REGIONS`.
+        // In those calendars, an event's `UID` has the form `HASH-YEAR-REGIONS`.
         let regions_in_id = self.regions_in_thunderbird_id()?;
 
         // The id does not separate its regions by commas, but a name such as "Epiphany (BW, BY)" does. So prefer the
@@ -81,7 +83,7 @@ impl Event {
             }
         }
 
-        // The code of a single region appears only in the id.
+        // The name has no matching list, as is the case for a single region.
         Some(regions_in_id.to_uppercase())
     }
 
@@ -127,10 +129,8 @@ impl Labels<'_> {
             .unwrap_or_default()
     }
 
-    /// The type of day that the event's labels state. `None` if they are not recognised.
-    ///
-    /// The `kind_label` is the event's category, such as "Observance". Without a category, it is the `headline`: the
-    /// start of the description, such as "Public holiday in Bavaria".
+    /// The type of day that the event states in its category, such as "Observance", or in its headline, such as "Public
+    /// holiday in Bavaria". The headline is the start of the description. `None` if no type is recognised.
     fn day_type(&self) -> Option<DayType> {
         const RELIGIONS: &str = "christian orthodox muslim hebrew hinduism";
 
@@ -145,6 +145,8 @@ impl Labels<'_> {
         if self.category.is_none() && regions_in_headline(self.headline).is_some() {
             return Some(DayType::RegionalHoliday);
         }
+
+        // `kind_label` is the category, or else the headline.
         words::day_type_of_comma_list(self.kind_label())
     }
 

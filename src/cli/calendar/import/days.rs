@@ -71,6 +71,7 @@ impl RowClassifier {
         match day_type {
             Some(DayType::DayOff) => RowUse::ImportAs(Kind::Holiday),
             Some(DayType::Workday) => RowUse::ImportAs(Kind::Workday),
+            // A regional holiday that is known to apply to the user has already become a `DayOff`.
             Some(DayType::RegionalHoliday) => RowUse::Skip("it is regional"),
             // People work on such a day. A list of all business days must keep it, because every date missing from that
             // list becomes a holiday.
@@ -93,7 +94,8 @@ struct DayCounts {
     too_early: usize,
 }
 
-/// Adds every day of the inclusive `spans` to `dates` with this `kind` and `name`, and updates the file's `counts`.
+/// Adds every day of the inclusive `spans` to `dates` with this `kind` and `name`. A day before the first year that a
+/// calendar can hold is only counted. `counts` has the running totals of the whole file.
 fn add_spans(
     dates: &mut Dates,
     spans: &[(Date, Date)],
