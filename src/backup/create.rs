@@ -30,7 +30,7 @@ pub async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<
 
     let mut validator = BackupCheck::default();
     let mut parts = Vec::new();
-    // The extra group is the directory, which holds the cluster's settings.
+    // Besides the groups that hold tasks, one more Raft group, the directory, holds the cluster's settings.
     let progress = start_progress(u64::from(groups.get()) + 1);
 
     for group in groups.with_directory() {
@@ -52,8 +52,8 @@ pub async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<
     manifest.count(&validator)?;
     manifest.details.key = location.key.as_ref().map(|key| key.id.clone());
 
-    // Fingerprints identify the cluster's secret without revealing it. They are optional, because nodes of release
-    // 0.1.0 do not support this request.
+    // Identify the cluster's secret without revealing it: record hashes of the signing secrets for the fixed name
+    // `FINGERPRINT_NAME`. A failure is ignored, because nodes of release 0.1.0 do not support this request.
     if let Ok(signing) = client.get_secret(FINGERPRINT_NAME).await {
         manifest.details.secrets = fingerprints(&signing.secrets);
     }

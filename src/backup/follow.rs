@@ -185,6 +185,7 @@ impl Follower {
             }
         };
 
+        // The futures are boxed to keep this function's own future small.
         if batch.cluster == self.progress.cluster {
             Box::pin(self.handle_batch(batch)).await
         } else {
@@ -242,6 +243,7 @@ impl Follower {
 
         if let Some(own_backups) = backups_by_cluster.get(&batch.cluster) {
             self.resume_latest_series(own_backups).await?;
+            // Remember how far the backups reach in the cluster's log, to notice if that log has been rolled back.
             self.progress.load_log_position(own_backups);
         }
 
@@ -274,6 +276,7 @@ impl Follower {
     /// Checks that the cluster that sent `batch` may write to the backup location. It may if the location is empty,
     /// already has backups of this cluster, or has backups of a cluster that this one was restored from.
     async fn check_may_use_location(&self, batch: &LogRead, series_by_cluster: &Histories) -> anyhow::Result<()> {
+        // Any cluster in the location will do, because it is only named in the error. `None` means an empty location.
         let Some(other_cluster) = series_by_cluster.keys().next() else {
             return Ok(());
         };
@@ -300,7 +303,7 @@ impl Follower {
     }
 
     /// Makes an existing backup series the active one, to which new log entries are appended. Does nothing if its first
-    /// or last log file is unreadable.
+    /// or last log file is unreadable, so that the follower begins a new series instead.
     async fn resume_if_intact(&mut self, series: &BackupSeries) -> anyhow::Result<()> {
         let location = &series.location;
         let log_file_count = series.length;
@@ -331,7 +334,8 @@ impl Follower {
         self.close_broken_series(&batch).await?;
         self.handle_finished_background_tasks().await;
 
-        // Only a batch that leaves no entries to fetch shows the cluster's current position, and can begin a series.
+        // Only a batch that leaves no entries to fetch shows where the cluster's log ends now. A new series records
+        // that position as its start, so only such a batch can begin one.
         let is_caught_up = reaches_end_of_log(&batch);
         if is_caught_up {
             self.progress.record_log_position(position_of(&batch));
@@ -382,8 +386,8 @@ impl Follower {
     /// Fails only if a second process writes to the same backup. Other errors may be temporary, so they are only
     /// reported.
     async fn check_stored_files(&mut self) -> anyhow::Result<()> {
-        // Up to two series are in use: the pending one still awaits its snapshot, and the active one has it. Without a
-        // snapshot nothing can be restored, so a damaged pending series is deleted, while an active one is only closed.
+        // Up to two series are being written. The pending one cannot be restored until its snapshot is finished, so it
+        // is deleted if damaged. The active one has a finished snapshot, so it is only closed.
         let mut result = self.abandon_pending_series_if_damaged().await;
         if result.is_ok() {
             result = self.close_active_series_if_damaged().await;
@@ -420,6 +424,7 @@ impl Follower {
 
         if let Some(series) = &self.progress.active_series {
             let cluster_now_ms = batch.began_ms;
+            // `abs_diff` also covers a series that seems to begin in the future, because the clock was set back.
             let is_recent = cluster_now_ms.abs_diff(series.start.began_ms) < SNAPSHOT_INTERVAL_MS;
             let was_upgraded = batch.release > series.release;
             let has_current_key = key_id(series.location.key.as_ref()) == key_id(self.encryption_key());

@@ -51,7 +51,7 @@ impl Summary {
         // A history is a list of backup series, newest first. Each series is a snapshot and the log of later writes.
         let history = &histories[cluster];
         let mut summary = Self::read_write_times(cluster, history).await?;
-        // A tip is the current end of a log that may still grow.
+        // Record the current end of each log that may still grow. It shows whether the log has grown since a restore.
         summary.current_log_ends = tips(history).collect();
 
         // The remaining facts come from the latest snapshot that is readable.
@@ -60,6 +60,7 @@ impl Summary {
         };
         summary.tasks = Some(manifest.tasks);
 
+        // The settings are `None` if their part of the snapshot is missing, damaged or cannot be decrypted.
         if let Some(settings) = read_cluster_settings(series, manifest).await? {
             let series_began_ms = series.start.began_ms;
             summary.lineage = lineage_of(&settings, cluster, series_began_ms, histories);
@@ -73,7 +74,8 @@ impl Summary {
     async fn read_write_times(cluster: &str, history: &[BackupSeries]) -> anyhow::Result<Self> {
         let latest = &history[0];
 
-        // Upload times are by the backup store's clock.
+        // Take times from both the backup store's clock and the cluster's, because either can be wrong. Upload times
+        // are by the store's clock.
         let snapshot_upload_times = history.iter().filter_map(|series| series.finished_ms);
         let first_upload_ms = snapshot_upload_times.min().unwrap_or(0);
         let last_upload_ms = read_last_upload_ms(latest).await?;
@@ -95,7 +97,8 @@ impl Summary {
 
     /// Whether this cluster replaces `other`, because it was restored after `other` stopped writing backups.
     fn replaces(&self, other: &Self) -> bool {
-        // A copy for inspection must not replace the original cluster, whose backups contain later writes.
+        // A cluster that was restored to an earlier time, with its runs on hold, may be only a copy for looking at old
+        // data. It must not replace the original cluster, whose backups contain later writes.
         if self.may_be_copy_for_inspection() {
             return false;
         }
@@ -281,8 +284,9 @@ pub async fn choose(
         return Ok(wanted.clone());
     }
 
+    // A cluster that did not exist yet at `until_ms` has no backup of that time.
     drop_clusters_restored_after(until_ms, &mut candidates, histories);
-    if let Some(latest) = latest_cluster(&candidates) {
+    if let Some(latest) = sole_unreplaced_cluster(&candidates) {
         return Ok(latest.cluster.clone());
     }
 
@@ -302,7 +306,7 @@ async fn summarise_clusters(histories: &Histories) -> anyhow::Result<Vec<Summary
 }
 
 /// The only cluster that no other has replaced. `None` if there are several such clusters, or none.
-fn latest_cluster(candidates: &[Summary]) -> Option<&Summary> {
+fn sole_unreplaced_cluster(candidates: &[Summary]) -> Option<&Summary> {
     let remaining = not_replaced(candidates);
     if remaining.len() == 1 { Some(remaining[0]) } else { None }
 }
@@ -312,7 +316,7 @@ fn latest_cluster(candidates: &[Summary]) -> Option<&Summary> {
 /// For example, if B was restored from A at 12:00 and `at_ms` is 11:00, B is removed, which makes A the latest.
 fn drop_clusters_restored_after(at_ms: u64, candidates: &mut Vec<Summary>, histories: &Histories) {
     while candidates.len() > 1 {
-        let too_new = match latest_cluster(candidates) {
+        let too_new = match sole_unreplaced_cluster(candidates) {
             Some(latest) if !latest.existed_at(at_ms, histories) => latest.cluster.clone(),
             _ => return,
         };

@@ -95,7 +95,8 @@ pub fn pem_refusal() -> anyhow::Error {
 /// Reads the backup encryption keys from a file that has one key on each line.
 ///
 /// A user may pass a PEM or SSH key file by mistake. Lines such as `-----BEGIN PRIVATE KEY-----` then become keys that
-/// anybody can guess. Such keys are flagged but still returned, because existing backups may be encrypted with them.
+/// anybody can guess. Such keys are still returned, because existing backups may be encrypted with them. They have
+/// `is_public` set, so that callers can refuse them or warn.
 fn read(path: &Path) -> anyhow::Result<Vec<BackupKey>> {
     let name = path.display();
     let text = read_without_byte_order_mark(path).with_context(|| format!("cannot read {name}"))?;

@@ -137,12 +137,13 @@ impl Location {
         self.prefix = current;
         let Some(legacy) = legacy else { return Ok(()) };
 
+        // A manifest is not visible if it is missing, or if the credentials deny access to it.
         let only_legacy_has_backup =
             self.has_visible_manifest(&legacy).await? && !self.has_visible_manifest(&self.prefix).await?;
         if only_legacy_has_backup {
             self.prefix = legacy;
         } else {
-            // Old backups may still be in its subdirectories, so listings and deletes must cover it too.
+            // Subdirectories of the legacy prefix may still hold old backups, so listings and deletes cover it too.
             self.legacy_prefix = Some(legacy);
         }
         Ok(())
@@ -463,6 +464,7 @@ impl Location {
         if let Some(legacy_prefix) = &self.legacy_prefix
             && let Err(object_store::Error::NotFound { .. }) = self.store_at(legacy_prefix).head(&MANIFEST.into()).await
         {
+            // A failure is ignored, because the credentials need not cover the legacy prefix.
             let _ = delete_backup_files(&self.store_at(legacy_prefix)).await;
         }
 

@@ -150,8 +150,8 @@ impl fmt::Display for Manifest {
             ..
         } = self;
 
-        // Show the content digest, because a restored cluster has the same one, so users can compare the two. Manifests
-        // of older releases have only `digest`, which a restore changes.
+        // Prefer the content digest, because a restore preserves it, so users can compare it with that of the restored
+        // cluster. Manifests of older releases have only `digest`, which a restore changes.
         let digest = self.details.content.as_ref().unwrap_or(digest);
         write!(
             f,

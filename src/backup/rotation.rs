@@ -41,7 +41,8 @@ pub async fn list(location: &str) -> anyhow::Result<Vec<(u64, String)>> {
 }
 
 /// Deletes the oldest backups of `cluster` until `keep` remain, and any unfinished backup that was abandoned. The
-/// backup that began at `current_ms` is never deleted. Returns a report with one line for each deleted backup.
+/// backup that the caller has just written began at `current_ms`, and is never deleted. Returns a report with one line
+/// for each deleted backup.
 pub async fn prune(location: &str, current_ms: u64, cluster: &str, keep: NonZeroUsize) -> anyhow::Result<String> {
     // The number of complete backups of `cluster` seen so far, starting with the current one.
     let mut complete_backups = 1;

@@ -236,8 +236,9 @@ pub(crate) struct KeyPrefixes {
 
 /// Converts a path in a bucket to its S3 key prefixes.
 ///
-/// The current prefix is the path as typed, without repeated slashes. Release 0.1.0 percent-encoded some characters. A
-/// path that no URL can express, such as one with `..`, has only the encoded form.
+/// The `current` prefix is the path as typed, without repeated slashes. The `legacy` prefix is that of release 0.1.0,
+/// which percent-encoded some characters. A path that no URL can express, such as one with `..`, has only the encoded
+/// form.
 pub(crate) fn prefixes(path: &str) -> Result<KeyPrefixes, BackupError> {
     if path.len() > KEY_BYTES_MAX {
         let text = format!("the path is longer than the S3 key limit of {KEY_BYTES_MAX} bytes");

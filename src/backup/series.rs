@@ -69,7 +69,8 @@ impl BackupSeries {
         // A snapshot's manifest is written last, so the time at which it was stored is when the snapshot finished.
         let finished_ms = location.stored_ms(MANIFEST).await?;
         let manifest = match location.read(MANIFEST).await? {
-            // The manifest was not there a moment ago, so treat the snapshot as still unfinished.
+            // The manifest was written between the two requests, so its time is unknown. Treat the snapshot as
+            // unfinished.
             Some(_) if finished_ms.is_none() => None,
             Some(file) => Manifest::decode(&file).ok(),
             None => None,
@@ -155,8 +156,8 @@ impl BackupSeries {
     }
 }
 
-/// Sets `location.key` to the backup's encryption key, which must be one of `keys`, and reads log file `number` with
-/// it. Returns `None` if the key is not among them, or if the file is missing or damaged.
+/// Looks for the backup's encryption key in `keys`, stores it in `location.key`, and reads log file `number` with it.
+/// Returns `None` if the key is not in `keys`, or if the file is missing or damaged.
 async fn set_key_and_read_log_file(
     location: &mut Location,
     number: u64,
@@ -223,7 +224,8 @@ async fn read_start(location: &Location, manifest: Option<&Manifest>) -> anyhow:
         return Ok((start, StartSource::Manifest));
     }
 
-    // Only the directory name is left. A name without a time sorts after all others.
+    // Only the directory name is left. If a person has renamed the directory, the name may have no time. The series
+    // then counts as having begun last.
     start.began_ms = time_in_name(location).unwrap_or(u64::MAX);
     Ok((start, StartSource::Name))
 }
@@ -260,7 +262,8 @@ pub async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Result<Histo
     Ok(histories)
 }
 
-/// Groups backup series by cluster, oldest first, and estimates what a damaged series no longer records about itself.
+/// Groups backup series by cluster, oldest first. If the files of a series do not say at which log position it began,
+/// that position is estimated from the series before it.
 ///
 /// A series whose files name no cluster is assigned to the cluster of the series before it. If there is none before it,
 /// it is assigned to the cluster of the oldest series that names one.
@@ -293,7 +296,7 @@ fn sort_latest_first(history: &mut [BackupSeries]) {
     // Clocks can be wrong, so the log position decides before the time does. The epoch comes first, because it counts
     // how often the cluster's log was rolled back to a lower position.
     history.sort_by_key(|BackupSeries { start, .. }| Reverse((start.epoch, start.position, start.began_ms)));
-    promote_series_with_longest_log(history);
+    promote_series_with_furthest_log_end(history);
 }
 
 /// Moves an older backup series in front of the newest restorable one if its log extends further. `history` must be
@@ -301,7 +304,7 @@ fn sort_latest_first(history: &mut [BackupSeries]) {
 ///
 /// For example, a second `xcron backup follow` process begins series B and then stops, while the first process keeps
 /// appending to the older series A. Then A has the latest data, so `[B, A]` becomes `[A, B]`.
-fn promote_series_with_longest_log(history: &mut [BackupSeries]) {
+fn promote_series_with_furthest_log_end(history: &mut [BackupSeries]) {
     // Series that are still writing their snapshot cannot be restored, and keep their places.
     let Some(first_finished) = history.iter().position(BackupSeries::has_finished_snapshot) else {
         return;
@@ -314,10 +317,10 @@ fn promote_series_with_longest_log(history: &mut [BackupSeries]) {
     }
 
     for index in 1..candidates.len() {
-        let longest_so_far = &candidates[0];
+        let furthest_so_far = &candidates[0];
         let older = &candidates[index];
         // Do not promote a series that cannot be restored because its snapshot's manifest is missing or damaged.
-        if older.has_readable_snapshot() && older.log_extends_beyond(longest_so_far) {
+        if older.has_readable_snapshot() && older.log_extends_beyond(furthest_so_far) {
             // Move it to the front, and keep the order of the others.
             candidates[..=index].rotate_right(1);
         }
@@ -359,6 +362,7 @@ pub(crate) async fn prune(
             // An unfinished series may not say which cluster wrote it. It is then taken to be ours only if no other
             // cluster has backups here.
             let is_ours = series.names_its_cluster() || histories.len() == 1;
+            // `abs_diff` also catches a series that a wrong clock has dated far in the future.
             let is_abandoned = series.start.began_ms.abs_diff(current.began_ms) > ABANDONED_MS;
             is_ours && is_abandoned
         };

@@ -9,7 +9,8 @@ use xcron_core::backup::{BackupCheck, BackupPart, Inventory};
 
 const UNUSABLE: &str = "the backup cannot be used";
 
-/// Verifies each part of the snapshot and passes it to `on_part`. Returns the task counts and the digest.
+/// Verifies each part (file) of the snapshot and passes it to `on_part`. Returns the task counts and a hash of all the
+/// snapshot's rows, after checking that they match the manifest.
 pub async fn read_parts(
     location: &Location,
     manifest: &Manifest,

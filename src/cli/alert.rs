@@ -145,8 +145,8 @@ impl Fields {
         };
         let mut events = AlertConditions::new(when, self.lost);
 
-        // The caller handles `--overdue`. A rule with no condition at all gets the defaults: failed, lost and overdue
-        // runs. To get the defaults without overdue runs, the other two must be set explicitly.
+        // `--overdue=false` alone asks for the default events (failed, lost and overdue runs) without the overdue ones.
+        // Once the caller has set `overdue`, the server adds no default events. So set the other two here.
         let chose_no_event = events == AlertConditions::default();
         if chose_no_event && self.overdue == Some(false) {
             events.failed = Some(WhenFailed::default());
@@ -182,6 +182,7 @@ fn describe_conditions(alert: &AlertRule) -> String {
     if when.lost {
         parts.push("lost".to_owned());
     }
+    // `overdue` is on by default in a rule that reports failures, so show it also when it is turned off.
     match when.overdue {
         Some(true) => parts.push("overdue".to_owned()),
         Some(false) => parts.push("not overdue".to_owned()),
@@ -226,6 +227,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = client.delete_alert(checked_name(&name)?).raw().await?;
             let removed: Removed = serde_json::from_slice(&response.body)?;
 
+            // A Raft group that has no leader cannot confirm the change, and keeps the old rules until it has one.
             warn_if_groups_use_old_rules(&removed.unconfirmed_groups);
             show.done(&name, &response.body, &format!("deleted {name}"))
         }
@@ -242,6 +244,7 @@ async fn set_rule(api: &Api, show: Show, name: &str, definition: &AlertRuleDefin
     let response = api.sdk().put_alert_rule(name, definition).raw().await?;
     let alert: AlertRule = serde_json::from_slice(&response.body)?;
 
+    // A Raft group that has no leader cannot confirm the change, and keeps the old rules until it has one.
     warn_if_groups_use_old_rules(&alert.unconfirmed_groups);
     if is_narrowing {
         complain("warning: this rule covered all tasks; nobody hears of the others unless another rule covers them");
@@ -258,7 +261,7 @@ async fn stored_rule_covers_all_tasks(api: &Api, name: &str) -> bool {
 }
 
 /// Warns if an alert rule names tasks or labels that do not exist. Creating a rule before its tasks is allowed, but a
-/// typo would keep the rule silent forever.
+/// typo would keep the rule silent forever. The check is only advice, so a failed request is ignored.
 async fn warn_of_unknown_tasks_or_labels(api: &Api, matches: AlertMatch) {
     for id in matches.tasks.iter().flatten() {
         let task = api.auxiliary_client().tasks().get(id).await;

@@ -126,7 +126,8 @@ pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
         print(&report::text(&plan))?;
     }
 
-    // `xcron apply` refuses a plan with objections, unless it gets `--force-rename`.
+    // An objection says that a new task looks like an existing task under a new id. `xcron apply` then refuses the
+    // plan, unless it gets `--force-rename`.
     for objection in &plan.objections {
         complain(&format!("warning: apply will stop: {objection}"));
     }

@@ -62,6 +62,7 @@ impl OpenSeries {
 
             let problem = format!("cannot write {name}; retrying: {}", error.root_cause());
             problems.set(Work::Write, problem);
+            // Send the problem to the cluster now, because the caller cannot do so while this loop retries.
             problems.publish(client, &batch.cluster).await;
             sleep(WRITE_RETRY_DELAY).await;
         }

@@ -225,6 +225,7 @@ impl Comparer<'_> {
         let comparison = match self.dry_run(id, task).await {
             Ok(explanation) => Comparison::of_dry_run(explanation),
             Err(DryRunError::Request(error)) if self.is_calendar_yet_to_be_created(task, &error) => {
+                // The node cannot tell whether the schedule has expired without its calendar, so check `end_at` here.
                 if self.is_past_end_at(task) {
                     return self.skip_expired_task(id).await;
                 }
@@ -281,13 +282,13 @@ impl Comparer<'_> {
     ) -> Result<Comparison, ComparisonError> {
         self.remove_inapplicable_notes(task, &mut comparison);
 
-        // An existing task keeps its stored body if the file only formats it differently, so that the receiver gets the
-        // same bytes. It also stays paused or active whatever the file says, which gets a note.
         let is_new = matches!(comparison.verdict, Verdict::Create);
         if !is_new {
-            self.reconcile_with_stored_task(id, task, &mut comparison).await?;
+            self.keep_stored_body_and_note_ignored_pause(id, task, &mut comparison)
+                .await?;
         }
 
+        // The cluster forgets a finished task after its retention time, and the next apply then creates it again.
         if task.schedule.max_runs.is_some() {
             let note = "with `max_runs`, it starts again once its retention has ended; `end_at` ends it for good";
             comparison.notes.push(note.to_owned());
@@ -337,8 +338,9 @@ impl Comparer<'_> {
         Err(ComparisonError::Invalid { field: None, reason })
     }
 
-    /// Makes the two adjustments that need an existing task's stored version, so that it is fetched at most once.
-    async fn reconcile_with_stored_task(
+    /// Keeps an existing task's stored callback body if the file's is the same JSON value, and adds a note if the
+    /// file's `paused` is ignored. Both need the stored task, which is fetched at most once.
+    async fn keep_stored_body_and_note_ignored_pause(
         &self,
         id: &str,
         task: &mut TaskSpec,
@@ -388,16 +390,17 @@ impl Comparer<'_> {
         let Some(stored) = found(self.client.tasks().get(id).await)? else {
             return Ok(Comparison {
                 verdict: Verdict::Create,
+                // Warn if the new task will also run for past periods (the days, weeks or months that it processes).
                 notes: Vec::from_iter(past_periods_note(task)),
                 ..Comparison::default()
             });
         };
 
-        // Without the node's help, only the schedule and the owner can be compared.
+        // First compare locally, which is possible only for the schedule and the owner.
         let mut changed_fields = changes(&schedule_and_owner(&stored.definition), &schedule_and_owner(task))?;
 
-        // The node may still be able to compare everything except the calendar. Its result is more complete, so keep
-        // only the calendar's changes from the local comparison, and take all others from the node.
+        // Then ask the node to compare everything except the calendar. If it can, its result is more complete, so keep
+        // only the calendar's changes from the local comparison.
         if let Some(changes_from_node) = self.changes_except_calendar(id, task, &stored.definition).await? {
             changed_fields.retain(|change| change.field.starts_with("schedule.calendar"));
             changed_fields.extend(changes_from_node);

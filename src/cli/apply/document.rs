@@ -390,6 +390,7 @@ impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), ParseError>>> YamlReader<
             return Ok(None);
         };
 
+        // A `Literal` is a number, a boolean or null. As a key, it counts as a string.
         let (Value::Text(name) | Value::Literal(name)) = value else {
             // The usual cause is an unquoted placeholder: YAML reads `{{due}}` as a map whose key is the map `{due}`.
             let message = "a key must be a string; a value that begins with {{ needs quotes";

@@ -79,8 +79,9 @@ impl Comparer<'_> {
 
     /// Asks the node how `task` would differ from `stored` if it kept the stored calendar.
     ///
-    /// Returns `None` if the node refuses that combination. For example, a placeholder for business days, such as
-    /// `{{due-1bd}}`, is refused if the stored task has no calendar.
+    /// Returns `None` if the request fails for any reason, or if the task no longer exists. The node may well refuse
+    /// the combination: a placeholder for business days, such as `{{due-1bd}}`, is invalid if the stored task has no
+    /// calendar.
     pub(super) async fn changes_except_calendar(
         &self,
         id: &str,

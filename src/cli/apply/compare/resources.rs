@@ -61,13 +61,15 @@ impl Comparer<'_> {
         };
         let (metadata, stored_definition) = resource::split(kind, response.as_str())?;
 
-        // The API never responds 404 for a flow. It returns an unknown flow as `NO_LIMITS`, which no other kind can be.
+        // For an unknown flow, the API returns the definition `NO_LIMITS` instead of 404. Only a flow can have that
+        // definition, so `kind` needs no check.
         let is_unknown_flow = stored_definition.as_str() == NO_LIMITS;
         let mut comparison = if is_unknown_flow {
             self.plan_unknown_flow(preview, &stored_definition)
         } else {
             self.plan_update(preview, &stored_definition, metadata.owner.as_deref())?
         };
+        // The cluster may have normalised the name, and `--prune` must recognise the resource by that spelling.
         comparison.stored_name = Some(metadata.name);
         Ok(comparison)
     }
@@ -100,7 +102,7 @@ impl Comparer<'_> {
         name: &str,
         definition: &str,
     ) -> Result<WritePreview, ComparisonError> {
-        // `kind.word` is the kind's name, such as `calendar` or `flow`.
+        // `kind.word` is the kind's name, here `calendar` or `channel`.
         let dry_run = resource::put(self.client, kind.word, name, definition).param("dry_run", true);
         let response = dry_run.await?;
 
@@ -108,6 +110,7 @@ impl Comparer<'_> {
         let (report, normalized_definition) = resource::split(kind, response.as_str())?;
         Ok(WritePreview {
             definition: normalized_definition,
+            // A channel's secrets are masked in the definition, so only this flag reveals a change to them.
             node_reports_change: report.changed == Some(true),
             // Only a calendar's report has an `effect`: how the runs of the tasks that use it would change.
             runs: report.effect.map(runs::of_calendar).unwrap_or_default(),
@@ -156,7 +159,7 @@ impl Comparer<'_> {
         let mut changed_fields = preview.changes_from(stored_definition)?;
         let has_definition_changed = !changed_fields.is_empty();
 
-        // A resource without an owner can get one along with a changed definition, because that needs no extra write.
+        // `None` leaves the stored owner as it is, whereas `Some(NO_OWNER)` removes it.
         let mut owner_to_write = None;
         if self.should_replace_owner(stored_owner, has_definition_changed) {
             changed_fields.push(text_change("owner", stored_owner, self.options.owner));
@@ -171,6 +174,8 @@ impl Comparer<'_> {
     }
 
     /// Whether `--owner` replaces `stored_owner` as the owner of an existing resource.
+    ///
+    /// `is_written_anyway` is true if the apply writes the resource in any case, because its definition has changed.
     fn should_replace_owner(&self, stored_owner: Option<&str>, is_written_anyway: bool) -> bool {
         if stored_owner == self.options.owner {
             return false;
