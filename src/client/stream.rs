@@ -59,6 +59,7 @@ impl Lines {
             // The buffer has no complete line yet, so read more of the body.
             let next_frame = within(self.idle_timeout, &self.url, self.body.frame()).await?;
             match next_frame {
+                // A frame without data holds HTTP trailers, and adds nothing.
                 Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 Some(Err(source)) => return Err(no_response(&self.url, source)),
                 None if self.buffer.is_empty() => return Ok(None),
@@ -108,7 +109,9 @@ impl Lines {
         }))
     }
 
-    /// Reads server-sent events until `decode` returns one. Returns `None` at the end of the body.
+    /// Returns the next server-sent event, or `None` at the end of the body.
+    ///
+    /// `decode` gets an event's name and data, and returns `None` for an event to skip.
     async fn next_event<T>(&mut self, decode: fn(&str, &str) -> serde_json::Result<Option<T>>) -> Result<Option<T>> {
         let mut name = String::new();
         while let Some(line) = self.next().await? {

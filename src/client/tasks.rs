@@ -172,7 +172,8 @@ impl Tasks<'_> {
             item_count += 1;
         }
 
-        // Start from a request for an empty batch, to reuse its route and retry rules, and replace its body.
+        // Start from a request for an empty batch, to reuse its route and retry rules. `json` replaces the body with
+        // these exact bytes, but also sets a content type, which `header` then overrides.
         let request = self.batch(&[]).json(body).header(CONTENT_TYPE, "application/x-ndjson");
         Ok(request.open().await?.values(item_count))
     }

@@ -77,7 +77,7 @@ fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationErr
     let work_directory = data.path().join(WORK_DIRECTORY);
     let identity_record = data.identity_record()?.unwrap_or_default();
 
-    // The record's first byte gives the format. It changes when the migration is committed.
+    // The record's first byte is `IDENTITY_V1` until the migration is committed, and `IDENTITY_MIGRATED` after that.
     let has_old_format = identity_record.first() == Some(&IDENTITY_V1);
     if has_old_format {
         tracing::info!(directory = %data.path().display(), "migrating the data directory from format 1");
@@ -177,6 +177,7 @@ fn migrate_groups(
         let migration = GroupMigration {
             old_state,
             old_log,
+            // The two ids differ only for the group of the cluster's settings, which format 1 lacks.
             old_group: source_group_of(group),
             new_group: group,
             identity,

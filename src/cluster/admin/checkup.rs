@@ -142,7 +142,8 @@ impl Cluster {
     /// Asks a peer for its vitals, such as its disk latency, and caches the response. Does nothing while all is well.
     ///
     /// `must_compare` means that this node has trouble of its own, and needs every peer's figures for comparison.
-    /// `is_any_unfit` means that gossip shows some node as unfit to lead.
+    /// `is_any_unfit` means that gossip shows some node as unfit to lead. This node may then take over a leadership,
+    /// and must know before the election which voters are slow.
     async fn poll_peer(&self, peer: &Member, must_compare: bool, is_any_unfit: bool) {
         let has_link_trouble = !peer.is_alive || !self.0.routes.links.is_up(peer);
         let needs_vitals = must_compare || has_link_trouble || is_any_unfit;
@@ -185,7 +186,7 @@ impl Cluster {
             let node = peer.facts.node;
             let reading = match cache.get(&node) {
                 Some(cached) => cached.response.reading(now),
-                None => reading_of_silent_peer(peer),
+                None => reading_without_recent_response(peer),
             };
             readings.insert(node, reading);
         }
@@ -227,7 +228,7 @@ fn supports_vitals(peer: &Member) -> bool {
 }
 
 /// Returns what is known about a peer that has not responded to a poll recently. Gossip still shows its release.
-fn reading_of_silent_peer(peer: &Member) -> PeerReading {
+fn reading_without_recent_response(peer: &Member) -> PeerReading {
     let runs_current_release = supports_vitals(peer);
     if runs_current_release {
         PeerReading::Unknown

@@ -110,7 +110,7 @@ impl DiskVerdict {
     }
 
     /// Counts the consecutive samples in which this node's disk is much slower than its peers' median. Returns `Slow`
-    /// once there are `OUTLIER_SAMPLES` of them.
+    /// if there are at least `OUTLIER_SAMPLES` of them, and the latest measurement is slow too.
     fn track_against_peers(&mut self, own: &Vitals, peers: &BTreeMap<NodeId, PeerReading>) -> DiskState {
         let Some(peer_median_ms) = median_disk_ms(peers) else {
             // Too few peers have reported their latency for a comparison.
@@ -128,6 +128,7 @@ impl DiskVerdict {
         // The typical latency stays high for a while after a fault has ended, so check the latest measurement too.
         let is_slow_right_now = own.disk_latest_ms >= DISK_SLOW_MS;
         if self.outlier_samples >= OUTLIER_SAMPLES && is_slow_right_now {
+            // The disk will count as slow until its typical latency falls below this threshold.
             let recovery_threshold_ms = DISK_WELL_MS.max(2 * peer_median_ms);
             DiskState::Slow { recovery_threshold_ms }
         } else {
@@ -178,6 +179,7 @@ pub(super) fn finding(vitals: &Vitals) -> Option<HealthFinding> {
                 vitals.cpu_delay_ms
             ),
         ),
+        // A mild lack of CPU time can explain other symptoms, but gets no entry of its own.
         Bottleneck::Cpu => return None,
     };
 

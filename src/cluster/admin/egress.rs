@@ -109,14 +109,13 @@ impl Cluster {
     /// the target while this node cannot.
     ///
     /// Returns `None` if this node connects after all, or if the connection probes are inconclusive.
-    ///
-    /// If no peer connects either, the target is down. Evidence from before that outage is then returned, as long as
-    /// this node still cannot connect.
     async fn examine(&self, suspect: &Suspect) -> Option<BlockEvidence> {
         // Every probe waits this long first, so that the target is not flooded with connections.
         let pause = self.probe_pause(&suspect.namespace);
 
         let Some(witness) = self.find_witness(suspect, pause).await else {
+            // No peer connects either, so the target seems to be down. That gives no new evidence, but does not
+            // disprove a block that an earlier examination has found.
             return self.keep_earlier_evidence_if_still_failing(suspect, pause).await;
         };
         if !self.is_block_confirmed(suspect, witness, pause).await {
@@ -184,8 +183,10 @@ impl Cluster {
         })
     }
 
-    /// Probes the target alternately from this node and from the peer `witness`. Returns whether, in every round, this
-    /// node fails to connect within `round_timeout` and the peer succeeds.
+    /// Probes the `suspect` callback target alternately from this node and from the peer `witness`. Each probe waits
+    /// for `pause` first.
+    ///
+    /// Returns `true` if, in every round, the peer connects within `round_timeout` and this node does not.
     async fn only_witness_connects(
         &self,
         suspect: &Suspect,
@@ -316,7 +317,7 @@ impl Cluster {
     }
 
     /// Asks a peer to send an alert, unless this node can itself connect to the channel's service. Returns the
-    /// service's reply, or `None` if no peer has confirmed sending the alert.
+    /// service's reply, or `None` if no peer has confirmed sending the alert. `key` identifies the channel.
     ///
     /// This is the fallback for a node that has a faulty network but still leads a Raft group, and so must send alerts.
     pub async fn send_alert_through_peer(
@@ -335,7 +336,7 @@ impl Cluster {
             Some((_, server)) if channel.mail.is_some() => format!("http://{server}"),
             _ => channel.target.clone(),
         };
-        // If this node can connect, a peer would do no better. `None` means that the probe could not be made.
+        // If this node can connect, a peer would do no better. If the probe fails or cannot be made, try a peer.
         if self.can_connect(&message.namespace, &origin, PROBE_TIMEOUT).await == Some(true) {
             return None;
         }

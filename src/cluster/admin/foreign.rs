@@ -118,11 +118,12 @@ impl ForeignTraffic {
     fn record_if_foreign(&self, datagram: &[u8], from: SocketAddr) {
         let mut state = self.state.lock();
         let Some(sender) = DatagramSender::of(datagram, &state.keys) else {
+            // The datagram is not xcron gossip.
             return;
         };
         let Some(own_cluster) = state.cluster else {
-            // This node has no cluster yet. Gossip from a stranger, meaning anyone but a new node that waits to join
-            // this one, suggests that a cluster already exists. The record stops this node from creating a second.
+            // This node has no cluster yet. Gossip suggests that one already exists, so the record stops this node from
+            // creating a second. A new node that is waiting to join this one is not a stranger, and is not recorded.
             state.record_if_stranger(sender, from);
             return;
         };

@@ -14,11 +14,12 @@ pub(super) fn by_id(view: &ClusterView) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Returns a problem for each name that several running nodes share. Only responding nodes count, because
-/// gossip still shows a node as alive just after it was killed.
+/// Returns a problem for each name that several running nodes share. Draining nodes, which are leaving the cluster, do
+/// not count.
 pub(super) fn duplicate_name_problems(view: &ClusterView, status: &ClusterStatus) -> Vec<ClusterProblem> {
     let mut nodes_by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (id, name) in by_id(view) {
+        // Check `responds`, because gossip still shows a node as alive just after it was killed.
         let is_running = status
             .nodes
             .iter()

@@ -71,21 +71,23 @@ impl Routes {
     pub(super) async fn find_silent_leaders(&self) {
         loop {
             let view = self.view.borrow().clone();
-            let silent_nodes: Vec<NodeId> = view
+            let tcp_only_nodes: Vec<NodeId> = view
                 .members
                 .values()
+                // `is_alive` goes by gossip alone, whereas `is_running` also accepts a response to a TCP ping.
                 .filter(|member| !member.is_alive && self.links.is_running(member))
                 .map(|member| member.facts.node)
                 .collect();
 
-            let requests = silent_nodes
+            let requests = tcp_only_nodes
                 .iter()
                 .map(|node| self.ask(*node, &Request::Report, REPORT_DEADLINE));
             let answers = join_all(requests).await;
 
             let mut leaders = BTreeMap::new();
-            for (node, answer) in silent_nodes.into_iter().zip(answers) {
+            for (node, answer) in tcp_only_nodes.into_iter().zip(answers) {
                 if let Some(Answer::Report(report)) = answer {
+                    // A report lists only the groups that the node leads.
                     leaders.extend(report.groups().map(|group| (group, node)));
                 }
             }

@@ -16,14 +16,14 @@ use xcron_types::id::NodeId;
 impl Cluster {
     /// Queries all nodes, and returns the cluster's status with the nodes' names and all problems.
     pub(super) async fn status_with_problems(&self) -> NamedStatus {
-        let (status, faulty_replicas, stale_directories) =
-            join3(self.reports(), self.faulty_replicas(), self.stale_directories()).await;
+        let (status, faulty_replicas, stale_settings_problems) =
+            join3(self.reports(), self.faulty_replicas(), self.stale_settings_problems()).await;
 
         // Operators see the problems in this order, so the most severe kinds are added first.
         let mut problems = faulty_replicas;
         problems.extend(self.gossip_from_other_cluster_problem());
         problems.extend(self.locally_known_problems(&status));
-        problems.extend(stale_directories);
+        problems.extend(stale_settings_problems);
         problems.extend(self.zone_problems(&status).await);
 
         let node_names = names::by_id(&self.0.view.borrow());
@@ -96,8 +96,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Returns a problem for each node whose copy of the directory is out of date.
-    async fn stale_directories(&self) -> Vec<ClusterProblem> {
+    /// Returns a problem for each node whose copy of the directory (the cluster's settings) is out of date.
+    async fn stale_settings_problems(&self) -> Vec<ClusterProblem> {
         let mut ages_ms = BTreeMap::new();
         for (node, answer) in self.ask_all(Request::DirectoryAge).await {
             if let Answer::DirectoryAge(age_ms) = answer {

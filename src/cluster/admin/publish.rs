@@ -74,11 +74,14 @@ impl Cluster {
         );
     }
 
-    /// Gossips this node's health and broken links at every sample. Also reacts to two changes of the cluster's
-    /// settings: the removal of this node, and a lower number of replicas. Runs until the future is dropped.
+    /// Checks this node's health and links every `SAMPLE_INTERVAL`, and gossips any changes. Runs until the future is
+    /// dropped.
+    ///
+    /// Also watches the directory, which holds the cluster's settings. Drains this node if it has been removed, and
+    /// warns if the wanted number of replicas falls.
     async fn sample_health(&self) {
         let mut monitors = Monitors::default();
-        let mut last_replicas = None;
+        let mut last_replica_count = None;
 
         loop {
             let view = self.0.view.borrow().clone();
@@ -89,13 +92,13 @@ impl Cluster {
             if let Some(directory) = directory {
                 self.drain_if_removed(&directory, &view);
 
-                let replicas = self.wanted_replicas();
-                if let Some(previous_replicas) = last_replicas
-                    && let Some(warning) = fewer_replicas(previous_replicas, replicas)
+                let replica_count = self.wanted_replicas();
+                if let Some(previous_count) = last_replica_count
+                    && let Some(warning) = fewer_replicas(previous_count, replica_count)
                 {
                     tracing::warn!("{warning}");
                 }
-                last_replicas = Some(replicas);
+                last_replica_count = Some(replica_count);
             }
 
             tokio::time::sleep(SAMPLE_INTERVAL).await;
@@ -150,10 +153,11 @@ impl Cluster {
     }
 
     /// Checks this node for lost leader leases, blocked callback targets and a slow disk. Each of these faults can make
-    /// it stand down, which means giving up its Raft leaderships. So this also publishes which peers may take them
-    /// over.
+    /// the node stand down, which means giving up its Raft leaderships. Also publishes which peers may take over those
+    /// leaderships.
     ///
-    /// `store_health` is the result of the store's separate check. The diagnosis has the worse of the two results.
+    /// The caller has already checked the store, with the result `store_health`. The diagnosis reports that health if
+    /// it is worse than the one found here.
     fn diagnose(&self, monitors: &mut Monitors, store_health: Health, view: &ClusterView) -> Diagnosis {
         let lost_leases = self.0.groups.take_lost_leases();
         let own_vitals = self.update_vitals(monitors, lost_leases);
@@ -283,6 +287,7 @@ impl Cluster {
         // A link is `cut` if the peer does not respond at all. Peers that are merely slow are not published.
         let mut unreachable = self.failing_links(view).cut;
         self.0.metrics.peers_unreachable.set(unreachable.len());
+        // The metric counts all of these peers, but gossip carries only a limited number.
         unreachable.truncate(UNREACHABLE_MAX);
 
         let published = &view.own().facts.unreachable;

@@ -28,8 +28,8 @@ impl Cluster {
 
     /// Returns the number of members that this node can reach, including itself, and the total number of members.
     ///
-    /// The total includes dead nodes. It leaves out those that were replaced, drained or removed, once no replica on
-    /// this node lists them as a Raft voter.
+    /// The total includes dead nodes. A dead node that was replaced, drained or removed counts only while a replica on
+    /// this node still lists it as a Raft voter.
     pub fn contact(&self) -> (usize, usize) {
         let view = self.0.view.borrow().clone();
         let members = self.expected_members(&view);
@@ -95,6 +95,7 @@ fn voter_replacement_progress(status: &ClusterStatus) -> Takeover {
     // Only a leader reports its group's voters, so a group without a leader could not be checked.
     let has_unchecked_groups = status.all_groups().any(GroupStatus::is_leaderless);
     if has_unchecked_groups {
+        // The replacement is done in all groups that have a leader.
         Takeover::DoneWhereLed
     } else {
         Takeover::Done

@@ -153,7 +153,11 @@ impl StandDown {
     }
 }
 
-/// Returns the first of this node's faults for which it may give up its leaderships, as the health to report.
+/// Returns the health with which this node stands down (gives up its leaderships). If there are several faults, the
+/// first one that allows a stand-down decides. Returns `None` if there is no fault, or if too many nodes would then be
+/// standing down.
+///
+/// `is_losing_leases` means repeated losses of leader leases. A single loss, as in `observed`, is not a fault.
 fn fault_state(observed: ObservedFaults, is_losing_leases: bool, view: &ClusterView) -> Option<Health> {
     let ObservedFaults {
         is_blocked,

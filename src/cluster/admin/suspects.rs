@@ -84,8 +84,8 @@ pub struct SuspectTargets {
 impl SuspectTargets {
     /// Records that a callback attempt could not resolve or connect to the host of `url`.
     ///
-    /// A new target becomes due for a probe at once. It is ignored if too many namespaces or targets are already
-    /// tracked.
+    /// The URL's target (its scheme, host and port) becomes a suspect. A new suspect is due for a connection probe at
+    /// once. No suspect is added if too many namespaces or targets are already tracked.
     pub fn note_failure(&self, namespace: &str, url: &str, now: Duration) {
         let Some(origin) = origin_text(url) else { return };
         let mut by_namespace = self.by_namespace.lock();
@@ -93,7 +93,7 @@ impl SuspectTargets {
             return;
         }
 
-        // Successful callbacks check this flag, and take the lock only if there may be a suspect to remove.
+        // While this flag is `false`, `note_response` skips the lock, and so would not remove the suspect.
         self.has_any.store(true, Ordering::Relaxed);
 
         let suspects = by_namespace.entry(namespace.to_owned()).or_default();
@@ -168,8 +168,8 @@ impl SuspectTargets {
             return None;
         }
 
-        // Ignore a target that has since gone down, because it would rule out every peer. If all targets are down, no
-        // peer is listed.
+        // A target that has since gone down is reached by no peer, and would make the intersection empty. So leave it
+        // out. If all targets are down, no peer is listed.
         let evidence_of_running_targets = all_evidence.filter(|evidence| !evidence.is_down_for_everyone());
         let unblocked_peers = intersection(evidence_of_running_targets.map(|evidence| &evidence.reached_by));
         Some(EgressBlock { unblocked_peers })

@@ -21,8 +21,10 @@ pub(super) fn combine(
 
     // Besides the groups of tasks, there is the directory group, which holds the cluster's settings.
     let all_group_ids = || group_count.with_directory();
+    // A group has no result if it is still pending, or has no leader that can verify it.
     let unverified = all_group_ids().filter(|group| !by_group.contains_key(group));
     Verification {
+        // The API calls the verification's id `run`.
         run: format!("{verification_id:016x}"),
         pending,
         groups: all_group_ids().count(),

@@ -76,7 +76,8 @@ impl VitalsHistory {
         match disk_probe {
             // The probe began at this sample, so it has no age yet.
             ProbeState::Started => {}
-            // The probe began at an earlier sample, and is still running.
+            // The probe is still running. Its age grows by samples and not by the clock, so that a paused process does
+            // not blame its disk.
             ProbeState::Waiting => self.pending_probe_age += SAMPLE_INTERVAL,
             ProbeState::Finished(took) => {
                 self.pending_probe_age = Duration::ZERO;

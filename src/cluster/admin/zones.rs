@@ -84,6 +84,7 @@ fn live_zones(status: &ClusterStatus) -> BTreeSet<&str> {
 fn zone_setting_problem(status: &ClusterStatus) -> Option<ClusterProblem> {
     let zones = live_zones(status);
     for node in status.nodes.iter().filter(|node| node.is_eligible()) {
+        // A missing zone is a mistake only if other nodes have one.
         if node.zone.is_empty() && !zones.is_empty() {
             return Some(ClusterProblem::ZoneMissing { node: node.id.clone() });
         }
@@ -101,7 +102,10 @@ fn zone_setting_problem(status: &ClusterStatus) -> Option<ClusterProblem> {
 }
 
 /// Returns a problem if the cluster had enough zones to survive a zone outage, but too few of them still have a running
-/// node. Rebuilding the dead nodes' replicas in the remaining zones does not solve this problem.
+/// node.
+///
+/// The problem remains after the lost replicas have been rebuilt, because the remaining zones are too few to survive
+/// another outage.
 fn lost_zones_problem(status: &ClusterStatus) -> Option<ClusterProblem> {
     let live = live_zones(status);
     // Draining nodes are left out, because the operator removes those on purpose.
@@ -150,7 +154,8 @@ fn zone_majority_problems(status: &ClusterStatus) -> Vec<ClusterProblem> {
     for zone in zones {
         let nodes = status.nodes.iter().filter(|node| node.zone == zone);
         let node_ids = nodes.map(|node| &node.id).collect();
-        // Skip groups with too few voters to survive a zone outage, however they are placed.
+        // Count the groups that would lose their majority if this zone failed. To survive any outage, a group needs
+        // voters in `ZONES_MIN` zones. A group with fewer voters than that is skipped, as no placement can help it.
         let exposed = status
             .groups
             .iter()
@@ -172,8 +177,8 @@ fn zone_majority_problems(status: &ClusterStatus) -> Vec<ClusterProblem> {
 impl Cluster {
     /// Returns the problems that make the cluster vulnerable to a zone outage.
     pub(super) async fn zone_problems(&self, status: &ClusterStatus) -> Vec<ClusterProblem> {
-        // Older releases do not spread replicas by zone. Reporting that would block a rolling upgrade, in which the
-        // operator waits for a status without problems after each node.
+        // Report nothing while some node runs an older release, which does not spread replicas by zone. A problem would
+        // block the rolling upgrade, in which the operator waits for a status without problems after each node.
         let directory = self.0.directory.borrow().clone().unwrap_or_default();
         let do_all_releases_support_zones = all_nodes_spread_by_zone(&self.0.view.borrow(), &directory);
         if !do_all_releases_support_zones {
@@ -247,10 +252,10 @@ impl Cluster {
         let now_ms = this_node.clock.monotonic_ms();
         let plan = current_plan(&view, &directory, &this_node.groups, now_ms, this_node.replace_after_ms);
 
-        let all_groups = this_node.groups.count();
+        let group_count = this_node.groups.count();
         let mut shortfalls = BTreeMap::new();
         for (node, disk) in disks {
-            let group_ids = all_groups.iter();
+            let group_ids = group_count.iter();
             let planned_replicas = group_ids.filter(|group| plan.replicas(*group).contains(&node)).count() as u64;
             let incoming_replicas = planned_replicas.saturating_sub(disk.replicas).max(1);
             // An incoming replica is on disk both as a snapshot and as the tables built from it.

@@ -46,7 +46,7 @@ fn task_state(old: &old::State, callback_target: Target, encoded_task: Option<&[
     // Format 1 does not count the runs that have begun, so derive their number.
     let begun_runs = old.counts.delivered + old.counts.failed + unfinished_runs.len() as u64;
 
-    // Fields that format 1 lacks are those of a new task. The due time is replaced below.
+    // Fields that format 1 lacks get the values of a new task. `old.next_due_ms` overrides the placeholder.
     let placeholder_due_ms = 0;
     let defaults = TaskState::new(placeholder_due_ms, callback_target);
 
@@ -86,6 +86,7 @@ fn retryable_failures(state: &old::State, outcomes: &[Outcome]) -> Vec<Outcome> 
 /// Converts a task's definition. Options that format 1 lacks get the values that keep the task's behaviour.
 fn definition(spec: &old::Spec) -> Task {
     let definition = Definition {
+        // `outset` is the initial state that a request may give to a new task. It is never stored.
         outset: None,
         period: None,
         overdue_after_ms: None,
@@ -125,7 +126,8 @@ fn definition(spec: &old::Spec) -> Task {
 
 /// Merges a task's retrying runs and its claimed run into one list, ordered by due time.
 ///
-/// A claimed run is an at-most-once run that was logged before its only attempt, and has no result yet.
+/// A claimed run is an at-most-once run that was logged before its only attempt, and has no result yet. The current
+/// format calls a run a "fire", and its field `run` is the run's number.
 fn live_runs(state: &old::State) -> Vec<LiveFire> {
     let retries = state.retrying.iter().map(|retry| LiveFire {
         fire: FireKey::scheduled(retry.due_ms),
@@ -134,6 +136,7 @@ fn live_runs(state: &old::State) -> Vec<LiveFire> {
         phase: Phase::Retrying {
             at_ms: retry.retry_ms,
             reason: NOT_RECORDED,
+            // Assume that the failed attempt may have reached the receiver.
             is_sent: true,
         },
     });
@@ -141,6 +144,7 @@ fn live_runs(state: &old::State) -> Vec<LiveFire> {
     let claimed = state.claim.map(|claim| LiveFire {
         fire: FireKey::scheduled(claim.due_ms),
         run: claim.run_number,
+        // This count does not include the claimed attempt.
         attempts: 0,
         phase: Phase::Claimed {
             generation: claim.generation,
@@ -156,8 +160,9 @@ fn live_runs(state: &old::State) -> Vec<LiveFire> {
 /// Converts the outcomes of a task's runs, oldest first. Infers the task's revision for each, which format 1 does not
 /// record.
 ///
-/// This walks back in time through the operations that recorded the outcomes. It starts at the current revision, and
-/// subtracts 1 at each update of the task.
+/// Outcomes with the same timestamp come from one operation, such as an attempt's report or an update of the task. This
+/// walks back in time through those operations. It starts at the current revision, and subtracts 1 at each update,
+/// down to the first revision, which is 1.
 fn outcomes(state: &old::State) -> Vec<Outcome> {
     let mut revision = state.revision;
     let mut outcomes = Vec::new();

@@ -55,6 +55,7 @@ impl Fingerprint {
                 from = first_key_after(last_key);
 
                 for (row_key, value) in rows {
+                    // A malformed key also changes the sum, so that the store fails its verification.
                     let hash = key::parse_task(&row_key).map_or(MALFORMED_ROW_HASH, |key| digest_of_row(key, &value));
                     sum = sum.wrapping_add(hash);
                 }
@@ -148,7 +149,8 @@ impl GroupMigration<'_> {
         let vote = saved_vote(&log)?;
         let log_span = self.log_span(&log)?;
 
-        // This node may once have deleted a replica of the group. The tombstone is the record that it kept of that.
+        // This node may once have deleted a replica of the group. That removal has left a tombstone, which holds the
+        // replica's last vote and the id of its last log entry.
         let last_removal = self.old_state.last_removal(self.old_group)?;
         let condition = self.detect_unfinished_removal_or_install(last_removal.as_ref())?;
         let earlier_tombstone = last_removal.map(|removal| Tombstone::from_old_format(&removal.tombstone));
@@ -165,6 +167,7 @@ impl GroupMigration<'_> {
     /// tasks to the checksum `fingerprint`.
     ///
     /// Format 1 counts log entries from 0, and the current format from 1. So each entry has an old and a new index.
+    /// `last_applied` and `replica.log_span` already use new indexes.
     fn migrate_rows_and_log(
         &self,
         writer: &mut Writer,
@@ -218,7 +221,9 @@ impl GroupMigration<'_> {
         Ok((meta.unwrap_or_default(), convert::position(&position)))
     }
 
-    /// Fails if entries are missing between the old log and the `position` up to which the store has applied it.
+    /// Fails if the old log does not connect to `position`, which says how far the log has been applied to the rows.
+    ///
+    /// The log holds the entries after `span.purged`, up to and including `span.last`.
     fn require_no_gap_between_log_and_rows(
         &self,
         span: LogSpan,
@@ -291,7 +296,7 @@ impl GroupMigration<'_> {
     /// Carries over this node's Raft votes in the group, so that it can never vote twice in a term.
     ///
     /// Votes are stored in two places. A member of the group has its vote in its log. A replica whose data is deleted
-    /// leaves its vote in a tombstone.
+    /// leaves its vote in a tombstone. A new tombstone also covers the earlier one, which it replaces.
     async fn migrate_votes(&self, writer: &mut Writer, replica: &OldReplica) -> Result<(), MigrationError> {
         match replica.condition {
             ReplicaCondition::Complete => {
@@ -302,7 +307,8 @@ impl GroupMigration<'_> {
             }
             // The node has left the group, and the migration drops the rest of its data.
             ReplicaCondition::PartlyRemoved => self.store_tombstone(replica.tombstone()).await,
-            // The migration drops the half-installed data, but the node remains a member. So both cases apply.
+            // The migration drops the half-installed data, but the node remains a member. So the vote is stored in both
+            // places.
             ReplicaCondition::InstallingSnapshot => {
                 self.store_tombstone(replica.tombstone()).await?;
                 self.save_vote_in_log(writer, replica)
@@ -394,6 +400,7 @@ impl GroupMigration<'_> {
     ) -> Result<(), MigrationError> {
         let old_checksum = old_meta.digest;
         // The old store has all tasks in one table. The number of groups and this group's id select the range to read.
+        // A group with tasks has the same id in both formats.
         let group_count = self.identity.groups;
         self.old_state
             .visit_and_verify_tasks(group_count, self.new_group, old_checksum, |key, old_rows| {
@@ -488,6 +495,7 @@ impl GroupMigration<'_> {
                 // While the voters change, the membership lists both the old set and the new set.
                 let voter_sets = &members.voters;
                 let is_changing_voters = voter_sets.len() > 1;
+                // `save_commit_index` fails the migration if the log ends with this change unfinished and uncommitted.
                 replay.unfinished_voter_change_index = is_changing_voters.then_some(to_new_index(id.index));
                 Content::Members(convert::members(members))
             }
@@ -536,15 +544,15 @@ impl GroupMigration<'_> {
 
         // `task` has the rows in format 1, and `convert::rows` translates them to the current format.
         let converted_before = task.as_ref().map(convert::rows);
-        // This changes `task` in place.
-        let new_definition = machine::apply(op, task)?;
+        // This changes `task` in place. `None` means that the task does not exist, before or after the operation.
+        let is_definition_stored = machine::apply(op, task)?;
         let converted_after = task.as_ref().map(convert::rows);
 
         // Keep the expected checksum of the new store up to date: take out the former rows, and add the new ones.
         replay
             .fingerprint
             .replace(key, converted_before.as_ref(), converted_after.as_ref());
-        Ok(store_rows_op(key, converted_after, new_definition))
+        Ok(store_rows_op(key, converted_after, is_definition_stored))
     }
 
     /// Returns a task's entry in `cache`, which is loaded from the old store on first use. The entry is `None` while

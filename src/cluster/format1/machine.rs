@@ -30,6 +30,8 @@ pub(super) enum NewDefinition {
 
 /// Applies an operation to its task, which is `None` while the task does not exist. Does nothing if the task has
 /// changed so that the operation no longer applies.
+///
+/// Returns whether the operation has stored a new definition for the task.
 pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<NewDefinition, RecordError> {
     if !is_applicable(op, task.as_ref()) {
         return Ok(NewDefinition::NotStored);
@@ -62,9 +64,9 @@ fn is_applicable(op: &Op<'_>, task: Option<&Rows>) -> bool {
         Op::Delete { .. } => !is_deleted,
         Op::Expire { at_ms, .. } => state.expire_ms.is_some_and(|expire_ms| expire_ms <= *at_ms),
         Op::Settle(run, _) => is_current(run),
-        // A task can have only one claimed run at a time.
+        // A claim announces the only attempt of an at-most-once run. A task can have only one claim at a time.
         Op::Claim { of: run, .. } => is_current(run) && state.claim.is_none(),
-        // The task already exists, and a change of leader concerns no task.
+        // `Create` is too late, because the task already exists. `Lead` records a new leader, and concerns no task.
         Op::Create { .. } | Op::Lead(_) => false,
     }
 }
@@ -133,7 +135,7 @@ fn record_claim(state: &mut State, run: &RunRef, at_ms: u64, next_due_ms: Option
 
 /// Records the result of an attempt: schedules a retry or ends the run, and finishes a task that has nothing left to do.
 fn record_attempt(state: &mut State, run: &RunRef, report: &AttemptReport) {
-    // Only a run that must be delivered at most once is claimed before its attempt.
+    // A claim is logged before the attempt of an at-most-once run, and of no other run. Such a run is never retried.
     let is_at_most_once = state.claim.is_some_and(|claim| claim.due_ms == run.due_ms);
 
     // Take the run out of the task's state. This clears its claim, or removes its retry, or advances the schedule to
@@ -209,8 +211,9 @@ fn record_run_end(state: &mut State, due_ms: u64, attempts: u16, verdict: Verdic
 /// Removes a run from the task's state, and returns its run number. Returns `None` if this attempt or a later one was
 /// already reported.
 ///
-/// The run is either claimed, or retrying, or the next one in the schedule. In the last case, the schedule advances to
-/// `following_due_ms`.
+/// The run is in one of three places: claimed for its only attempt, waiting for a retry, or next in the schedule. In
+/// the last case, the schedule advances to `following_due_ms`, and any missed due times are recorded as skipped at
+/// `at_ms`.
 fn take_pending_run(
     state: &mut State,
     run: &RunRef,
@@ -240,7 +243,8 @@ fn take_pending_run(
 
 /// Advances the task's schedule past `run` to `next_due_ms`, and returns the run's number.
 ///
-/// After an outage, a run skips the due times that were missed before it. They are recorded as one outcome.
+/// After an outage, a run skips the due times that were missed before it. They are recorded as one outcome, with the
+/// time `at_ms`.
 fn advance_schedule(state: &mut State, run: &RunRef, at_ms: u64, next_due_ms: Option<u64>) -> u64 {
     if run.skipped > 0 {
         let skipped = Outcome {
@@ -248,6 +252,7 @@ fn advance_schedule(state: &mut State, run: &RunRef, at_ms: u64, next_due_ms: Op
             count: run.skipped,
             attempts: 0,
             verdict: Verdict::SkippedMisfire,
+            // There is no HTTP status.
             status: 0,
             at_ms,
         };
@@ -275,6 +280,7 @@ fn cancel_all(state: &mut State, at_ms: u64) {
         count: 1,
         attempts,
         verdict: Verdict::Cancelled,
+        // There is no HTTP status.
         status: 0,
         at_ms,
     };
@@ -283,10 +289,11 @@ fn cancel_all(state: &mut State, at_ms: u64) {
         record_outcome(state, cancelled(run.due_ms, run.attempts));
     }
     if let Some(claim) = state.claim.take() {
-        // A claim counts as one attempt, because the callback may have been sent.
+        // A claim is logged just before an at-most-once attempt. Count that attempt, because it may have been sent.
         record_outcome(state, cancelled(claim.due_ms, 1));
     }
     if let Some(due_ms) = state.next_due_ms.take() {
+        // The cancelled due time uses up a run number, even if it is still in the future.
         state.due_times_passed += 1;
         record_outcome(state, cancelled(due_ms, 0));
     }

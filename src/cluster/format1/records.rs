@@ -135,6 +135,7 @@ impl State {
     /// Returns the state of a newly created task that is first due at `due_ms`.
     pub fn new(due_ms: u64) -> Self {
         Self {
+            // This field exists only so that stored states can be decoded.
             _unused_target_hash: 0,
             revision: 1,
             life: Life::Pending,

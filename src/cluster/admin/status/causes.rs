@@ -70,8 +70,8 @@ fn half_silent_problem(status: &ClusterStatus, node: &NodeStatus, bottlenecks: &
         });
     }
 
-    // The opposite case: the node gossips, but does not respond. That is reported only if no broken link to the node is
-    // reported already, and the node leads a group.
+    // The opposite case: the node gossips that it leads a group, but does not respond. Skip this problem if another
+    // node already reports a broken link to it.
     let is_reported_as_cut = status
         .nodes
         .iter()
