@@ -174,6 +174,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
         }
         Command::Show { name } => {
             let response = client.get_calendar(validate_name(&name)?).raw().await?;
+            // With `-o id`, only this field is printed.
             let id_field = "name";
             show.one(&response.body, id_field)
         }
@@ -255,11 +256,13 @@ async fn import_file(
     let reading_settings = edit_flags.weekend_and_validity(&base);
     let file_dates = read_and_report_skipped(file, import_flags, &reading_settings)?;
 
-    // The edits also remove the dates in the file's range that the file no longer has, and extend `valid_until`.
+    // Turn the file's dates into edits of `base`. These also remove the dates that the file omits within its range, and
+    // may set `valid_until`.
     let date_edits = file_dates.with_removals_and_validity(&base);
     let new_calendar = edit_flags.merged_calendar(&date_edits, &base);
     print_changed_dates(api, show, describe_changes(&stored, &new_calendar, &date_edits))?;
 
+    // The changed dates have just been printed, so the report need not list them.
     let further_lines = Vec::new();
     edit_flags
         .save_and_report(api, show, &new_calendar, &date_edits, further_lines)
@@ -370,8 +373,7 @@ impl EditFlags {
         if show.is_for_people() {
             print(&(lines.join("\n") + "\n"))?;
         } else {
-            // Print the response in the format that the user chose. A format that shows only ids takes them from
-            // `name`.
+            // With `-o id`, only this field of the response is printed.
             let id_field = "name";
             show.one(&response.body, id_field)?;
         }

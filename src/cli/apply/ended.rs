@@ -12,7 +12,7 @@ use xcron_client::Client;
 /// Fails if a new task `needs` a parent task that is neither in the plan nor in the cluster. Without this check, the
 /// node would refuse the new task halfway through the apply.
 ///
-/// This happens when the files define the parent, but the plan skips it because its schedule has no future run.
+/// For example, the files define a parent whose `end_at` has passed. It has no future run, so the plan skips it.
 pub(super) async fn check_parents_exist(client: &Client, plan: &Plan) -> anyhow::Result<()> {
     const REASON: &str = "which has ended and is not in this cluster: import it first, or remove it from `needs`";
 
@@ -26,6 +26,7 @@ pub(super) async fn check_parents_exist(client: &Client, plan: &Plan) -> anyhow:
                 continue;
             }
 
+            // `found` turns a 404 into `None`.
             let is_in_cluster = found(client.tasks().get(&parent).await)?.is_some();
             if !is_in_cluster {
                 return Err(refusal(&[format!("task {} needs {parent}, {REASON}", step.name)]));

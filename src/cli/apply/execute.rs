@@ -56,7 +56,8 @@ async fn execute_step(client: &Client, step: &Step, node_supports_periods: bool)
     };
     let name = &step.name;
 
-    // Planning normally leaves such a task out, but it cannot check a task whose calendar this same apply creates.
+    // Planning normally leaves out a task that has no future run. But if this apply creates the task's calendar, the
+    // node can compute its runs only now.
     if step.action == Action::Create
         && let Some(Body::Task(task)) = &step.body
         && let Some(refusal) = error.downcast_ref::<Error>()
@@ -95,6 +96,7 @@ async fn write_resource(client: &Client, step: &Step, definition: &RawJson) -> a
     let request = resource::put(client, kind, name, definition.as_str());
     let response = resource::with_owner(request, step.owner.as_deref()).await?;
 
+    // Each Raft group runs a share of the tasks, and keeps using the old definition until it confirms the new one.
     let lagging_groups = serde_json::from_str::<ResourceMetadata>(response.as_str())?.unconfirmed_groups;
     if !lagging_groups.is_empty() {
         complain(&format!(
@@ -123,7 +125,7 @@ async fn delete(client: &Client, step: &Step) -> Result<(), Error> {
     let name = &step.name;
 
     if step.kind == Kind::TASK {
-        // The plan records a revision for every task that it deletes.
+        // The plan records a revision for every task that it deletes, so the default is never used.
         let revision = step.revision.unwrap_or_default();
         client.tasks().delete(name).if_match(revision).await?;
     } else if kind == "flow" {

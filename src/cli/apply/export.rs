@@ -71,7 +71,8 @@ async fn fetch_resources_as_json(client: &Client, kind: &ResourceKind) -> anyhow
     Ok(to_raw_value(&objects_with_name_field("name", named)?)?)
 }
 
-/// Tells the user how many tasks the exported `text` omits, and that it may contain plain or masked secrets.
+/// Prints notes on the exported YAML `text`: how many tasks it omits, that it may reveal secrets, and how to handle the
+/// secrets that it masks.
 fn print_export_notes(text: &str, omitted_count: u64) {
     // `after` schedules a task relative to the moment of its creation, which a file cannot express.
     if omitted_count > 0 {
@@ -107,6 +108,7 @@ async fn fetch_exportable_tasks(
     let mut tasks = Vec::new();
     let mut omitted_count = 0;
     while let Some(page) = pages.try_next().await? {
+        // `incomplete` lists the Raft groups whose tasks are missing from this page.
         anyhow::ensure!(
             page.value.incomplete.is_empty(),
             "cannot list all tasks: some groups have no leader"

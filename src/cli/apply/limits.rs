@@ -36,6 +36,9 @@ pub(super) async fn check_plan_fits(
 
 /// Applies one step to `settings`, a local copy of the cluster's settings, or returns why the cluster would refuse it.
 /// Only steps that write a calendar, flow, channel or alert rule are simulated.
+///
+/// `token_namespace` is the namespace to which the caller's API token is restricted, if any. Such a token may use only
+/// a share of the cluster's limits.
 fn simulate_step(
     settings: &mut Directory,
     step: &Step,
@@ -54,8 +57,8 @@ fn simulate_step(
     check_edit_allowed(settings, &edit, token_namespace)?;
 
     let Some(edited_settings) = settings.edited(&edit) else {
-        // The edit was refused without a reason. For a flow it can only be the limit on the number of flows, so report
-        // that. Any other refusal is left for the node to explain.
+        // `edited` does not say why it refuses an edit. For a flow, the reason can only be that there are too many
+        // flows, so that is an error. For other kinds, return `Ok`, and let the node explain when the step is executed.
         return fail_if_refusal_reason_is_known(step.kind);
     };
     *settings = edited_settings;
@@ -104,6 +107,7 @@ async fn check_task_quota(client: &Client, items: &[Item], steps: &[Step], names
     let pending = status.pending.unwrap_or(0);
     let available = usize::try_from(quota.saturating_sub(pending))?;
 
+    // The first `available` new tasks fit. Blame the one after them.
     if let Some(first_excess) = creates.nth(available) {
         let reason = format!(
             "it would exceed the namespace's quota of {quota} pending tasks, of which {pending} are in use; deletes come last, so prune in an apply of its own"
@@ -130,8 +134,8 @@ async fn copy_cluster_settings(client: &Client, namespace: &str) -> anyhow::Resu
     let mut settings = Directory::default();
     for kind in RESOURCES {
         for (metadata, definition) in resource::list(client, kind).await? {
-            // A paused flow counts towards the maximum number of flows even without limits. The copy does not record
-            // pauses, so such a flow needs a dummy limit in order to count.
+            // The cluster stores a flow without limits only while it is paused, and counts it towards the maximum
+            // number of flows. The copy does not record pauses, so it counts such a flow only if that has a limit.
             let definition = with_dummy_limit_if_paused_flow(definition)?;
 
             // Leave out a resource that cannot be copied. The copy may then accept an edit that exceeds a maximum, but

@@ -25,49 +25,49 @@ type KindAndName = (&'static str, String);
 /// will still refer to it.
 pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], plan: &mut Plan) -> anyhow::Result<()> {
     let deletes = plan.steps.iter().filter(|step| step.action == Action::Delete);
-    let deleted: BTreeSet<_> = deletes.map(|step| (step.kind.word(), step.name.clone())).collect();
-    let deleted_tasks: BTreeSet<&String> = deleted
+    let deleted_items: BTreeSet<_> = deletes.map(|step| (step.kind.word(), step.name.clone())).collect();
+    let deleted_task_ids: BTreeSet<&String> = deleted_items
         .iter()
         .filter(|(kind, _)| *kind == Kind::TASK.word())
         .map(|(_, id)| id)
         .collect();
-    if deleted_tasks.is_empty() {
+    if deleted_task_ids.is_empty() {
         return Ok(());
     }
 
-    // Searching the stored tasks for dependencies is costly, so it is done only if a deleted task may have dependents.
-    // At most `TASKS_MAX` deleted tasks are inspected here. If there are more, any of the rest may have some.
-    let mut may_have_dependent_tasks = deleted_tasks.len() > TASKS_MAX;
-    for id in deleted_tasks.iter().take(TASKS_MAX) {
+    // Searching all stored tasks for `needs` is costly, so it is done only if a deleted task may have dependents. The
+    // loop inspects only the first `TASKS_MAX` deleted tasks, so assume that any further ones have dependents.
+    let mut may_have_dependent_tasks = deleted_task_ids.len() > TASKS_MAX;
+    for id in deleted_task_ids.iter().take(TASKS_MAX) {
         let task = client.tasks().get(id).await?;
         // Only a task with a `period` can be needed by other tasks.
         may_have_dependent_tasks |= task.definition.period.is_some();
         plan.notes.extend(describe_losses(client, &task).await?);
     }
-    if deleted_tasks.len() > TASKS_MAX {
+    if deleted_task_ids.len() > TASKS_MAX {
         plan.notes.push(format!(
             "lost state is listed for the first {TASKS_MAX} deleted tasks only"
         ));
     }
 
     let references = task_references(client, items, may_have_dependent_tasks).await?;
-    note_dangling_references(references, &deleted, &deleted_tasks, plan);
+    note_dangling_references(references, &deleted_items, &deleted_task_ids, plan);
     Ok(())
 }
 
 /// Adds a note to `plan` for each reference to a deleted task, unless the referring alert rule or task is deleted too.
 fn note_dangling_references(
-    references: BTreeMap<KindAndName, Vec<String>>,
-    deleted: &BTreeSet<KindAndName>,
-    deleted_tasks: &BTreeSet<&String>,
+    task_ids_by_referrer: BTreeMap<KindAndName, Vec<String>>,
+    deleted_items: &BTreeSet<KindAndName>,
+    deleted_task_ids: &BTreeSet<&String>,
     plan: &mut Plan,
 ) {
-    for (referrer, task_ids) in references {
-        if deleted.contains(&referrer) {
+    for (referrer, task_ids) in task_ids_by_referrer {
+        if deleted_items.contains(&referrer) {
             continue;
         }
 
-        for id in task_ids.iter().filter(|id| deleted_tasks.contains(id)) {
+        for id in task_ids.iter().filter(|id| deleted_task_ids.contains(id)) {
             plan.notes.push(dangling_reference_note(&referrer, id));
         }
     }
@@ -89,12 +89,13 @@ fn dangling_reference_note(referrer: &KindAndName, id: &str) -> String {
 async fn describe_losses(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
     let id = &task.id;
 
-    // A task with a `period` records its finished and failed work in a ledger, which outlives the task. So one note
-    // about that ledger covers everything.
+    // A task with a `period` processes one day, week or month in each run. Its ledger records which of these are done
+    // or have failed, and is kept after the delete. So one note about that ledger covers everything.
     if task.definition.period.is_some() {
         return Ok(vec![describe_ledger_after_delete(client, id).await?]);
     }
 
+    // A failure is "open" until its work is done, or the user resolves it.
     let mut notes = Vec::new();
     let open_failures = count_open_failures(client, id).await?;
     if open_failures > 0 {

@@ -37,6 +37,7 @@ pub(super) async fn count_ancestors(client: &Client, items: &[Item]) -> anyhow::
             continue;
         }
 
+        // The count is 0 only if `needs` is malformed, which the node reports later.
         let count = graph.count_ancestors_of(item, parent_ids).await?;
         if count > 0 {
             ancestor_counts.insert(item.name.clone(), count);
@@ -74,11 +75,11 @@ impl<'a> DependencyGraph<'a> {
     /// parent.
     async fn count_ancestors_of(&mut self, child: &Item, parent_ids: Vec<String>) -> anyhow::Result<usize> {
         let Ok(parent_ids) = form::parents(parent_ids) else {
-            // The node will report the mistake when the task is compared.
+            // The list is too long, or has an invalid id. The node reports that later, in the dry run of this task.
             return Ok(0);
         };
 
-        // The walk does no I/O: it asks for one ancestor at a time, and we answer with that ancestor's parents.
+        // The walk does no I/O. `wanted` names the next ancestor to look up, and `found` takes that ancestor's parents.
         let mut walk = Ancestors::new(&child.name, parent_ids.into_iter());
         let mut count = 0;
         while let Some(ancestor) = walk.wanted().cloned() {

@@ -90,7 +90,8 @@ pub(super) async fn plan(
         node_supports_periods,
     };
     let comparisons = stream::iter(items).map(async |item| {
-        // `body` is the definition to write if the item differs. The comparison may adjust it.
+        // `body` is the definition to write if the item differs. If a task's callback body differs from the stored one
+        // only in formatting, `compare` puts the stored one into `body`.
         let mut body = comparer.body_of(item);
         let result = comparer.compare(&item.name, &mut body).await;
         (item, body, result)
@@ -131,8 +132,8 @@ impl Plan {
         comparison: Comparison,
         ancestor_counts: &BTreeMap<String, usize>,
     ) {
-        // `--prune` deletes the stored items that are not in `items_in_files`. The cluster may have normalised the
-        // name, so record it as the cluster spells it.
+        // Pruning deletes the stored items that are not in `items_in_files`, so record the name as the cluster spells
+        // it. The cluster may have normalised a resource's name. A task or a new resource has no `stored_name`.
         let stored_name = comparison.stored_name.unwrap_or(item.name.clone());
         self.items_in_files.insert((item.kind, stored_name));
 
@@ -170,7 +171,8 @@ impl Plan {
     }
 }
 
-/// Hides the values in `change` that may be secrets, so that the plan can be printed.
+/// Hides the values in `change` that may be secrets, so that the plan can be printed. `change.from` is the stored
+/// value, and `change.to` is the value from the file.
 fn mask_secrets(mut change: FieldChange, item: &Item) -> FieldChange {
     const REQUEST_FIELDS: [&str; 4] = [
         "callback.url",
@@ -179,6 +181,7 @@ fn mask_secrets(mut change: FieldChange, item: &Item) -> FieldChange {
         "callback.on_result",
     ];
 
+    // The paths in `templates_by_path` are lowercase.
     let field = change.field.to_lowercase();
 
     // Any string in the stored callback request may have come from a secret variable in an earlier apply.
@@ -187,8 +190,8 @@ fn mask_secrets(mut change: FieldChange, item: &Item) -> FieldChange {
         change.from = RawJson::of(&HIDDEN).ok();
     }
 
-    // If the file uses a variable in this field, or in a parent or child of it, hide the old value. Show the new value
-    // with the variable unexpanded, such as `Bearer ${TOKEN}`.
+    // If the file uses a variable in this field, hide the old value, and show the new one unexpanded, such as
+    // `Bearer ${TOKEN}`. Nested fields count in both directions: `callback.body` overlaps `callback.body.token`.
     let overlapping_template = item
         .templates_by_path
         .iter()

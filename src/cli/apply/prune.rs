@@ -14,8 +14,8 @@ use xcron_types::json::RawJson;
 use xcron_types::tasks::Filter;
 use xcron_types::v1::TaskInfo;
 
-/// Handles the stored tasks and resources of `--owner` that are no longer in the files. Adds their deletes to `plan` if
-/// `--prune` or `--prune-all` asks for that, and otherwise only notes.
+/// Plans what happens to the stored tasks and resources of `--owner` that are no longer in the files. `--prune` deletes
+/// such tasks, and `--prune-all` deletes such resources too. Whatever is kept gets a note in `plan`.
 pub(super) async fn add_deletes(
     client: &Client,
     items: &[Item],
@@ -34,7 +34,6 @@ pub(super) async fn add_deletes(
         items,
         owner,
         should_delete: options.prunes_all,
-        // How many of the owner's pending tasks use each calendar.
         own_pending_tasks_per_calendar: own_tasks.pending_per_calendar,
     };
     pruner.prune_all_kinds(plan).await
@@ -62,6 +61,7 @@ impl OwnTasks {
 
         let mut own_tasks = Self::default();
         while let Some(page) = pages.try_next().await? {
+            // `incomplete` lists the Raft groups whose tasks are missing from this page.
             anyhow::ensure!(
                 page.value.incomplete.is_empty(),
                 "cannot list all tasks of {owner}: some groups have no leader"
@@ -162,6 +162,7 @@ impl ResourcePruner<'_> {
         } else if self.is_used_after_apply(&stored, plan).await? {
             plan.notes.push(note + ", but stays while it is in use");
         } else {
+            // Only the delete of a task is conditional on a revision.
             let expected_revision = None;
             plan.steps
                 .push(delete_step(stored.kind, stored.metadata.name, expected_revision));

@@ -22,8 +22,8 @@ const LABELS_SHOWN: usize = 10;
 /// Looks for new tasks that seem to be renames of old ones, and checks whether each rename is safe. An unsafe rename
 /// adds to `plan.objections`, which stops `apply` unless `--force-rename` is given. A safe one only adds a note.
 ///
-/// The record of a task's finished periods stays with its old id. So if a daily task is done up to 5 March, and its
-/// renamed copy starts at 1 March, five days would be processed again.
+/// A period is the day, week or month that one run processes. The record of finished periods stays with the old id. So
+/// if a daily task is done up to 5 March, and its renamed copy starts at 1 March, five days would be processed again.
 pub(super) async fn flag_likely_renames(
     client: &Client,
     items: &[Item],
@@ -88,7 +88,8 @@ impl<'a> LikelyRename<'a> {
         })
     }
 
-    /// Describes the first way found in which the rename would repeat or miss periods. `None` means that it is safe.
+    /// Describes how the rename would repeat or miss periods (the days, weeks or months that runs process). Reports
+    /// only the first problem found. `None` means that the rename is safe.
     async fn find_harm(
         &self,
         client: &Client,
@@ -109,8 +110,8 @@ impl<'a> LikelyRename<'a> {
             return Ok(Some(harm));
         }
 
-        // Future periods matter only if the old task still runs, and does the same work. A rename is only a guess from
-        // the shared callback URL, so different bodies may mean that these are unrelated jobs of one worker.
+        // The remaining risks are a gap or an overlap in future periods. They need an old task that still runs, and
+        // does the same work. Tasks with different callback bodies may be unrelated jobs that only share a URL.
         let old_task_still_runs = self.old.next_due_at.is_some();
         if !old_task_still_runs || callback_body(&self.old.definition) != callback_body(self.new) {
             return Ok(None);
@@ -203,14 +204,14 @@ async fn objection_from_deleted_tasks(
         return Ok(None);
     };
 
-    let deleted_tasks = ledger_cache.get_or_fetch(client).await?;
+    let old_ledgers = ledger_cache.get_or_fetch(client).await?;
 
     // A task that is re-created under its old id continues its own ledger, so it is not a rename.
-    if deleted_tasks.iter().any(|old| old.id == id) {
+    if old_ledgers.iter().any(|old| old.id == id) {
         return Ok(None);
     }
 
-    for old in deleted_tasks.iter().filter(|old| old.content.ledger.first == *first) {
+    for old in old_ledgers.iter().filter(|old| old.content.ledger.first == *first) {
         let periods = periods_of(client, &old.id).await?;
         if let Some(harm) = describe_repeated_periods(&periods, Some(first)) {
             return Ok(Some(format!(
@@ -339,7 +340,8 @@ pub(super) fn is_closed(period: &PeriodStatus) -> bool {
     matches!(period.state, PeriodState::Succeeded | PeriodState::Resolved)
 }
 
-/// Lists the labels of the periods that match `test`, shortened for a message. `None` if no period matches.
+/// Lists the labels, such as `2027-03-02`, of the periods that match `test`. A long list ends with "and N more".
+/// Returns `None` if no period matches.
 pub(super) fn labels_of_matching_periods(
     periods: &[PeriodStatus],
     test: impl Fn(&PeriodStatus) -> bool,

@@ -102,8 +102,8 @@ fn describe_runs(runs: &Runs) -> Vec<String> {
     lines.extend(describe_matching_runs(runs, "appear", RunChange::is_added));
     lines.extend(describe_matching_runs(runs, "vanish", RunChange::is_removed));
 
-    // The upcoming runs cannot always be predicted. Unless the task has a fixed delay, the cause is taken to be its
-    // calendar: the node previews a schedule with the stored calendar, not with the planned one.
+    // `unknown` means that the upcoming runs could not be previewed. Any cause other than a fixed delay is reported as
+    // the usual one: the plan changes the task's calendar, and the node can preview only with the stored calendar.
     if runs.unknown {
         let reason = if runs.has_fixed_delay {
             "a fixed delay counts from the end of each run"

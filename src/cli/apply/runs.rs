@@ -123,6 +123,8 @@ impl RunChange {
 }
 
 /// Collects the runs that a change of a calendar would move, add or remove, from the result of its dry run.
+///
+/// A `Kept` run is left out: it would move into the past, so it keeps its time.
 pub(super) fn of_calendar(effect: CalendarEffect) -> Runs {
     let changes = effect
         .changes
@@ -151,6 +153,7 @@ pub(super) async fn of_task(
     new: Option<&TaskSpec>,
     now: Timestamp,
 ) -> Result<Runs, Error> {
+    // A stored task without a next due time has no upcoming runs, so treat it as absent.
     let pending_old_task = old.filter(|old| old.next_due_at.is_some()).map(|old| &old.definition);
     let old_schedule = pending_old_task.map(|task| &task.schedule);
     let new_schedule = new.map(|task| &task.schedule);
@@ -168,7 +171,8 @@ pub(super) async fn of_task(
         return Ok(Runs::unknown());
     };
 
-    // A preview has a limited length, so the two lists can be compared only up to where the first one is cut off.
+    // A preview has a limited length, so the lists can be compared only up to the earliest cutoff. A cutoff is
+    // recognised by the list's length, so look for it before any due times are removed.
     let truncated_at = earliest_truncation(&old_times, &new_times);
 
     // A task with a `period` processes each period, such as a day, once. So remove the due times at which it would have
@@ -228,6 +232,7 @@ async fn fetch_due_times(
         schedule.anchor.get_or_insert(created_at.into());
     }
 
+    // The due times can depend on the task's id, which determines the value of `~` in a cron expression.
     let request = PreviewRequest::new(schedule)
         .with_count(PREVIEWED_RUNS_MAX as u64)
         .with_id(id);
@@ -329,6 +334,7 @@ pub(super) fn compare(
     zone: Option<&str>,
     now_ms: u64,
 ) -> Runs {
+    // Only the due times are known here, so a task with at most one in each list is treated as a one-shot.
     let is_recurring = old.len() > 1 || new.len() > 1;
 
     // A one-shot's run counts as moved whatever its new date, and a recurring run only within the same local date.

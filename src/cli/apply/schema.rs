@@ -74,7 +74,7 @@ fn adapt_api_types_to_files(definitions: &mut serde_json::Value) {
 /// Adds a required field `id` to the schema of a task, and `name` to that of each resource. The API takes these in the
 /// URL, but a file has them as fields.
 fn add_name_fields(definitions: &mut serde_json::Value) {
-    // These are in the order of `Kind::all`.
+    // These are in the order of `Kind::all`. `NewTask` is the schema's name for `TaskSpec`.
     let schema_names = [
         "CalendarDefinition",
         "FlowLimits",

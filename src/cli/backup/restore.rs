@@ -129,7 +129,7 @@ impl Restore {
 
     /// Restores the backup at `location` into the empty data directory `data`, and returns the message to print.
     ///
-    /// With `hold_firing`, the new cluster runs no tasks until the operator resumes them.
+    /// With `hold_firing` (the flag `--hold-runs`), the new cluster runs no tasks until the operator resumes them.
     pub(super) async fn restore_into_directory(
         &self,
         location: &str,
@@ -145,7 +145,7 @@ impl Restore {
         let groups = self.group_count(&backup)?;
 
         let config = Config { data, groups, ..config };
-        // A rehearsal, a restore with `--until` and a restore of a continuous backup always start with runs paused.
+        // Runs also start paused after a trial restore (`--rehearsal`), with `--until`, and for a continuous backup.
         let pauses_runs =
             hold_firing || self.rehearsal || self.point_in_time.is_given() || backup.is_continuous_backup();
         let mut restoring = Restoring::begin(&config)?;
@@ -159,7 +159,7 @@ impl Restore {
             .read_parts_for_new_cluster(&mut backup, async |part| Ok(restoring.add(part)?))
             .await
             .with_context(failure_context)?;
-        // A restore is exact if the old cluster has done nothing since the backup.
+        // An exact restore loses and repeats nothing, because the old cluster has done nothing since the backup.
         let is_exact = restoring.is_exact();
         let inventory = totals.finish()?;
         restoring.finish(inventory).await.with_context(failure_context)?;
@@ -206,10 +206,11 @@ impl Restore {
             .await?;
         let send_part = async |part: BackupPart| upload.send(&RestoreStep::Part(part)).await;
         let totals = self.read_parts_for_new_cluster(&mut backup, send_part).await?;
-        // `totals` has tallied the parts that were sent, and noted whether the old cluster was frozen for the backup.
+        // The last step carries the task counts and the digest of all parts that were sent.
         let cluster = upload.finish(&RestoreStep::Finish(totals.finish()?)).await?;
 
-        // Nothing is lost or repeated if the old cluster was frozen for the backup, and has stayed so.
+        // An exact restore loses and repeats nothing. For that, the old cluster must have been frozen during the backup
+        // and ever since. `xcron cluster freeze` does that, by holding all runs and refusing writes.
         let is_exact = totals.is_frozen() && !self.old_cluster_ran_after_restore_point();
         // After an upload, the cluster always waits for the operator to resume its runs.
         let pauses_runs = true;
@@ -311,7 +312,7 @@ async fn send_step(
 
     let mut retries = 0;
     loop {
-        // The auxiliary client sends the request as it is, whatever `--curl` and `--idempotency-key` say.
+        // Unlike the main client, the auxiliary one ignores the flags `--curl` and `--idempotency-key`.
         let error = match api.auxiliary_client().restore_cluster(request).await {
             Ok(response) => return Ok(response.founded),
             Err(error) => error,

@@ -133,6 +133,7 @@ impl Point {
             scratch,
             config,
         };
+        // Box this large future, so that it does not enlarge the future of every caller.
         Box::pin(loader.load()).await
     }
 
@@ -166,7 +167,7 @@ impl Loader<'_> {
     async fn load(self) -> anyhow::Result<OpenedBackup> {
         let (manifest, listing) = tokio::join!(self.root.manifest(), series::names(&self.root));
 
-        let has_series = match listing {
+        let may_have_series = match listing {
             Ok(names) => !names.is_empty(),
             // Tolerate a denied listing, because restoring a single backup must need only `s3:GetObject`.
             Err(error) if manifest.is_ok() && FailureKind::of(&error) == FailureKind::StoreDenied => {
@@ -185,7 +186,8 @@ impl Loader<'_> {
         };
 
         // Releases before 0.3.0 could write both kinds of backup to one location. Prefer the continuous one.
-        if has_series {
+        if may_have_series {
+            // The listing went by directory names only. The survey reads the files, and may find no real series.
             let series_by_cluster = series::survey(&self.root, &self.keys.all).await?;
             if !series_by_cluster.is_empty() {
                 return self.load_continuous(&series_by_cluster).await;
@@ -243,7 +245,7 @@ impl Loader<'_> {
 
     /// Rebuilds the state at `self.until_ms` in a temporary store, by loading a snapshot and replaying its log.
     ///
-    /// `history` lists one cluster's backups, newest first. Each is a snapshot and the log of later writes.
+    /// `history` lists one cluster's series, newest first. A series is a snapshot and the log of later writes.
     async fn restore_to_scratch_store(&self, history: &[BackupSeries]) -> anyhow::Result<OpenedBackup> {
         let (index, manifest) = self.choose_snapshot(history).await?;
         // The `newer` snapshots cannot be used: they ended after the requested time, or are unusable.
@@ -262,7 +264,7 @@ impl Loader<'_> {
             .replay_log(&mut scratch.store, log_file_count, self.until_ms, self.wording)
             .await?;
 
-        // The newer backups were skipped. Refuse the result if that would silently lose their writes.
+        // The newer series were skipped. If the latest state was requested, fail rather than lose their writes.
         for skipped in newer.iter().rev() {
             self.check_no_writes_are_lost(skipped, chosen, reached_ms)?;
         }
@@ -294,7 +296,7 @@ impl Loader<'_> {
 
     /// Finds the newest snapshot that was complete by `self.until_ms`. Returns its index in `history` and its manifest.
     ///
-    /// `history` lists one cluster's backups, newest first. Each is a snapshot and the log of later writes.
+    /// `history` lists one cluster's series, newest first. A series is a snapshot and the log of later writes.
     async fn choose_snapshot(&self, history: &[BackupSeries]) -> anyhow::Result<(usize, Manifest)> {
         let mut earliest_restorable_ms = None;
         for (index, series) in history.iter().enumerate() {
@@ -303,22 +305,24 @@ impl Loader<'_> {
                 continue;
             };
 
-            // A snapshot may contain any write up to its end, so it cannot restore an earlier time. A continuous backup
-            // always records that end, so the default is only a safeguard.
+            // A snapshot may contain any write up to its end, so it cannot restore an earlier time. Only a single
+            // backup lacks `ended_ms`; the snapshots of a continuous backup always have it.
             let snapshot_end_ms = manifest.details.ended_ms.unwrap_or(0);
             if snapshot_end_ms <= self.until_ms {
                 return Ok((index, manifest));
             }
+
+            // The loop goes back in time, so this ends up as the end of the oldest snapshot.
             earliest_restorable_ms = Some(snapshot_end_ms);
         }
 
         Err(self.no_snapshot_error(earliest_restorable_ms))
     }
 
-    /// Returns the manifest of the snapshot in `series`. Returns `None` if there is no readable one, but the restore
-    /// could not have used that snapshot anyway.
+    /// Returns the manifest of the snapshot in `series`, which is one snapshot and the log of later writes.
     ///
-    /// Fails if a snapshot that the restore may need has a damaged manifest. The error suggests an `older` one.
+    /// If the manifest is unreadable, the result depends on whether the restore may need this snapshot. If not, returns
+    /// `None`. If so, fails with an error that may suggest one of the `older` series.
     async fn manifest_of(&self, series: &BackupSeries, older: &[BackupSeries]) -> anyhow::Result<Option<Manifest>> {
         if let Some(manifest) = &series.manifest {
             return Ok(Some(manifest.clone()));
@@ -364,8 +368,10 @@ fn is_damage(error: &anyhow::Error) -> bool {
     !error.is::<BackupError>()
 }
 
-/// Adds the location of `series` to an error from reading its snapshot. If the snapshot is damaged, also suggests a
-/// fallback: the first of the `older` series, which are sorted newest first, that has a readable manifest.
+/// Adds the location of `series` (a snapshot and the log of later writes) to an error from reading that snapshot.
+///
+/// If the snapshot is damaged, also suggests restoring the newest of the `older` series that has a readable manifest.
+/// `older` must be sorted newest first.
 fn explain_snapshot_error(error: anyhow::Error, series: &BackupSeries, older: &[BackupSeries]) -> anyhow::Error {
     let path = &series.location.text;
 
@@ -398,11 +404,13 @@ impl OpenedBackup {
     /// data is read yet.
     fn from_manifest(mut location: Location, manifest: Manifest, keys: &Keys) -> anyhow::Result<Self> {
         location.key = keys.find(manifest.details.key.as_ref())?;
+        // A key is publicly known if it was taken from a boilerplate line of a PEM file, such as its BEGIN line.
         let is_key_publicly_known = location.key.as_ref().is_some_and(|key| key.is_public);
         if is_key_publicly_known {
             complain(&format!("warning: {PUBLIC_KEY_WARNING}"));
         }
 
+        // The empty fields are filled in later, and only for a continuous backup.
         Ok(Self {
             location,
             manifest,
@@ -449,12 +457,14 @@ impl OpenedBackup {
         }
     }
 
-    /// Passes each batch of log entries after the restore point to `on_batch`, in order. Entries that appear in two
-    /// overlapping logs are passed only once. Fails if entries are missing.
+    /// Reads the log entries that were not replayed, because they come after the restored time. Passes each batch of
+    /// them to `on_batch`, in order. Fails if entries are missing.
     pub(crate) async fn read_log_after_restore_point(
         &self,
         mut on_batch: impl AsyncFnMut(LogRead) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
+        // Each snapshot starts a new log, which overlaps the end of the previous one. Track the last index seen in each
+        // Raft group, so that no entry is passed twice.
         let mut last_log_indexes = self.last_log_indexes.clone();
         for (location, file_numbers) in &self.unreplayed_logs {
             let path = &location.text;
@@ -473,7 +483,8 @@ impl OpenedBackup {
         Ok(())
     }
 
-    /// Verifies each part of the backup and passes it to `on_part`. Returns the task counts and the digest.
+    /// Verifies each part of the backup (some rows of one Raft group) and passes it to `on_part`. Returns the totals:
+    /// the numbers of tasks, and a digest of all rows.
     ///
     /// For a continuous backup, also stores these totals in the manifest.
     pub(crate) async fn read(
@@ -520,8 +531,7 @@ fn skip_known_entries(batch: &mut LogRead, last_log_indexes: &mut [u64]) -> anyh
     Ok(())
 }
 
-/// Removes the entries up to and including `last_index`, so that the slice starts right after that index. The slice
-/// must not start later than that.
+/// Removes the log entries up to and including `last_index` from `slice`. Requires `slice.after <= last_index`.
 fn remove_entries_up_to(last_index: u64, slice: &mut LogSlice) -> anyhow::Result<()> {
     // For example, a slice with `after == 10` starts at index 11. If `last_index` is 12, two entries are removed.
     let count = usize::try_from(last_index - slice.after)?;

@@ -33,18 +33,17 @@ impl<'a> SettingsRewriter<'a> {
         }
     }
 
-    /// Replaces the cluster settings in a backup with those of the new cluster. They are stored in the Raft group
-    /// called the "directory". Parts of other groups are left unchanged.
+    /// Replaces the cluster settings in a backup with those of the new cluster. A `part` holds some rows of one Raft
+    /// group. Only the group called the "directory" stores the settings, so parts of other groups are left unchanged.
     ///
-    /// Parts must be passed in order, because the group's first part determines how the digest of all its parts
-    /// changes.
+    /// Parts must be passed in order: the group's first part sets `digest_correction`, and its later parts need that.
     pub(super) fn rewrite(&mut self, part: &mut BackupPart) -> anyhow::Result<()> {
         let is_settings_group = part.head.group == GroupId::DIRECTORY;
         if !is_settings_group {
             return Ok(());
         }
 
-        // The settings themselves are in the group's first part.
+        // The settings are in the group's first part. `from` is the position at which a part begins in its group.
         let is_first_part = part.from.is_empty();
         if is_first_part {
             let old_settings = directory_in(part)?;

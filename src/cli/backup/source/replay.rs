@@ -36,8 +36,8 @@ impl ScratchStore {
 }
 
 impl OpenedBackup {
-    /// Applies the log files 1 to `file_count` to `store`, and stops before the first one that ends after `until_ms`.
-    /// Returns the time that the store has reached.
+    /// Applies the log files 1 to `file_count` to `store`, but only those that end by `until_ms`. Returns the time that
+    /// the store has reached.
     ///
     /// Also updates the manifest to describe the new state, and records the remaining files in `unreplayed_logs`.
     ///
@@ -121,7 +121,8 @@ impl<'a> LogReplay<'a> {
             progress.inc(1);
             let file = match download.and_then(|object| self.check_continues_log(object)) {
                 Ok(file) => file,
-                // An unreadable file does not matter if the store is already exactly at the requested time.
+                // The file is unreadable, or does not follow the previous one. That does not matter if the store is
+                // already exactly at the requested time.
                 Err(_) if self.reached_ms == self.until_ms => return Ok(ReplayStop::AtRequestedTime),
                 Err(error) => return Err(self.unreadable_file_error(error)),
             };
@@ -168,12 +169,12 @@ impl<'a> LogReplay<'a> {
     /// A log file is applied whole or not at all, so only the end of a file is a "point" that can be restored. Stopping
     /// up to [`SHORTFALL_MS_MAX`] early is accepted if the next file ends after the requested time.
     fn check_stopped_close_enough(&self, stop: ReplayStop) -> anyhow::Result<()> {
+        // `LATEST` means that no particular time was requested, so the end of the log is always acceptable.
         if self.until_ms == LATEST || self.until_ms == self.reached_ms {
             return Ok(());
         }
 
-        // Return if the stop is acceptable. Otherwise name the next point that could be restored, or the log's last
-        // file.
+        // The error names the next point that could be restored, or else the log's last file.
         let reason = match stop {
             ReplayStop::AtRequestedTime => return Ok(()),
             ReplayStop::NextFileTooLate { .. } if self.is_shortfall_acceptable() => return Ok(()),
