@@ -16,6 +16,7 @@ impl ClusterView {
     pub(crate) fn successions(&self) -> BTreeMap<NodeId, NodeId> {
         // Report no replacements until every live node runs a release that supports names. A leader on an older release
         // would still assign replicas to the dead node, and undo the replica moves of the other leaders.
+        // Only an older release reports `None`. On a newer one, a node without a name reports an empty string.
         if self.live().any(|member| member.facts.name.is_none()) {
             return BTreeMap::new();
         }

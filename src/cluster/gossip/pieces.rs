@@ -81,6 +81,7 @@ impl Reassembly {
         let index = self.0.iter().position(|message| message.key == key);
         let mut pieces = match index.and_then(|index| self.0.remove(index)) {
             Some(message) => message.pieces,
+            // This is the first piece to arrive. An empty `Vec` stands for each missing piece.
             None => vec![Vec::new(); piece.count],
         };
 

@@ -26,7 +26,8 @@ pub(super) struct Retired {
 }
 
 impl Retired {
-    /// Finds the dead processes whose node has restarted since. Each start of a node has a higher `generation_id`.
+    /// Finds the dead processes whose node has restarted since. A `ChitchatId` identifies one process: its `node_id`
+    /// stays the same across restarts, and its `generation_id` rises with each start.
     pub fn of(chitchat: &Chitchat) -> Self {
         let mut newest_generations = BTreeMap::new();
         for (id, state) in chitchat.node_states() {

@@ -80,7 +80,8 @@ impl Outgoing {
             return Err(MultipartError::Full(bytes));
         }
 
-        // The message may have to wait behind others. An empty part with its id announces it to the peer right away.
+        // The message may have to wait behind others, so announce it right away with an empty part. A peer that awaits
+        // it as a response then keeps waiting for as long as parts arrive.
         self.empty_part_ids.push(frame.id);
         self.messages.push_back(QueuedMessage {
             unsent: frame,
@@ -162,8 +163,10 @@ impl Incoming {
         }
     }
 
-    /// Buffers one part of a large message. An empty part instead discards what is buffered of its message, which is
-    /// how the sender cancels it.
+    /// Buffers one part of a large message.
+    ///
+    /// An empty part either cancels a partly sent message, whose buffered bytes are then discarded, or announces a
+    /// queued one, which needs no action here.
     fn receive_part(&mut self, part: &PeerFrame) -> Result<(), Breach> {
         if part.body.is_empty() {
             if self.has_parts_of(part.id) {

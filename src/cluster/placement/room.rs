@@ -45,8 +45,8 @@ impl RoomCheck {
     /// Edits `planned_nodes`, the nodes that should hold the group's replicas: replaces each new node that has reported
     /// too little disk space, if there is a substitute.
     ///
-    /// Returns whether a replica may be added now, which requires that the first new node has reported enough space.
-    /// Always `true` if the checking of disk space is turned off.
+    /// Returns whether a replica may be added now: the plan must have a new node, and the first one must have reported
+    /// enough space. Always `true` if the checking of disk space is turned off.
     pub fn adjust(
         &mut self,
         group: GroupId,

@@ -65,6 +65,8 @@ impl Phase {
                 }
             }
             Self::Burst { age, idle_streak } => {
+                // The streak does not include this interval yet, so the burst ends one interval after the streak is
+                // complete.
                 if idle_streak >= END_BEATS || age >= BURST_BEATS_MAX {
                     Self::recovery_after(age)
                 } else {
@@ -76,6 +78,7 @@ impl Phase {
                 }
             }
             Self::Recovery { age, min_age } => {
+                // `min_age` is at least the burst's length, so that background work gets half of the time.
                 if age >= min_age && !is_busy {
                     Self::Calm { busy_streak: 0 }
                 } else {

@@ -15,8 +15,8 @@ use xcron_types::limits::CALENDAR_DELAY_MS;
 impl Group {
     /// Commits a new version of a calendar, which takes effect a short delay after this call.
     ///
-    /// If the commit takes longer than that delay, the runs that use the calendar must wait for it. So the change is
-    /// registered as pending until its result is known.
+    /// The change is listed as pending until its result is known. So if the commit takes longer than the delay, the
+    /// runs that use the calendar wait instead of starting with the old version.
     pub async fn set_calendar(&self, update: CalendarUpdate, clock: &dyn Clock) -> Result<(), ProposeError> {
         let generation = self.leads().ok_or(ProposeError::NotLeader)?.generation;
         let change = self.register_calendar_change(&update, generation, clock);
@@ -35,7 +35,8 @@ impl Group {
                 let is_settled = is_same_calendar && other.version <= change.version;
                 !is_settled
             }),
-            // The change may still be committed, so it stays pending.
+            // The change may still be committed, so it stays pending until a retry or a newer version is committed, or
+            // this leadership ends.
             Err(ProposeError::Unknown) => {}
             // The change will never be committed.
             Err(ProposeError::NotLeader | ProposeError::Overloaded) => {

@@ -113,6 +113,7 @@ async fn check_snapshot(
         index: position.index,
         release: RELEASE,
         digest: checked_chunks.digest(),
+        // This describes how the replica's own rows contradict each other, if they do.
         fault: checked_chunks.fault(),
     }));
 }
@@ -194,6 +195,7 @@ impl Group {
         let parts = self.parts();
         match integrity {
             Integrity::Intact => tracing::info!(group, "the replicas of this group are consistent again"),
+            // Something is wrong, but no replica is known to be right, so this one stays in service.
             Integrity::Disputed(cause) => {
                 parts.metrics.replica_faults.inc();
                 tracing::error!(

@@ -58,6 +58,7 @@ impl VerifyQueue {
     /// Returns the results so far, and the number of groups still pending.
     pub fn poll(&self, verification_id: u64, led_groups: Vec<GroupId>) -> (Vec<Verified>, usize) {
         let mut state = self.state.lock();
+        // The results are stored again below, which marks them as recently polled and so delays their eviction.
         let mut results_by_group = state.take_results(verification_id).unwrap_or_default();
 
         for group in led_groups {

@@ -42,8 +42,9 @@ impl Groups {
         join(self.verify_round_robin(interval), self.ask_for_repairs()).await;
     }
 
-    /// Verifies the groups that this node leads one after the other, forever. The pauses of one round add up to
-    /// `interval`. A request for an on-demand verification interrupts the round.
+    /// Verifies the groups that this node leads one after the other, forever. Pauses before each group, so that the
+    /// pauses of one round through all of them add up to `interval`. A request for an on-demand verification interrupts
+    /// the round.
     async fn verify_round_robin(&self, interval: Duration) {
         // A node that restarts often should still get to verify all groups. So start at a random group, and soon.
         let mut last_verified = self.random_group();

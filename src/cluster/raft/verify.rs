@@ -103,6 +103,7 @@ impl Groups {
                     stalled_polls = 0;
                 }
                 RaftAnswer::Checking(_) => stalled_polls += 1,
+                // The check has failed, or the replica no longer knows it.
                 _ => break,
             }
         }

@@ -236,6 +236,7 @@ impl Replicas {
     /// A new rule set is proposed as a diff against the group's stored rules if possible. That keeps the log entry
     /// small, because the set has the rules of all namespaces.
     async fn propose_alert(&self, group: &Group, op: &AlertOp) -> Result<bool, Refusal> {
+        // A diff can only move the rules to a higher version, so a rollback is proposed whole.
         if let Some(rules) = rules_suitable_for_diff(op)
             && supports_rule_diffs(group.store())
         {

@@ -72,7 +72,10 @@ impl Replicas {
     /// Freezes or unfreezes one group, and returns the stage that it has reached.
     ///
     /// A frozen group refuses writes and starts no callbacks. Its stage is `Draining` while callbacks are still in
-    /// flight, and then `Settled`. Of two competing requests, the one with the higher `epoch` wins.
+    /// flight, and then `Settled`. Unfreezing sets the stage to `Ended`.
+    ///
+    /// `epoch` is the revision of the cluster's settings when the request was made. Of two competing requests, the one
+    /// with the higher `epoch` wins.
     async fn set_frozen(&self, group: &Group, epoch: u64, should_freeze: bool) -> Result<FreezeStage, Refusal> {
         let set_stage = |stage| Op::Tracking(Box::new(TrackingOp::Freeze(Freeze { epoch, stage })));
 
@@ -100,8 +103,8 @@ impl Replicas {
 /// Reads one page of the runs that are overdue in a group after a backup was `restored`. Returns the runs, and the
 /// cursor of the next page, which may be in the next group.
 ///
-/// Each run is `(task id, due time, is withheld)`. A withheld run waits for a person's decision, because the old
-/// cluster may already have sent it.
+/// Each run is `(task id, due time, is withheld)`. A withheld run waits for a person's decision, because the original
+/// cluster may have sent it after the backup was taken.
 fn read_overdue_page(
     group: &Group,
     cursor: OverdueCursor,
@@ -189,8 +192,8 @@ impl LogReplies {
     }
 }
 
-/// Builds a request for each group's log entries after its index in `positions`, and a collector for the replies. The
-/// groups share `READ_BYTES_MAX` equally.
+/// Builds one request per group for its new log entries, and a collector for the replies. `positions` has the log index
+/// after which to read, for each group in order. The groups share `READ_BYTES_MAX` equally.
 fn prepare_log_reads(all_groups: GroupCount, positions: &[u64]) -> (Vec<ReadLog>, LogReplies) {
     // This includes the directory group, which holds the cluster's settings and comes last.
     let group_ids = || all_groups.with_directory();
@@ -233,12 +236,14 @@ impl ContinuityCalls for Router {
             let (requests, mut collected) = prepare_log_reads(self.groups().count(), positions);
 
             let store_reply = |group, slice: LogSlice| collected.store(group, slice);
-            // Failed reads are ignored. Such a group keeps its empty slice, as if it had no new entries.
+            // A group whose read fails keeps its empty slice. That slice has no `digest`, which marks the result as
+            // incomplete.
             self.scatter(requests.into_iter(), GROUPS_AT_ONCE, store_reply).await;
 
             Ok(LogRead {
                 slices: collected.slices,
                 release: self.oldest_release_in_cluster(),
+                // The API handler fills in the other fields.
                 ..LogRead::default()
             })
         })

@@ -96,6 +96,7 @@ impl History {
         let in_progress = if is_first_page {
             matcher.match_runs_in_progress()
         } else {
+            // If these details were kept, a finished run with the same due time could get them.
             matcher.discard_details_of_runs_in_progress();
             Vec::new()
         };
@@ -268,10 +269,11 @@ impl<'a> DetailMatcher<'a> {
             let attempt = run_attempts
                 .iter()
                 .rfind(|attempt| attempt.number == attempt_key.number);
+            // This is `None` if the run has no record of the attempt.
             let ended_ms = attempt.map(|attempt| attempt.at_ms);
 
-            // A run's key is its due time, so after an edit of the task, two runs can have the same attempt keys. The
-            // detail belongs to the newest such attempt. If that did not end at `ended_ms`, it is another run's.
+            // A run's key is its due time, so a run from before an edit of the task and one from after it can share
+            // attempt keys. Only the newest attempt with a key has its detail stored.
             if is_detail_of_other_run(self.state, attempt_key, ended_ms) {
                 continue;
             }

@@ -103,13 +103,14 @@ impl Router {
                 merged.add(group_report);
             }
         });
-        // A timeout is no error: the groups that have not responded count as unknown.
+        // A timeout is no error: every group without a complete, readable report counts as unknown.
         drop(tokio::time::timeout(DEADLINE, gathering).await);
 
         WorkReport {
             findings: merged.summary.findings(only_namespace),
             namespaces: merged.namespaces,
             unknown_groups: group_count - merged.complete_reports,
+            // These are the tasks that other tasks wait for. The caller checks whether they still exist.
             parents: merged.parents,
         }
     }
@@ -240,14 +241,14 @@ struct GatheredFindings {
 impl GroupReportBuilder<'_> {
     /// Gathers the group's findings, such as overdue or failed runs, and returns its report.
     async fn build(mut self) -> Result<WorkReport, StoreError> {
-        // Read the start of each index of unfinished work.
+        // Read each index of unfinished work, up to `self.tasks_max` tasks.
         for index in WorkIndex::ALL {
             self.add_index(index).await?;
         }
         // Add what the leader has recently found by checking single tasks.
         self.add_spot_check_findings();
 
-        // Add what the leader's background scans have found in the indexes that are too long to read here.
+        // For each longer index, `add_index` has fetched the findings of the leader's background scan. Add them now.
         self.merge_background_findings().await?;
         // The sources above overlap. Findings that may be duplicates were set aside, and are now added only if new.
         self.merge_possible_duplicates().await?;
@@ -271,7 +272,8 @@ impl GroupReportBuilder<'_> {
     }
 
     /// Reads up to `self.tasks_max` tasks from one of the group's indexes of unfinished work, and adds their findings.
-    /// If the index is longer, also adds the findings of the leader's background scan, which reads all of it.
+    /// If the index is longer, also fetches the findings of the leader's background scan of the whole index, which
+    /// `build` merges later.
     async fn add_index(&mut self, index: WorkIndex) -> Result<(), StoreError> {
         let store = self.group.store();
         let now_ms = self.context.now_ms;
@@ -281,7 +283,7 @@ impl GroupReportBuilder<'_> {
         let (entries, next_page) = index.read(store, &IndexPosition::default(), due_before_ms, self.tasks_max)?;
         let needs_background_scan = next_page.is_some();
         if needs_background_scan {
-            self.add_background_scans(index);
+            self.fetch_background_findings(index);
         }
 
         for entry in entries {
@@ -295,8 +297,9 @@ impl GroupReportBuilder<'_> {
         Ok(())
     }
 
-    /// Adds the findings of the leader's last finished scan of `index`, and of its scan in progress.
-    fn add_background_scans(&mut self, index: WorkIndex) {
+    /// Fetches the findings of the leader's last finished scan of `index`, and of its scan in progress. They are set
+    /// aside, to be merged later.
+    fn fetch_background_findings(&mut self, index: WorkIndex) {
         let scans = self.background_scans;
         let group = self.group.id();
 
@@ -400,7 +403,8 @@ impl Replicas {
         // This is the state that all health reports share: scan results, a queue of readers, and the settings.
         let background_scans = self.background_scans();
 
-        // Health reports read one group at a time, and the namespaces take turns.
+        // This node reads only one group at a time for health reports. Waiting reports take turns by namespace, so that
+        // one namespace cannot starve the others.
         let permits = 1;
         let _turn = background_scans
             .readers
@@ -460,8 +464,8 @@ async fn add_expired_failures(
     Ok(())
 }
 
-/// Updates the findings of a background scan by rereading up to `limit` of their tasks, so that a fix shows immediately
-/// instead of after the next scan.
+/// Updates `findings` from a background scan by rereading up to `limit` of the tasks that they name. A problem that has
+/// been fixed then leaves the report immediately, instead of after the next scan.
 async fn recheck_findings(
     store: &GroupStore,
     context: &OverdueContext,
@@ -472,7 +476,7 @@ async fn recheck_findings(
     findings.sort_by_key(|finding| !finding.recurring);
     let keys_to_reread: BTreeSet<TaskKey> = findings.iter().filter_map(task_key_of).take(limit).collect();
 
-    // Replace the findings of those tasks with current ones.
+    // Replace the findings of those tasks with current ones. A finding that names no task is kept.
     findings.retain(|finding| task_key_of(finding).is_none_or(|key| !keys_to_reread.contains(&key)));
     for key in keys_to_reread {
         if let Some(task) = SurveyedTask::read(store, key, context.now_ms).await? {

@@ -302,6 +302,7 @@ impl Router {
         // The search does no I/O: it names the ancestor that it wants next, and this loop looks up that task's parents.
         let mut search = Ancestors::new(write.id.id(), added_parents.into_iter());
         while let Some(name) = search.wanted() {
+            // A parent is always in its child's namespace, so `sibling` builds the id of `name` in that namespace.
             let Some(ancestor) = sibling(&write.id, name) else {
                 // The name is not a valid id. That does not happen, because the API validates every parent's name.
                 break;

@@ -107,8 +107,10 @@ impl EditLock<'_> {
 }
 
 impl Replicas {
-    /// Commits an edit of the directory, which holds the cluster's settings, unless the edit is outdated. It is
-    /// outdated if its entry may have changed since `seen_revision`, the revision on which the sender has based it.
+    /// Commits an edit of the directory, which holds the cluster's settings, unless the edit is outdated.
+    ///
+    /// The sender has read the directory at `seen_revision`. The edit is outdated if the entry that it changes may have
+    /// changed since. `None` stands for the current revision.
     async fn edit_unless_outdated(&self, edit: &Edit, seen_revision: Option<u64>) -> Result<EditReply, Refusal> {
         let mut lock = self.lock_directory_for(edit).await?;
 
@@ -121,8 +123,7 @@ impl Replicas {
             return Err(Refusal::Frozen);
         }
 
-        // The lock guards a list of recent edits. This looks there for a change to the entry between `seen_revision`
-        // and the current revision. If there is none, it adds this edit to the list, for later edits to check against.
+        // The check uses the list of recent edits that the lock guards. An edit that passes is added to that list.
         let is_up_to_date = lock.record_unless_outdated(edit, seen_revision, current_version);
         if !is_up_to_date {
             return Ok(EditReply::outdated(group.store().directory()?));
@@ -140,7 +141,7 @@ impl Replicas {
         let editing = self.editing();
         let acquire_locks = async move {
             // First wait for a turn among the edits of the same namespace, so that one namespace with many edits cannot
-            // starve the others.
+            // starve the others. If `edit` revokes a token, it queues only behind other revocations.
             let namespace_turn = editing.queues.take(edit.namespace(), edit).await;
             // The mutex around the list of recent edits also serves as the lock of the whole directory.
             let recent_edits = editing.recent_edits.lock().await;

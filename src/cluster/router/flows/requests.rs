@@ -71,7 +71,10 @@ impl Replicas {
     /// once per hour. The slot is first committed to the Raft log, so that a new leader does not grant the next one too
     /// early.
     ///
-    /// The grant has at most one slot, because the rate limiter only grants slots that begin within the next second.
+    /// Logging one slot is enough: the rate limiter only grants slots that begin within the next second, so a slow flow
+    /// gets at most one.
+    ///
+    /// `leadership_id` is the group's id and the generation of this node's leadership.
     async fn grant_and_log_slot(
         &self,
         group: &Group,

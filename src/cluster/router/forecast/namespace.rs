@@ -44,7 +44,8 @@ impl TaskTimers {
         Self::read_up_to(store, namespace, keys.iter().copied().collect(), u64::MAX).await
     }
 
-    /// Reads the timers of the first `tasks_max` of `keys` that are pending tasks of `namespace`.
+    /// Goes through `keys` in order, and reads the timers of each pending task of `namespace`. Stops after `tasks_max`
+    /// such tasks.
     async fn read_up_to(
         store: &GroupStore,
         namespace: &str,
@@ -167,8 +168,8 @@ fn count_one_shots(sample: &TaskTimers, from_ms: u64) -> Result<Forecast, Refusa
 
 /// Samples the namespace's pending one-shot tasks, which are those not in `recurring`.
 ///
-/// First tries the group's first few task states. They are cheap to read, and are an unbiased sample because they are
-/// stored in hash order.
+/// Looks among the first `STATE_ROWS_MAX` task states of the group, because those are cheap to read. They are an
+/// unbiased sample, because states are stored in hash order.
 async fn sample_one_shots(
     store: &GroupStore,
     namespace: &str,
@@ -185,13 +186,14 @@ async fn sample_one_shots(
             }
         }
 
+        // Without a next page, the scan has seen every task of the group.
         let Some(next) = next else { return Ok(sample) };
         from = next;
         tokio::task::yield_now().await;
     }
 
     // The scan found too few tasks for a sample, because the namespace has only a small part of the group's tasks.
-    // Sample from the namespace's index instead.
+    // Sample from the namespace's index instead. For a sample, the list of keys need not be complete.
     let (mut keys, _) = task_keys(store, namespace).await?;
     shuffle(&mut keys);
     keys.retain(|key| !recurring.contains(key));

@@ -69,7 +69,8 @@ type Timers = BTreeMap<(u64, TaskKey), DueEntry>;
 
 /// Reads all of a group's timers in the day from `from_ms`. Returns `None` if one short scan cannot find them all.
 fn timers_of_day_if_few(store: &GroupStore, from_ms: u64) -> Result<Option<Timers>, StoreError> {
-    // `DayCount` defines the bounds of a forecast's day. Its `next` scan position is initially the day's start.
+    // `DayCount` is used only for the day's bounds. `next` returns where a scan continues, which is at first the day's
+    // start.
     let day = DayCount::new(from_ms);
     let day_start = day.next();
 
@@ -178,8 +179,9 @@ fn exclude_from_forecast(timers: &mut [Due], excluded_tasks: &BTreeSet<TaskKey>)
 impl Router {
     /// Forecasts the cluster's runs in the day that begins at `from_ms`. Also returns the groups that did not respond.
     ///
-    /// A small group counts all its runs. A large one first counts only its recurring tasks; its other runs are
-    /// estimated from a sample of the large groups.
+    /// A group with few runs in that day counts them all. Any other group is called large, and counts only the runs of
+    /// its recurring tasks, unless it has too many of those too. The uncounted runs are then estimated from a sample of
+    /// the large groups.
     pub(in crate::router) async fn sample_day(&self, from_ms: u64) -> (Forecast, Vec<Missing>) {
         let mut forecast = Forecast::default();
         let mut large_groups = BTreeSet::new();
@@ -199,7 +201,7 @@ impl Router {
         (forecast, missing)
     }
 
-    /// Estimates the runs in the day from `from_ms` that the first pass of a forecast has left out in `large_groups`.
+    /// Estimates the runs in the day from `from_ms` that `large_groups` left out of their replies to `CountCheaply`.
     ///
     /// Counts them in one group after the other until `SAMPLE_ROWS` rows have been read, and extrapolates to the
     /// remaining groups. Adds the groups that do not respond to `missing`.

@@ -64,6 +64,7 @@ impl LiveOutputs {
         let entry = Entry {
             namespace: namespace.to_owned(),
             sequence_number: texts.last_sequence_number,
+            // The job's start time tells it apart from a rerun, which has the same `run_key`.
             accepted_ms: job.accepted_ms,
             text,
         };

@@ -91,6 +91,7 @@ impl JobCalls for Router {
                 return Ok(None);
             }
 
+            // `late` means that the job had already ended in another way, which this report does not change.
             let (response, fence) = match self.call(ReportJobBy(sender, ticket, report)).await? {
                 JobsReply::Reported { cancel, late } => (ReportResponse { cancel, late }, None),
                 // The winner of a claim gets a fencing token, and is never told to cancel the job.

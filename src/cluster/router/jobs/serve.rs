@@ -107,12 +107,12 @@ fn response_for_missing_task(
         return acknowledgement_without_cancel();
     }
 
-    // Tell the worker to cancel the job. The exception is a job that had ended before the task was deleted, whose
-    // report may simply be acknowledged.
-    let instructions = response(state, ticket, report);
+    // Usually this tells the worker to cancel the job. The exception is a job that had ended before the task was
+    // deleted, whose report may simply be acknowledged.
+    let report_response = response(state, ticket, report);
     // A fencing token goes to the one worker that wins the right to run a job. Without a task, no worker can win.
     let fencing_token = None;
-    ClaimResponse::new(instructions, fencing_token)
+    ClaimResponse::new(report_response, fencing_token)
 }
 
 /// Returns a response that accepts a report, and lets the worker continue. All flags of the default are off.
@@ -175,8 +175,9 @@ impl Replicas {
     /// Records a worker's report on a job, and returns the reply. A report is a heartbeat, a result, or a claim to be
     /// the only worker that runs the job.
     ///
-    /// Uses optimistic concurrency: each round plans an operation from the task's current state and proposes it. The
-    /// rounds repeat until a plan is known to be up to date and has a response.
+    /// Uses optimistic concurrency: each round plans an operation from the task's current state and proposes it.
+    /// Another round follows if the plan may have used stale state, or if the response depends on the operation's
+    /// effect.
     pub(super) async fn report(
         &self,
         group: &Group,
@@ -215,10 +216,11 @@ impl Replicas {
         Err(Refusal::Failed(TOO_MANY_RACES.into()))
     }
 
-    /// Proposes `planned_op`, if there is one. It is a worker's report together with the leader's ruling on it.
+    /// Proposes `planned_op`, if there is one. It is a worker's report together with the leader's decision on it, such
+    /// as whether the worker wins its claim.
     ///
-    /// Without `supports_claims`, some member of the group runs an older release. Then only the report's `job` field is
-    /// proposed, which is the operation that stores its heartbeat or result.
+    /// Without `supports_claims`, some member of the group runs an older release, which can only store a heartbeat or
+    /// result. Then only that part of the report is proposed, if it has one.
     async fn propose_if_needed(
         &self,
         group: &Group,
@@ -354,7 +356,8 @@ impl Replicas {
         }
     }
 
-    /// Cancels runs of a task. Returns the task's revision, or `None` if there is no such run.
+    /// Cancels the run that `request` names, or else all of the task's running and retrying runs. Returns the task's
+    /// revision, or `None` if the task exists but has no such run.
     ///
     /// Fails if the group is frozen, which means that it refuses writes so that a final backup can be taken.
     pub(super) async fn cancel_runs(&self, group: &Group, request: &CancelRuns) -> Result<Option<u32>, Refusal> {

@@ -92,8 +92,8 @@ impl Replicas {
         Ok(true)
     }
 
-    /// Lists a task's running jobs, each with its latest output if this node has any. Returns `None` if the task does
-    /// not exist.
+    /// Lists up to `LIVE_OUTPUTS_LISTED` of a task's running jobs, each with its latest output if this node has any.
+    /// Returns `None` if the task does not exist.
     pub(super) fn read_output(&self, group: &Group, id: &TaskId) -> Result<Option<Vec<RunningOutput>>, Refusal> {
         let Some(TaskView { state, .. }) = look_up(group, id)? else {
             return Ok(None);
@@ -121,6 +121,7 @@ impl Replicas {
     /// be lost otherwise.
     pub(super) async fn save_output(&self, group: &Group, view: &TaskView, runs: &[FireKey]) -> Result<(), Refusal> {
         let Some(outputs) = self.0.jobs.live_outputs() else {
+            // This node keeps no output of running jobs.
             return Ok(());
         };
         // The output is optional, so the cancellation goes ahead without it.

@@ -94,6 +94,8 @@ impl<'a> FencedTasks<'a> {
     ///
     /// A fence stops this leader from starting the task's callbacks, but an attempt may already be in flight.
     fn fence(group: &'a Group, writes: &'a [(TaskKey, &'a Request)], writes_to_fence: Vec<usize>) -> Self {
+        // A node that no longer leads need not fail here: an operation that depends on `NO_LEADERSHIP` is never
+        // applied.
         let generation = group.leads().map_or(NO_LEADERSHIP, |lead| lead.generation);
         let mut fences = Vec::new();
         fences.resize_with(writes.len(), || None);
@@ -103,7 +105,7 @@ impl<'a> FencedTasks<'a> {
             writes,
             generation,
             fences,
-            // Every write starts out waiting. It stops waiting once its fence finds no attempt in flight.
+            // Each of these writes waits until its task is fenced and has no attempt in flight.
             waiting_writes: writes_to_fence,
         };
         fenced.fence_waiting_writes();
@@ -141,12 +143,11 @@ impl<'a> FencedTasks<'a> {
 }
 
 impl Replicas {
-    /// Sets a fence on each task that one of `writes` deletes, or whose failure it marks as resolved. Then waits for
-    /// those tasks' attempts in flight, until `deadline` at most. `is_unanswered(index)` tells whether a write
-    /// still needs a response. Only such writes are fenced.
+    /// Fences each task that one of `writes` deletes, or whose failure it marks as resolved. A fence stops this leader
+    /// from starting the task's callbacks, so that the write's response can say reliably whether one was sent. Then
+    /// waits for those tasks' attempts in flight, until `deadline` at most.
     ///
-    /// A fence stops this leader from starting the task's callbacks, so that the response can say reliably whether one
-    /// was sent.
+    /// `is_unanswered(index)` tells whether `writes[index]` still needs a response. Only such writes are fenced.
     pub(super) async fn set_fences(
         &self,
         group: &Group,

@@ -102,7 +102,8 @@ impl Replicas {
         budget: &mut SearchBudget,
     ) -> Result<Decided, Refusal> {
         let Some(permit) = self.queue_for_search_thread(request.id.namespace(), budget).await else {
-            // Make the batch's remaining expensive writes fail quickly too.
+            // The batch has queued for too long, or has no search steps left. Make its remaining expensive writes fail
+            // quickly too.
             budget.use_up();
             return Err(self.too_many_searches());
         };

@@ -77,8 +77,10 @@ enum PruneOutcome {
 type OutputId = (TaskKey, AttemptKey);
 type OutputRow = (AuxKey, KeptOutput);
 
-/// Scans one namespace's output, oldest first, and drops what `eviction` chooses until enough bytes are freed.
-/// `usage_key` is the key of the row that has the namespace's total.
+/// Scans one namespace's stored responses and job output, oldest first, and drops what `eviction` chooses until enough
+/// bytes are freed. `usage_key` is the key of the row that has the namespace's total size.
+///
+/// Also returns `Finished` after `SCANS_MAX` pages, so that other namespaces are not starved.
 async fn prune_namespace(
     group: &LedGroup,
     usage_key: &AuxKey,
@@ -190,7 +192,7 @@ impl Eviction {
         Ok(outputs_to_drop)
     }
 
-    /// Decides on one output, and returns the rows that must be dropped as a result. Usually that is the output itself.
+    /// Decides whether to drop one attempt's stored `output`. Returns the outputs to drop, usually just this one.
     ///
     /// The output of a failed run that still needs attention is spared instead. The room for spared outputs is limited,
     /// so older ones may have to be dropped in its place.
