@@ -27,7 +27,8 @@ fn of_parsed_patch(patch: &str) -> Feature {
     ])
 }
 
-/// Returns the newest feature that a merge patch uses, as far as single fields of its JSON text show that.
+/// Returns the newest feature found by looking up single fields in the JSON text of a merge patch. This works even if
+/// the patch as a whole is invalid.
 ///
 /// Each feature was added by some release, and older nodes cannot read it. So the newest one decides which release the
 /// patch requires.

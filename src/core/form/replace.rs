@@ -197,7 +197,8 @@ pub fn keeping_period(
     // `keeping` copies these fields from `stored` into `body`, and parses the result.
     let (definition, note_for_client) = keeping(fields_to_fill_in, body, stored, namespace, now_ms)?;
 
-    // There is no note if nothing was copied. This function's signature requires one, so use the usual text.
+    // The note is missing only if nothing was copied, which means that `stored` wrongly lacks `period`. This function
+    // must still return a note, so use the usual text.
     let note_for_client = note_for_client.unwrap_or_else(|| kept_fields_note(&["period"]));
     Ok((definition, note_for_client))
 }

@@ -33,10 +33,12 @@ pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invali
         when: read_conditions(task_conditions_or_default(given.when))?,
         digest_ms: read_digest_ms(given.digest)?,
         created_ms: now_ms,
+        // The real revision is set when the rule is stored.
         revision: 0,
     };
 
-    // Besides the conditions on tasks, the API's `when` can have options, which a rule stores separately.
+    // Besides the conditions on tasks, the API's `when` can have the options `cluster` and `incidents`, which a rule
+    // stores outside its own `when`.
     if let Some(when) = &given.when {
         set_options(&mut rule, when);
     }
@@ -103,6 +105,8 @@ pub fn show_rule(rule: &Rule) -> AlertRuleDefinition {
 /// Converts a rule to the older API type, which lacks the conditions that were added after release 0.2.0.
 pub fn show(rule: &Rule) -> AlertDefinition {
     let when = rule.when;
+
+    // `rule.labels` also stores the rule's options, which `task_labels` leaves out.
     let labels = rule.task_labels().map(|(name, value)| (name.clone(), value.clone()));
     let tasks = if rule.tasks.is_empty() {
         None

@@ -44,7 +44,7 @@ impl Op<'_> {
             Self::Migrated { .. } => Feature::Migration,
             Self::Ledger(_) => Feature::Ledgers,
             Self::ChangeSchedule(..) => Feature::Tracking,
-            // A turn is a flow's rate-limit slot.
+            // A turn is a slot in the rate limit that a set of tasks (a flow) shares.
             Self::Turn(_) => Feature::FlowTurns,
             Self::Attempted(attempt_report, _) => attempt_report_feature(attempt_report),
 
@@ -145,7 +145,7 @@ impl AlertOp {
             | Self::NotSent { .. }
             | Self::Discard { .. } => Feature::Alerts,
             Self::Shared(op) => op.feature(),
-            // These two have nothing to do with charging for stored output, but were released together with it.
+            // Despite its name, `Charging` covers more than the quota on stored output, including these two operations.
             Self::EditRules { .. } | Self::Close { .. } => Feature::Charging,
             Self::ReportOverdue(_) | Self::ResolveExpired(..) => Feature::Overdue,
         }

@@ -162,12 +162,12 @@ impl TrackingOp {
     /// `None` if the operation touches no unfinished run. For example, `Resolve` concerns a run that has already ended.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
-            // These two change when a waiting run is retried.
+            // These two change the time at which a waiting run is retried.
             Self::Park(run) | Self::Wake { run, .. } => Some(run.key),
             Self::Report(report) => Some(report.ticket.key),
             // Postponing the next run records the due times that it passes as skipped runs.
             Self::Postpone { touch, .. } => Some(touch.key),
-            // This unblocks the runs that are queued behind a silent worker.
+            // This unblocks the runs that wait for a long job whose worker has stopped reporting.
             Self::Release { key, .. } => Some(*key),
             Self::Start
             | Self::Resolve { .. }

@@ -138,7 +138,7 @@ impl<V: View> Decider<'_, V> {
             create: self.creation_of(&task, due_ms),
             delay_ms: self.jitter_offset_ms(&task.definition),
             revives: deleted,
-            // This is the first in the countdown's series of restarts.
+            // This records the start of the countdown, which later restarts need for `max_wait`.
             series: countdown,
         });
         Ok(Decision::Propose(Op::Lifecycle(op), created_response(task.revision)))
@@ -247,7 +247,7 @@ impl<V: View> Decider<'_, V> {
 
         let old_due_time_still_runs = plan.effect == RestartEffect::KeepDueRuns && state.next_due_ms.is_some();
 
-        // The log calls a restart with a new revision `Rearm`.
+        // `Rearm` is the operation for a restart with a new revision.
         let restart = LifecycleOp::Rearm(Rearm {
             replace,
             // This delay is the task's jitter, and has nothing to do with `schedule.after`.
@@ -278,8 +278,8 @@ impl<V: View> Decider<'_, V> {
         };
         let restarted = self.countdown_from_now(definition, options, countdown)?;
 
-        // The option `max_wait` promises a run even if the restarts never stop. So with it, a run that is already due
-        // is kept. Any other run is moved if that is still possible, and cancelled if not.
+        // The option `max_wait` promises a run even if the restarts never stop. So with that option, a restart must not
+        // cancel a run that is already due. Only a `Pending` (unfinished) task can have such a run.
         let keeps_due_runs = was_countdown && options.max_wait_ms.is_some() && state.life == Life::Pending;
         let effect = RestartEffect::choose(countdown, keeps_due_runs, state);
 
@@ -302,7 +302,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// Computes a countdown's due time after this restart: `schedule.after` from now, limited by the option `max_wait`.
-    /// Returns it with the time of the first restart, as the task's record of its `Restarts`.
+    /// Also returns the time of the first restart, in `since_ms`.
     ///
     /// `max_wait` counts from the first restart since the last run. For example, with `after` 10s and `max_wait` 60s,
     /// a task that is restarted every second still runs 60s after the first restart.
@@ -321,8 +321,8 @@ impl<V: View> Decider<'_, V> {
         let first_restart_ms = countdown.first_restart_ms().unwrap_or(now_ms);
         let latest_allowed_ms = match options.max_wait_ms {
             Some(max_wait_ms) => {
-                // The deadline may have passed already. The run is then due now, or stays at its due time if it is
-                // overdue.
+                // If the deadline has passed already, the run is due now. A run whose own due time has passed too keeps
+                // that time.
                 let deadline_ms = first_restart_ms.saturating_add(max_wait_ms);
                 deadline_ms.max(countdown.earliest_due_ms(now_ms))
             }

@@ -36,7 +36,8 @@ impl Sends {
 }
 
 /// Determines whether the callback of a task that is being deleted was already sent: yes, no or maybe. For a recurring
-/// task, only its current run counts, which is the one for its latest due time that has come.
+/// task, only the run that came due last counts. For example, if an hourly task is deleted at 10:30, this current run
+/// is the one of 10:00.
 ///
 /// `sends` says which runs the leader may have sent without having recorded them yet.
 pub(super) fn was_callback_sent<V: View>(
@@ -153,8 +154,8 @@ impl SendHistory<'_> {
             None => Fired::No,
         };
 
-        // If a client has moved the next run, it may have been sent at its original time. That too counts only if it
-        // was no earlier than `current_due_ms`.
+        // If a client has moved the next run, it may have been sent at its original time. Such a send is ignored if the
+        // original time is before `current_due_ms`.
         let next_run_before_move = self.was_sent_before_rescheduling(current_due_ms);
 
         any_sent([recorded_runs, next_run, next_run_before_move])

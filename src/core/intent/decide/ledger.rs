@@ -43,8 +43,9 @@ impl<V: View> Decider<'_, V> {
         }
     }
 
-    /// Decides a request to resolve the period `label` in a retired ledger: one whose task is deleted or has lost its
-    /// `period`. Returns `None` if there is no such ledger, so that the request is decided as a write to the task.
+    /// Decides a request to resolve (close without a run) the period `label` in a retired ledger. A ledger is retired
+    /// if its task is deleted or has lost its `period`. Returns `None` if there is no such ledger, so that the request
+    /// is decided as a write to the task.
     fn resolve_period_if_retired(
         &self,
         label: &str,
@@ -91,6 +92,8 @@ impl<V: View> Decider<'_, V> {
             if stored.unit != imported.unit {
                 return Err(import_conflict("their units differ").into());
             }
+
+            // A stored ledger without records is simply overwritten.
             if !stored.is_unused() {
                 check_ledgers_agree(stored, imported)?;
                 return Ok(Decision::Already(success_response(revision)));

@@ -43,8 +43,8 @@ impl<V: View> Decider<'_, V> {
             return Ok(update_then_decide_again(update, state));
         }
 
-        // Runs that were due up to `in_flight_until_ms` may have been sent without being recorded yet. The result is
-        // `None` if the request needs no change.
+        // Runs that were due up to `in_flight_until_ms` may have been sent without being recorded yet. `needed_op` is
+        // `None` if the request changes nothing.
         let intent = &self.request.intent;
         let needed_op = request::decide(
             intent,
@@ -86,10 +86,9 @@ impl<V: View> Decider<'_, V> {
             return Ok(());
         }
 
-        // This is `None` unless the task existed and had `period` before this write.
-        let old_state = stored.filter(|state| exists_with_period(state));
-        if old_state.is_some() {
-            // Every period must run, even if the schedule changes.
+        let old_with_period = stored.filter(|state| exists_with_period(state));
+        if old_with_period.is_some() {
+            // Every period must run, so a change of schedule must not cancel any unfinished run.
             keep_all_runs(op);
         }
 
@@ -98,10 +97,11 @@ impl<V: View> Decider<'_, V> {
             return self.set_up_ledger(op, task, rule, stored);
         }
 
-        // If it had `period` only before this write, its ledger is retired.
         // An edit carries the task's new definition, and a delete does not.
         let is_edit = op.task().is_some();
-        match old_state {
+
+        // If the task had `period` before this write and loses it now, its ledger is retired.
+        match old_with_period {
             Some(old) if is_edit => self.prepare_to_retire_ledger(op, old, RetireCause::PeriodRemoved),
             Some(old) if self.request_is_delete() => self.prepare_to_retire_ledger(op, old, RetireCause::TaskDeleted),
             _ => Ok(()),
@@ -140,7 +140,8 @@ impl<V: View> Decider<'_, V> {
             return self.check_import_conflict(imported, stored);
         }
 
-        // Any other task continues with the stored ledger, or gets a new one as part of its definition.
+        // Any other task either gets a new ledger, which its definition carries in `initial.ledger`, or continues with
+        // the stored one if that field is `None`.
         self.check_existing_task_can_gain_period(&rule, stored)?;
         rule.initial.ledger = self.new_ledger_if_needed(&task, &rule, stored)?;
         task.definition.period = Some(rule);
@@ -193,8 +194,9 @@ impl<V: View> Decider<'_, V> {
     ) -> Result<Option<Box<PeriodLedger>>, Undecided<V::Error>> {
         let added_or_edited = self.classify_period_change(stored)?;
 
-        // `initial_ledger` below refuses a `period.first` more than ten years ago. A task that keeps its ledger skips
-        // that check, and so can still be edited when it is older.
+        // The stored ledger is kept if it has the same unit, and `period.first` does not move its start. Return early
+        // then, because `initial_ledger` refuses a `period.first` more than ten years ago, which would block every edit
+        // of a task that old.
         let keeps_ledger =
             reusable_ledger(rule, stored).is_some_and(|ledger| !moves_ledger_start(rule, ledger, added_or_edited));
         if keeps_ledger {
@@ -238,6 +240,7 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
         cause: RetireCause,
     ) -> Result<(), Undecided<V::Error>> {
+        // Older releases discard the ledger instead of retiring it. It then needs no update.
         let supports_retired_ledgers = self.view.keeps_ledgers().map_err(Undecided::View)?;
         if cause == RetireCause::PeriodRemoved {
             check_can_remove_period(state, supports_retired_ledgers)?;
@@ -261,6 +264,7 @@ impl<V: View> Decider<'_, V> {
     /// `knows_first` means that the first period to run is known, from `period.first` or from the task's earlier
     /// records.
     fn check_can_add_period(&self, old: &TaskState, knows_first: bool) -> Result<(), Rejection> {
+        // Any outcome other than a cancellation counts as having run.
         let scheduled_outcomes = &old.counts;
         let has_run_on_schedule = scheduled_outcomes.total() > scheduled_outcomes.cancelled;
         let has_run = has_run_on_schedule || old.manual_fires > 0;
@@ -277,6 +281,7 @@ impl<V: View> Decider<'_, V> {
         }
 
         // A run that is about to start could be sent before this edit is committed, so treat it as in progress.
+        // A paused task starts no such run.
         let is_about_to_start = old.next_start_ms().is_some_and(|start_ms| self.is_imminent(start_ms));
         if is_about_to_start && old.pause.is_none() {
             return Err(Rejection::Firing);

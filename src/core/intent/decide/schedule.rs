@@ -40,21 +40,23 @@ impl<V: View> Decider<'_, V> {
         let new_table = self.timetable_with_calendar(new, old.created_ms)?;
         let old_table = timetable_if_valid(old);
         let (Some(new_table), Some(old_table)) = (new_table, old_table) else {
+            // A one-shot task has no timetable to compare, and neither has an invalid stored schedule.
             return Ok(false);
         };
         if new_table == old_table {
             return Ok(true);
         }
 
-        // A changed schedule resets the count of runs for `max_runs`. To avoid a needless reset, a task with that
-        // limit also treats two timetables as equal if their next due times are.
+        // A changed schedule resets the count of runs for `max_runs`. To avoid a needless reset, a task with that limit
+        // (0 means none) also treats two timetables as equal if their upcoming due times match.
         let has_max_runs = old.definition.bounds.runs_max != 0;
         let next_dues = |table| dues_after(table, self.at.now_ms).take(DUES_COMPARED);
         Ok(has_max_runs && next_dues(&new_table).eq(next_dues(&old_table)))
     }
 
-    /// Whether [`Self::change_schedule`] must decide for each of the task's unfinished runs to keep or cancel it. That
-    /// is so if the edit affects those runs, and all replicas can apply such a decision.
+    /// Whether [`Self::change_schedule`] must decide which of the task's unfinished runs to keep and which to cancel.
+    /// That is so if the edit affects those runs, and all replicas can apply such a decision. Otherwise the caller
+    /// simply replaces the task.
     ///
     /// `new_due_ms` is the first due time after the edit.
     pub(super) fn needs_decision_on_runs(
@@ -141,10 +143,12 @@ impl<V: View> Decider<'_, V> {
             old_position,
             state: &old_position.state,
             keep_or_cancel,
-            // Any run that is in flight was sent with the old callback.
+            // A callback with `completion` starts long jobs. Check the old one, because any run in flight was sent with
+            // it.
             starts_long_jobs: old.definition.callback.completion().is_some(),
             // A fixed delay has no set times, so due times cannot be compared if either schedule has one.
             has_fixed_delay: new.schedule.is_fixed_delay() || old.definition.schedule.is_fixed_delay(),
+            // The warnings show times in this zone.
             timezone: new.timezone().or(old.definition.timezone()),
             now_ms: self.at.now_ms,
         })
@@ -160,13 +164,14 @@ impl<V: View> Decider<'_, V> {
         // A due time that came before the pause began is not skipped, and still gets its run.
         let due_before_pause_ms = state.next_due_ms.filter(|due_ms| *due_ms < skipped.from_ms);
 
-        // The task's stored next run is over. The schedule continues after the skipped due times, with a run that no
-        // client has moved.
+        // The schedule continues after the skipped due times. A client can only have moved the old next run, so the new
+        // one is at its original time.
         Ok(SchedulePosition {
             next_due_ms: skipped.next_due_ms,
             moved_from_ms: None,
             due_before_pause_ms,
-            // If Friday's run was moved to Monday and skipped there, this copy of the state marks Friday as used.
+            // If Friday's run was brought forward to Monday and skipped there, this copy of the state ensures that
+            // Friday does not get the run back.
             state: state_after_passing_next_run(state, self.at.now_ms),
         })
     }
@@ -288,8 +293,8 @@ impl ScheduleEdit<'_> {
     /// The unfinished runs that the edit cancels.
     fn cancelled_runs(&self, plan: NextDuePlan) -> Vec<FireKey> {
         // The edit also queues runs for old due times that have passed without getting one. These are kept or cancelled
-        // like any other run. There are at most two: a due time from just before a pause, and the old next due time if
-        // `plan` says to queue it.
+        // like any other run. There are at most two: one that was already due when the task was paused, and the old
+        // next due time if `plan` says to queue it.
         let due_before_pause_ms = self.old_position.due_before_pause_ms;
         let queued_ms = due_before_pause_ms.into_iter().chain(self.queued_due_ms(plan));
         let newly_queued = queued_ms.map(|due_ms| LiveFire {
@@ -368,8 +373,8 @@ impl ScheduleEdit<'_> {
             return self.plan_to_queue(old_next_ms, new_due_ms);
         }
 
-        // Keep the run if the new schedule has it too, or begins at that very time. The two differ for a run that a
-        // client has moved, because `is_on_new_schedule` looks at its original time.
+        // Keep the run if the new schedule has it too. If a client has moved the run, say from 09:00 to 10:00,
+        // `is_on_new_schedule` checks only 09:00. So also keep it if the new schedule begins at 10:00.
         let new_due_ms = self.first_due_on_new_schedule();
         if is_on_new_schedule || new_due_ms == Some(old_next_ms) {
             Some(self.plan_to_keep(old_next_ms, runs_begun))

@@ -18,7 +18,8 @@ impl<V: View> Decider<'_, V> {
     /// Decides whether a task's next due time must be recomputed before the client's write, because its calendar of
     /// business days has changed. Returns that update, or `None` if the write can go ahead.
     ///
-    /// Once it has read the calendar, it also makes the proposed operation depend on the calendar's current version.
+    /// Also records the calendar's current version. A due time that the client's write sets is then stored only if the
+    /// calendar has not changed in the meantime.
     pub(super) fn decide_calendar_update(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
         if ignores_next_due_time(&self.request.intent) {
             return Ok(None);

@@ -64,8 +64,8 @@ impl<V: View> Decider<'_, V> {
         delete_to_undo: CheckedDelete,
         tombstone: Option<&TaskState>,
     ) -> Result<Op<'static>, Undecided<V::Error>> {
-        // Continue with the ledger that the delete left behind. It is newer than the exported one, which travels inside
-        // the definition's `period` setting, so drop that.
+        // Continue with the ledger that the delete left behind. The definition's `period` setting may carry an exported
+        // ledger too. Drop the exported one, because it is older.
         if stored_ledger(tombstone).is_some() {
             if let Some(rule) = &mut task.definition.period {
                 rule.initial.ledger = None;
@@ -166,7 +166,8 @@ fn rebuild_tombstone_from_export(
     // `begun` is the number of runs that count towards `max_runs`.
     tombstone.begun = u64::from(exported.runs);
 
-    // An export has no next due time for a one-shot task whose only run was already under way.
+    // An export has no next due time for a one-shot task whose only run was already under way. Take that run's due time
+    // from the schedule instead.
     let next_due_ms = delete_to_undo.exported_due_ms.or(started_one_shot_due_ms(task, now_ms));
     if let Some(due_ms) = next_due_ms {
         // `is_touched` means that a client has moved the next run.
@@ -261,8 +262,8 @@ impl ContinuationPlanner<'_> {
         let last_success_ms = exported.last_success_ms;
         self.restore_what_delete_removed(definition);
 
-        // A delete removes the task's pause, and only sometimes saves a copy in the tombstone. Without that copy, the
-        // step above could not restore the pause, so take it from the export.
+        // The tombstone may have no saved copy of what the delete removed, for example if an older release wrote it.
+        // The task's pause is then known only from the export.
         if self.state.lifecycle.saved_for_undelete().is_none() {
             self.restore_pause_from_export(exported);
         }

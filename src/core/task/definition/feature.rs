@@ -67,8 +67,9 @@ impl Schedule {
             Self::Manual => Feature::Schedules,
         };
 
-        // In the first release, only a cron expression could have a time zone, and its exclusions shared that zone.
-        // They no longer share it if the expression overrides its `timezone` with `CRON_TZ=`.
+        // In the first release, only a single cron expression could have a time zone, and its exclusions shared that
+        // zone. `Bounds::timezone` is set only for other schedules. Exclusions have a separate zone if the expression
+        // overrides its own with `CRON_TZ=`.
         let has_separate_timezone = timezone.is_some() || self.has_exclusion_in_overridden_timezone(bounds);
 
         Feature::newest([
