@@ -193,6 +193,7 @@ pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> Ta
             retry_after_ms,
             wish: ignoring_end(wish),
         },
+        // The receiver did not respond, so there is nothing to adjust.
         TargetAnswer::None { .. } => answer,
     }
 }

@@ -78,6 +78,7 @@ impl Capacity {
             (flow_concurrency_ns, BurstLimit::Concurrency),
             (quota_rate_ns, BurstLimit::Quota),
             (quota_concurrency_ns, BurstLimit::Quota),
+            // With every node at its maximum of requests in flight, the target's response time sets the speed.
             (cluster_concurrency_ns, BurstLimit::Target),
         ];
         intervals.into_iter().filter_map(|(ns, limit)| Some((ns?, limit)))

@@ -62,7 +62,7 @@ impl Directory {
             Edit::AddToken(_, token) => self.check_room_for_token(token),
 
             // Channels, alert rules and calendars each have a table that all namespaces share. The error names the
-            // table in which this namespace would exceed its share.
+            // table in which this namespace would exceed its share. Edits that put nothing into these tables pass.
             _ => match self.table_over_fair_share(edit) {
                 Some(table) => Err(Denied::Share(table)),
                 None => Ok(()),

@@ -55,6 +55,7 @@ pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<St
         );
     }
 
+    // Consecutive entries of the schedule can give the same warning.
     notes.dedup();
     notes
 }
@@ -149,7 +150,7 @@ fn unreachable_max_age_note(policy: RetryPolicy, language: Language) -> Option<S
         return None;
     }
 
-    // "Long before" means within the first half of `max_age`.
+    // Do not warn if the retries last for more than half of `max_age`.
     let total_ms = total_backoff_ms(policy);
     if policy.age_max_ms < 2 * total_ms {
         return None;

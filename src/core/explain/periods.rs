@@ -19,19 +19,20 @@ const DAYS_SEARCHED: usize = 2 * 366;
 ///
 /// For example, a task that is due every day and has a monthly period yields one due time per month.
 pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = u64>> {
+    // The ledger records the state of each period. A period is opened when a run is created for it.
     let ledger = view.state.ledger.as_deref()?;
 
     // All runs of one day belong to the same period, so only the first of them can open it.
     let runs = first_run_of_each_day(view, timetable)?.take(DAYS_SEARCHED);
 
     // Periods are numbered consecutively. `ledger.next` is the next one to come due.
-    let mut first_unvisited_period = ledger.next;
+    let mut next_period = ledger.next;
     let opening_runs = runs.filter(move |run| {
-        // A run opens the unopened periods up to its own. If March has been visited, the first run in April reaches
-        // April, and for every later run in April the range is empty.
-        let mut periods_reached = first_unvisited_period..=run.period;
-        first_unvisited_period = first_unvisited_period.max(run.period + 1);
-        periods_reached.any(|period| ledger.mark(period) == Mark::Unopened)
+        // Each period comes due once. With monthly periods, April comes due at its first run, and the range is empty
+        // for its later runs.
+        let mut periods_coming_due = next_period..=run.period;
+        next_period = next_period.max(run.period + 1);
+        periods_coming_due.any(|period| ledger.mark(period) == Mark::Unopened)
     });
 
     Some(opening_runs.map(|run| run.due_ms))
@@ -44,7 +45,7 @@ struct UpcomingRun {
 }
 
 /// Lists the task's next run, and then its first run on each later day that has one. `None` for a task without
-/// `period`.
+/// `period`, or if its schedule or time zone cannot be evaluated.
 fn first_run_of_each_day(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = UpcomingRun>> {
     let period_dates = Dates::of(&view.task)?;
     let timezone = clock_of(&view.task.definition)?;

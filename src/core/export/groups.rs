@@ -39,12 +39,14 @@ impl FromStr for GroupSet {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // The empty set is written as "none".
         if text == NONE {
             return Ok(Self::default());
         }
 
         let mut groups = BTreeSet::new();
         for range in text.split(',') {
+            // A single group, such as `7`, is read as the range `7-7`.
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             match (first.trim().parse::<u16>(), last.trim().parse()) {
                 (Ok(first), Ok(last)) if first <= last => groups.extend(first..=last),

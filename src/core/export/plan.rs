@@ -116,6 +116,8 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     };
 
     let mut losses = losses_of_earlier_runs(&outline, &line.state);
+
+    // An exported task's `life` is either "pending" or "finished".
     let has_finished = line.state.life != "pending";
     if has_finished {
         return Ok(ImportPlan {
@@ -251,8 +253,10 @@ fn parse_time_ms(text: Option<&String>) -> Option<u64> {
 }
 
 /// Makes a one-shot task due at once if its due time has passed when it is imported, and the user has chosen
-/// `Overdue::Fire`. A paused task with a fixed time gets this even with `Skip`, because it cannot run until it is
-/// resumed.
+/// `Overdue::Fire`.
+///
+/// `Overdue::Skip` guards against repeating a run that happened after the export. A paused task does not run until it
+/// is resumed, so one with a fixed time is imported even with `Skip`.
 fn plan_overdue_one_shot(
     task: &mut PlannedTask,
     outline: &DefinitionOutline,
@@ -351,8 +355,8 @@ fn plan_recurring(
 
 /// Plans the next `run` of a recurring task whose due times this program can compute. Returns what the import loses.
 ///
-/// The task should be due at `exported_due_ms`. Left alone, it would be due at `default_due_ms`, which is `None` if its
-/// schedule has ended.
+/// The task should be due at `run.exported_due_ms`. Left alone, it would be due at `run.default_due_ms`, which is
+/// `None` if its schedule has ended.
 fn plan_known_schedule(
     task: &mut PlannedTask,
     outline: &DefinitionOutline,
@@ -432,6 +436,7 @@ fn plan_unknown_schedule(
     moved_to_ms: Option<u64>,
     now_ms: u64,
 ) -> Option<Loss> {
+    // Repeat the client's move, unless the import already sets the due time directly and that is enough.
     if let Some(moved_to_ms) = moved_to_ms
         && must_replay_client_move(task, state)
     {
@@ -487,8 +492,10 @@ fn start_no_earlier_than(task: &mut PlannedTask, earliest_ms: u64, default_due_m
 }
 
 /// Plans the import of a task whose next run a client had moved to `moved_to_ms`. The import repeats that move with the
-/// new task's first run, which is due at `default_due_ms`. Returns a loss if that first run is not the one that the
-/// client moved, because the move then uses it up.
+/// new task's first run, which is due at `default_due_ms`.
+///
+/// Returns a loss if the move costs the task a later run. For example, today's 09:00 run was postponed to 15:00, and
+/// the import is at noon. The new task's first run is tomorrow's, and is lost by being moved to 15:00 today.
 fn plan_moved_run(
     task: &mut PlannedTask,
     state: &ReadState<'_>,

@@ -66,8 +66,7 @@ impl RevivableTask {
         }
 
         // An export has only a count of the open work (unfinished runs and failures), which is not enough to restore
-        // it. The field `has_open_work` warns of that loss. A task with `period` loses nothing, because its exported
-        // ledger lists that work.
+        // it. A task with `period` loses nothing, because the export includes its record of periods (the ledger).
         let would_lose_open_work = has_open_work(&line.state) && outline.task.period.is_none();
 
         Ok(Some(Self {
@@ -115,6 +114,7 @@ fn undelete_body(line: &ReadLine<'_>, created_at: Option<Timestamp>) -> String {
         body = merge(&body, r#"{"schedule":null}"#);
         body = merge(&body, original.get());
     } else {
+        // `line.original` would have included the creation time. Without it, add that time here.
         let progress = json!({"progress": {"created_at": created_at}});
         body = merge(&body, &progress.to_string());
     }

@@ -52,7 +52,8 @@ impl<V: View> Batch<'_, V> {
             AlertOp::Seal(outbox) => self.seal_events(*outbox)?,
             AlertOp::Collect(outbox, batch) => self.collect_events(*outbox, batch)?,
             AlertOp::Acknowledge(outbox, number) => self.acknowledge_events(*outbox, *number)?,
-            // Mainly the same steps, for an outbox that all rules of a namespace share.
+            // Forward events from an outbox that all rules of a namespace share. `Shared` also carries the updates of
+            // incidents, and an extra check for tasks without a recent success.
             AlertOp::Shared(op) => self.apply_shared_alert_op(op)?,
 
             // Build a message, and record the attempts to send it.
@@ -130,7 +131,7 @@ impl<V: View> Batch<'_, V> {
             is_receiver_gone: self.must_report_http_410(outcome)?,
         };
 
-        // This calls the closure for each of the group's rules. The events quote from the receiver's response.
+        // `raise_events` reads the same rules itself, and evaluates them with the closure.
         let raised = self.raise_events(
             key,
             outcome,
@@ -227,7 +228,8 @@ impl<V: View> Batch<'_, V> {
 
     /// Alerts that `count` of the task's periods (such as days to process) have waited too long for another task.
     ///
-    /// That counts as a failure, so each rule that reports the task's failures gets an event, which quotes `text`.
+    /// That counts as a failure, so each rule that reports the task's failures gets an event, which quotes `text`. The
+    /// task must be loaded, or there are no events.
     pub(crate) fn raise_overdue(&mut self, key: TaskKey, text: &str, count: u64, at_ms: u64) -> Result<(), V::Error> {
         let rules = self.alert_rules()?;
         let selected = self.select_alert_rules(key, &rules.rules, |rule, state| reports_failures(rule, key, state))?;

@@ -16,7 +16,8 @@ pub(super) fn update_alerted_rules(
     raised: &[(RuleId, EventKind)],
 ) {
     // A rule such as "alert after a day without a success" counts from the last success. Save that time, because a
-    // series of failures pushes the success out of the task's short history.
+    // series of failures pushes the success out of the task's short history. This is `None` if `outcome` is a success
+    // itself, or if no rule needs the time.
     let last_success_ms = last_success_to_save(key, state, outcome, rules);
 
     state.alerted.edit(|record| {

@@ -64,7 +64,8 @@ impl<V: View> Batch<'_, V> {
         };
 
         // Most tasks raise no alert, so rule that out before paying for a read of the definition, which holds the
-        // creation time. This check assumes the oldest possible task, so it can give a false alarm but misses no alert.
+        // creation time. The quick check assumes that the task was created in 1970. That can only make the task look
+        // later than it is, so no alert is missed.
         let Some(first_candidate) = first_rule_that_may_alert(rules, state, &met_conditions) else {
             return Ok(None);
         };

@@ -81,7 +81,7 @@ fn take_events_as_message(
     mailbox: &mut Mailbox,
     mailbox_key: &AuxKey,
 ) -> AlertMessage {
-    // The caller adds the text of the log's latest notice to the message, so date the message like that notice.
+    // The message will carry the log's latest notice about incidents, so it gets the time of that notice.
     let created_ms = log.last_notice_ms;
     AlertMessage {
         id: allocate_message_id(mailbox, mailbox_key, created_ms),

@@ -19,7 +19,8 @@ use xcron_types::id::{FireId, TaskKey};
 type LastBatchByGroup = BTreeMap<u16, BatchNumber>;
 
 impl<V: View> Batch<'_, V> {
-    /// Turns an outbox's new events into a numbered batch. Returns false if an earlier batch is still unacknowledged.
+    /// Turns an outbox's new events into a numbered batch. Returns false if there is no such outbox, or if an earlier
+    /// batch is still unacknowledged.
     pub(super) fn seal_events(&mut self, id: OutboxId) -> Result<bool, V::Error> {
         let Some(mut outbox) = self.row::<Outbox>(&id.row())? else {
             return Ok(false);
@@ -121,6 +122,8 @@ impl<V: View> Batch<'_, V> {
         let Some(rule) = id.rule_in(&rules) else {
             return Ok(false);
         };
+
+        // No new message is due while the mailbox still holds one, so none is overwritten below.
         if !is_digest_due(&mailbox, rule.digest_ms, at_ms) {
             return Ok(false);
         }
@@ -190,6 +193,7 @@ impl<V: View> Batch<'_, V> {
             self.add_to_history(id, &mailbox, never_sent)?;
         }
 
+        // If the message was closed because it kept failing and blocked later events, the next one counts its events.
         if ending.carries_events_over() {
             merge_message_into_next(&mut mailbox);
         } else {

@@ -29,8 +29,10 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Adds or replaces the `changed` rules in the group's copy, and deletes the `removed` ones. Returns false and
-    /// changes nothing unless the copy has `base_version` and `changed` is newer.
+    /// Edits this Raft group's copy of the alert rules: adds or replaces the `changed` rules, and deletes the `removed`
+    /// ones. The copy gets the version of `changed`.
+    ///
+    /// Returns false and changes nothing if the copy is not at `base_version`, or if `changed` is not newer than that.
     pub(super) fn edit_rules(
         &mut self,
         base_version: u64,

@@ -83,8 +83,8 @@ impl<V: View> Batch<'_, V> {
             SharedOp::TakeEvents(mailbox) => self.move_events_to_incident_log(mailbox),
             SharedOp::UpdateIncidents(update) => self.update_incidents(update),
 
-            // The regular check waits until a task's next run is due. That is too late if the schedule is too coarse,
-            // as for a weekly task that must process each day, so such a task gets this extra check.
+            // A schedule is coarse if it is due less often than its period, such as weekly for daily periods. The usual
+            // check for a lack of successes waits until the next run is due, which is too late for such a task.
             SharedOp::InspectCoarse { key, at_ms } => self.alert_if_too_long_without_success(*key, *at_ms),
         }
     }
@@ -154,6 +154,7 @@ impl<V: View> Batch<'_, V> {
             self.add_to_mailboxes(rule, &digest)?;
         }
 
+        // Keep the emptied inbox, because its batch numbers are needed to detect duplicates.
         self.put_row(row, &inbox)?;
         Ok(true)
     }
@@ -184,7 +185,8 @@ impl<V: View> Batch<'_, V> {
         inbox.last_batch_by_group.insert(source_group, number);
         merge_batch(&mut inbox.events, batch);
 
-        // The inbox has one entry for each audience: a set of rules that report the same events.
+        // The inbox has one entry for each audience: a set of rules that report the same events. Returning here
+        // discards the changes above, because `inbox` is only a copy of the row.
         if audience_count(&inbox.events) > ALERT_INBOX_AUDIENCES_MAX {
             return Ok(false);
         }

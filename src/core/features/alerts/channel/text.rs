@@ -107,7 +107,7 @@ pub fn render(message: &AlertMessage, kind: ChannelKind, dashboard: Option<&str>
 
     let title = writer.title();
     for layout in Layout::longest_first(message) {
-        // Start over, with less detail each time, until the text fits.
+        // Start over, with less detail each time, until the text fits. The last layout is kept in any case.
         writer.text.clone_from(&title);
         writer.write_body(layout);
         if writer.text.len() <= text_bytes_max(kind) {
@@ -245,7 +245,7 @@ impl MessageWriter<'_> {
         let paragraphs: Vec<&str> = body.trim().split("\n\n").collect();
         let (summary, incidents) = paragraphs.split_last().expect("a split is never empty");
 
-        // Try with all incidents, and then with one fewer each time, until the text fits.
+        // Try with all incidents, and then with one fewer each time, until the text fits or none is left.
         for shown_count in (0..=incidents.len()).rev() {
             let (shown, omitted) = incidents.split_at(shown_count);
             self.replace_text_with_notice(&title, shown, omitted.len(), summary);
@@ -420,8 +420,8 @@ impl MessageWriter<'_> {
     fn write_excerpt(&mut self, event: &AlertEvent, bytes_max: usize) {
         let lines = event.excerpt.trim().lines();
 
-        // An overdue event's excerpt is xcron's own text, so it is not marked as a quote. It also ignores `bytes_max`,
-        // because it contains a command that must stay complete.
+        // For an event about overdue work, xcron writes the excerpt itself, so it is not marked as a quote. It contains
+        // a command that must stay complete, so each line may use `EXCERPT_BYTES`, whatever `bytes_max` is.
         if event.kind.is_overdue() {
             for line in lines {
                 self.write_line(self.sanitized(line, EXCERPT_BYTES));
