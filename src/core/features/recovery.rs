@@ -120,8 +120,8 @@ pub fn park(
         key: attempted_run.key,
         fire: attempted_run.fire,
         route,
-        // The rate-limited queue (flow, or lane) of the task's own callback. `Trigger::Schedule` selects that one,
-        // rather than the queue of its `on_result` calls.
+        // `lane` returns the flow (the rate-limited queue) for a kind of trigger. `Trigger::Schedule` selects the flow
+        // of the task's own callback, rather than that of its `on_result` calls.
         flow: state.lane(Trigger::Schedule),
         attempts: failed_attempt.attempt,
         revision: attempted_run.revision,

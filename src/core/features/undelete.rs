@@ -64,9 +64,11 @@ pub fn check(
         None => return Err(UndeleteResult::Forgotten),
     }
 
+    // The undelete is applied later. `last_delete` lets that step notice whether another delete has arrived since.
     Ok(CheckedDelete {
         revision: query.revision,
         last_delete: state.map(last_delete),
+        // The next due time in the backup, which is used only if there is no tombstone.
         exported_due_ms: query.next_due_at.map(Timestamp::as_millis),
     })
 }
@@ -86,7 +88,8 @@ fn check_tombstone(
     // This is what the delete removed from the task, such as its unfinished runs and open failures.
     let cleared = cleared_state(tombstone);
     if !is_worth_restoring(definition, tombstone, &cleared) {
-        // The task had no such work left, could get no more runs, and has no periods that other tasks may need.
+        // Restoring would gain nothing: no such work was lost, no more runs can come, and no other task can need its
+        // periods.
         return Err(UndeleteResult::Finished);
     }
 
@@ -97,6 +100,7 @@ fn check_tombstone(
     }
 
     // The backup is outdated if the task was edited since, or if its id was given to a new task.
+    // `query.revision` is the revision in the backup.
     let was_edited = tombstone.revision != query.revision;
     if was_edited || was_id_reused(definition, tombstone, &cleared.runs) {
         return Err(UndeleteResult::Changed);

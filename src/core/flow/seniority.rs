@@ -70,8 +70,11 @@ impl Seniority {
         free.saturating_sub(wanted_ahead)
     }
 
-    /// Puts a node in line for a flow's free slots if it was `granted` fewer than it `wanted`. `rank` is the line's
-    /// sort key: the due time of the node's oldest run, then the time of its latest grant, then its id.
+    /// Puts a node in line for a flow's free slots if it was `granted` fewer than it `wanted`. Each slot lets one
+    /// callback run.
+    ///
+    /// `rank` is the line's sort key: the due time of the node's oldest run, then the time of its latest grant, then
+    /// its id.
     ///
     /// The node will ask again in `next_request_in_us`. If it does not, it may have died, and loses its place.
     pub(super) fn note_grant(

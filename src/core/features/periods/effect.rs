@@ -29,7 +29,7 @@ pub fn of_write(TaskView { task, state }: &TaskView, is_changed: bool, now_ms: u
 
     let mut description = describe_ledger(task, state, current_or_kept_ledger, is_changed, now_ms);
     if is_changed {
-        // Explain the listed periods to the user. `has_backlog` means that more will run than just the usual next one.
+        // The lists of periods are always returned, but only a write that changed the task gets notes about them.
         let list_notes = notes_on_period_lists(&description.periods, task.id.id(), description.has_backlog);
         description.notes.extend(list_notes);
     }
@@ -53,11 +53,11 @@ fn describe_ledger(
         return describe_retired_ledger(&ledger);
     }
 
-    let toggles_period_setting = is_changed && has_latest_write_added_or_removed_period(&ledger, state);
+    let has_added_or_removed_period = is_changed && has_latest_write_added_or_removed_period(&ledger, state);
     let Some(period_dates) = period_dates else {
         // The task has no `period`. If this write has removed it, explain that the ledger stays.
         let mut description = describe_retired_ledger(&ledger);
-        if toggles_period_setting {
+        if has_added_or_removed_period {
             description.notes.push(LEDGER_IS_KEPT.to_owned());
         }
         return description;
@@ -66,7 +66,7 @@ fn describe_ledger(
     // A re-created task continues its old ledger, which the leader is about to update. Preview that update on the copy.
     // For any other task, this call does nothing.
     update_reused_ledger(&period_dates, &mut ledger, now_ms);
-    describe_ledger_in_use(task, state, period_dates, &ledger, toggles_period_setting, now_ms)
+    describe_ledger_in_use(task, state, period_dates, &ledger, has_added_or_removed_period, now_ms)
 }
 
 fn has_latest_write_added_or_removed_period(ledger: &PeriodLedger, state: &TaskState) -> bool {
@@ -83,19 +83,23 @@ struct LedgerDescription {
 }
 
 impl LedgerDescription {
-    /// Lists the period (day, week or month) that comes due next, and what becomes of the unfinished past ones. Each
-    /// will run, be missed (get no run unless a client asks), or is in doubt (may be done already).
+    /// Lists the period (day, week or month) that comes due next, and sorts the unfinished past periods into three
+    /// lists:
+    ///
+    /// - `would_run`: these start by themselves.
+    /// - `missed`: these get no run unless a client asks for one.
+    /// - `in_doubt`: their work may be done already.
     fn of_pending_periods(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> Self {
-        let mut effect = LedgerEffect::default();
-        effect.next = next_period_to_come_due(dates, ledger);
+        let mut periods = LedgerEffect::default();
+        periods.next = next_period_to_come_due(dates, ledger);
 
         let forecast = forecast_runs(dates, ledger, state, now_ms);
-        effect.would_run = forecast.would_run;
-        effect.missed = forecast.missed;
-        effect.in_doubt = labels_in_doubt(ledger);
+        periods.would_run = forecast.would_run;
+        periods.missed = forecast.missed;
+        periods.in_doubt = labels_in_doubt(ledger);
 
         Self {
-            periods: effect,
+            periods,
             notes: Vec::new(),
             has_backlog: forecast.has_backlog,
         }
@@ -121,8 +125,8 @@ fn describe_ledger_in_use(
 ) -> LedgerDescription {
     let mut description = LedgerDescription::of_pending_periods(&dates, ledger, state, now_ms);
 
-    // A task that has just got `period` continues any old ledger of its id. Name that ledger, and the periods that the
-    // task skips by starting later than it stopped. With a new ledger, there is neither.
+    // If the task's id had a ledger before, the task continues it, and a note says so. If `period.first` is later than
+    // where that ledger stopped, the periods in between are skipped. A new ledger gets no note and skips nothing.
     if is_period_new {
         description.periods.skipped = labels_skipped(ledger);
         let reuse_note = reused_ledger_note(ledger, &description.periods.next);
@@ -167,8 +171,8 @@ struct RunForecast {
     has_backlog: bool,
 }
 
-/// Predicts which past periods (days, weeks or months) will run or be missed by the task's next due time. They are a
-/// backlog if that is more than the usual one period per due time.
+/// Predicts which past periods (days, weeks or months) the task's next due time will run or miss. A due time normally
+/// runs one period. The forecast has a backlog if the task is behind, or will start several.
 fn forecast_runs(dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState, now_ms: u64) -> RunForecast {
     let upcoming = periods_of_next_due_time(dates, ledger, state, now_ms);
     let latest_due_period = dates.latest_due_ms(now_ms).map(|due_ms| dates.period_at(due_ms));
@@ -380,6 +384,7 @@ fn later_end_to_include(task: &Task, mut dates: Dates<'_>, index: u32) -> Option
     // Suppose that `end_at` is Tuesday 01:00, and Monday's period is due on Tuesday at 03:00. Monday lies wholly before
     // `end_at`, so it needs a run. Unless `end_at` is moved, it gets none and counts as missed.
     let period_end_ms = dates.end_ms(index);
+    // This is the current `end_at`, if the task has one.
     let current_schedule_end_ms = latest_possible_end_ms(task);
     let is_missed_otherwise = period_end_ms <= current_schedule_end_ms;
     Some(LaterEnd {

@@ -109,6 +109,7 @@ fn conflict_with(definition: &Definition, unit: Unit) -> Option<&'static str> {
     } else if definition.misfire != Misfire::default() {
         Some("cannot be combined with `misfire`: use `period.catch_up`")
     } else if definition.overlap != Overlap::QueueOne {
+        // `QueueOne` is the default for a recurring task, so the client has chosen another policy.
         Some("cannot be combined with `overlap`: its periods run one at a time")
     } else if definition.callback.batch_max().is_some() {
         Some("cannot be combined with `callback.batch`")
@@ -263,8 +264,8 @@ fn runs_without_period(ledger: &PeriodLedger, state: &TaskState) -> Vec<[Timesta
         }
     }
 
-    // The runs of periods were cancelled when `period` was removed, so any unfinished run is one without a period. Once
-    // attempted, it may have done its work, so it gets a range of its own.
+    // Add the unfinished runs that have had an attempt, because they may have done their work. None of them belongs to
+    // a period: those runs were cancelled when `period` was removed.
     for live in &state.live {
         // A notification of another run's result is queued like a run, but does none of the task's work.
         let is_result_notification = live.fire.trigger == Trigger::Result;
@@ -404,8 +405,8 @@ fn parse_schedule_position(unit: Unit, given: &ExportedLedger, now_ms: u64) -> R
     ledger.next = parse_label(unit, "ledger.next", &given.next)?;
     ledger.end_ms = given.end.map_or(NOT_SET, Timestamp::as_millis);
 
-    // Suppose that a client had moved Friday's run to Wednesday, and it is now Thursday. The exporting cluster may have
-    // made that run, so remember Friday's due time in order not to repeat it.
+    // Suppose that a client moved Friday's run to Wednesday before the export, and today is Thursday. The exporting
+    // cluster may have run it by now. Remember Friday's due time, so that this cluster does not run it again.
     ledger.started_early_due_ms = due_ms_of_run_started_early(given, now_ms).unwrap_or(NOT_SET);
     Ok(ledger)
 }
@@ -433,6 +434,7 @@ fn import_period(ledger: &mut PeriodLedger, index: u32, letter: char, now_ms: u6
         RESOLVED => ledger.set(index, Mark::Resolved),
         MISSED => {
             ledger.set(index, Mark::Missed);
+            // An export does not say when a period was missed, so use the time of the import.
             ledger.missed_ms = now_ms;
         }
         UNFINISHED => {

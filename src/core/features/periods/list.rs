@@ -98,7 +98,7 @@ impl<'a> Listing<'a> {
             state,
             ledger,
             read_details,
-            // These fields serve to find periods that have come due since the ledger's last change. There are none.
+            // Without a schedule, no further period can come due or be missed, so these fields are left empty.
             dates: None,
             due_without_run: 0..0,
             missed_but_unrecorded: Vec::new(),
@@ -211,7 +211,8 @@ impl<'a> Listing<'a> {
             self.add_failure_and_retry(&mut status, entry, period_state);
             status.waits_for = wait_reason(self.ledger, self.state, entry, self.now_ms);
         } else if period_state == PeriodState::Waiting {
-            // The period is due, but its run has not been created yet.
+            // The period is due, but has no run yet. It gets one when the pause ends, or else at the task's next due
+            // time.
             let is_paused = self.state.pause.is_some();
             status.waits_for = Some(wait_for(if is_paused { "pause" } else { "due_time" }));
         }
@@ -327,7 +328,7 @@ fn wait_reason(ledger: &PeriodLedger, state: &TaskState, entry: &Entry, now_ms: 
     } else if waits_for_period_end {
         "end"
     } else {
-        // Nothing blocks the period, but other runs are ahead of it.
+        // A task's periods run one at a time, and this one waits for its turn.
         "turn"
     };
     Some(wait_for(cause))

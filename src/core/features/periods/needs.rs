@@ -60,7 +60,7 @@ impl Question {
         let last_day = Day(self.to.0 - 1);
         let first = ledger.unit.index(self.from).max(ledger.first);
         let last = ledger.unit.index(last_day);
-        let schedule_end = dates.first_period_after_end(ledger, state).unwrap_or(u32::MAX);
+        let first_index_after_schedule = dates.first_period_after_end(ledger, state).unwrap_or(u32::MAX);
 
         (first..=last).find(|index| {
             // The ledger records a period once it gets a run, is missed, or is marked as resolved by a person.
@@ -70,7 +70,7 @@ impl Question {
             }
 
             // Any other period is still to be run, unless it lies beyond the parent's schedule or is a day off.
-            *index < schedule_end && dates.must_process(ledger, *index)
+            *index < first_index_after_schedule && dates.must_process(ledger, *index)
         })
     }
 }
@@ -224,7 +224,8 @@ impl<'a> ParentChecker<'a> {
         changed_statuses
     }
 
-    /// Returns whether the parents let the child's period `entry` start. `end` is the day after that period.
+    /// Checks whether the parent tasks let the child's period `entry` start, and if not, which parent blocks it. The
+    /// period covers the days `entry.from..end`.
     ///
     /// `next_steps` collects what the caller must do next: which parents to ask about their progress, and when to check
     /// again.
@@ -334,7 +335,7 @@ impl Ancestors {
     /// indirectly.
     ///
     /// The caller loops: [`Self::wanted`] names an ancestor, the caller reads that task, and passes its `needs` list
-    /// here as `parents`. `None` means that the ancestor does not exist or has no `period`.
+    /// here as `parents`. It passes `None` if the ancestor does not exist or has no `period`.
     ///
     /// Fails on a cycle, an unknown direct parent or too many ancestors.
     pub fn found(&mut self, parents: Option<Vec<String>>) -> Result<(), String> {

@@ -115,7 +115,7 @@ fn effects_on_past_dates(
     }
 
     // Without such a ledger, a task may still process one date per run, by sending the run's due date in its callback.
-    // If the calendar moves or removes a run near today, that task repeats or drops a date.
+    // Nothing records which dates it has processed, so warn about every recent date that changes.
     let has_been_due = state.dues_past > 0;
     if let Some(today) = today
         && sends_formatted_due_date(&task.definition)
@@ -198,8 +198,8 @@ fn effect_of_new_business_day(ledger: &PeriodLedger, index: u32, new: &BusinessD
     match ledger.mark(index) {
         // The period has got a run (it was opened), or a person has marked it as done.
         Mark::Opened | Mark::Resolved => None,
-        // The date has merely been dropped from the holidays, as often happens when a new year is imported. It would
-        // need a run only if the calendar listed it explicitly in `workdays`.
+        // A past day off that has had no run needs one only if `workdays` lists it. Otherwise the calendar may
+        // just have lost its old holidays, as often happens when a new year is imported.
         Mark::Unopened if !new.workdays.contains(&day) => {
             let effect = "this was a day off when it passed, so it is not owed. To run it anyway, use 'xcron task run --period'.";
             Some(effect.to_owned())

@@ -18,8 +18,8 @@ pub(crate) fn unfinished_periods(task: Option<&Task>, state: &TaskState, now_ms:
     let due_times = DueTimes::new(dates.as_ref(), task, state);
 
     let mut unfinished = Vec::new();
-    // List the periods that have no run. Skip that for a newly imported ledger, because the exporting cluster may have
-    // run them since the export.
+    // List the periods that have no run. `is_imported` is set until the leader has checked an import. Until then, leave
+    // them out, because the exporting cluster may have run them.
     if let Some(dates) = &dates
         && !ledger.is_imported
     {
@@ -152,14 +152,15 @@ fn add_periods_with_run(
     // `needs` lists the parent tasks, which must finish a period before this task may start it.
     let has_parents = due_times.dates.is_some_and(|dates| !dates.rule.needs.is_empty());
 
-    // The ledger has an entry for exactly these periods.
+    // `entries` holds exactly the periods that are waiting, running or failed.
     for entry in ledger.entries.values() {
         let run_key = entry.fire();
         let earliest_start_ms = due_times.earliest_start_ms(entry);
         let cause = cause_to_report(entry, state, stuck_period.as_ref());
         let mut item = UnfinishedWork::new(run_key, earliest_start_ms, cause);
 
-        // Time spent waiting for parent tasks does not count towards the default overdue deadline.
+        // Waiting for parent tasks is deliberate. By default, the time until a period is overdue therefore counts from
+        // the end of that wait.
         if has_parents && let Some(wait_end_ms) = end_of_wait_for_parents_ms(entry) {
             item.excused_until_ms = wait_end_ms;
         }
@@ -219,10 +220,11 @@ fn add_periods_without_run(
         return;
     }
 
-    // Periods from before a new task's creation count as due only from its first due time.
+    // A new task may have to catch up on periods from before its creation. Those come due at the task's first due time.
     let new_task_first_due_ms = first_due_ms_if_new(dates, ledger, due_times.created_ms);
 
-    // If a client has postponed the run, the delay until the new time is deliberate. 0 excuses no delay.
+    // If a client has postponed the task's next run, the periods are not late until that new time. 0 means that the run
+    // was not moved.
     let excused_until_ms = rescheduled_due_ms(state).unwrap_or(0);
 
     // The range also includes days off, and periods that a client has run or resolved early.

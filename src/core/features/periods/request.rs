@@ -56,7 +56,7 @@ pub(crate) fn decide(
         return retry_now(key, state, run, stamp).map(Some);
     }
 
-    // From here on, `retrying_run` is set only if the client wants to resolve that run instead.
+    // `retrying_run` can now be `Some` only for `Intent::Resolve`, which marks the period of that run as done.
     let change = context.ledger_change_for(intent, key, retrying_run)?;
     if let Change::Start(entries) = &change {
         check_unfinished_period_limit(context.ledger, entries)?;
@@ -188,7 +188,8 @@ impl<'a> RequestContext<'a> {
         let invalid = |error: String| Rejection::Invalid(malformed(format!("`period` {error}")));
         let index = self.ledger.unit.parse(label).map_err(invalid)?;
 
-        // A period that the ledger has recorded remains valid if the calendar later makes it a day off.
+        // A period that the ledger has recorded remains valid if the calendar later makes it a day off. The comparison
+        // is needed because `is_recorded` is also true for every period before `first`.
         let is_recorded = index >= self.ledger.first && self.ledger.is_recorded(index);
         if !is_recorded && self.dates.is_day_off(index) {
             return Err(invalid(format!("{label} is not a business day of the task's calendar")));

@@ -52,8 +52,8 @@ impl TaskState {
             // Remember which write has retired the ledger, so that the reply to that write can explain the effects.
             metadata.activated_or_retired_revision = self.revision;
 
-            // Withdraw two requests to the leader that need a schedule: to start past periods at once, and to report
-            // the periods that the schedule's end leaves without a run.
+            // A retired ledger has no schedule. The leader must therefore no longer start its past periods, or report
+            // those that the end of the schedule leaves without a run.
             metadata.catches_up_at_once = false;
             metadata.unhandled_schedule_end = None;
         }
@@ -238,8 +238,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         };
 
-        // A deleted task's record normally stays only while its id is reserved, but was kept longer for the ledger's
-        // sake. Restore the normal expiry time.
+        // A deleted task's record normally expires when the reservation of its id ends. That expiry was postponed to
+        // keep the ledger, so restore it.
         if state.life == Life::Deleted {
             state.expire_ms = Some(ledger.id_reserved_until_ms);
             // This removes the record if that time has passed, and otherwise does nothing.

@@ -90,7 +90,8 @@ impl<'a> LedgerEditor<'a> {
     /// Accounts for the time in which a ledger was unused, after its task was re-created or got its `period` setting
     /// back.
     fn reconcile_if_back_in_use(&mut self) {
-        // The write that took the ledger back into use sets `review_requested_ms`. Committing these changes clears it.
+        // Taking a ledger back into use sets `review_requested_ms`. A resume or a schedule change sets it too, which is
+        // harmless: the steps below leave out what an earlier review has handled.
         let metadata = match &self.ledger.metadata {
             Some(metadata) if metadata.review_requested_ms.is_some() => metadata.clone(),
             _ => return,
@@ -125,6 +126,7 @@ impl<'a> LedgerEditor<'a> {
 
         if self.has_room_for_entry(index) {
             let note = "The task ran without `period` when this was due, so check whether the work is done.";
+            // A period in doubt is stored as a failure with the reason `Unknown`.
             let entry = self.insert_failed_entry(index, Reason::Unknown, note.to_owned());
             self.changes.in_doubt.push(entry);
         } else {
@@ -138,7 +140,7 @@ impl<'a> LedgerEditor<'a> {
     /// For example, Saturday becomes a workday after Monday's run, whose period included the weekend. Running Saturday
     /// now could repeat that work. It is therefore marked as missed, with a note, and a person decides.
     fn mark_new_workday_missed(&mut self, index: u32) {
-        // An earlier step may have dealt with the period already.
+        // `reconcile_if_back_in_use` runs first, and may have marked the period as skipped or in doubt.
         if self.ledger.is_recorded(index) {
             return;
         }
@@ -194,7 +196,8 @@ impl<'a> LedgerEditor<'a> {
         };
         entry.note = note;
 
-        // If the work may be done already, the period must not be retried until someone has checked.
+        // `Unknown` means that the work may be done already. `has_reported_doubt` then prevents a retry until someone
+        // has checked. Normally a job sets that flag, but it has the same effect here.
         let may_be_done = reason == Reason::Unknown;
         entry.stage = Stage::Failed(Outcome {
             has_reported_doubt: may_be_done,

@@ -141,8 +141,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(None);
         };
 
-        // A run without attempts never started. The summary may still have a start time, because it is looked up by due
-        // time, and an earlier revision of the task may have run for the same due time.
+        // A run without attempts never started. `RunSummary::new` may still have found a start time: that of a run
+        // which an earlier revision of the task made for the same due time.
         if outcome.attempts == 0 {
             summary.started_ms = None;
         }
@@ -213,6 +213,7 @@ impl<V: View> Batch<'_, V> {
         }
 
         self.edit_usage(&removal.namespace, |usage| {
+            // `hours` counts the namespace's rows of statistics.
             usage.hours = usage.hours.saturating_sub(deleted_rows);
             // The leader has worked out the hour at which the remaining statistics begin.
             usage.first_hour = removal.first_hour;

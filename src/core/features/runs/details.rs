@@ -75,7 +75,7 @@ impl<V: View> Batch<'_, V> {
         let is_newest_attempt = is_latest_attempt_record(state, attempt_key, attempt.at_ms);
 
         // A key is a run plus an attempt number, such as "09:00, attempt 1". After a schedule change, 09:00 can run
-        // again. The first run's detail must then go, even if there is no new response.
+        // again, with the same keys. The earlier run's detail must then go, even if there is no new response.
         if is_newest_attempt && has_detail_of_earlier_run(state, attempt_key) {
             return self.replace_detail_of_earlier_run(attempt, response);
         }
@@ -142,7 +142,8 @@ impl<V: View> Batch<'_, V> {
         let evicted_attempts = if can_keep_failure_causes {
             state.old_attempts_except_failure_causes()
         } else {
-            // Release 0.4.0 evicts only the oldest, and all replicas must evict the same.
+            // Some replica may still run 0.4.0, which evicts only the oldest detail. All replicas must evict the same
+            // ones.
             vec![state.details[0]]
         };
         state.details.retain(|attempt| !evicted_attempts.contains(attempt));
@@ -286,6 +287,7 @@ impl<V: View> Batch<'_, V> {
             self.put_row(size_row, &KeptOutput { attempt, bytes })?;
         }
 
+        // Each Raft group keeps its own total for the namespace.
         let total_row = OutputUsage::row(namespace, self.group_key());
         let OutputUsage(old_total) = self.row(&total_row)?.unwrap_or_default();
         let total = (old_total + bytes).saturating_sub(old_bytes);

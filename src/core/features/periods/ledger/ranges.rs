@@ -168,8 +168,8 @@ impl Step {
     /// To save space, a series of similar entries is stored as its first entry and the steps from each to the next.
     fn next_entry(self, previous: &Entry) -> Entry {
         let mut entry = previous.clone();
-        // A step is longer than one period if it crosses days off, as from Friday to Monday. That leaves no gap in
-        // time, because Monday's period then begins on Saturday.
+        // The index advances by more than 1 across days off, such as by 3 from Friday to Monday. Monday's period then
+        // begins on Saturday, so there is no gap in time.
         entry.run.index += self.periods;
         place_directly_after(&mut entry, previous, self.period_length_ms());
 
