@@ -119,7 +119,7 @@ async fn read_grid_rows(visit: &Visit, task: &TaskInfo, month: Date) -> Result<V
 /// Fetches the tasks that are connected to `task` by dependencies, directly or indirectly and in either direction. The
 /// result includes `task`, and lists each task after those that it depends on.
 async fn connected_tasks(visit: &Visit, task: &TaskInfo) -> Result<Vec<TaskInfo>, PageError> {
-    // The grid shows periods, so fetch only the tasks that have them.
+    // The page shows the periods (days, weeks or months) that each task processes, so fetch only tasks with periods.
     let request = visit.in_namespace(visit.api.tasks().list()).param("with_period", true);
     let mut others = request.page_size(TASKS_FETCHED_MAX).await?.tasks;
     others.retain(|other| other.id != task.id);
@@ -161,8 +161,8 @@ fn parents_first(mut remaining: Vec<TaskInfo>) -> Vec<TaskInfo> {
     sorted
 }
 
-/// Fetches a task's periods that are not closed yet. Failed and missed ones come first, then waiting and running ones.
-/// Each of these two groups is sorted oldest first.
+/// Fetches a task's periods (the days, weeks or months that it processes) that have neither succeeded nor been
+/// resolved. Failed and missed ones come first, then waiting and running ones. Both groups are sorted oldest first.
 async fn read_unclosed_by_urgency(visit: &Visit, task: &str) -> Result<Vec<PeriodStatus>, PageError> {
     let mut query = PeriodQuery::default();
     query.state = vec![

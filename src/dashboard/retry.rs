@@ -63,6 +63,7 @@ impl Tally {
             not_retryable: count("not_retryable"),
             refused_or_unconfirmed: count("unconfirmed"),
             unreadable_groups: count("unread"),
+            // Only the preview shows sample runs, so the form does not carry them.
             samples: Vec::new(),
             next_page_token: visit.fields.given("page_token").map(str::to_owned),
         }
@@ -110,13 +111,16 @@ impl Tally {
         // `omitted` are the runs that were not retried.
         for run in page.omitted {
             match run.cause {
+                // The run may have done its work already.
                 OmissionCause::InDoubt => self.in_doubt += 1,
                 OmissionCause::Paused => self.paused += 1,
+                // The run last failed before `since`, the start of the requested time range.
                 OmissionCause::BeforeSince => self.failed_before_range += 1,
                 _ => self.not_retryable += 1,
             }
         }
 
+        // `refused` also lists the runs whose retry was not confirmed.
         self.refused_or_unconfirmed += page.refused.len() as u64;
         // `incomplete` lists the Raft groups whose runs could not be read.
         self.unreadable_groups += page.incomplete.len() as u64;

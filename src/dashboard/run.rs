@@ -109,6 +109,7 @@ async fn search_task_history(visit: &Visit) -> Result<RunHistory, PageError> {
         .decode_as::<FirePage<TrackedOutcome>>()
         .page_size(PAGE_SIZE);
 
+    // `PAGES_MAX` pages cover the largest history that a task can keep.
     for _ in 0..PAGES_MAX {
         let response = request.send().await?;
         let state = search.scan_page(response.value);
@@ -147,7 +148,7 @@ impl HistorySearch<'_> {
     /// The history lists the newest entry first. So the search meets the run's manual retries first, and is complete
     /// when it reaches the original run.
     fn scan_page(&mut self, page: FirePage<TrackedOutcome>) -> SearchState {
-        // The API calls a run a "fire". `visit.run` is the id of the run that the visitor has requested.
+        // `visit.run` is the id of the run that the visitor has requested.
         let mut runs_in_progress = page.in_progress.into_iter();
         if let Some(run) = runs_in_progress.find(|run| run.fire_id == self.visit.run) {
             let is_original = !is_manual_retry(run.trigger);
@@ -157,6 +158,7 @@ impl HistorySearch<'_> {
             }
         }
 
+        // The API calls a run a "fire". `page.fires` has the finished ones.
         for entry in page.fires {
             let state = self.scan_finished_entry(entry);
             if state == SearchState::FoundOriginal {
@@ -175,7 +177,7 @@ impl HistorySearch<'_> {
         }
 
         let was_manual_retry = is_manual_retry(entry.outcome.trigger);
-        // If such a retry was set aside for this run, it is newer, so its outcome is shown instead.
+        // If an unsent retry of this run was set aside, use that retry's outcome, because it is newer.
         let outcome = self.latest_outcome(entry.outcome);
         self.found.add_older_entry(outcome, entry.log);
 
@@ -267,6 +269,8 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     let Some((task, history)) = load_task_and_history(&visit).await? else {
         return page_without_history(&visit).await;
     };
+
+    // A manual retry can be in progress (`open`) although the run already has an outcome. The retry is newer.
     let (due_at, trigger) = match (&history.open, &history.outcome) {
         (Some(in_progress), _) => (in_progress.due_at, in_progress.trigger),
         (None, Some(finished)) => (finished.due_at, finished.trigger),
@@ -274,6 +278,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         (None, None) => return page_without_history(&visit).await,
     };
 
+    // The run's HTTP request with its placeholders filled in, if the callback is a template.
     let request = load_rendered_request(&visit, &task).await;
     let output = match history.attempts.last() {
         Some(last_attempt) => JobOutput::read(&visit, last_attempt, history.is_running()).await,

@@ -58,7 +58,8 @@ impl<'a> Runs<'a> {
         }
     }
 
-    /// Loads the list of runs, the chart's statistics and the open failures concurrently, and stores them in `self`.
+    /// Loads the page's sections concurrently, and stores them in `self`: the list of runs, the chart's statistics, and
+    /// the failed runs that still need attention.
     async fn load_sections(&mut self) -> Result<(), PageError> {
         let visit = self.v;
         let range = TimeRange::of(visit)?;
@@ -80,6 +81,7 @@ impl<'a> Runs<'a> {
         listed.entries.splice(..0, in_progress);
 
         self.page = Some(listed);
+        // If the statistics could not be read, they are `None`, and the page shows no error.
         self.stats = stats;
         self.since = range.since.to_string();
 
@@ -116,6 +118,7 @@ async fn read_in_progress(
     wanted_status: RunStatus,
 ) -> Result<Vec<Run>, PageError> {
     let shows_latest = visit.fields.given("page_token").is_none() && range.until.is_none();
+    // The status is running, retrying or finished. The verdict says how a finished run ended.
     let is_filtered_by_state = filter.status.is_some() || filter.verdict.is_some();
     if !shows_latest || is_filtered_by_state {
         return Ok(Vec::new());

@@ -105,7 +105,7 @@ fn show_matches(visit: &Visit, text: &str, timers_with_key: List<TaskInfo>, matc
 
     let mut timers = timers_with_key;
     add_distinct(&mut timers.entries, matches.timers_by_id_prefix.entries);
-    // The search by name makes one request per subset of the timers, and each request can fail.
+    // The search by name makes several requests: for retrying timers, for failed ones, and so on. Each can fail.
     for found in matches.timers_by_name {
         add_distinct(&mut timers.entries, found?.entries);
     }

@@ -41,7 +41,7 @@ pub(crate) fn runs_of(task: &TaskInfo) -> Vec<&Outcome> {
 impl Visit {
     /// Chooses the status badge for a task. The first matching arm wins, so that problems take precedence.
     pub(crate) fn health(&self, task: &TaskInfo) -> Badge {
-        let has_succeeded = runs_of(task).iter().any(|run| run.verdict == Verdict::Delivered);
+        let has_recent_success = runs_of(task).iter().any(|run| run.verdict == Verdict::Delivered);
         let is_overdue = task.unfinished.overdue > 0;
         let has_open_failures = task.unfinished.open_failures > 0;
 
@@ -50,7 +50,7 @@ impl Visit {
             _ if is_overdue => Badge::new("bad", self.t("Overdue")),
             // These two states would look fine, although an earlier failure still needs attention.
             Health::Scheduled | Health::Succeeded if has_open_failures => Badge::new("bad", self.t("Open failure")),
-            Health::Scheduled if has_succeeded && task.definition.schedule.is_recurring() => {
+            Health::Scheduled if has_recent_success && task.definition.schedule.is_recurring() => {
                 Badge::new("good", self.t("Healthy"))
             }
             Health::Running => Badge::new("busy", self.t("Running")),

@@ -72,8 +72,9 @@ impl<'a> TaskDetails<'a> {
 
     /// Loads the page's overview of past runs, and the task's open (unresolved) failures.
     ///
-    /// The overview lists the task's periods. If it has none, or they cannot be loaded, it is a month view. If only the
-    /// overview fails, the page is shown with the error.
+    /// The overview lists the task's periods: the days, weeks or months that its runs process. If there is no such
+    /// list, a view of one month's runs takes its place. If only the overview fails, the page is still shown, with
+    /// the error.
     async fn load_sections(&mut self) -> Result<(), PageError> {
         let visit = self.v;
         let schedule = &self.task.definition.schedule;
@@ -85,7 +86,7 @@ impl<'a> TaskDetails<'a> {
             }
         }
 
-        // The browser's background refresh does not replace the month view, so it need not be loaded then.
+        // The browser's background refresh does not replace the month view, so a refresh need not load it.
         let runs_repeatedly_by_itself = schedule.is_recurring() && !schedule.manual;
         if self.periods.is_none() && runs_repeatedly_by_itself && !visit.is_refresh {
             match Month::read(visit, &self.task).await {
@@ -177,12 +178,14 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
             let mut page = TaskDetails::new(&visit, task);
             page.explanation = Some(explanation);
             page.in_progress = std::mem::take(&mut history.in_progress);
+            // The API calls a run a "fire". These are the finished ones.
             page.fires = List::of(history);
             page.load_sections().await?;
             page
         }
         Err(error) if error.status.is_server_error() => {
             // The task's Raft group may have no leader. Show a possibly stale copy of the task, without its runs.
+            // If that fails too, report the original error.
             let stale_task = task_request.param("consistency", "stale").await.map_err(|_| error)?;
             TaskDetails::new(&visit, stale_task)
         }
@@ -234,6 +237,7 @@ pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
         "skip-next" => send_action(&visit, visit.api.tasks().skip_next(&visit.id)).await?,
         "cancel-run" => cancel_run(&visit).await?,
         "resolve" => resolve_failed_run(&visit).await?,
+        // This is the "Retry" button of a period (a day, week or month that the task processes).
         "retry" => rerun_period(&visit).await?,
 
         // These actions choose their own message or destination.
@@ -299,7 +303,7 @@ async fn delete_task(visit: &Visit) -> PageResult {
     Ok(visit.redirect_with_success("delete", &visit.link_to("/tasks")))
 }
 
-/// Retries at once all of the task's runs that are waiting for their next attempt.
+/// Retries the task's waiting runs now, instead of at the time of their next attempt.
 async fn retry_waiting(visit: &Visit) -> PageResult {
     let task_id = &visit.id;
     let runs = failed::runs_awaiting_retry(visit, task_id).await?;

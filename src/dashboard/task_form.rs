@@ -5,8 +5,8 @@ use crate::visit::Visit;
 use xcron_types::v1::Schedule;
 
 // Values of the schedule type selector, separated by spaces, for `Field::only_if_selected`.
-const RECURRING: &str = "cron every any";
-const RECURRING_OR_FIXED_DELAY: &str = "cron every any fixed_delay";
+const REPEATING_EXCEPT_FIXED_DELAY: &str = "cron every any";
+const REPEATING_TYPES: &str = "cron every any fixed_delay";
 const TYPES_WITH_CRON: &str = "cron any";
 
 /// Builds the empty form for creating (`is_new`) or editing a task. `calendars` are the calendar names to offer.
@@ -141,7 +141,7 @@ fn period_field(visit: &Visit) -> Field {
         .option("week", visit.t("Week"))
         .option("month", visit.t("Month"))
         .help(visit.t("No edit or outage repeats or drops a day, week or month."))
-        .only_if_selected(RECURRING)
+        .only_if_selected(REPEATING_EXCEPT_FIXED_DELAY)
 }
 
 /// The fields for the tasks to wait for, and for the options of a task that processes one period (a day, week or month)
@@ -195,13 +195,13 @@ fn schedule_option_fields(visit: &Visit) -> Vec<Field> {
             .only_if_selected("every"),
         Field::new("start_at", Kind::Time, visit.t("No runs before"))
             .json_path("schedule.start_at")
-            .only_if_selected(RECURRING_OR_FIXED_DELAY),
+            .only_if_selected(REPEATING_TYPES),
         Field::new("end_at", Kind::Time, visit.t("No runs from"))
             .json_path("schedule.end_at")
-            .only_if_selected(RECURRING),
+            .only_if_selected(REPEATING_EXCEPT_FIXED_DELAY),
         Field::new("max_runs", Kind::Number, visit.t("Maximum number of runs"))
             .json_path("schedule.max_runs")
-            .only_if_selected(RECURRING_OR_FIXED_DELAY),
+            .only_if_selected(REPEATING_TYPES),
         Field::new("overlap", Kind::Choice, visit.t("If the previous run is not done"))
             .unset_option(visit.t("Default"))
             .option("queue_one", visit.t("Wait for it"))
@@ -218,7 +218,7 @@ fn schedule_option_fields(visit: &Visit) -> Vec<Field> {
         Field::new("exclude", Kind::Json, visit.t("Exclusions (JSON)"))
             .json_path("schedule.exclude")
             .example(r#"[{"cron": "* * * * SAT,SUN"}]"#)
-            .only_if_selected(RECURRING),
+            .only_if_selected(REPEATING_EXCEPT_FIXED_DELAY),
     ]
 }
 

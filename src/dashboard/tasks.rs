@@ -120,19 +120,20 @@ pub(crate) async fn schedules(visit: Arc<Visit>) -> PageResult {
     let mut filters = visitor_filters(&visit);
     filters.push(("kind", "periodic"));
 
-    let token = visit.fields.given("page_token");
+    let page_token = visit.fields.given("page_token");
     let filters_sorted_by_name = [&filters[..], &[("order", "name")]].concat();
-    let listing = rows(&visit, &filters_sorted_by_name, token, ROWS);
+    let listing = rows(&visit, &filters_sorted_by_name, page_token, ROWS);
     let (sorted, counts) = join(listing, count_for_all_tabs(&visit, &filters)).await;
 
     // The API refuses to sort a very large number of tasks. So after an error, ask again without sorting.
     let is_unsorted = sorted.is_err();
     let page = if is_unsorted {
-        rows(&visit, &filters, token, ROWS).await
+        rows(&visit, &filters, page_token, ROWS).await
     } else {
         sorted
     };
 
+    // Each tab filters by one value of `health`. The empty value sets no filter.
     let tab = |text, health| health_tab(text, health, counts.as_ref());
     let tabs = vec![
         tab(visit.t("All"), ""),

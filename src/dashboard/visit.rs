@@ -106,6 +106,7 @@ impl Visit {
             who,
             cluster_activity: None,
             fields: Fields::default(),
+            // These two come from a route such as `/tasks/{id}/runs/{run}`. Each is empty if the route lacks it.
             id: path_parameters.remove("id").unwrap_or_default(),
             run: path_parameters.remove("run").unwrap_or_default(),
             here: request
@@ -124,6 +125,7 @@ impl Visit {
 
         visit.read_fields(request).await;
         if visit.has_cluster_wide_access() {
+            // Pages can be shown without the cluster's activity, so ignore an error.
             visit.cluster_activity = visit.api.activity().await.ok();
         }
         Arc::new(visit)

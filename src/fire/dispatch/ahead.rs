@@ -114,7 +114,7 @@ struct Preconnects {
 }
 
 impl Preconnects {
-    fn drop_finished_tasks(&mut self) {
+    fn drop_finished_futures(&mut self) {
         while self.tasks.try_join_next().is_some() {}
     }
 
@@ -135,12 +135,13 @@ impl Dispatcher {
 
         loop {
             tokio::time::sleep(until_next_second(parts.clock.as_ref())).await;
-            preconnects.drop_finished_tasks();
+            preconnects.drop_finished_futures();
             let Some(now) = self.scan_time_if_runs_may_start() else {
                 continue;
             };
 
             let flow_forecasts = self.forecast_flows(now.wall_ms);
+            // The limiter requests the rate-limit slots.
             self.announce_to_limiter(&flow_forecasts, now);
 
             preconnects.forget_due_times_before(now.wall_ms);
@@ -216,6 +217,8 @@ impl Dispatcher {
     /// Counts the runs that are due in the next few seconds, by flow and due time. To bound the cost, forecasts at most
     /// [`WATCHED_FLOWS_MAX`] flows.
     fn forecast_flows(&self, now_ms: u64) -> BTreeMap<FlowKey, FlowForecast> {
+        // A connection may be opened `preconnect_ms` before its run is due. Look further than that, to cover the time
+        // until the next scan.
         let to_ms = now_ms + self.0.parts.bursts.preconnect_ms + SCAN_OVERLAP_MS;
         let mut forecasts = BTreeMap::<FlowKey, FlowForecast>::new();
 
@@ -306,9 +309,11 @@ impl Dispatcher {
     ) -> Result<(), StoreError> {
         let connections_max = self.preconnect_limit(flow_key);
         if connections_max == 0 {
+            // The flow is paused, or this node is configured not to connect in advance.
             return Ok(());
         }
         let Some(task) = self.read_sample_task(flow)? else {
+            // The task was deleted, or this node no longer stores its Raft group.
             return Ok(());
         };
         // An at-most-once run always opens a connection of its own.
@@ -335,8 +340,8 @@ impl Dispatcher {
         group.store().task(task_key)
     }
 
-    /// Returns a future that opens connections to the host until there are `total` of them, ahead of the monotonic time
-    /// `due_at`. The future then records whether the host was reachable.
+    /// Returns a future that opens connections to the host until there are `total` of them, and then records whether
+    /// the host was reachable. `due_at` is when the connections will be needed, by the monotonic clock.
     fn connect_until_total(
         &self,
         host: &HostForecast,
@@ -382,6 +387,7 @@ impl Dispatcher {
             failure = Some((failed_at_ms, reason));
         }
 
+        // Unlike the wall-clock time `failed_at_ms`, `now` only serves to evict the least recently used statistics.
         let now = parts.clock.monotonic();
         let mut flow_statistics = self.0.flow_statistics.lock();
         for &flow in flows {
@@ -396,27 +402,28 @@ fn hash_namespace_and_host(namespace: &str, url: &str) -> HostKey {
     target_in(scope, url)
 }
 
-/// Selects the due times that need more connections than earlier requests will leave open, each with its number of
-/// requests. For example, of closely spaced due times with 10, 5 and 20 requests, it selects the first and the last.
-fn due_times_with_rising_demand(counts_by_due_ms: &BTreeMap<u64, usize>) -> impl Iterator<Item = (u64, usize)> {
+/// Selects the due times that need more connections than earlier ones will leave open. Returns each with its
+/// demand, the number of connections that it needs. For example, of closely spaced due times that need 10, 5 and 20,
+/// it selects the first and the last.
+fn due_times_with_rising_demand(demand_by_due_ms: &BTreeMap<u64, usize>) -> impl Iterator<Item = (u64, usize)> {
     let mut open_connections = 0;
     let mut previous_ms = 0;
 
-    let needs_more = move |&(at_ms, requests): &(u64, usize)| {
+    let needs_more = move |&(at_ms, demand): &(u64, usize)| {
         // After a long gap, the idle connections may have been closed.
         if at_ms - previous_ms >= REUSE_GAP_MS {
             open_connections = 0;
         }
         previous_ms = at_ms;
 
-        let lacks_connections = requests > open_connections;
-        open_connections = requests.max(open_connections);
+        let lacks_connections = demand > open_connections;
+        open_connections = demand.max(open_connections);
         lacks_connections
     };
 
-    counts_by_due_ms
+    demand_by_due_ms
         .iter()
-        .map(|(at_ms, requests)| (*at_ms, *requests))
+        .map(|(at_ms, demand)| (*at_ms, *demand))
         .filter(needs_more)
         .take(DUE_TIMES_MAX)
 }

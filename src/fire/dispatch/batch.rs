@@ -203,15 +203,15 @@ impl DueRunSearch {
             // `count_max` limits this call, and `per_group_max` the flow's total of queued and in-flight runs.
             let tickets = timers.take_due_of(self.flow, self.now_ms, count_max, self.per_group_max);
 
-            // Register the flow as active in its namespace. The namespace's limit on flows only restricts runs that
-            // wait in a queue, so it can be ignored for these, which go straight to a batch.
+            // Count the flow towards its namespace's limit on flows. That limit only restricts runs that wait in a
+            // queue. These runs are offered straight to a batch, so ignore the result.
             let _is_within_limit = timers.admit(self.flow, &self.namespace);
             tickets
         };
         let tickets = window.with(take_due).unwrap_or_default();
 
         if !tickets.is_empty() {
-            // The group's loop may now need to load more of the flow's timers from disk.
+            // Wake the loop that refills the window, which may now need to load more of the flow's timers from disk.
             window.wake();
         }
         tickets
@@ -232,9 +232,11 @@ impl Dispatcher {
         let parts = &self.0.parts;
         let flow = first_run.flow();
         let batch_kind = first_task.batch_kind();
+        // `batch_max` is `None` if the task allows no batches.
         let room = usize::from(first_task.batch_max.unwrap_or(0)).saturating_sub(member_count);
 
-        // A run's kind is `Unknown` until its task has been read. Take such a run too: it is checked when it joins.
+        // Runs of the same `batch_kind` have the same URL, headers and other request settings. A run's kind is
+        // `Unknown` until its task has been read. Take such a run too: it is checked when it joins.
         let may_join = |run: &WaitingRun| run.batch_kind == BatchKind::Unknown || run.batch_kind == batch_kind;
         let mut candidates = self.0.queues.lock().take_for_batch(flow, room, may_join);
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
@@ -281,8 +283,10 @@ impl Dispatcher {
         }
     }
 
-    /// Sends one batch request, and records the outcome of each run in it. The batch consists of `first`, a started run
-    /// of `task`, and those `candidates` that fit. The other candidates return to their queue.
+    /// Sends one batch request, and records the outcome of each run in it. The batch consists of `first` and those
+    /// `candidates` that fit. The other candidates return to their queue.
+    ///
+    /// `first` is a run of `task` that has left the queue, but has sent nothing yet.
     pub(super) async fn gather_and_send_batch(
         &self,
         first: ActiveRun,
@@ -366,7 +370,8 @@ impl Dispatcher {
                 }
             }
 
-            // If all were accepted, either no place is free or no more runs were due.
+            // Only a rejection makes another round worthwhile. The candidates were fetched to fill all free places, so
+            // if all were accepted, either no place is left or no more runs were due.
             let has_rejected_any = rejected.len() > rejected_before;
             if !has_rejected_any || batch.is_full || tried_count >= CANDIDATES_TRIED_MAX {
                 break;
@@ -392,6 +397,7 @@ impl Dispatcher {
             return JoinResult::Rejected(candidate.with_batch_kind(task.batch_kind()));
         }
 
+        // The run needs room both in the request's body and in its namespace's memory budget for batches.
         let has_reserved = self.try_reserve_bytes(batch, &task);
         if !has_reserved {
             batch.is_full = true;
@@ -440,15 +446,15 @@ impl Dispatcher {
     /// Prepares a run that the dispatcher has started (`active`) for a batch, by finding the attempt that its `task`
     /// should make now. If there is nothing to send, finishes the run and returns `None`.
     async fn prepare_member(&self, active: ActiveRun, task: Box<LoadedTask>) -> Option<Member> {
-        let action = self.decide_step(&active.group, active.run, &task).await;
+        let step = self.decide_step(&active.group, active.run, &task).await;
 
-        match action {
+        match step {
             Step::Due {
                 attempt,
                 is_only_due_attempt,
             } => self.member_unless_skipped(active, task, attempt, is_only_due_attempt),
             Step::ReloadTask => {
-                // `task` is out of date. Make it due again, so that it is queued anew and read afresh.
+                // This copy of the task is out of date. Have the run queued again, so that its task is read afresh.
                 self.finish_unsent(active, AttemptReport::without_outcome(REVISIT_AT_ONCE));
                 None
             }
@@ -469,7 +475,7 @@ impl Dispatcher {
         is_only_due_attempt: bool,
     ) -> Option<Member> {
         // A task makes one attempt at a time. If it has more that are due, the dispatcher must come back to the task as
-        // soon as this one has ended.
+        // soon as this one has ended. Otherwise no extra visit is needed.
         let next_step: NextStep = if is_only_due_attempt {
             NextStep::Nothing
         } else {

@@ -108,6 +108,10 @@ impl Dispatcher {
     ///   with the backlog from before the span.
     ///
     /// Reads about `rows_max` stored timers from some of the Raft groups, and extrapolates to the whole cluster.
+    /// `directory` holds the flow's rate limits and its namespace's quota.
+    ///
+    /// Returns `None` if no runs are found. For a delay warning, also returns `None` if the flow is paused or its speed
+    /// is unknown.
     pub async fn burst(
         &self,
         (directory, flow_key): (&Directory, &str),
@@ -145,8 +149,9 @@ impl Dispatcher {
     /// Estimates the flow's last burst within the query's time span, including the earlier runs that are queued ahead
     /// of it. Returns `None` if the span seems to have no runs, or if the time to send a run cannot be predicted.
     async fn find_delaying_burst(&self, query: &BurstQuery<'_>) -> Result<Option<Burst>, StoreError> {
-        // Choose the Raft groups to sample, and work out how long it takes to send one run.
         let search = self.plan_burst_search(query, Goal::DelayWarning);
+
+        // Work out how long it takes to send one run.
         let mut capacity = self.sending_capacity(query.directory, query.flow_key, &search);
         let Some((ns_per_run, _bottleneck)) = capacity.run_ns() else {
             // The flow is paused, or its speed is unknown.
@@ -176,10 +181,10 @@ impl Dispatcher {
     /// Plans a search for a burst of the flow's runs. Chooses the Raft groups to sample, starting with those that this
     /// node leads.
     fn plan_burst_search(&self, query: &BurstQuery<'_>, goal: Goal) -> BurstSearch {
-        // The query names the flow by a string, but timers store only a hash of it.
+        // The query names the flow by a string, but timers store only a hash of it, which they call the target.
         let flow: FlowKey = target_of_flow(query.flow_key);
         let (mut groups, led_group_count) = self.local_groups_with_led_first();
-        // A node has an entry in `windows` for every group of the cluster, even those that it does not store.
+        // `windows` (the in-memory timers) has an entry for every group of the cluster, even those stored elsewhere.
         let cluster_group_count = self.0.parts.windows.count();
 
         if goal == Goal::DelayWarning {
@@ -275,8 +280,8 @@ impl BurstSearch {
         sample.rows >= self.rows_max
     }
 
-    /// Counts the flow's runs within the span in one Raft group after another, until the sample is large enough. Gives
-    /// up if the first `empty_groups_max` groups have none.
+    /// Counts the flow's runs that are due within `self.span_ms`. Reads one Raft group after another, until the sample
+    /// is large enough. Gives up if the first `empty_groups_max` groups have no such runs.
     async fn sample_span(&self, empty_groups_max: u64) -> Result<Sample, StoreError> {
         let mut sample = Sample::default();
 
@@ -287,7 +292,8 @@ impl BurstSearch {
                 break;
             }
 
-            // A leader's store is always consistent. A follower must first apply its pending log entries.
+            // A leader's store is always consistent. On a follower, `is_readable` first tries to apply the pending log
+            // entries. A group that is still unreadable is left out of the sample.
             if group.leads().is_some() || group.is_readable().await {
                 sample.add_group(group, self.flow, &self.span_ms, self.rows_max).await?;
             }
@@ -297,6 +303,9 @@ impl BurstSearch {
     }
 
     /// Samples the runs that are due before the span, and could still be queued when it begins.
+    ///
+    /// Only a search for a delay warning calls this. Its groups are all led by this node, so they need no check that
+    /// they are readable.
     async fn sample_earlier(&self) -> Result<Sample, StoreError> {
         let to_ms = self.span_ms.start;
         let mut sample = Sample::default();
@@ -368,6 +377,7 @@ impl Sample {
     /// unless both allow batches and could share a request.
     fn batch_max(&self) -> Result<u16, StoreError> {
         let Some(tasks) = &self.first_and_last_task else {
+            // The sample has no runs.
             return Ok(1);
         };
         let [first, last] = tasks.each_ref().map(|(group, key)| group.store().task(*key));
@@ -390,7 +400,7 @@ impl Sample {
     }
 
     /// Adds one Raft group's runs of `flow` that are due within `span_ms` to the sample. Stops after reading about
-    /// `rows_max` timers.
+    /// `rows_max` timers. Each timer is one row in the store, and the timers of other flows count too.
     async fn add_group(
         &mut self,
         group: &Group,

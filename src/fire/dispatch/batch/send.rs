@@ -87,7 +87,7 @@ impl BatchRequest {
         let rejected_runs = response_rules.batch.clone();
         let response_handling = Extras {
             reading: response_rules,
-            // Only a long job needs a URL to report to.
+            // This URL is only for a long job, whose receiver responds 202 and reports the outcome later.
             report_to: None,
         };
 
@@ -206,8 +206,9 @@ impl Dispatcher {
         batch.requeue_unsent_and_finish()
     }
 
-    /// Waits for any DNS lookup, and then removes the runs that may no longer start. Returns the present time if the
-    /// remaining runs can be sent, and `None` if none remain or this node cannot send now.
+    /// Waits for any DNS lookup, and then removes the runs that may no longer start, such as those of deleted tasks.
+    /// Returns the present time if the remaining runs can be sent, and `None` if none remain or this node cannot send
+    /// now.
     async fn prepare_to_send(&self, batch: &mut OutgoingBatch) -> Option<u64> {
         let parts = &self.0.parts;
 
@@ -235,7 +236,8 @@ impl Dispatcher {
             response_handling,
             rejected_runs,
         } = self.build_batch_request(members, now_ms);
-        let first_attempt = members[0].task_and_attempt();
+        // `deliver` takes a single task and attempt, so those of the first member stand for the whole batch.
+        let first_member = members[0].task_and_attempt();
 
         let began = self.0.parts.clock.monotonic();
         let (pre_send_check, refusals) = self.build_pre_send_check(permit_holder, members);
@@ -244,7 +246,7 @@ impl Dispatcher {
         // - `refusals`, before sending: the runs that this node may no longer send, such as those of deleted tasks.
         // - `rejected_runs`, from the response: the runs that the receiver did not accept.
         let ((result, captured), connection_info) = self
-            .deliver(permit_holder, first_attempt, request, response_handling, pre_send_check)
+            .deliver(permit_holder, first_member, request, response_handling, pre_send_check)
             .await;
 
         Exchange {
@@ -258,7 +260,8 @@ impl Dispatcher {
         }
     }
 
-    /// Turns every member into a report, now that the batch's request has ended.
+    /// Handles the end of the batch's request. Moves each run from `batch.members` to `batch.reports`, where it is
+    /// paired with its task's next step and any outcome.
     ///
     /// `answer` is the HTTP status or the network error, and `exchange` has the request's timing and other details.
     /// `is_sent` says whether any of the request may have reached the receiver.
@@ -360,7 +363,7 @@ impl Dispatcher {
         let first = &members[0];
         Attempt {
             body: batch::body(members.iter().map(Member::item)).into(),
-            // This becomes the `webhook-id` header. It normally identifies the run, but a batch has several.
+            // The `webhook-id` header normally carries the run's id. A batch has several runs, so it gets a random id.
             fire_id: random_id.into(),
             // Retries avoid pooled connections, which the receiver may be closing at this very moment.
             needs_own_connection: members.iter().any(Member::is_retry),

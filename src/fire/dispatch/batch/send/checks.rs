@@ -61,6 +61,7 @@ impl Dispatcher {
     pub(super) fn check_and_mark_in_flight(&self, GroupRuns { group, runs }: &GroupRuns) -> Vec<Verdict> {
         let parts = &self.0.parts;
         let node_may_send = !self.0.is_stopping.load(Ordering::SeqCst) && group.may_fire();
+        // This is `None` while the clock is not trusted, as after a jump. Every run is then refused.
         let trusted_now_ms = parts.trusted_clock.wall_ms();
 
         let check_runs = |window: &mut Window| {
