@@ -51,7 +51,7 @@ pub fn decide_claimed<E>(
     } else {
         None
     };
-    // If the sender cannot tell whether the work was done, a rerun could repeat that work.
+    // Do not rerun the job if the sender cannot tell whether the work was done, because a rerun could repeat that work.
     if sender.is_in_doubt
         && let Some(JobOp::Finish { ending, .. }) = &mut store_op
     {
@@ -116,8 +116,8 @@ fn claim_response(
         Ruling::Late(worker) => must_late_worker_stop(worker, report),
     };
 
-    // A worker must stop if the job itself is unwanted, as after a cancellation, or if only this worker is.
-    // Start from the response that the report would get without claims.
+    // `response` ignores claims. It tells the worker to stop only if the job itself is unwanted, as after a
+    // cancellation. The worker must also stop if the job is wanted, but not from this sender.
     let mut job_response = response(Some(state), ticket, report);
     let is_job_unwanted = job_response.cancel;
     let must_stop = is_job_unwanted || is_sender_unwanted;

@@ -38,7 +38,7 @@ impl JobStanding {
         // Otherwise the run is over, and its outcome may still be in the task's history.
         match state.outcomes.iter().rfind(|outcome| outcome.fire == ticket.fire) {
             Some(outcome) => Self::Ended {
-                // The run may have ended before the ticket's attempt was recorded, so its count can be too low.
+                // `outcome.attempts` is too low if the run ended before the ticket's attempt was recorded.
                 attempt: outcome.attempts.max(ticket.attempt),
                 reason: outcome.reason,
             },
@@ -104,7 +104,7 @@ pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, at
     }
 
     // The attempt is newer than all ended jobs. If its run is unfinished, it belongs to the running job, if any.
-    // If the schedule has changed since the task's `revision`, an unfinished run with the key `fire` is another run.
+    // The schedule must be the same as in `revision`, because a new schedule can have another run with the key `fire`.
     if has_same_schedule(state, revision)
         && let Some(run) = unfinished_run(state, fire)
     {

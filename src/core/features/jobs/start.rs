@@ -19,8 +19,8 @@ pub(super) fn mark_job_running(state: &mut TaskState, ticket: &JobTicket, at_ms:
     // Read the run's attempts while the run is still in the task.
     let attempts = attempt_count(state, ticket);
 
-    // The run is taken out of the task here, and put back below as running. Taking a new run also advances the
-    // schedule, which records any skipped due times with `at_ms` and in `metrics`.
+    // Take the run out of the task, to put it back below as running. If the run was not stored yet, this also moves the
+    // schedule past it, and records any due times that are skipped on the way.
     let Some(mut run) = take_run(state, ticket, at_ms, metrics) else {
         // The run is over.
         return false;
@@ -87,8 +87,8 @@ fn drop_outdated_skips(run: &mut FireRef, state: &TaskState) {
     }
 }
 
-/// Builds the ticket that identifies the job of an `attempt` that got an HTTP 202 response. A ticket is what it takes
-/// to record a job as running.
+/// Builds the ticket for the job that a receiver has accepted, by responding to `attempt` with HTTP 202. The ticket
+/// identifies the job, and has the data needed to record it as running.
 pub(super) fn ticket_of_attempt(attempt: &Settle, time_limits: JobTerms) -> JobTicket {
     let attempted_run = &attempt.of;
     JobTicket {
@@ -106,7 +106,7 @@ pub(super) fn ticket_of_attempt(attempt: &Settle, time_limits: JobTerms) -> JobT
 
         terms: time_limits,
 
-        // Starting a job reads neither of these fields.
+        // Starting a job needs neither the report URL's expiry nor `edits`, which serves to derive the run's id.
         expire_ms: 0,
         edits: 0,
     }

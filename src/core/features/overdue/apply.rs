@@ -50,7 +50,7 @@ impl<V: View> Batch<'_, V> {
         Ok(false)
     }
 
-    /// Resumes a task. If the pause had a planned end, also stores when it ended.
+    /// Resumes a task. If the pause had a planned end, also stores when it ended, unless the resume had no effect.
     ///
     /// That time keeps a planned pause from raising overdue alerts. For example, if a task is paused until 12:00, a run
     /// that was due at 09:00 is by default not overdue until 12:15.
@@ -99,7 +99,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
 
-        // Unlike `state.failed`, this count includes the failed runs that a client is retrying.
+        // `state.failed.len()` could be too low, because one record there can stand for several failures.
         let open_failures = state.open_failures();
 
         // `extract` is the state's copy of facts about the task. It lacks the id only in tests.

@@ -65,11 +65,13 @@ fn setting_that_blocks_runs(task: Option<&Task>, directory: &Directory) -> Optio
     if directory.holds_firing() {
         return Some(Cause::Held);
     }
+    // Skip building the flow keys if no flow has settings, and so none is paused.
     if directory.flows.is_empty() {
         return None;
     }
 
     let Task { id, definition, .. } = task?;
+    // Several flows can govern one task, and pausing any of them blocks its runs.
     let flow_keys = governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
     let is_paused = |key: &&String| directory.flows.get(*key).is_some_and(|limits| limits.pause.is_some());
     let paused_key = flow_keys.iter().find(is_paused)?;
@@ -305,7 +307,7 @@ fn unfinished_runs(state: &TaskState) -> impl Iterator<Item = UnfinishedWork> {
 
 /// The run for the task's next due time, if that time has come.
 fn next_run_if_due(state: &TaskState, now_ms: u64) -> Option<UnfinishedWork> {
-    // With a fixed delay, the next due time is not firm until the previous run has ended.
+    // Some schedules count each due time from the end of the previous run. Their next due time is not firm until then.
     let due_ms = state.firm_next_due_ms()?;
     if due_ms > now_ms {
         return None;
@@ -340,8 +342,8 @@ fn requested_ms(state: &TaskState, live: &LiveFire) -> u64 {
         return attempt.at_ms;
     }
 
-    // Otherwise, guess the task's latest client request. Ignore those after a known attempt, since they cannot have
-    // caused the run.
+    // Otherwise, assume that the task's latest client request created the run. A request that came after one of the
+    // run's attempts cannot have, so ignore those.
     let oldest_attempt_ms = oldest_kept_attempt.map(|attempt| attempt.at_ms);
     match last_client_request_ms(state, oldest_attempt_ms) {
         // A run is never late before its due time.

@@ -102,8 +102,9 @@ impl Assessment<'_> {
         Some(self.task_finding(task, "coarse_schedule", message))
     }
 
-    /// For each parent task listed in `needs`, returns its id and a finding that says that it is missing. The caller
-    /// checks which parents exist, and reports only the findings of the others.
+    /// Prepares a "parent is gone" finding for every parent task listed in `needs`, paired with the parent's id.
+    ///
+    /// This does not check whether a parent exists. The caller does, and reports only the findings of missing parents.
     pub fn findings_if_parents_are_gone(&self) -> Vec<(String, HealthFinding)> {
         let Some(task) = self.task else { return Vec::new() };
         let has_ended = self.state.life != Life::Pending;

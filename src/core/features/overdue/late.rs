@@ -80,7 +80,8 @@ impl<'a> FinishedRun<'a> {
         let task = self.task?;
         let period_dates = Dates::of(task)?;
 
-        // A period that waits for other tasks is due only once they are done.
+        // A period that waits for other tasks is due only once they are done, so its time in the schedule does not
+        // count.
         let parent_tasks = &task.definition.period.as_ref()?.needs;
         if !parent_tasks.is_empty() {
             return None;
@@ -185,7 +186,8 @@ fn late_finding(
         return None;
     }
 
-    // One-shots are left unnamed, so that the many that are late after an outage share one finding per target.
+    // Name the task only if it is recurring. The many one-shots that are late after an outage then share one finding
+    // per target.
     finding.recurring = run.state.is_recurring();
     if finding.recurring {
         let id_without_namespace = run.task_id.id();

@@ -65,9 +65,10 @@ impl Assessment<'_> {
     fn reminder(&self, reported_before: &OverdueMarks, rule: &GroupRule, overdue: &[&UnfinishedWork]) -> Reminder {
         let now_ms = self.context.now_ms;
         let last_notified_ms = if self.has_reported_any_work(reported_before) {
+            // The time of the latest reminder, or of the first alert if there has been no reminder.
             reported_before.reminded_ms
         } else {
-            // No time is stored before the first report, so work it out.
+            // None of the work has been reported as overdue yet, but `rule` may have alerted about it as a failure.
             self.first_alert_ms(rule, overdue)
         };
 
@@ -113,11 +114,17 @@ impl Assessment<'_> {
 
     /// Adds up to two events for `rule` to `report`: an alert about the overdue work that the rule has not reported
     /// yet, and, if `is_reminder_due`, a reminder of the periods that are still overdue.
-    fn add_events(&self, rule: &GroupRule, marks: &OverdueMarks, is_reminder_due: bool, report: &mut OverdueReport) {
+    fn add_events(
+        &self,
+        rule: &GroupRule,
+        reported_before: &OverdueMarks,
+        is_reminder_due: bool,
+        report: &mut OverdueReport,
+    ) {
         let mut newly_overdue = Vec::new();
         let mut still_overdue = Vec::new();
         for item in self.overdue() {
-            if !self.was_notified(rule, marks, item) {
+            if !self.was_notified(rule, reported_before, item) {
                 newly_overdue.push(item);
             } else if is_reminder_due && is_period(item) {
                 still_overdue.push(item);
@@ -225,8 +232,8 @@ impl Assessment<'_> {
         let task_id = self.task_id()?;
         let count = items.len() as u64;
 
-        // A paused flow normally gets the advice `flow resume NAME`. But the name can be a URL, and alerts garble URLs
-        // to prevent link previews. Suggest `flow list` then, which needs no name.
+        // If the task's flow is paused, the advice is `flow resume NAME`. But the name can be a URL, and alerts garble
+        // URLs to prevent link previews. In that case suggest `flow list`, which needs no name.
         let mut advice = oldest.advice(task_id, self.state);
         if matches!(&oldest.cause, Cause::FlowPaused(flow) if flow.contains("://")) {
             advice.command = namespace_command(task_id.namespace(), "flow list");

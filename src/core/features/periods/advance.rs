@@ -89,9 +89,10 @@ fn record_results(
     // A job can report success even after its run has been recorded as failed.
     succeeded.extend(close_late_successes(ledger, before, state, at_ms));
 
+    // After a restore, a job that was taken over from the old cluster is not yet marked as running in the ledger.
     record_running_jobs(ledger, state);
 
-    // A job can also report that its failed run may have done the work anyway.
+    // After its run has failed, a job can also report that the work may be done after all.
     record_failures_that_may_be_done(ledger, state);
     succeeded
 }
@@ -193,8 +194,8 @@ fn is_superseded(ledger: &PeriodLedger, fire: FireKey) -> bool {
 /// Records how a run ended in the ledger entry of its period. Returns the period if the run's success has completed it.
 fn record_outcome(ledger: &mut PeriodLedger, state: &mut TaskState, outcome: Outcome) -> Option<ClosedPeriod> {
     let Some(period) = outcome.fire.trigger.period() else {
-        // This outcome belongs to no period. It may be a skipped due time, whose periods the next due time starts
-        // instead. If the schedule has no next one, add one.
+        // This outcome belongs to no period, but it may record a skipped due time. The periods of a skipped due time
+        // start at the next one, so there must be a next one.
         add_due_time_if_last_was_skipped(state, &outcome);
         return None;
     };
@@ -266,6 +267,7 @@ pub(super) fn close_period(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64
         return None;
     }
 
+    // A period can be open without having an entry, for example if it was missed. Its time span and note stay empty.
     let entry = ledger.mark_succeeded(run.index);
     let (span_ms, note) = entry.map(|entry| (entry.span_ms, entry.note)).unwrap_or_default();
     Some(ClosedPeriod {
@@ -291,6 +293,7 @@ pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: 
 /// that job's deadline.
 fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<SilentJob> {
     for job in &state.tracking.executions {
+        // `is_in_doubt` means that the job has sent no final report, so its result is unknown.
         let may_be_working = job.is_in_doubt && job.status == ExecutionStatus::Silent && job.deadline_ms > at_ms;
         if !may_be_working {
             continue;
@@ -330,7 +333,8 @@ fn start_next_period(ledger: &mut PeriodLedger, state: &mut TaskState, at_ms: u6
         return;
     };
 
-    // The run is due no earlier than now, so the time spent waiting counts neither as lateness nor toward `max_age`.
+    // The run is due no earlier than now, so the period's wait counts neither as lateness nor toward the run's age
+    // limit (`max_age`).
     let due_ms = entry.not_before_ms.max(at_ms);
     let run_number = state.next_number();
 
@@ -363,8 +367,8 @@ fn next_ready_period(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Op
         u32::MAX
     };
 
-    // A long queue stores its tail, the backlog, compressed. Those periods only wait behind the last uncompressed one,
-    // so there is no need to unpack them.
+    // The ledger compresses the tail of a long queue (the backlog). None of those periods can be next, because they all
+    // wait behind the last uncompressed one.
     let oldest_first = ledger.entries.without_backlog();
     let ready = oldest_first
         .take_while(|entry| entry.run.index <= last_allowed)

@@ -46,8 +46,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(DECIDE_AGAIN);
         };
 
-        // After a restore, `PutInDoubt` marks the periods that the old cluster may have run. Note the time of the first
-        // such change, because the old cluster may have run until then.
+        // After a restore, `PutInDoubt` marks the periods that the old cluster may have run. The time of the first such
+        // change counts as the time of the restore, until which the old cluster may have kept running.
         if matches!(op.change, Change::PutInDoubt(_)) {
             self.record_restore_time_once(restore_row, latest_restore, op.stamp.at_ms)?;
         }
@@ -94,7 +94,8 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = &mut loaded.state else { return Ok(()) };
 
         let at_ms = operation_time_ms(op, state);
-        // After a resume or a schedule change, ask the leader to start past periods without waiting for a due time.
+        // After a resume or a schedule change, periods may be due already. Ask the leader to start them now, rather
+        // than at the next due time.
         request_catch_up_if_resumed_or_rescheduled(state, op, at_ms);
 
         let progress = advance_periods(state, first_new_outcome, at_ms, metrics);
@@ -136,7 +137,8 @@ impl<V: View> Batch<'_, V> {
         let first_index = ledger.map_or(0, |ledger| ledger.first);
 
         for closed in periods {
-            // A client can run a period that precedes the ledger's first one. The list does not show those once closed.
+            // The list begins at the ledger's first period. A client can run an earlier one, but its details are not
+            // kept.
             if closed.run.index < first_index {
                 continue;
             }
@@ -284,8 +286,8 @@ impl LedgerEditor<'_> {
         if let Some(advance) = due_times.schedule_advance {
             advance_schedule(self.state, first_due_ms, advance);
         } else {
-            // There is nothing to advance: a pause or an edit has done that, and left a queued run as a placeholder for
-            // the due time. Remove the placeholder.
+            // A pause or an edit has already moved the schedule past the due time, and left a queued run as a
+            // placeholder for it. Remove the placeholder.
             let queued_run = FireKey::scheduled(first_due_ms);
             self.state.live.retain(|run| run.fire != queued_run);
         }
@@ -342,11 +344,11 @@ impl LedgerEditor<'_> {
     /// Applies a review to the ledger, and returns the periods that it has closed as skipped.
     ///
     /// A review lists the changes to periods that follow from an edit, a resume, a calendar change or the end of the
-    /// schedule. The leader computes it when the ledger asks for one.
+    /// schedule. The leader computes it.
     fn apply_review(&mut self, review: &Review) -> Vec<ClosedPeriod> {
-        // Two kinds of period must not run until a person has checked them, so their entries are already marked as
-        // failed. `in_doubt` may have run unrecorded. `late_workdays` were days off, and became workdays only after a
-        // later run had covered them.
+        // Two kinds of period may be done already, so a person must check them. Their entries arrive marked as failed.
+        // - `in_doubt`: the task ran while it had no `period` setting, so the ledger did not record those runs.
+        // - `late_workdays`: for example, Saturday became a workday after Monday's run had processed the weekend.
         for entry in review.in_doubt.iter().chain(&review.late_workdays) {
             self.ledger.insert(entry.clone());
         }
@@ -355,7 +357,8 @@ impl LedgerEditor<'_> {
 
         self.add_due_periods(&review.due_periods);
 
-        // Stop asking for a review. If this one has handled the end of the schedule, stop waiting for that end too.
+        // Mark the review as done, so that the leader does not repeat it. The same goes for the schedule's end, if this
+        // review has handled it.
         let has_schedule_ended = review.has_ended;
         clear_review_request(self.ledger, has_schedule_ended);
 
@@ -413,6 +416,9 @@ impl LedgerEditor<'_> {
     }
 
     /// Marks every unfinished period as failed with the reason `Restored`, and reports them as one failure.
+    ///
+    /// The cluster that the ledger was restored or imported from may have run these periods. Marking them as failed
+    /// keeps them from running again until a client asks.
     fn fail_unfinished_periods(&mut self) {
         // `entries` holds only the unfinished periods, oldest first.
         let unfinished = &mut self.ledger.entries;
@@ -484,7 +490,8 @@ fn due_times_consumed_by(change: &Change) -> Option<ConsumedDueTimes> {
     }
 }
 
-/// Whether the first of `due_times` still waits to be handled. Always false while the task is paused.
+/// Whether the leader may still handle the first of `due_times`. It may not if that time is no longer pending, or if
+/// the task is paused.
 fn is_still_pending(state: &TaskState, due_times: ConsumedDueTimes) -> bool {
     if state.pause.is_some() {
         return false;

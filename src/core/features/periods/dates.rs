@@ -38,7 +38,8 @@ impl<'t> Dates<'t> {
             _ => None,
         };
 
-        // This fails if the task names a calendar whose dates have not been loaded.
+        // `timetable()` fails if the task names a calendar whose dates have not been loaded. It gives `Ok(None)` for a
+        // one-shot.
         let timetable = task.timetable().ok()?;
         let clock = LocalClock::new(definition.timezone().unwrap_or("UTC")).ok()?;
 
@@ -94,8 +95,8 @@ impl<'t> Dates<'t> {
             return Some(first_never_due);
         }
 
-        // The schedule has reached its end date. Take the later bound, because a period that has already come due needs
-        // a run even if it lies after that date.
+        // The schedule has reached its end date. A period that has already come due needs a run even if it lies after
+        // that date, so never return less than `first_never_due`.
         let first_after_end_date = self.first_period_after_end_date(timetable, ledger);
         Some(first_after_end_date.max(first_never_due))
     }
@@ -261,7 +262,7 @@ impl<'t> Dates<'t> {
 
     /// Builds the ledger entry for the first run of period `index`, which came due at `due_ms` and is waiting to start.
     pub(super) fn new_entry(&self, ledger: &PeriodLedger, index: u32, due_ms: u64) -> Entry {
-        // A period begins where the ledger's previous one ends. With business days, Monday's thus begins on Saturday.
+        // A period begins where the previous one ends. With business days, Monday's period begins on Saturday.
         let first_day = self.first_day_covered_by(ledger, index);
         let end_ms = self.end_ms(index);
 
@@ -371,6 +372,7 @@ impl<'t> Dates<'t> {
         newest_index: u32,
         due_ms: u64,
     ) -> impl Iterator<Item = Entry> {
+        // `has_or_needs_run` is false only for a day off.
         let newly_due = (ledger.next..=newest_index).filter(move |index| self.has_or_needs_run(ledger, *index));
         let mut previous_end_ms = ledger.end_ms;
 
@@ -413,7 +415,8 @@ fn compute_entry_of_run(task: &Task, state: &TaskState, run_key: FireKey) -> Opt
         None => period_dates.period_at(run_key.due_ms),
     };
 
-    // The period begins where the ledger's previous one ends. A task that is only being previewed may have no ledger.
+    // `new_entry` needs a ledger to find where the previous period ends. A task that is only being previewed may have
+    // none, so an empty one stands in.
     let empty_ledger = PeriodLedger::new(period_dates.rule.unit, index);
     let ledger = state.ledger.as_deref().unwrap_or(&empty_ledger);
     Some(period_dates.new_entry(ledger, index, run_key.due_ms))

@@ -41,7 +41,8 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Makes the task's ledger (its record of which periods are done) match the definition that was just written. A
-    /// task with `period` gets an active ledger. A task without `period` keeps any ledger that it had, but inactive.
+    /// task with `period` gets an active ledger. If a task without `period` has a ledger, that is retired: it is kept,
+    /// but starts no runs.
     pub(crate) fn define_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let Some(mut task) = self.definition(key)? else {
             return Ok(());
@@ -55,8 +56,9 @@ impl<V: View> Batch<'_, V> {
 
         // Either branch returns the previous ledger if it cannot be kept, as when daily periods become monthly.
         let discarded_ledger = if let Some(rule) = &mut task.definition.period {
-            // The definition carries a ledger to start with. Move it out of this local copy, and mark it as newer than
-            // the latest restore from a backup, so that it is not mistaken for a restored one.
+            // The definition carries an empty or imported ledger, for a task that has none yet. Taking it changes only
+            // this local copy. `restore_epoch` marks the ledger as newer than the latest restore from a backup, so that
+            // it is not mistaken for a restored one.
             let initial_ledger = take_initial_ledger(rule, restore_epoch);
             activate_ledger(
                 state,
@@ -90,7 +92,8 @@ impl<V: View> Batch<'_, V> {
         mut imported: Box<PeriodLedger>,
         at_ms: u64,
     ) -> Result<bool, V::Error> {
-        // The leader stops the periods of ledgers that predate the latest restore from a backup. This one is newer.
+        // If a ledger predates the latest restore from a backup, the leader marks its unfinished periods as failed.
+        // Record that this ledger is newer than that restore.
         exempt_from_restore_check(&mut imported, self.latest_restore_epoch()?);
 
         // Edit the batch's working copy of the task, which the batch writes to the store when it ends.
@@ -104,7 +107,8 @@ impl<V: View> Batch<'_, V> {
             // The leader checks this too, but the ledger can change before the import is applied.
             Some(existing) if !can_be_replaced(existing, &imported) => return Ok(false),
             Some(existing) => import_into_unused_ledger(existing, *imported, at_ms),
-            // Even an existing task has no `period` in this case, so keep the ledger unused until it gets one.
+            // An id without a ledger has either no task, or a task without `period`. Keep the imported ledger unused
+            // until the id has a task with `period`.
             None => store_as_retired(state, imported, at_ms),
         }
 
@@ -234,7 +238,8 @@ fn update_metadata(ledger: &mut PeriodLedger, state: &TaskState, definition: &De
     let metadata = ledger.metadata.get_or_insert_default();
     metadata.calendar = calendar_of(definition);
 
-    // The leader must handle the end of the schedule once, by reporting the periods that it leaves without a run.
+    // When the schedule ends, the leader must report once which periods are left without a run. Store the schedule's
+    // `end_at` and `max_runs` until it has done so.
     let is_end_already_handled = activation.had_active_ledger && has_handled_schedule_end(metadata, state);
     if !is_end_already_handled {
         metadata.unhandled_schedule_end = Some(end_of(&definition.bounds));

@@ -105,8 +105,8 @@ fn change_after_restore(
     let old_cluster_ran_until_ms = old_cluster_horizon_ms(ledger, state, restored, now_ms);
     let last_doubtful_due_ms = dates.latest_due_ms_since_ledger_began(ledger, old_cluster_ran_until_ms);
 
-    // A task that was just re-created may have asked to skip some periods. Record that first, so that they are not put
-    // in doubt. The leader then calls this function again.
+    // If a deleted task was just re-created, its new `period.first` may skip some periods. Record the skips first, so
+    // that those periods are not put in doubt. The leader then calls this function again.
     if let Some(change) = change_for_recreated_task(dates, ledger, now_ms) {
         return change;
     }
@@ -157,8 +157,8 @@ pub fn open_due(task: &Task, state: &TaskState, restored: RestoredLedgers, now_m
     let ledger = state.ledger.as_deref()?;
     let period_dates = Dates::of(task)?;
 
-    // If the task was paused or edited just as a due time came, that due time was queued for later. It is older than
-    // the schedule's next one, so handle it first.
+    // A pause or an edit that coincides with a due time moves the schedule on, and leaves a queued run as a placeholder
+    // for that time. It is older than the schedule's next due time, so handle it first.
     if let Some(due_ms) = queued_due_ms(state, now_ms) {
         let change = open_queued_due(&period_dates, ledger, due_ms);
         return Some(leader_op(task, ledger, now_ms, change));
@@ -227,7 +227,7 @@ impl PassedDueTimes {
     /// Finds the due times from the task's next one up to `now_ms`. `None` if the next one has not come.
     fn find(timetable: &Timetable, state: &TaskState, now_ms: u64) -> Option<Self> {
         let first_ms = state.next_due_ms?;
-        // A run starts at its due time plus the task's jitter, a fixed delay that the state calls `delay_ms`.
+        // A run starts at its due time plus the task's jitter, a constant offset that the state calls `delay_ms`.
         if state.next_start_ms().is_some_and(|start_ms| start_ms > now_ms) {
             return None;
         }
@@ -236,8 +236,8 @@ impl PassedDueTimes {
         // due again. `moved_from_ms` is 0 if no run was moved.
         let count_from_ms = first_ms.max(state.moved_from_ms);
 
-        // With 30 seconds of jitter, a due time counts as passed only 30 seconds later. The range always includes its
-        // start, which for a moved run can be in the future.
+        // With 30 seconds of jitter, a due time counts as passed only 30 seconds later. The `max` is for the moved run
+        // above: at 08:00, the count must both start and end at 09:00.
         let jitter_ms = state.delay_ms;
         let count_until_ms = (now_ms - jitter_ms).max(count_from_ms);
 
@@ -330,16 +330,16 @@ pub(crate) fn before_retiring(
     Some(leader_op(task, ledger, at_ms, Change::record_periods(unrecorded)))
 }
 
-/// The periods that have come due by `at_ms` without getting a run, in a form that the ledger can record without
-/// starting any. `None` if there are none.
+/// The periods that have come due by `at_ms` without getting a run. `None` if there are none. Recording the result in
+/// the ledger starts no run.
 fn periods_to_record_without_starting(
     dates: &Dates<'_>,
     ledger: &PeriodLedger,
     state: &TaskState,
     at_ms: u64,
 ) -> Option<DuePeriods> {
-    // A due period is recorded as either waiting or missed. A waiting period starts at once unless the task is paused,
-    // so only a paused task may get any.
+    // The ledger records a due period as either waiting or missed. A waiting period would start at once unless the task
+    // is paused. So if it is not paused, all periods are recorded as missed.
     let waiting_max = if state.pause.is_some() {
         // `catch_up` is the task's limit on how many past periods may still get a run.
         dates.rule.catch_up.into()

@@ -23,6 +23,7 @@ fn update_parent_status(entry: &mut Entry, parents: &ParentStatus) -> Option<Str
         return None;
     }
 
+    // `task` is the parent that blocks this period, and `unmet.period` is the parent's period that is not done yet.
     let awaited = match &unmet.period {
         Some(period) => format!("period {period} of {task}"),
         None => format!("{task}, which is deleted, is unreachable or has no period"),
