@@ -59,6 +59,8 @@ impl LedGroup {
 
 /// Starts a loop with `start_loop` whenever this node becomes a group's leader, and cancels it when that leadership
 /// ends. A loop's error or panic is reported to `failure`, which stops the node. Runs until the future is dropped.
+///
+/// `name` identifies the loop in the report of a panic.
 pub async fn supervise(
     name: &'static str,
     groups: &Groups,
@@ -93,6 +95,7 @@ pub async fn supervise(
         // Wait until this node loses or gains the leadership of a group.
         tokio::select! {
             biased;
+            // An `Err` is a loop's panic, which `run_while_leading` has reported already.
             Some(Ok(lost_group)) = running_loops.join_next() => {
                 led_groups.remove(&lost_group);
             }

@@ -227,6 +227,7 @@ impl TaskPageQuery {
         rows_max: usize,
     ) -> Result<Option<ScanPage<TaskKey>>, StoreError> {
         let filter_index = self.facet;
+        // This is `None` for the `default` namespace, which has no index.
         let namespace_index = facet_of(&self.namespace);
 
         for index in [filter_index, namespace_index].into_iter().flatten() {

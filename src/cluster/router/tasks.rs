@@ -127,6 +127,8 @@ impl Tasks for Router {
     }
 
     /// Lists a page of a namespace's tasks. `facet` limits the list to tasks with an indexed property, such as a label.
+    ///
+    /// A page comes from one Raft group. The cursor `from` names that group, and the row at which to continue.
     fn page_of<'r>(
         &'r self,
         namespace: &'r Namespace,

@@ -41,7 +41,8 @@ pub struct Batch<'v, V> {
 }
 
 impl<'v, V: View> Batch<'v, V> {
-    /// Starts an empty batch on top of the stored state in `view`. Everything else is read from `view` on first use.
+    /// Starts an empty batch of operations on top of the stored state in `view`. Only the Raft group's own state,
+    /// `group`, is passed in. Tasks, rows and settings are read from `view` on first use.
     pub fn new(view: &'v V, group: GroupState) -> Self {
         Self {
             view,

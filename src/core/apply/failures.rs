@@ -16,9 +16,9 @@ pub(crate) const NO_NOTE: &str = "";
 impl<V: View> Batch<'_, V> {
     /// Updates the task's open failures (failed runs that still need attention) after an operation.
     ///
-    /// `failures_before` is the list of open failures before the operation. The operation has already added its own
-    /// failures to that list. It has also appended the outcomes of the runs that it ended to the task's history,
-    /// starting at the index `first_new_outcome`.
+    /// The operation has already added its own failures to `state.failed`. `failures_before` is a copy of that list
+    /// from before the operation. The outcomes of the runs that the operation has ended are in `state.outcomes`, from
+    /// the index `first_new_outcome` on.
     pub(crate) fn track_failures(
         &mut self,
         key: TaskKey,
@@ -49,8 +49,9 @@ impl<V: View> Batch<'_, V> {
         self.close_failures_done_by_other_runs(key, operation_ms)
     }
 
-    /// Records that a failed or cancelled run has succeeded after all: closes its open failure, drops a pending rerun,
-    /// and raises recovery alerts. If the task then has no work left, it finishes and is kept until `expire_ms`.
+    /// Records that a failed or cancelled run has succeeded after all: closes its open failure, drops any further
+    /// attempt that is waiting, and raises recovery alerts. If the task then has no work left, it finishes and is kept
+    /// until `expire_ms`.
     pub(crate) fn record_late_success(
         &mut self,
         key: TaskKey,
@@ -72,12 +73,14 @@ impl<V: View> Batch<'_, V> {
         // Later callbacks may report this run as their `{{last_success}}`.
         update_last_success_placeholder(state, run);
 
-        // A waiting rerun would repeat the work. End it, and keep the dispatcher from sending it. `end_early` also
+        // Another attempt of this run (a rerun) would repeat the work, so end the run as successful. `end_early` also
         // finishes the task if that was its last run.
         if let Some(rerun) = waiting_rerun(state, run) {
             let outcome = successful_outcome(state, &rerun, at_ms, reason);
             end_early(state, outcome, expire_ms, metrics);
         }
+
+        // The dispatcher may have queued that attempt already.
         loaded.refresh_dispatcher();
 
         // This success may have done the work of other failed runs too.
@@ -185,7 +188,7 @@ fn record_manual_retry_results(state: &mut TaskState, first_new_outcome: usize, 
             // The retry was cancelled or skipped. Had it failed, it would have been added to the list when it ended.
             keep_failed(state, outcome);
 
-            // A finished task must not expire before its failure does.
+            // A failure can be retried for `FAILED_MS_MAX`, so keep a finished task at least that long.
             state.expire_ms = state.expire_ms.map(|expire_ms| expire_ms.max(at_ms + FAILED_MS_MAX));
         }
     }
@@ -236,6 +239,7 @@ fn cancel_queued_retry(state: &mut TaskState, retry: FireKey, at_ms: u64, metric
 /// `success_covers_earlier` means that a successful run also does the work of the failed runs before it. For example,
 /// Tuesday's run processes Monday's data too.
 fn find_resolution(state: &TaskState, run: RunRef, success_covers_earlier: bool, at_ms: u64) -> Option<ResolvedBy> {
+    // A run that was resolved once stays resolved, even if it fails again afterwards.
     if let Some(resolution) = state.tracking.resolution(run) {
         return Some(resolution.by);
     }
@@ -246,6 +250,7 @@ fn find_resolution(state: &TaskState, run: RunRef, success_covers_earlier: bool,
         return Some(ResolvedBy::LaterRun);
     }
 
+    // A backfill repeats one particular due time on request, so a later run does not replace it.
     let is_covered_by_later_success =
         success_covers_earlier && !run.is_backfill() && state.last_success_ms() >= Some(run.due_ms);
     is_covered_by_later_success.then_some(ResolvedBy::LaterRun)

@@ -17,8 +17,8 @@ impl<V: View> Batch<'_, V> {
     /// Applies an operation on a task's ledger: its record of which periods (days, weeks or months) are done. Refuses
     /// with `Changed` if the request was applied already, or the task has changed since the leader read it.
     pub(super) fn apply_ledger_op(&mut self, op: &LedgerOp) -> Result<Reply, V::Error> {
-        // An operation without a task only announces that the Raft group supports ledgers. The caller records that for
-        // every ledger operation, so nothing is left to do.
+        // An operation without a task only marks the Raft group as supporting ledgers. `Batch::apply` has stored that
+        // mark already, as it does for every ledger operation.
         let Some(key) = op.key else { return Ok(Reply::Done) };
 
         let state = self.load_state(key)?;
@@ -38,14 +38,14 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Passes `action` to its handler. Returns false if the task's current state does not allow the action.
-    fn perform_ledger_action(&mut self, key: TaskKey, action: &Action, request: Stamp) -> Result<bool, V::Error> {
-        let at_ms = request.at_ms;
+    fn perform_ledger_action(&mut self, key: TaskKey, action: &Action, stamp: Stamp) -> Result<bool, V::Error> {
+        let at_ms = stamp.at_ms;
         match action {
-            // `apply` upgrades a ledger's storage format before it runs an operation, so this is done already.
+            // Nothing is left to do: `Batch::apply` upgrades a ledger's storage format before it runs an operation.
             Action::Upgrade => Ok(true),
 
             // These two act on a run that is waiting for a retry.
-            Action::RetryNow(run) => self.retry_now(key, run, request),
+            Action::RetryNow(run) => self.retry_now(key, run, stamp),
             Action::ResolveWaiting { run, note, expire_ms } => {
                 self.resolve_waiting_run(key, run, note, at_ms, *expire_ms)
             }
@@ -98,13 +98,13 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = &mut loaded.state else {
             return Ok(false);
         };
-        let Some(live) = state.live.iter_mut().find(|live| *live == run) else {
+        let Some(stored_run) = state.live.iter_mut().find(|stored_run| *stored_run == run) else {
             return Ok(false);
         };
 
-        // An attempt that is due already may be in flight, and is left alone.
+        // An attempt that is due already may be in flight, and is left alone. The request succeeds all the same.
         let mut has_moved = false;
-        if let Phase::Retrying { at_ms, .. } = &mut live.phase
+        if let Phase::Retrying { at_ms, .. } = &mut stored_run.phase
             && *at_ms > stamp.at_ms
         {
             *at_ms = stamp.at_ms;
@@ -121,8 +121,8 @@ impl<V: View> Batch<'_, V> {
         Ok(true)
     }
 
-    /// Keeps the state of a task that has expired by `at_ms`, if it holds a retired ledger. Returns true if the caller
-    /// must not remove that state.
+    /// Keeps a retired ledger from being removed along with its task, if that task has expired by `at_ms`. Returns true
+    /// if the caller must not remove the task's state.
     ///
     /// A ledger records which periods are done. It is retired when its task is deleted or loses its `period`, and is
     /// stored as part of the task's state.

@@ -25,8 +25,8 @@ impl<V: View> Batch<'_, V> {
             } => self.delete_and_remember_response(delete, idempotency_key, fired, leader_generation),
             LifecycleOp::Undelete(ref undelete) => self.undelete(undelete),
 
-            // These requests change nothing. They are recorded so that a late retry of them changes nothing either. A
-            // `stamp` is a request's id and time.
+            // These requests change nothing: a delete of a deleted task, and a write of what is stored already. They
+            // are recorded so that a late retry cannot undo a newer request. A `stamp` is a request's id and time.
             LifecycleOp::DeleteAgain { key, deletion } => self.record_repeated_delete(key, deletion),
             LifecycleOp::Confirm { key, revision, stamp } => self.confirm_unchanged_write(key, revision, stamp),
 
@@ -129,7 +129,8 @@ impl<V: View> Batch<'_, V> {
         };
 
         if let Some(tombstone) = tombstone {
-            // The stamp is the request's id and time. It is stored so that a retry of the request is recognised.
+            // The stamp is the request's id and time. It is stored so that a retry of the request is recognised. The
+            // default stamp stands for no request, and is not stored.
             let create_request = op.create.stamp.unwrap_or_default();
             inherit_from_deleted(state, tombstone, create_request);
         }
@@ -138,7 +139,8 @@ impl<V: View> Batch<'_, V> {
         let countdown_restarts = op.series;
         set_countdown_restarts(state, countdown_restarts);
 
-        // The task may have inherited a ledger of finished periods. Have the caller adapt it to the new definition.
+        // The task may have inherited a ledger of finished periods. `Batch::apply` reads `ledger_to_update` after this
+        // operation, and adapts the ledger to the new definition.
         if state.ledger.is_some() {
             self.ledger_to_update = Some(key);
         }
@@ -190,8 +192,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         };
 
-        // `max_wait` caps the due time, counting from the first restart. The plan must have used the stored first
-        // restart.
+        // Restarts may put the run off for at most `max_wait`, counted from the first restart. If the leader has
+        // counted from a different time, its planned due time may be wrong.
         if is_based_on_outdated_max_wait_start(state, planned) {
             return Ok(Reply::Changed);
         }
@@ -202,7 +204,8 @@ impl<V: View> Batch<'_, V> {
 
         if old_due_ms != planned.due_ms {
             record_moved_due_time(state, old_due_ms);
-            refresh_dispatcher_if_idle(loaded);
+            // A refresh drops queued attempts, so frequent restarts could keep an unfinished run from being sent.
+            refresh_dispatcher_if_no_unfinished_run(loaded);
         }
         Ok(Reply::Done)
     }
@@ -260,7 +263,7 @@ fn is_based_on_outdated_max_wait_start(state: &TaskState, planned: Restarts) -> 
 
 /// Makes the dispatcher read the task's timers again, unless the task has an unfinished run. A refresh drops queued
 /// attempts, so frequent restarts could otherwise keep that run from ever being sent.
-fn refresh_dispatcher_if_idle(loaded: &mut LoadedTask) {
+fn refresh_dispatcher_if_no_unfinished_run(loaded: &mut LoadedTask) {
     let has_unfinished_runs = loaded.state.as_ref().is_some_and(|state| !state.live.is_empty());
     if !has_unfinished_runs {
         loaded.refreshes_dispatcher = true;
@@ -290,7 +293,7 @@ fn prepare_task_for_restart<'a>(
 ) -> PreparedRestart<'a> {
     let edit = &restart.replace;
     if !keeps_unfinished_runs(edit) {
-        // The edit itself cancels the old due time along with the runs.
+        // Nothing needs preparing: this edit cancels the task's unfinished runs and its old due time.
         return PreparedRestart {
             edit: edit.clone(),
             moved_from_ms: None,

@@ -45,8 +45,8 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
 
-        for position in self.new_outcome_indexes(key) {
-            self.record_outcome_at(key, position)?;
+        for index in self.new_outcome_indexes(key) {
+            self.record_outcome_at(key, index)?;
         }
 
         let Some(state) = self.state_mut(key) else {

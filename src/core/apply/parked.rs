@@ -15,11 +15,11 @@ const AFTER_WRITE_MS: u64 = 1_000;
 impl<V: View> Batch<'_, V> {
     /// Makes a parked run (one that waits out a long backoff) due at `at_ms`, before that backoff ends.
     ///
-    /// Refuses with `Changed` if the run has changed since the leader read it, or cannot be moved any earlier. The run
-    /// then keeps its retry time, and the leader does not try to wake it again.
+    /// Refuses with `Changed` if the run has changed since the leader read it, or would be due no earlier than it is
+    /// already. The run then keeps its retry time, and the leader does not try to wake it again.
     pub(super) fn wake(&mut self, run: &ParkedRun, at_ms: u64) -> Result<Reply, V::Error> {
-        // The leader finds the runs to wake in this index, so remove the entry even if the run cannot be woken. For
-        // example, a restore can leave an entry for a run that no longer exists.
+        // Remove the index entry even if the run cannot be woken, or the leader would find it again and again. For
+        // example, restoring a backup can leave an entry for a run that no longer exists.
         if self.is_in_parked_index(run)? {
             self.remove_from_index(run)?;
         }
@@ -108,8 +108,8 @@ fn try_to_park(state: &mut TaskState, run: &ParkedRun) -> bool {
         return false;
     }
 
-    // If the receiver recovered while the run was blocked, the run could not be retried then, and would sit out its
-    // whole backoff. So end the backoff now, and the run is retried as soon as it is unblocked.
+    // A blocked run cannot be retried, so it could miss its receiver's recovery and sit out its whole backoff. End the
+    // backoff now, so that the run is retried as soon as it is unblocked.
     if is_blocked_by_pause_or_other_run(state, waiting_run) {
         end_backoff(state, run);
         return false;

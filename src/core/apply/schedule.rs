@@ -116,10 +116,11 @@ fn keep_or_end_old_due_time(state: &mut TaskState, decision: NextDue, at_ms: u64
             // If a client had moved this run from 18:00 to 15:00, the task must not run again at 18:00.
             prevent_repeat_of_early_run(state, due_ms);
 
-            // The due time has come, so it still gets its run. Later ones that have passed too are skipped.
+            // `due_ms` has passed, so it still gets its run. Any later due times that have passed too are skipped.
             queue_scheduled_run(state, due_ms, at_ms, metrics);
             skip(state, first_missed_ms, missed_count, Reason::Misfire, at_ms, metrics);
         }
+        // No outcome is recorded. For example, the new schedule reaches the same due time later, so no run is lost.
         NextDue::DropSilently => {}
     }
 }

@@ -87,8 +87,8 @@ fn skips_early_run(op: &Op<'_>, before: &ScheduleSnapshot) -> bool {
 /// Updates a recurring task's tracking state after `op` has changed its next due time. Above all, records the due times
 /// that are now spent: their runs were skipped or moved, so no later change of the schedule may run them again.
 fn track_new_due_time(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnapshot) {
-    // Suppose a client had moved the 18:00 run to 15:00, and that early run is now over. The task's calendar of
-    // business days may have changed while that run was waiting.
+    // Suppose a client had moved the 18:00 run to 15:00, and that early run is now over. A change of the task's
+    // calendar of business days may have added due times before 18:00 meanwhile, so the leader must look for them.
     if has_passed_early_run(state, before) {
         recheck_calendar_after_early_run(state, before);
     }
@@ -100,18 +100,19 @@ fn track_new_due_time(state: &mut TaskState, op: &Op<'_>, before: &ScheduleSnaps
     state.tracking.edit(|tracked| {
         add_spent_due_times(&mut tracked.spent_due_times, newly_spent, now_ms);
 
-        // This field marks a next due time that has survived a schedule edit. The new due time is not such a one.
+        // If a schedule edit had kept the old due time, the record of that is now outdated.
         tracked.due_time_kept_by_edit = None;
     });
 }
 
-/// Lists the due times that must never run, now that `op` has changed the task's next due time.
+/// Lists the due times that must never run, now that `op` has changed the task's next due time. The examples below are
+/// about a run that was scheduled for 18:00.
 fn newly_spent_due_times(
     state: &TaskState,
     op: &Op<'_>,
     before: &ScheduleSnapshot,
 ) -> impl Iterator<Item = u64> + use<> {
-    // The time from which a client had moved the next run, before `op`. This is 18:00 in both moves below.
+    // If a client had moved the next run before `op`, this is the run's original time (18:00). Otherwise it is 0.
     let original_ms = before.moved_from_ms;
 
     // A client has asked to skip the 18:00 run.

@@ -41,8 +41,8 @@ pub(crate) struct TaskSnapshot {
 impl TaskSnapshot {
     /// Takes a snapshot of `state` before an operation, to find out afterwards what the operation has changed.
     ///
-    /// This also removes the parked runs (those in a long backoff) from `state`. The caller puts them back after the
-    /// operation.
+    /// This also takes the list of parked runs (those in a long backoff) out of `state`, so that the operation need not
+    /// handle it. `update_parked_runs` rebuilds the list afterwards.
     fn take(key: TaskKey, state: &mut TaskState) -> Self {
         Self {
             key,
@@ -93,13 +93,15 @@ impl<V: View> Batch<'_, V> {
     /// Passes a [`TrackingOp`] to its handler. The variants have in common only that release 0.2.0 cannot read them.
     pub(crate) fn apply_tracking_op(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
         match *op {
-            // These two need no handler, because the caller, `apply`, carries them out itself.
+            // These two need no handler. `Batch::apply` turns tracking on before this call, and parks the run after it.
             TrackingOp::Start | TrackingOp::Park(_) => Ok(Reply::Done),
 
             // All replicas have been upgraded, so they may now keep the causes of failures.
             TrackingOp::KeepCauses => self.mark_replicas_as_upgraded(),
             // A freeze makes the Raft group refuse writes and stop sending callbacks. It proceeds in stages.
             TrackingOp::Freeze(stage) => self.advance_freeze(stage),
+            // A generation is a number that rises with each new leader. This raises it after an import, because
+            // receivers may have seen higher generations from the old cluster.
             TrackingOp::RaiseGeneration(generation_min) => self.raise_next_leader_generation(generation_min),
 
             // Long jobs: their workers' reports, and the output in those.
@@ -188,7 +190,7 @@ impl<V: View> Batch<'_, V> {
     /// task is still due at `expected_ms`.
     ///
     /// Clients can put off a task with `schedule.after` by restarting its delay, but only for `max_wait` in total.
-    /// `restarts_since_ms` is when that wait began, if it has.
+    /// `restarts_since_ms` is the time from which `max_wait` counts, or `None` if it is not counting.
     fn set_due_time_of_imported_task(
         &mut self,
         key: TaskKey,
@@ -256,7 +258,8 @@ impl<V: View> Batch<'_, V> {
         }
         state.tracking = Tracking::default();
 
-        // In the format of release 0.3.0, a deleted task's ledger of periods stays in use, and must be kept up to date.
+        // A delete normally moves the task's ledger (its record of finished periods) to `retired_ledger`. In the format
+        // of release 0.3.0 it stays in `ledger`, and must be kept up to date there.
         if state.ledger.is_some() {
             self.advance_ledger(before.key, op, before.outcome_count)?;
         }
@@ -284,7 +287,7 @@ impl<V: View> Batch<'_, V> {
     /// snapshot `before`.
     pub(crate) fn track(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
         // A ledger records which periods (days, weeks or months) are done. It is retired when its task is deleted or
-        // loses its `period`, but still records successes then.
+        // loses its `period`. A run that was in flight at that moment can still succeed, and the ledger must record it.
         if before.has_retired_ledger {
             self.update_retired_ledger(before.key, op, before.outcome_count)?;
         }
@@ -461,7 +464,7 @@ fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
         }
     }
 
-    // The worker of an ended job may still be busy, and must not overlap with a new job.
+    // The worker of an ended job may still be busy. If the task forbids overlap, that worker must yield to a new job.
     if allows_only_one_job(state) {
         stop_old_workers_if_job_started(state, before);
     }

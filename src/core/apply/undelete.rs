@@ -40,6 +40,7 @@ impl<V: View> Batch<'_, V> {
         }
 
         restore_task(loaded, op, cached_fields);
+        // The metrics have no counter for undeletes, and count one as a creation.
         metrics.created += 1;
 
         self.record_runs_missed_by_delete(op)?;
@@ -66,16 +67,18 @@ impl<V: View> Batch<'_, V> {
         // The leader has worked out these outcomes, as part of its plan for how the task continues.
         let all_failures = record_outcomes(state, &op.continuation.outcomes, metrics);
 
-        // The state has a copy of the task's labels, and xcron adds this one to every task with `period`.
+        // xcron adds the label `WITH_PERIOD` to every task with `period`. `extract` has a copy of the task's labels.
         let has_period = state.extract.labels.contains(&WITH_PERIOD);
         if has_period {
-            // The task's ledger of periods may still have work. Have the caller adapt it to the restored definition.
+            // The task's ledger of periods may still have work. `Batch::apply` reads `ledger_to_update` after this
+            // operation, and adapts the ledger to the restored definition.
             self.ledger_to_update = Some(op.key);
         } else {
             finish_if_done(state, op.expire_ms);
         }
 
-        // The task's list of failures has a size limit. Keep a count of those that did not fit.
+        // The list `state.failed` has a size limit. `track_failures` compares it with `all_failures`, to keep a count
+        // of those that did not fit.
         self.track_failures(op.key, &all_failures, first_new_outcome)
     }
 }

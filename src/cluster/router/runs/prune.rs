@@ -117,6 +117,7 @@ impl RetentionLimits {
         }
         Some(RemovalBatch {
             runs_max: surplus.min(RUNS_REMOVED_AT_ONCE),
+            // Take the oldest runs, however recently they have ended.
             ended_before_ms: u64::MAX,
         })
     }
@@ -164,14 +165,15 @@ async fn upgrade_and_prune(Replicas(parts, ..): Replicas, group: LedGroup) -> Re
             let has_pruned = prune_if_possible(&parts, &group).await?;
             if has_pruned {
                 next_prune_at = parts.clock.monotonic() + PRUNE_INTERVAL;
-                // Frequent polls only matter during an upgrade. Otherwise, one poll per pruning is enough.
+                // Frequent polls only matter during an upgrade. Otherwise, skip the polls until the next pruning.
                 sleep_until_next_prune_unless_upgrading(&group).await;
             }
         }
     }
 }
 
-/// Removes the group's finished runs that exceed the retention limits. Returns `false` if that is not possible yet.
+/// Removes the group's finished runs that exceed the retention limits. Returns `false` if that is not possible yet, for
+/// example because a member's release has no lists of runs.
 async fn prune_if_possible(parts: &ReplicaParts, group: &LedGroup) -> Result<bool, StoreError> {
     if !may_prune(parts, group) {
         return Ok(false);
@@ -183,6 +185,7 @@ async fn prune_if_possible(parts: &ReplicaParts, group: &LedGroup) -> Result<boo
         return Ok(false);
     }
 
+    // Every list of runs gets the same limits, whatever its size.
     let retention = RetentionLimits::per_group(parts.groups.count(), parts.clock.wall_ms());
     prune(group, |_| retention).await?;
     Ok(true)
@@ -306,6 +309,8 @@ fn rounds_max(list: &ListUsage) -> u64 {
 
 /// Removes the oldest of a namespace's finished runs with one `verdict`, such as failed, until their list is within
 /// `limits`. Each round removes up to one batch of runs, with one Raft proposal.
+///
+/// If a proposal fails or the rounds run out, the remaining runs are left for the next pruning.
 async fn prune_list(
     group: &impl PrunableGroup,
     namespace: &str,
@@ -373,7 +378,7 @@ impl<'s> OldestRunSearch<'s> {
         }
     }
 
-    /// Finds the oldest runs of the list for one `batch`. No run of the list has ended before `oldest_ms`.
+    /// Finds the list's oldest runs, to fill one `batch` for removal. No run of the list has ended before `oldest_ms`.
     ///
     /// The store scans runs only from newest to oldest, so a scan that is cut short misses the oldest ones. This
     /// therefore reads short time ranges completely, one after the other.
@@ -385,7 +390,8 @@ impl<'s> OldestRunSearch<'s> {
         let mut keys = Vec::new();
         let mut unread = oldest_ms..batch.ended_before_ms;
 
-        // A batch takes at most `runs_max` runs. A very large one is satisfied with half, to save scans.
+        // A batch takes at most `runs_max` runs. If that is the largest size allowed, half as many are enough, which
+        // saves scans.
         while !unread.is_empty() && !batch.is_satisfied_by(keys.len()) {
             let still_wanted = batch.runs_max - keys.len();
             let range_end_ms = unread.end.min(unread.start.saturating_add(self.span_ms));
@@ -453,6 +459,7 @@ async fn prune_counts(group: &impl PrunableGroup, namespace: String, cutoff_hour
 
     let expired_count = oldest.partition_point(|(_, hour)| *hour < cutoff_hour);
     let removed_count = expired_count.min(RUNS_REMOVED_AT_ONCE);
+    // If no row remains, `cutoff_hour` will do, because the stored `first_hour` is only a lower bound.
     let first_remaining_hour = oldest.get(removed_count).map_or(cutoff_hour, |(_, hour)| *hour);
     oldest.truncate(removed_count);
 

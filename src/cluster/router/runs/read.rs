@@ -15,7 +15,7 @@ use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::LIST_TASKS_MAX;
 
 /// Maximum number of rows that are read before yielding, because this code shares its threads with Raft heartbeats.
-const ROWS_PER_YIELD: usize = 1_024;
+const ROWS_PER_SCAN_MAX: usize = 1_024;
 const STATES_PER_YIELD: usize = 128;
 /// Length of the key of a task's state row. The cursor of a run in progress begins with that key.
 const STATE_KEY_BYTES: usize = 18;
@@ -45,7 +45,7 @@ pub(in crate::router) async fn runs(store: &GroupStore, request: &RunsOf) -> Res
     let mut page = FoundRuns::default();
     // The request limits both the runs that are returned and the rows that are scanned to find them.
     let page_size = request.limit.clamp(1, LIST_TASKS_MAX);
-    let rows_scanned_max = request.rows.clamp(1, ROWS_PER_YIELD);
+    let rows_scanned_max = request.rows.clamp(1, ROWS_PER_SCAN_MAX);
     let selection = &request.selection;
 
     match selection.kind {
@@ -115,7 +115,8 @@ async fn add_from_list(
     let (start, end) = positions_to_scan(request, list_stats.oldest_ms);
     let scanned = list.scan(store, &start, &end, rows_max)?;
 
-    // The page must end where this scan has ended, or it would miss the list's next runs.
+    // If the scan has stopped before the end of the list, the page must stop there too. Otherwise the next page would
+    // skip this list's unread runs.
     page.end_no_later_than(scanned.next);
 
     for (row_key, RunRow { outcome, summary }) in scanned.rows {
@@ -203,7 +204,7 @@ async fn add_in_progress(
     page: &mut FoundRuns,
 ) -> Result<(), StoreError> {
     let tasks = tasks_to_read(store, request, index, tasks_max)?;
-    // If the index has more tasks, the next page must begin at their cursor, or earlier.
+    // If the index has more tasks, this page must end before them, so that the next page does not skip them.
     page.end_no_later_than(tasks.next);
 
     for (tasks_read, task) in tasks.rows.into_iter().enumerate() {
@@ -275,6 +276,7 @@ fn runs_in_progress(
     }
 
     let unfinished_runs: Vec<&LiveFire> = match selection.kind {
+        // Only long jobs are listed as running.
         RunKind::Running => state.running_jobs().map(|(run, _)| run).collect(),
         // A request for finished runs never reaches this function.
         RunKind::Retrying | RunKind::Finished(_) => state.retrying().collect(),
@@ -283,6 +285,7 @@ fn runs_in_progress(
 
     let mut runs = Vec::new();
     for run in unfinished_runs {
+        // A run whose position is before the cursor `request.from` belongs to an earlier page.
         let position = position_in_listing(key, run.fire);
         let is_in_time_range = (selection.since_ms..selection.until_ms).contains(&run.fire.due_ms);
         if position < request.from || !is_in_time_range {
