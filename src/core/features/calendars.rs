@@ -151,8 +151,8 @@ fn update_keeping_due_time(key: TaskKey, state: &TaskState, expire_ms: u64) -> M
     }
 }
 
-/// Writes into `update` how the calendar change at `change_ms` affects the task's next run. `schedule` is the part of
-/// `timetable` that runs on business days, and `update` holds the task's new due times.
+/// Corrects the due times in `update` for the calendar change at `change_ms`. `schedule` is the part of `timetable`
+/// that runs on business days.
 fn adjust_to_calendar_change(
     update: &mut Move,
     timetable: &Timetable,
@@ -160,12 +160,10 @@ fn adjust_to_calendar_change(
     state: &TaskState,
     change_ms: u64,
 ) {
-    // If a client has rescheduled the next run, `moved_from_ms` is the regular due time that it replaces. Otherwise it
-    // is 0.
+    // `moved_from_ms` is 0 unless a client has rescheduled the next run. It is then the run's regular due time.
     if state.moved_from_ms != 0 {
-        // The run keeps the client's time. But say it replaces Monday's run, and a new holiday shifts that to Tuesday.
-        // It must then replace Tuesday's run, or the task would run twice.
-        // Here, `moved_ms` gives the time to which the calendar shifts a run.
+        // The run keeps the client's time, but its regular due time follows the calendar. Say a new holiday shifts that
+        // from Monday to Tuesday. The rescheduled run must then replace Tuesday's run, or the task would run twice.
         let shifted_regular_due_ms = schedule.moved_ms(state.moved_from_ms);
         update.moved_from_ms = shifted_regular_due_ms;
     } else if can_affect_next_run(state, change_ms) {

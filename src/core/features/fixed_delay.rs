@@ -72,12 +72,13 @@ impl<V: View> Batch<'_, V> {
     /// Starts the delay of a fixed-delay task whose scheduled run has just ended: the next run becomes due one delay
     /// after that end. Does nothing for any other task.
     ///
-    /// If the run succeeded with the same request that earlier runs sent, this also resolves their failures.
+    /// If every run sends the same request, a success also resolves earlier failures, because it has done their work.
     pub(crate) fn start_fixed_delay(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        // Only this first check normally fails: a task that passes it exists and has a fixed delay.
         let Some(ended_run) = self.newly_ended_fixed_delay_run(key) else {
             return Ok(());
         };
+
+        // The task is now known to exist and to have a fixed delay, so the early returns below are only safeguards.
         let Some(task) = self.definition(key)? else {
             return Ok(());
         };
@@ -91,6 +92,7 @@ impl<V: View> Batch<'_, V> {
         };
 
         let schedule_start_ms = task.definition.bounds.start_ms.unwrap_or(0);
+        // The stored due time is a placeholder from before the run ended. `None` means that no run follows.
         if let Some(next_due_ms) = &mut state.next_due_ms {
             *next_due_ms = end_of_delay_ms(&ended_run, delay_ms).max(schedule_start_ms);
         }

@@ -62,10 +62,12 @@ pub struct JobDefaults {
 /// Builds the response to a job's report: whether the job should stop, and whether the report came late. Call it once
 /// the report is stored, or if there is nothing to store.
 pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredReport) -> ReportResponse {
+    // A job must stop if its task no longer exists.
     let Some(state) = state else { return STOP };
     let end_reason = match JobStanding::of(state, ticket) {
         // A job is `Unaccepted` if its report arrives before the receiver's HTTP 202 has been recorded.
         JobStanding::Unaccepted | JobStanding::Running => return ACKNOWLEDGE,
+        // The task has no record of the job or its run.
         JobStanding::Unknown => return STOP,
         JobStanding::Ended { reason, .. } => reason,
     };
@@ -265,9 +267,9 @@ fn extend_or_time_out(view: &TaskView, run: &LiveFire, job: &LongJob, watch: Job
         expected_ms: report_deadline_ms(run),
     };
 
-    // The job has missed its own deadline (`expected_ms`). If this leader has only just become reachable, the final
-    // deadline is later than that, to give the job time to report.
-    let give_up_ms = final_deadline_ms(job, watch.reachable_since_ms());
+    // `give_up_ms` is normally the deadline that the job has missed (`expected_ms`). It is later if this leader has
+    // only just become reachable, so that the job has time to report.
+    let give_up_ms = give_up_time_ms(job, watch.reachable_since_ms());
     if watch.now_ms < give_up_ms {
         return JobOp::Extend {
             job: overdue,
@@ -297,7 +299,7 @@ fn missed_limit(job: &LongJob, missed_at_ms: u64) -> Reason {
 }
 
 /// The time at which the job is ended unless it reports, given that the leader has been reachable since `since_ms`.
-fn final_deadline_ms(job: &LongJob, since_ms: u64) -> u64 {
+fn give_up_time_ms(job: &LongJob, since_ms: u64) -> u64 {
     let silent_ms = job.silent_ms().unwrap_or(u64::MAX);
     if job.accepted_ms >= since_ms {
         return job.deadline_ms().min(silent_ms);
@@ -349,12 +351,12 @@ fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults:
     let failed_run = Tried {
         // Attempts are numbered from 1, so their count is also the number of the last one.
         attempt: attempts,
-        // The policy's maximum age counts from this time, which is normally when the run was due to start. For a
-        // backfill under a persistent policy, whose only limit is the age, it is the time of the client's request.
+        // The policy's maximum age normally counts from when the run was due to start. A persistent policy has no
+        // other limit, so it counts a backfill's age from the client's request instead of from the past due time.
         due_ms: view.state.aging_since_ms(fire, policy.is_persistent(), at_ms),
-        // When the task's next run should start. The policy gives up rather than hold that run up for too long.
+        // If the task's next run waits for this one, the policy stops retrying before that wait gets too long.
         next_from_ms: start_of_waiting_run_ms(view, fire),
-        // Which responses count as a success.
+        // The HTTP statuses that count as a success. They have no effect here, because there is no response.
         success: &view.task.definition.callback.success,
     };
 

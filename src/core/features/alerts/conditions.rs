@@ -91,23 +91,21 @@ pub fn at_outcome(
     findings
 }
 
-/// Returns the rule's time `limits` that a run has exceeded by starting late or running too long, except those that are
-/// `already_reported`.
+/// Returns a finding for each time limit in `alert_on` that a run has exceeded by starting late or running too long.
+/// Leaves out the limits that are `already_reported`, such as `Lasting::Late(run)`.
 ///
 /// The periodic checks miss a run that ends between two of them, so each run is checked once more when it ends.
-///
-/// `limits` holds the allowed durations. A [`Lasting`] only names one kind of limit, such as `Lasting::Late(run)`.
 fn limits_exceeded_by_ended_run(
-    limits: &Conditions,
+    alert_on: &Conditions,
     already_reported: &[Lasting],
     state: &TaskState,
     outcome: &Outcome,
     task_created_ms: u64,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (limit, elapsed_ms) in timings(state, outcome, task_created_ms) {
-        if is_unreported_breach(limits, already_reported, limit, elapsed_ms) {
-            findings.push(Finding::lasting(limit, elapsed_ms));
+    for (limit_kind, elapsed_ms) in timings(state, outcome, task_created_ms) {
+        if is_unreported_breach(alert_on, already_reported, limit_kind, elapsed_ms) {
+            findings.push(Finding::lasting(limit_kind, elapsed_ms));
         }
     }
     findings
@@ -187,7 +185,7 @@ pub fn overdue(
         exceeded: Vec::new(),
     };
 
-    // In the stored state, a run whose request is in flight looks as if it had not started.
+    // In the stored state, a run whose request is in flight looks unstarted, and could wrongly be reported as late.
     if !leader_snapshot.is_sending {
         checker.check_unstarted_runs();
     }
@@ -424,14 +422,13 @@ fn success_deadline_ms(state: &TaskState, since_ms: u64, limit_ms: u64) -> u64 {
         return normal_deadline_ms;
     }
 
-    // Extend the deadline of a healthy task that is not due before it. Otherwise a monthly task would exceed a one-day
-    // limit between any two runs.
-    // The earliest unfinished run, in progress or still to come, is the task's first chance to succeed.
-    if let Some(first_chance_ms) = earliest_unfinished_start_ms(state)
-        && first_chance_ms > normal_deadline_ms
+    // If a healthy task's next chance to succeed comes after the normal deadline, count the limit from that run's
+    // start. Otherwise a monthly task would exceed a one-day limit between any two runs.
+    if let Some(next_chance_ms) = earliest_unfinished_start_ms(state)
+        && next_chance_ms > normal_deadline_ms
         && !has_failure_or_skip_since_success(state)
     {
-        return first_chance_ms.saturating_add(limit_ms);
+        return next_chance_ms.saturating_add(limit_ms);
     }
     normal_deadline_ms
 }

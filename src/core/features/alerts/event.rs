@@ -31,7 +31,7 @@ pub fn describe(finding: Finding, at_ms: u64, task: &Task, state: &TaskState, ru
         } else {
             0
         },
-        // A message about several events lists the prominent ones first.
+        // A message about several events lists the prominent ones first, so that plain one-shots cannot crowd them out.
         is_prominent: state.is_recurring() || has_long_jobs(task),
     }
 }

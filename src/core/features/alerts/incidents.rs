@@ -168,7 +168,7 @@ impl IncidentLog {
         notice_gap_ms: u64,
         now_ms: u64,
     ) -> Option<Notice> {
-        // Keep the next review from taking the same events for new.
+        // `observations` already includes the new events, so the next review must not see them again.
         self.mark_as_reviewed(&observations);
         // A clock that was once far ahead may have stored times in the future, which would postpone notices.
         self.reset_times_from_wrong_clock(now_ms);
@@ -195,8 +195,7 @@ impl IncidentLog {
 
     /// Updates each incident from what was observed about it, and drops those that need no more tracking.
     fn apply_observations(&mut self, observations: &Observations, now_ms: u64) {
-        // Each incident schedules its own notice below. To avoid a flood, it needs to know whether many others are
-        // open, and when the next shared notice for non-urgent news is due.
+        // Once the channel has heard of many open incidents, minor new ones wait for a shared notice, to avoid a flood.
         let reported = self.open().filter(|incident| incident.stage != Stage::New);
         let are_many_incidents_open = reported.count() >= STORM_INCIDENTS;
         let non_urgent_due_ms = self.last_notice_ms + NON_URGENT_DELAY_MS;
@@ -246,7 +245,7 @@ impl IncidentLog {
             self.last_notice_ms = 0;
         }
         if self.late_runs_seen_until_ms > latest_plausible_ms {
-            // Resetting this to 0 would report all earlier late runs again.
+            // Runs that finished late up to this time count as handled, so 0 would report them all again.
             self.late_runs_seen_until_ms = now_ms;
         }
 
@@ -281,6 +280,7 @@ impl IncidentLog {
 
             if self.is_full() {
                 observations.merge_into_others(&subject);
+                // The shared incident is added although the log is full, so the log can exceed its limit by one.
                 if !self.has_incident(&Subject::Others) {
                     self.incidents.push(Incident::new(Subject::Others, now_ms));
                 }

@@ -324,7 +324,7 @@ impl AlertMessage {
             task: String::new(),
             excerpt: text,
             count: open_incidents,
-            // Prominent events sort first.
+            // This keeps the dummy in front if `samples` is sorted, because prominent events come first.
             is_prominent: true,
             // The other fields are fillers.
             kind: EventKind::StillOverdue,

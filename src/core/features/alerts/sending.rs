@@ -25,14 +25,13 @@ pub fn is_digest_due(mailbox: &Mailbox, digest_ms: u64, now_ms: u64) -> bool {
 /// Among a channel's mailboxes (one for each alert rule), picks the one whose message has been due the longest, so that
 /// a rejected message does not block other rules. `None` if nothing is due, or the service has asked for a delay.
 pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64) -> Option<&'m Mailbox> {
-    // After a failure, a mailbox waits until its retry time. An edit of the channel's settings ends the wait, because
-    // it may have fixed the cause.
-    let settings = settings_hash(channel);
+    // A failure delays its mailbox only while this hash stays the same, because an edit may have fixed the cause.
+    let current_settings = settings_hash(channel);
 
     // A delay that the service has asked for applies to the messages of all rules.
     let is_channel_throttled = mailboxes
         .iter()
-        .filter_map(|mailbox| failure_awaiting_retry(mailbox, settings, now_ms))
+        .filter_map(|mailbox| failure_awaiting_retry(mailbox, current_settings, now_ms))
         .any(|failure| failure.is_throttled);
     if is_channel_throttled {
         return None;
@@ -41,7 +40,9 @@ pub fn next_to_send<'m>(channel: &Channel, mailboxes: &'m [Mailbox], now_ms: u64
     // A message is due unless it is waiting for a retry.
     mailboxes
         .iter()
-        .filter(|mailbox| mailbox.message.is_some() && failure_awaiting_retry(mailbox, settings, now_ms).is_none())
+        .filter(|mailbox| {
+            mailbox.message.is_some() && failure_awaiting_retry(mailbox, current_settings, now_ms).is_none()
+        })
         .min_by_key(|mailbox| message_due_ms(mailbox))
 }
 
@@ -81,6 +82,7 @@ pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, n
         let factor = 2_u64.saturating_pow(attempts);
         ALERT_RETRY_MS_MIN.saturating_mul(factor).min(ALERT_RETRY_MS_MAX)
     };
+    // The channel's service may have asked for a longer wait.
     let retry_after_ms = error.retry_after_ms.map_or(0, |ms| ms.min(ALERT_RETRY_AFTER_MS_MAX));
 
     SendFailure {
@@ -136,8 +138,8 @@ impl MessageEnd {
     }
 }
 
-/// Handles a failed attempt to send the mailbox's message. Returns the failure to record, and how the message ends, or
-/// `None` if it will be retried.
+/// Handles a failed attempt to send the mailbox's message. Returns the failure to record for a retry, and a
+/// `MessageEnd` if the message should leave the mailbox instead.
 ///
 /// An attempt is *unconfirmed* if no reply said whether the message arrived, as after a timeout.
 pub fn after_failure(
@@ -147,12 +149,11 @@ pub fn after_failure(
     now_ms: u64,
 ) -> (SendFailure, Option<MessageEnd>) {
     let is_permanent = error.is_permanent;
-    // Build the failure record, which counts the attempt and has the time of the usual retry.
     let previous_failure = mailbox.failure.as_ref();
     let mut failure = failed(previous_failure, channel, error, now_ms);
     let unconfirmed = unconfirmed_attempts(mailbox, channel, &failure);
 
-    // An ending gets its own copy of the failure, with a prefix in the error text that says how the message ended.
+    // `with_prefix` copies the failure, and starts the copy's error text with how the message ended.
     let ending = if unconfirmed == UnconfirmedAttempts::EarlierAndLatest {
         // People may have seen the message twice already, so do not risk a third copy.
         Some(MessageEnd::GivenUp(failure.with_prefix(GIVEN_UP)))
@@ -163,7 +164,7 @@ pub fn after_failure(
         None
     };
 
-    // Adjust the retry to any unconfirmed attempt. This does not affect the copy in `ending`.
+    // Prepare a retry in any case: the caller ignores `ending` while a node of an older release could not read it.
     failure.prepare_for_retry(unconfirmed, now_ms);
     (failure, ending)
 }
@@ -180,13 +181,13 @@ enum UnconfirmedAttempts {
 /// Finds out which attempts may have shown the mailbox's message to people, although no reply confirmed its arrival.
 /// `latest` is the failure of the attempt that has just ended.
 fn unconfirmed_attempts(mailbox: &Mailbox, channel: &Channel, latest: &SendFailure) -> UnconfirmedAttempts {
-    // They do not matter for a webhook, because its receiver drops duplicates by id.
+    // Sending a webhook twice does no harm, because its receiver drops duplicates by id.
     if channel.kind == ChannelKind::Webhook {
         return UnconfirmedAttempts::Neither;
     }
 
-    // The previous failure counts only if the channel had the same settings then. It also covers the attempts before
-    // it.
+    // The previous failure records whether any earlier attempt was unconfirmed. That record is ignored if the
+    // channel's settings have changed since.
     let previous = previous_failure_kind(mailbox, latest.settings);
     let is_earlier_unconfirmed = previous.is_some_and(FailureKind::has_unconfirmed_attempt);
     // A failure's kind is encoded in its error text (`cause`).

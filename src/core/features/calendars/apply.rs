@@ -20,8 +20,9 @@ impl<V: View> Batch<'_, V> {
             CalendarOp::Move { seen, moves } => {
                 self.move_next_due_times(*seen, moves)?;
 
-                // A client's edit of a task may be waiting for this update. `Changed` makes the leader retry that edit.
-                // `Done` would wrongly tell the client that the edit has been applied.
+                // If a client edits a task whose due time is outdated, the leader first proposes a `Move` in place of
+                // the edit. `Changed` makes the leader then retry the edit. `Done` would tell the client that the edit
+                // has been applied.
                 return Ok(Reply::Changed);
             }
             // Warn `tasks` that the calendar is running out of dates. The two operations differ only in the alert's
@@ -106,16 +107,15 @@ impl<V: View> Batch<'_, V> {
         };
 
         let is_as_expected = state.life == Life::Pending && state.next_due_ms == update.expected_ms;
-        // A calendar version is identified by when it took effect (`since_ms`). The task stores the one that it
-        // follows.
+        // A calendar version is identified by when it took effect. `calendar_ms` is the version that the task follows.
         let is_up_to_date = state.calendar_ms == calendar.since_ms;
         if !is_as_expected || is_up_to_date {
             return Ok(());
         }
 
         state.calendar_ms = calendar.since_ms;
-        // If a client has rescheduled the next run, this is the regular due time that it replaces, which may have
-        // shifted.
+        // A run that a client has rescheduled replaces the regular run at `moved_from_ms`. The new calendar may have
+        // shifted that regular run.
         state.moved_from_ms = update.moved_from_ms;
 
         let has_due_time_changed = update.next_due_ms != update.expected_ms;
@@ -129,10 +129,10 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    /// Applies `op` to the task `terms.key`, under two optional terms: the calendar version from which the leader
-    /// computed the due time, and the initial state (`outset`) of a new task.
-    ///
-    /// Rejects `op` with [`Reply::Changed`] if the calendar no longer has that version.
+    /// Applies `op` to the task `terms.key`, with the two optional extras in `terms`:
+    /// - `calendar` is the calendar version from which the leader computed the due time. If the calendar no longer has
+    ///   that version, `op` is rejected with [`Reply::Changed`].
+    /// - `outset` is the initial state of a new task, such as a pause.
     pub(crate) fn apply_with_terms(&mut self, terms: &Terms, op: &Op<'_>) -> Result<Reply, V::Error> {
         let Terms {
             key,

@@ -129,8 +129,8 @@ impl<V: View> Batch<'_, V> {
 
     /// Ends a job with its final report, and stores that report.
     ///
-    /// The job is the work that one attempt of the run `ticket.fire` has started. `decision` is the leader's plan for
-    /// that run, and says how many attempts it had when the leader decided.
+    /// The job is the work that one attempt of the run `ticket.fire` has started. `decision` is the leader's choice of
+    /// whether that run ends too or is attempted again.
     fn finish_job(&mut self, ticket: &JobTicket, report: &StoredReport, decision: Ending) -> Result<Reply, V::Error> {
         let (loaded, metrics) = self.load_task(ticket.key)?;
         let Some(state) = &mut loaded.state else {
@@ -140,7 +140,7 @@ impl<V: View> Batch<'_, V> {
         let Some(end_reason) = reason_of(report) else {
             return Ok(NOT_APPLIED);
         };
-        // The decision is outdated if the job has ended, or the run has had another attempt since.
+        // The decision is outdated if the job has ended, or the run has had another attempt since the leader decided.
         if !is_job_unfinished(state, ticket) || attempt_count(state, ticket) != decision.attempts {
             return Ok(NOT_APPLIED);
         }
@@ -171,8 +171,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Ends a job that has exceeded its timeout or lost its heartbeat, and keeps its last heartbeat as its report.
     ///
-    /// The job's run (`job.fire`) can outlive the job: `decision` says whether the run ends too or is attempted again.
-    /// It also says how many attempts the run had when the leader decided.
+    /// `decision` is the leader's choice of whether the job's run (`job.fire`) ends too or is attempted again.
     fn time_out_job(
         &mut self,
         job: &OverdueJob,
@@ -182,10 +181,10 @@ impl<V: View> Batch<'_, V> {
     ) -> Result<Reply, V::Error> {
         let (loaded, metrics) = self.load_task(job.key)?;
 
-        // The decision is outdated if the job is no longer overdue, or the run has had another attempt since.
         let Some(run) = run_if_still_overdue(loaded, job) else {
             return Ok(NOT_APPLIED);
         };
+        // The decision is outdated if the run has had another attempt since the leader decided.
         if run.attempts != decision.attempts {
             return Ok(NOT_APPLIED);
         }
@@ -239,7 +238,8 @@ impl<V: View> Batch<'_, V> {
     /// Stores `report` with attempt `number` of the run `fire`. A report without output keeps the output that the job
     /// wrote while it was running.
     ///
-    /// Releases up to 0.4.0 never saved the output of a running job, so their logs still replay to the same state.
+    /// A Raft log must replay to the same state in every release. Keeping the output is safe for logs from releases up
+    /// to 0.4.0, because those never saved the output of a running job.
     fn store_report(
         &mut self,
         key: TaskKey,
@@ -272,12 +272,12 @@ impl<V: View> Batch<'_, V> {
         let state = self.load_state(key)?;
         let running = state
             .as_deref()
-            .and_then(|state| state.running_jobs().find(|(live, _)| live.fire == fire));
-        let Some((live, job)) = running else {
+            .and_then(|state| state.running_jobs().find(|(run, _)| run.fire == fire));
+        let Some((run, job)) = running else {
             return Ok(NOT_APPLIED);
         };
 
-        let attempts = live.attempts;
+        let attempt_number = run.attempts;
         let report = StoredReport {
             at_ms,
             has_succeeded: None,
@@ -285,7 +285,7 @@ impl<V: View> Batch<'_, V> {
             message: job.message.clone(),
             output: output.to_owned(),
         };
-        self.store_report(key, fire, attempts, report)?;
+        self.store_report(key, fire, attempt_number, report)?;
         Ok(Reply::Done)
     }
 
@@ -352,7 +352,7 @@ fn record_attempt_of_accepted_job(
     let is_new_attempt = record_new_attempt(state, attempt, recorded_by);
 
     if standing == JobStanding::Running {
-        // Count the attempt first, while its run is certain to be unfinished.
+        // Only an unfinished run has a count to raise, so count the attempt before its response can end the run.
         let total_attempts = raise_attempt_count(state, attempt);
         end_task_if_receiver_asks(state, attempt, metrics);
         if says_work_is_done(attempt) {
@@ -430,10 +430,10 @@ fn store_heartbeat(state: &mut TaskState, ticket: &JobTicket, heartbeat: &Stored
     }
 
     copy_heartbeat_to_job(heartbeat, job);
-    // The job's run (`ticket.fire`) keeps the deadline in its phase. It is computed from the job's latest heartbeat.
+    // The deadline is stored in the `phase` of the job's run. `job.phase()` computes it from the heartbeat just copied.
     let phase_with_new_deadline = job.phase();
 
-    // The heartbeat may belong to an attempt that is not recorded yet. This count includes that attempt.
+    // A heartbeat can arrive before the attempt that started its job is recorded. This count includes that attempt.
     let attempts = attempt_count(state, ticket);
     if let Some(run) = unfinished_run_mut(state, ticket.fire) {
         run.attempts = attempts;
@@ -537,7 +537,7 @@ fn job_outcome(fire: FireKey, revision: u32, attempts: u16, reason: Reason, at_m
         reason,
         is_sent: true,
         at_ms,
-        // Filled in when the outcome is recorded.
+        // The number of task edits that have kept the run's id. It is filled in when the outcome is recorded.
         edits: 0,
         // Set afterwards if the worker says that it cannot tell whether the work was done.
         has_reported_doubt: false,

@@ -21,7 +21,7 @@ use crate::task::{FireKey, Phase, TaskState};
 const FENCE_BITS: u32 = 20;
 
 impl<V: View> Batch<'_, V> {
-    /// Applies a worker's report on a long job, according to the leader's classification in `report.ruling`.
+    /// Applies a worker's report on a long job. `report.ruling` is how the leader has classified the report.
     ///
     /// Several workers may get the same job. The first to *claim* it with a heartbeat is the only one that may run it.
     ///
@@ -60,9 +60,10 @@ impl<V: View> Batch<'_, V> {
                 Ok(Reply::Done)
             }
             Ruling::Refused => {
-                // The sender did not get the claim. The leader leaves the content out of such a report, so this
-                // normally stores nothing. `Done` only means that the classification still holds.
+                // The sender did not get the claim. The leader strips the heartbeat or result from such a report, so
+                // this call normally stores nothing.
                 self.store_report_content(report)?;
+                // `Done` confirms the refusal. It does not mean that the sender may run the job.
                 Ok(Reply::Done)
             }
         }
@@ -116,7 +117,7 @@ impl<V: View> Batch<'_, V> {
     fn grant_claim(&mut self, report: &RuledReport) -> Result<Reply, V::Error> {
         let ticket = &report.ticket;
 
-        // The Raft group's tracking row stores, as `fence`, the latest token that any of its jobs has got.
+        // All jobs of a Raft group share one rising sequence of tokens. `token_row.fence` is the last one issued.
         let (token_row_key, mut token_row) = self.group_tracking()?;
         let token = next_fencing_token(token_row.fence, self.group.generation);
 
@@ -131,7 +132,7 @@ impl<V: View> Batch<'_, V> {
 
         // Raise an alert if the run's previous worker went silent, because it may have done part of the work.
         if let Some(attempt_number) = lost_attempt {
-            // This failed outcome only describes the lost attempt for the alert.
+            // The run itself has not failed. This failed outcome only describes the lost attempt for the alert.
             let lost_job = failure(
                 state,
                 ticket.fire,

@@ -46,6 +46,7 @@ impl Incident {
             began_ms: now_ms,
             last_event_ms: now_ms,
             quiet_since_ms: None,
+            // How long the incident must stay quiet before it ends.
             settle_ms: SETTLE_MS,
             stage: Stage::New,
             notice_due_ms: None,
@@ -76,7 +77,7 @@ impl Incident {
             self.reopen(now_ms);
         }
 
-        // An incident ends after a quiet time, and this observation interrupts it.
+        // An incident ends only after a time without observations, so each observation postpones its end.
         self.postpone_end(observation, now_ms);
         self.update_label(observation);
 
@@ -87,7 +88,7 @@ impl Incident {
             self.schedule_run_notice(observation, are_many_incidents_open, non_urgent_due_ms, now_ms);
         }
 
-        // An event after a long silence alerts again. Each time that happens, the next silence has to be longer.
+        // An event after a long gap causes another notice. While work stays overdue, the required gap grows each time.
         self.update_realert_backoff(observation, now_ms);
         self.remember_facts(observation, now_ms);
     }
@@ -278,7 +279,8 @@ impl Incident {
         }
         self.mark_quiet(now_ms);
 
-        // A health problem, such as an absent node, is not worth a notice once it has gone. Failed runs still are.
+        // Cancel the notice about a health problem that has gone, such as an absent node that is back. A notice about
+        // runs stays scheduled.
         if self.is_health_problem() {
             self.notice_due_ms = None;
         }
@@ -362,8 +364,8 @@ impl Incident {
                 Change::NeedsFixing => Some(EntryState::Worse),
                 Change::WorthMentioning | Change::Nothing => Some(EntryState::Unchanged),
             },
-            // The channel has heard nothing yet, or only of one-off events such as a skipped run. The stage becomes
-            // `ReportedOngoing` if something needs fixing, or `ReportedTransient` after a one-off event.
+            // The channel has heard nothing yet, or only of one-off events such as a skipped run. `announce` sets the
+            // next stage.
             Stage::New | Stage::ReportedTransient => self.announce(change),
             Stage::Over => None,
         }

@@ -124,7 +124,7 @@ impl NoticeEntry {
 
         let failed = self.total_of(FindingKind::OpenFailures);
         match self.subject {
-            // A problem is named by its description, which can change, so show the most recently observed one.
+            // A problem's label is its description, which can change. The observation has the latest one.
             Subject::HealthProblem(_) => self.observation.label.clone(),
             Subject::Task(_) if failed > 0 => format!("{label} failed"),
             Subject::Task(_) => format!("{label} is overdue"),
@@ -203,7 +203,9 @@ impl NoticeEntry {
             EntryState::New => format!("New: {}", self.headline()),
             EntryState::Worse => format!("Worse, open for {age}: {}", self.headline()),
             EntryState::Unchanged if self.observation.is_ongoing() => format!("Open for {age}: {}", self.headline()),
+            // Nothing is left to fix, but an incident is cleared only after it has stayed that way for a while.
             EntryState::Unchanged => format!("Not confirmed as over yet: {}", self.label),
+            // A one-off event that has left nothing to fix, such as a skipped run.
             EntryState::Transient => format!("Happened: {}", self.headline()),
             EntryState::Cleared if self.has_unmatched_runs => format!(
                 "No longer followed: {}. Work is still unfinished, but this rule does not match its tasks",
@@ -262,7 +264,7 @@ impl NoticeEntry {
     }
 
     /// The finding's message, prefixed by its namespace if that is not `notice_namespace`. `None` if the line would
-    /// only repeat the incident's heading.
+    /// only repeat the incident's headline.
     fn message_line(&self, finding: &HealthFinding, notice_namespace: &str) -> Option<String> {
         let message = one_line(&finding.message, LINE_CHARS_MAX);
         if let Some(namespace) = &finding.namespace
@@ -271,9 +273,9 @@ impl NoticeEntry {
             return Some(format!("Namespace {namespace}: {message}"));
         }
 
-        // The heading of a health problem is the first sentence of its message, without the full stop.
-        let heading = &self.observation.label;
-        if message.trim_end_matches('.') == heading.as_str() {
+        // A health problem's headline is its label: the first sentence of its message, without the full stop.
+        let headline = &self.observation.label;
+        if message.trim_end_matches('.') == headline.as_str() {
             return None;
         }
         Some(message)

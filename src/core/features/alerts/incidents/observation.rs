@@ -287,7 +287,7 @@ impl Observations {
             ..Self::default()
         };
 
-        // The stored cutoff advances as late runs are added, so compare each finding with the original one.
+        // `add_finding` advances `observations.late_runs_seen_until_ms`, so pass it the original value each time.
         for finding in evidence.findings {
             observations.add_finding(evidence, finding, late_runs_seen_until_ms);
         }
@@ -333,6 +333,7 @@ impl Observations {
             observation.remark = Some(format!("Its schedule ended at {} (end_at).", rfc3339_ms(end_ms)));
         }
 
+        // A task that has not recovered keeps its incident open, even if the health report no longer mentions it.
         observation.is_unrecovered = is_unrecovered(state, definition, rule, now_ms);
     }
 
