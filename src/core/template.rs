@@ -41,7 +41,7 @@ pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
     })
 }
 
-/// Collects the values for the placeholders of one run.
+/// Collects the values for the placeholders of the run that `fire` identifies.
 fn values_of_run<'t>(task: &'t Task, state: &TaskState, fire: FireKey) -> Values<'t> {
     // The revision, last success and calendar version are fixed at the run's first attempt, so that every retry sends
     // the same values.
@@ -62,8 +62,8 @@ fn values_of_run<'t>(task: &'t Task, state: &TaskState, fire: FireKey) -> Values
         period_end_ms: 0,
     };
 
-    // A run for a period gets that period's name (such as `2027-03`) and bounds. It also gets the period's own due
-    // time, even if it runs later.
+    // With `period`, each run processes one day, week or month, and gets its name (such as `2027-03`) and bounds.
+    // `{{due}}` is then the time at which that period was due, even if this run catches up on it later.
     if let Some(period) = period_of_run(task, state, fire) {
         values.period = period.run.label();
         (values.period_start_ms, values.period_end_ms) = period.span_ms;
@@ -175,8 +175,8 @@ pub fn check(definition: &Definition) -> Result<(), Invalid> {
     check_placeholders(definition).map_err(DefinitionError::into_invalid)
 }
 
-/// Checks a definition that has `callback.template` set. Refuses placeholders that are unknown or that this task cannot
-/// have, by evaluating each with sample values.
+/// Checks a definition that has turned on placeholders with `callback.template`. Evaluates each with sample values, and
+/// refuses those that are unknown or that this task cannot have.
 pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), DefinitionError> {
     let callback = &definition.callback;
 
@@ -234,7 +234,7 @@ impl<'d> PlaceholderChecker<'d> {
         }
     }
 
-    /// Checks that the task can have this placeholder, and that it can be evaluated with the sample values.
+    /// Checks that the placeholder can be evaluated with the sample values, and that the task may have it.
     fn check_placeholder(
         &self,
         placeholder: &Placeholder<'_>,
@@ -243,6 +243,8 @@ impl<'d> PlaceholderChecker<'d> {
         let sample = placeholder
             .value(&self.sample_values)
             .map_err(PlaceholderError::Malformed)?;
+
+        // The count covers the whole callback so far, including this placeholder.
         if self.placeholder_count > PLACEHOLDERS_MAX {
             return Err(PlaceholderError::TooMany);
         }
@@ -283,9 +285,10 @@ fn check_task_settings(placeholder: &Placeholder<'_>, definition: &Definition) -
 
     let has_period = definition.period.is_some();
     match placeholder.name {
-        // A run processes the time since `last_success`, so overlapping runs would process some of it twice.
+        // `{{last_success}}` tells a run to process everything since the last successful run. Overlapping runs would
+        // process some of that twice.
         Name::LastSuccess if definition.overlap == Overlap::Allow => Err(PlaceholderError::ConflictsWithOverlap),
-        // With `period`, each run has its own range of time already.
+        // With `period`, each run is already told which day, week or month to process.
         Name::LastSuccess if has_period => Err(PlaceholderError::ConflictsWithPeriod),
         Name::Period | Name::PeriodStart | Name::PeriodEnd if !has_period => Err(PlaceholderError::NeedsPeriod),
         _ => Ok(()),

@@ -52,8 +52,8 @@ pub struct Verified {
 
 /// Returns the verdict for each checked replica of a Raft group, omitting those for which the checks are inconclusive.
 ///
-/// A damaged replica is taken out of service. So that the group keeps a replica that may lead, this verdict is given
-/// only if some voter has found its own rows consistent. Otherwise the replica is only reported as disputed.
+/// The verdict `Damaged` takes a replica out of service, whereas `Disputed` only reports it. The group must keep a
+/// replica that may lead, so `Damaged` is given only if some voter has found its own stored rows consistent.
 pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Integrity> {
     let has_intact_voter = self_consistent_voters(checks, voters).next().is_some();
     let majority = majority_result(checks, voters);
@@ -109,16 +109,16 @@ fn compare_with_others(
     majority_verdict.or_else(|| judge_without_majority(check, checks, voters))
 }
 
-/// Judges a replica's data when too few replicas agree to form a majority. `check` is that replica's result, and
-/// `all_checks` has the results of all replicas. Returns `None` if they are inconclusive.
+/// Judges a replica's data when no majority decides about it. `check` is that replica's result, and `all_checks` has
+/// the results of all replicas. Returns `None` if they are inconclusive.
 fn judge_without_majority(
     check: &Checked,
     all_checks: &BTreeMap<NodeId, Checked>,
     voters: &BTreeSet<NodeId>,
 ) -> Option<Integrity> {
-    // It is unknown which side of a disagreement is right, so the replica is only reported. Digests are compared only
-    // if they use the same algorithm, which depends on the node's release.
+    // Either side of a disagreement may be right, so the verdict is `Disputed`, which leaves the replica in service.
     if all_checks.values().any(|other| contradicts(other, check)) {
+        // The message mentions releases because a majority on another release may exist, but does not count.
         let index = check.index;
         return Some(Integrity::Disputed(format!(
             "the replicas differ at log index {index}, and there is no majority among those of the same release"
@@ -133,8 +133,10 @@ fn judge_without_majority(
     are_all_voters_compared.then_some(Integrity::Intact)
 }
 
-/// Judges a replica by whether it has the same digest as the majority of voters. `None` if that decides nothing.
+/// Judges a replica by whether its rows have the same digest as those of the majority of voters. `None` if that decides
+/// nothing.
 fn compare_with_majority(check: &Checked, majority: &Checked) -> Option<Integrity> {
+    // Digests are comparable only at the same log index and with the same algorithm, which depends on the release.
     if !are_comparable(check, majority) {
         return None;
     }
@@ -142,7 +144,7 @@ fn compare_with_majority(check: &Checked, majority: &Checked) -> Option<Integrit
         return Some(Integrity::Intact);
     }
 
-    // If the replicas run different releases, the difference may be a bug in the majority's release.
+    // The digests differ. If the majority runs another release, that release may have a bug, so blame nobody.
     if majority.release != check.release {
         return None;
     }

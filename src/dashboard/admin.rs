@@ -50,6 +50,7 @@ pub(crate) async fn change_token(visit: Arc<Visit>) -> PageResult {
     let mut signing_secrets = Vec::new();
     if let Some(signing_secret_name) = visit.fields.given("sign_with") {
         let request = visit.api.get_secret(signing_secret_name);
+        // One name has two secrets while the cluster secret is being rotated.
         signing_secrets = visit.in_namespace(request).await?.secrets;
     } else {
         new_token_secret = Some(create_token(&visit).await?);

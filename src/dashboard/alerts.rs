@@ -161,6 +161,7 @@ impl Alerts<'_> {
             "no_success_for" => ("bad", visit.t("No success")),
             "recovered" => ("good", visit.t("Recovered")),
             "calendar_expires" => ("warn", visit.t("Calendar expires")),
+            // For this kind, `count` is the number of incidents that are still open, so 0 is good news.
             "open_incidents" if count == 0 => ("good", visit.t("No open incident")),
             "open_incidents" => ("bad", visit.t("Open incident")),
             other => return Badge::new("idle", other),

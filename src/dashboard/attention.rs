@@ -54,7 +54,8 @@ impl PageLink {
     }
 }
 
-/// Turns the findings of a health report into the overview's rows. Rows quote receivers' responses from `recent_runs`.
+/// Turns the findings of a health report into the overview's rows. A row about a task also quotes the response to its
+/// callback, if `recent_runs` has it.
 ///
 /// Each group of similar findings gets a limited number of rows. The group's last row stands in for the findings that
 /// did not fit, as in "(and 12 more of other tasks)".
@@ -129,6 +130,7 @@ fn root_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Optio
     for other in &report.findings {
         let is_listed_one_shot = other.task.is_some() && !other.recurring;
         let is_similar = other.kind == finding.kind && other.namespace == finding.namespace;
+        // `reason` is the last attempt's error, such as `http_503`. A summary without one matches any error.
         let has_matching_error = finding.reason.is_none() || other.reason == finding.reason;
         if is_listed_one_shot && is_similar && has_matching_error {
             *task_counts.entry(RootCause::of(other)).or_default() += 1;
@@ -247,13 +249,15 @@ fn description(visit: &Visit, finding: &HealthFinding, omitted_runs: u64) -> Str
         FindingKind::Flow => visit.t("{} is not responding to callbacks.").with(name).into(),
         FindingKind::NoAlertRule => describe_missing_alert_rule(visit, finding),
         _ => {
+            // The dashboard has no wording of its own for the other kinds, so it shows the server's text.
             let Locale(language) = visit.locale;
             visit.times.localize_timestamps(&finding.text(language))
         }
     }
 }
 
-/// Suggests what to do about a finding: run a CLI command, open a page, or else just refresh the overview.
+/// Suggests what to do about a problem in the health report: run a CLI command, open a page, or else just refresh the
+/// overview.
 ///
 /// `covers_several_tasks` is true if the finding's row also summarises similar findings about other tasks.
 fn suggest_remedy(visit: &Visit, finding: &HealthFinding, covers_several_tasks: bool) -> Suggestion {
@@ -273,16 +277,17 @@ fn suggest_remedy(visit: &Visit, finding: &HealthFinding, covers_several_tasks: 
     }
 }
 
-/// Suggests the finding's CLI command in the two cases for which the dashboard has no page: retired periods, and
-/// failures that have expired. Returns `None` for any other finding.
+/// Suggests the finding's CLI command if the dashboard has no page for the problem. Returns `None` otherwise.
 fn suggest_command(visit: &Visit, finding: &HealthFinding) -> Option<Suggestion> {
-    // The server calls a task's periods "retired" once the task is deleted, or no longer has a `period` setting.
+    // A period is the day, week or month that a run processes. A task's periods are "retired" once the task is
+    // deleted, or no longer has a `period` setting.
     let has_retired_periods = finding.cause.as_deref() == Some("retired");
 
     let label = match finding.kind {
         FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying if has_retired_periods => {
             visit.t("To list its periods:")
         }
+        // The tasks of these failures were removed at the end of their retention.
         FindingKind::ExpiredFailures => visit.t("Once the work is done, run:"),
         _ => return None,
     };
@@ -334,6 +339,7 @@ fn link_to_unfinished_runs(visit: &Visit, finding: &HealthFinding, covers_severa
         if finding.kind == FindingKind::OpenFailures {
             return PageLink::new(visit.t("Review and retry"), "/failed");
         }
+        // `cause` says why the oldest run is unfinished. Even an overdue run may be waiting for its next attempt.
         let is_waiting_for_retry = finding.cause.as_deref() == Some("retrying");
         if is_waiting_for_retry && visit.may(Scope::Write) {
             return PageLink::new(visit.t("Retry all…"), "/retry");
@@ -341,6 +347,7 @@ fn link_to_unfinished_runs(visit: &Visit, finding: &HealthFinding, covers_severa
     }
 
     let task_page = format!("/tasks/{}", encoded(finding.task.as_deref().unwrap_or_default()));
+    // `fire_id` is the id of the oldest affected run. A finding that sums up several tasks has none.
     match &finding.fire_id {
         Some(run_id) if is_single_run_with_error(finding) => {
             PageLink::new(visit.t("See why"), format!("{task_page}/runs/{run_id}"))
@@ -397,6 +404,7 @@ fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, omitted_runs
     };
     let due = visit.times.absolute(oldest_due_at);
 
+    // A task with a `period` setting processes one day, week or month per run. The text then names those periods.
     let has_periods = !finding.periods.is_empty();
     let periods = list_periods(finding);
 

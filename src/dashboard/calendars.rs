@@ -76,6 +76,7 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
     let name = visit.fields.get("name");
     if visit.fields.is("do", "delete-calendar") {
         visit.in_namespace(visit.api.delete_calendar(name)).await?;
+        // `done=remove` makes the next page show "Deleted."
         return Ok(visit.redirect_to("/calendars?done=remove"));
     }
 
@@ -95,7 +96,8 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
 }
 
 impl<'a> CalendarPage<'a> {
-    /// Loads the stored calendar and makes a draft copy of it. If the form was submitted, the draft gets its changes.
+    /// Loads the calendar named in the URL, and makes a draft copy of it. If the form was submitted, the visitor's
+    /// changes are applied to the draft.
     async fn read(visit: &'a Visit) -> Result<Self, PageError> {
         let stored = visit.in_namespace(visit.api.get_calendar(&visit.id)).await?;
         let year = visit.fields.get("year").parse().unwrap_or(visit.times.today().year());
@@ -206,6 +208,7 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
         return save_draft(&visit, &page.draft, page.year).await;
     }
 
+    // Show which runs the draft would move. "Save" ends up here too, if the draft has changed since its preview.
     page.effect = visit
         .in_namespace(visit.api.preview_calendar(&visit.id, &page.draft))
         .await?

@@ -132,6 +132,7 @@ fn time_ticks(visit: &Visit, bars: &[Bar]) -> Vec<(usize, String)> {
         let minute_of_day = i64::from(local.hour()) * 60 + i64::from(local.minute());
         let slot = (local.date(), minute_of_day.unsigned_abs() / spacing_minutes);
 
+        // The first bar gets no label, because it may begin in the middle of a slot.
         if previous_slot.is_some_and(|previous| previous != slot) {
             let label = match spacing_minutes {
                 DAY_MINUTES => visit.times.weekday(local.weekday()).into(),

@@ -64,7 +64,8 @@ impl ManualRun {
         let mut waiting_newest_first = failed::runs_awaiting_retry(visit, &task.id).await?;
         let oldest_waiting = waiting_newest_first.pop();
 
-        // Without a run id, the API renders the request that a manual run would send now.
+        // Without a run id, the API renders the request that a manual run would send now. If that fails, the page just
+        // omits the request.
         let request = visit.in_namespace(visit.api.get_request(&task.id, None)).await.ok();
 
         let times = visit.times.of(&task.definition.schedule);
@@ -78,12 +79,12 @@ impl ManualRun {
         let failed_run_time_and_link = latest_failure.map(|run| due_time_and_link(run.fire_id.as_deref(), run.due_at));
 
         Ok(Self {
-            // The manual run would execute at the same time as that job.
+            // The manual run would execute beside an earlier run whose receiver is still working.
             is_beside_job: has_running_job,
             method: task.definition.callback.method.unwrap_or_default(),
             request,
             waiting: waiting_run_time_and_link,
-            // A failure is "open" until somebody resolves it.
+            // A failure is "open" until its work is done or somebody marks it as resolved.
             open: failed_run_time_and_link,
         })
     }
@@ -96,7 +97,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         .get("what")
         .split_once(' ')
         .ok_or_else(|| visit.unknown_action())?;
-    let question = match about_setting(&visit, what, name) {
+    let question = match confirm_non_task_action(&visit, what, name) {
         Some(question) => question,
         None => confirm_task_action(&visit, what, name).await?,
     };
@@ -115,7 +116,7 @@ async fn confirm_task_action<'a>(
     let task = visit.in_namespace(task_request).await?;
     let wording = task_wording(visit, action, &task)?;
 
-    // Before a run outside the schedule, the page also shows its request and the state of earlier runs.
+    // If the action adds a run, the page also shows the request that it would send, and the state of earlier runs.
     let manual_run = if starts_extra_run(action, &task) {
         Some(ManualRun::of(visit, &task).await?)
     } else {
@@ -123,7 +124,6 @@ async fn confirm_task_action<'a>(
     };
 
     Ok(Question {
-        // Every template calls the visit `v`.
         v: visit,
         title: wording.title.with(title_of(&task)),
         effect: wording.effect,
@@ -245,8 +245,8 @@ fn effect_of_pause(visit: &Visit, task: &TaskInfo) -> Phrase<'static> {
 
 /// Builds the confirmation page for an action on the node, token, flow, channel, alert rule or calendar called `name`.
 /// Returns `None` for any other action.
-fn about_setting<'a>(visit: &'a Visit, action: &'a str, name: &'a str) -> Option<Question<'a>> {
-    let wording = setting_wording(visit, action, name)?;
+fn confirm_non_task_action<'a>(visit: &'a Visit, action: &'a str, name: &'a str) -> Option<Question<'a>> {
+    let wording = non_task_wording(visit, action, name)?;
 
     // Once confirmed, the form is posted to the page that performs the action, with the inputs that it expects.
     let (submit_path, hidden_inputs) = match action {
@@ -273,7 +273,7 @@ fn about_setting<'a>(visit: &'a Visit, action: &'a str, name: &'a str) -> Option
 
 /// Returns the texts for confirming an action on the node, token, flow, channel, alert rule or calendar called `name`.
 /// Returns `None` for any other action.
-fn setting_wording(visit: &Visit, action: &str, name: &str) -> Option<Wording> {
+fn non_task_wording(visit: &Visit, action: &str, name: &str) -> Option<Wording> {
     let deletion = |effect: Phrase<'static>| Wording {
         title: visit.t("Delete {}?").with(name),
         effect,

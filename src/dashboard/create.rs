@@ -116,6 +116,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     let form = submitted_form(&visit).await;
     let test_result = match visit.fields.get("do") {
+        // `FormPage::new` adds the preview, so this button only has to show the form again.
         "preview" => None,
         "test" => Some(test(&visit, &form, visit.fields.given("id")).await?),
         // If the callback has a `{{placeholder}}` that would be sent as it is, show the form again. The page then warns
@@ -160,11 +161,13 @@ pub(crate) async fn test(visit: &Visit, form: &Form, id: Option<&str>) -> Result
 
 /// Fetches the upcoming runs of the schedule in the form. The returned flag is true if the page should warn that many
 /// other tasks are due in the same second as the first run, which may then start late.
+///
+/// `id` is the task's id, if known. It determines the jitter and the value of `~` in a cron expression.
 async fn fetch_preview(visit: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, bool), PageError> {
     let schedule_json = form.json_of_paths(visit, |path| path.starts_with("schedule."))?;
     let json = with_id(&schedule_json, id);
 
-    // The form's JSON replaces the empty `PreviewRequest` as the request's body.
+    // The client requires a typed body, so pass an empty one and replace it with the form's JSON.
     let request = visit
         .api
         .tasks()
@@ -203,6 +206,7 @@ impl<'a> FormPage<'a> {
     /// Builds the page that shows a task form, with a preview of the schedule if one has been entered. `stored` is the
     /// task being edited, or `None` for a new task.
     pub(crate) async fn new(visit: &'a Visit, form: Form, stored: Option<&'a TaskInfo>) -> Self {
+        // The preview depends on the task's id, which determines the jitter and the value of `~` in a cron expression.
         let id = stored.map(|task| task.id.as_str()).or(visit.fields.given("id"));
 
         // `kind` names the field that holds the schedule, such as `cron`. A manual task needs no such field.

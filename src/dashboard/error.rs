@@ -37,7 +37,7 @@ impl From<Error> for PageError {
         let status = error_status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
 
         match error {
-            // A write may or may not have been applied. Show the error of its last attempt.
+            // `Unknown` means that a write may or may not have been applied. Show the error of the last attempt.
             Error::Unknown { source, .. } => Self::from(*source),
             Error::Invalid(detail) => Self::bad_request(detail),
             Error::Rejected { problem, .. } => {

@@ -56,8 +56,8 @@ struct Failed<'a> {
 }
 
 impl Failures {
-    /// Fetches a page of open failures, without those that are already being retried. Also fetches recent failed runs,
-    /// because only those have excerpts of the receivers' responses.
+    /// Fetches a page of open failures, which are failed runs that still need attention. Leaves out those that are
+    /// already being retried.
     pub(crate) async fn read(
         visit: &Visit,
         filter: &FailedFilter,
@@ -71,8 +71,9 @@ impl Failures {
         let wanted_entries = 1;
         let mut list = list::read(request, page_token, wanted_entries).await?;
         // `redriving` means that a manual retry is under way. If that holds for every entry, this page ends up empty.
-        list.entries.retain(|fire| !fire.outcome.redriving);
+        list.entries.retain(|failure| !failure.outcome.redriving);
 
+        // The entries have no excerpts of the receivers' responses, so get those from the API's list of runs.
         let recent_runs = if list.entries.is_empty() {
             Vec::new()
         } else {
@@ -85,11 +86,11 @@ impl Failures {
     pub(crate) async fn matching(visit: &Visit, page_size: usize) -> Result<Self, PageError> {
         let range = TimeRange::of(visit)?;
 
-        // Two pages list failures. `/failed` has no default start time, and pages through the failures. `/runs` uses
-        // the time range of its list of runs, and its page token belongs to that list.
         let (since, page_token) = if visit.section() == "/failed" {
+            // `range.since` has a default, but `/failed` lists failures of any age unless the visitor sets a start.
             (visit.instant("since")?, visit.fields.given("page_token"))
         } else {
+            // `/runs` shows the failures above its list of runs. They share its time range, but not its page token.
             (Some(range.since), None)
         };
 
@@ -100,10 +101,10 @@ impl Failures {
 
         // `FailedFilter` cannot express an end time or a task, so apply those filters here.
         if let Some(until) = range.until {
-            failures.list.entries.retain(|fire| fire.outcome.at < until);
+            failures.list.entries.retain(|failure| failure.outcome.at < until);
         }
         if let Some(task) = visit.fields.given("task") {
-            failures.list.entries.retain(|fire| fire.task == task);
+            failures.list.entries.retain(|failure| failure.task == task);
         }
         Ok(failures)
     }
@@ -132,6 +133,7 @@ impl Failures {
 
         let mut groups = Vec::new();
         for ((target, reason), fires) in by_cause {
+            // The group quotes the response to one of its runs. The API calls a run a "fire".
             let is_in_group = |run: &Run| fires.iter().any(|fire| fire.outcome.fire_id == run.fire_id);
             let quote = self.response_excerpt(is_in_group);
             groups.push(Group {
@@ -198,6 +200,7 @@ pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
         return Err(PageError::bad_request(visit.t("Select the runs to retry.")));
     }
 
+    // "Redrive" is the API's word for retrying a failed run.
     let response = visit
         .with_idempotency_key(visit.api.redrive(&request_for_runs(&selected)))
         .await?;
@@ -215,9 +218,10 @@ fn add_runs_of_selected_groups<'f>(
     failures: &'f Failures,
     selected: &mut Vec<(&'f str, &'f str)>,
 ) -> Result<(), PageError> {
-    // Leave out runs that failed after the page was rendered, because the visitor has not seen them. Also leave out
-    // runs in doubt, because they may have done their work.
+    // Leave out runs that failed after the page was rendered, because the visitor has not seen them. The form always
+    // sends that time as `shown`.
     let rendered_at = visit.instant("shown")?.unwrap_or_default();
+    // A run is "in doubt" if it may have done its work after all, so a retry could do the work twice.
     let may_retry = |fire: &FailedFire| fire.outcome.at <= rendered_at && !fire.outcome.in_doubt;
 
     for group in failures.groups(may_retry) {

@@ -31,7 +31,7 @@ struct ForecastPage<'a> {
 /// Shows the runs that are due in the next 24 hours. The parameter `at` selects one bar of the chart; without it, the
 /// whole day is selected.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
-    // A forecast that is up to two minutes old is good enough for the chart.
+    // `cached` accepts a forecast that is up to two minutes old, which is good enough for the chart.
     let forecast = visit.in_namespace(visit.api.forecast()).param("cached", true).await?;
 
     let forecast_start_ms = forecast.from.as_millis();
@@ -81,6 +81,7 @@ impl ForecastPage<'_> {
         let total: u64 = runs_per_minute.sum();
 
         let is_selected = self.chosen == span_ms;
+        // "warn" only highlights the bar, and does not mean that anything is wrong.
         let colour_class = if is_selected { "warn" } else { "busy" };
         let title = visit.t("{}: {} runs in 15 minutes");
         Bar {

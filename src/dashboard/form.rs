@@ -192,7 +192,7 @@ impl Field {
         let value: Value = serde_json::from_str(json).unwrap_or_default();
         match &value {
             Value::Null => String::new(),
-            // Only a drop-down list has an option for `false`. An unticked checkbox, for example, is empty.
+            // A `Choice` shows `false` as one of its options. Other fields, such as a checkbox, stay empty.
             Value::Bool(false) if self.kind != Kind::Choice => String::new(),
             Value::Object(members) => self.object_to_input_text(members),
             Value::Array(items) => items.iter().map(unquoted).collect::<Vec<_>>().join(", "),
@@ -219,9 +219,9 @@ impl Field {
     /// Converts the field's input to JSON text, or to `None` if it should be omitted. Most validation is left to the
     /// API.
     fn json(&self, visit: &Visit) -> Result<Option<String>, PageError> {
-        // A `HiddenTrue` field has no input, so it is sent although it is empty.
+        // A `HiddenTrue` field has no input element, so its value is always empty. It must still be sent, as `true`.
         let is_blank = self.value.is_empty() && self.kind != Kind::HiddenTrue;
-        // Choosing "Custom" instead of a preset, as for the retry policy, reveals further fields that supply the value.
+        // For example, if the retry policy is "Custom" instead of a preset, further fields supply its value.
         let is_set_by_other_fields = self.kind == Kind::ControllingChoice && self.value == CUSTOM_OPTION;
         if is_blank || is_set_by_other_fields {
             return Ok(None);
@@ -229,6 +229,7 @@ impl Field {
 
         let quoted = || Value::from(self.value.as_str()).to_string();
         let json = match self.kind {
+            // A `Flag` is a checkbox. An unticked one is blank, and was omitted above.
             Kind::HiddenTrue | Kind::Flag => "true".to_owned(),
             Kind::Choice if self.has_boolean_options() => (self.value == "true").to_string(),
             Kind::Number => match self.value.parse::<serde_json::Number>() {

@@ -17,7 +17,7 @@ pub(crate) struct JobOutput {
 
 impl JobOutput {
     /// Reads the output that a long job has reported during `attempt`. If the job is still running, fetches its live
-    /// output too.
+    /// output too. A long job is a run whose receiver responds 202, and reports the outcome later.
     pub(crate) async fn read(visit: &Visit, attempt: &Attempt, is_running: bool) -> Self {
         // `late_report` is a report that arrived after the attempt had ended, so it is newer than `report`.
         let mut newest_first = attempt.late_report.iter().chain(&attempt.report);

@@ -105,7 +105,8 @@ fn pages(server_for: ServerForRequest) -> Router {
         .route("/login", with_form(login::page, login::log_in))
         .route("/logout", with_form(login::page, login::log_out))
         .route("/language", with_form(login::page, login::set_language))
-        // The time zone selector on every page posts here. This path has no page of its own, only an error page.
+        // The time zone selector on every page posts here. The path has no page of its own, so `login::failure` shows
+        // the form's error, or else redirects to the overview.
         .route("/times", with_form(login::failure, login::set_times))
         .route(ASSETS_PATH, get(asset))
         .with_state(server_for)

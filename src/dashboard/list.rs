@@ -101,6 +101,8 @@ async fn read_with<P: Page + Send + 'static>(
         Some(token) => request.clone().param("page_token", token),
         None => request.clone(),
     };
+
+    // The first page is always read. `PAGES_MAX` and `PAGES_TIMEOUT` limit only the further pages.
     let mut list = List::default();
     list.append(request_for(token).await?, shrink);
 

@@ -122,7 +122,7 @@ impl Month {
     pub(crate) async fn read(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
         let times = visit.times.in_zone(zone_of(&task.definition.schedule));
 
-        // `day` is set if the visitor has asked whether the task runs on a certain date.
+        // `day` is set if the visitor has asked whether the task runs on a certain date. `month` is a full date too.
         let asked_day = date_parameter(visit, "day")?;
         let selected = asked_day.or(date_parameter(visit, "month")?);
         let first_day = selected.unwrap_or(times.today()).first_of_month();
@@ -186,6 +186,7 @@ impl Month {
 
             let date = self.times.zoned(outcome.due_at).date();
             self.days.entry(date).or_default().add_outcome(visit, &task.id, outcome);
+            // The history lists the newest outcome first, so this ends as the date of the oldest one.
             oldest_date = Some(date);
         }
 
@@ -250,6 +251,7 @@ impl Month {
         let mut from = earliest.max(month_start);
 
         for _ in 0..BATCHES_MAX {
+            // Due times arrive in order, so a run after the month means that the month is complete.
             if self.has_recorded_run_after_month() {
                 return Ok(());
             }
@@ -261,6 +263,7 @@ impl Month {
             if has_schedule_ended {
                 return Ok(());
             }
+            // If a single day has filled the batch, this skips the rest of that day.
             from = self.advance_past_batch(&due_times);
         }
         Err(too_many_runs(visit))
@@ -336,9 +339,10 @@ impl Month {
             return Some(("good", text.into()));
         }
 
+        // `past` groups the day's runs by verdict. The first group has the latest run.
         if let Some(runs) = day.past.first() {
-            let verdict = visit.verdict(runs.verdict).text;
-            let text = visit.t("It had a run on {}: {}.").with(date_text).with(verdict);
+            let verdict_text = visit.verdict(runs.verdict).text;
+            let text = visit.t("It had a run on {}: {}.").with(date_text).with(verdict_text);
             return Some((tone(runs.verdict), text.into()));
         }
 
@@ -358,6 +362,7 @@ impl Month {
                 .t("No run on {}, a holiday in calendar {}.")
                 .with(date_text)
                 .with(&calendar.name),
+            // A day off that is not a holiday is a weekend day.
             Some(calendar) if self.is_off(date) => visit
                 .t("No run on {}, a weekend day in calendar {}.")
                 .with(date_text)
@@ -401,7 +406,7 @@ fn just_after(at: Timestamp) -> Timestamp {
 }
 
 /// Fetches up to `count` due times of the task's schedule, starting at `from`, through the API's schedule preview.
-/// Returns none for a task that is one-shot or runs only by hand.
+/// The list is empty if the schedule has ended, or if the task is one-shot or runs only by hand.
 async fn fetch_due_times(
     visit: &Visit,
     task: &TaskInfo,
@@ -415,11 +420,13 @@ async fn fetch_due_times(
         return Ok(Vec::new());
     }
 
+    // The preview needs the task's id, which determines the value of `~` in a cron expression.
     let request = PreviewRequest::new(remaining_schedule(task, from))
         .with_count(Bounded(count))
         .with_id(&task.id);
     match visit.in_namespace(visit.api.tasks().preview_schedule(&request)).await {
         Ok(preview) => Ok(preview.next.into_iter().map(|run| run.at).collect()),
+        // The API refuses to preview a schedule that has no further runs.
         Err(error) if is_end_of_schedule(visit, &error) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }
@@ -446,7 +453,7 @@ fn remaining_schedule(task: &TaskInfo, from: Timestamp) -> Schedule {
     };
     schedule.start_at = Some(start.into());
 
-    // A preview would not count past runs towards `max_runs`, so the caller enforces that limit instead.
+    // A preview would not count past runs towards `max_runs`, so `add_limited_runs` enforces that limit instead.
     schedule.max_runs = None;
     // Jitter does not change due times, and a preview would reject a jitter that is longer than the gap between runs.
     schedule.jitter = None;

@@ -43,11 +43,13 @@ impl TaskState {
         outcome.is_undone() && open.any(|run| run == outcome.run())
     }
 
-    /// Closes the failure of `run`, and records the resolution so that a later failure of the same run is closed too.
+    /// Removes the failure of `run` from the open failures, and records how it was resolved. That record also
+    /// closes any later failure of the same run.
     pub(crate) fn resolve(&mut self, run: RunRef, by: ResolvedBy, at_ms: u64, note: &str) {
         self.failed.retain(|failure| !is_closed_by_resolution(failure, run, by));
 
         self.tracking.edit(|tracked| {
+            // If the run is resolved twice, the first record stands.
             if tracked.resolution(run).is_none() {
                 tracked.resolutions.push(Resolution {
                     run,

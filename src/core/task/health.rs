@@ -42,6 +42,7 @@ impl TaskState {
 
     /// The health of a task that has finished or was deleted, which follows from how its last run ended.
     fn final_health(&self) -> Health {
+        // Ignore calls to `on_result`, and runs that were cancelled because another run got 410 Gone.
         let last_run = self
             .outcomes
             .iter()
@@ -51,7 +52,7 @@ impl TaskState {
         match last_run.map(|run| run.verdict) {
             Some(Verdict::Delivered) => Health::Succeeded,
             Some(Verdict::Failed) => Health::Failed,
-            // The last run's outcome may have been archived, so fall back on the task's counters.
+            // `outcomes` holds only the newest outcomes, and may lack the last run's. Fall back on the task's counters.
             None if self.consecutive_failures() > 0 => Health::Failed,
             None if self.counts.delivered > 0 => Health::Succeeded,
             Some(Verdict::Skipped | Verdict::Cancelled) | None => Health::Skipped,

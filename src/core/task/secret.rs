@@ -59,16 +59,16 @@ struct SecretParameter {
 /// Finds the secret parameters in the query of `url`, such as `token` in `/hook?page=2&token=abc`, with the position of
 /// each value in `url`. Parameters without a value are skipped.
 fn secrets(url: &str) -> Vec<SecretParameter> {
-    let without_fragment = url.split_once('#').map_or(url, |(sent, _)| sent);
+    let without_fragment = url.split_once('#').map_or(url, |(before_fragment, _)| before_fragment);
     let Some((before_query, query)) = without_fragment.split_once('?') else {
         return Vec::new();
     };
 
     let mut secrets = Vec::new();
-    let mut pair_start = before_query.len() + "?".len();
+    let mut next_pair_start = before_query.len() + "?".len();
     for pair in query.split('&') {
-        let pair_end = pair_start + pair.len();
-        pair_start = pair_end + "&".len();
+        let pair_end = next_pair_start + pair.len();
+        next_pair_start = pair_end + "&".len();
 
         let Some((encoded_name, value)) = pair.split_once('=') else {
             continue;
@@ -137,8 +137,8 @@ pub fn literal(url: &str) -> String {
 }
 
 /// Replaces each `***` in the query of `url` with the secret that the same parameter has in the stored URL `old`. If a
-/// name is repeated, its values are matched in their order. The error is the name of the first hidden parameter that
-/// `old` lacks.
+/// name is repeated, its values are matched in their order. Fails with the name of the first `***` parameter that `old`
+/// lacks.
 ///
 /// For example, `?page=2&token=***` becomes `?page=2&token=abc` if `old` has `?token=abc`.
 pub fn restored(url: &str, old: &str) -> Result<String, String> {
@@ -146,7 +146,7 @@ pub fn restored(url: &str, old: &str) -> Result<String, String> {
     let mut first_missing = None;
 
     let restored = replace_secret_values(url, |name, value| {
-        // A parameter uses up its stored value even if it is not hidden, so that repeated names stay aligned.
+        // A parameter uses up its stored value even if it is not `***`, so that repeated names stay aligned.
         let old_secret = take_first_named(&mut old_secrets, &name);
         if !is_hidden(value) {
             return value;

@@ -43,6 +43,7 @@ fn channel_fields(visit: &Visit) -> Vec<Field> {
     vec![
         service_choice,
         Field::new("url", Kind::Text, visit.t("URL")).wide().help(url_help),
+        // `secret` holds the secret itself, whereas `sign_with` holds only the name of one.
         Field::new("secret", Kind::Text, visit.t("The robot’s signing secret")).only_if_selected("dingtalk feishu"),
         Field::new("sign_with", Kind::Text, visit.t("Signing secret"))
             .help(visit.t("Its name, such as billing."))
@@ -248,11 +249,13 @@ pub(crate) async fn rule(visit: Arc<Visit>) -> PageResult {
             // The new channel's name goes into the field `channel`, because `name` holds the rule's name.
             let name_field = "channel";
             form.append(channel_form(&visit, name_field));
+            // Suggest a name, which the visitor can change.
             form.set_if_empty(name_field, "ops");
         }
         [only_channel] => form.set_if_empty("channels", only_channel),
         _ => {}
     }
+    // `show` uses this title only for a new rule, and "Edit …" for an existing one.
     Ok(show(&visit, visit.t("New alert rule"), form))
 }
 
@@ -290,6 +293,7 @@ pub(crate) async fn save_rule(visit: Arc<Visit>) -> PageResult {
         return Err(PageError::bad_request(visit.t("Choose at least one condition.")));
     }
 
+    // If the namespace has no channel yet, the form has fields to create one. The rule then sends to that channel.
     if describes_new_channel(&visit) {
         let channel_name = create_submitted_channel(&visit).await?;
         form.set_if_empty("channels", channel_name);
