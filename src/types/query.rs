@@ -32,7 +32,8 @@ pub fn encode(parameters: &impl Serialize) -> String {
     query.finish()
 }
 
-/// Appends `name=value` to the query. An array repeats the parameter, and an object adds one for each of its fields.
+/// Appends `name=value` to the query. An array repeats the parameter. An object ignores `name`, and adds each field
+/// under its own name. A null, which is how `None` is serialised, adds nothing.
 fn append_parameter(query: &mut form_urlencoded::Serializer<'_, String>, name: &str, value: &Value) {
     match value {
         Value::Null => {}
@@ -137,7 +138,8 @@ impl<'de> Deserializer<'de> for Parameters<'_> {
         names: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, QueryError> {
-        // Record the field names for `query::names`. Serde reveals them only through this call.
+        // `self.names` is an output, from which `query::names` learns the struct's field names. Serde reveals them only
+        // through this call.
         *self.names = names;
 
         // Group the values by name, because a parameter may be repeated. Unknown names are ignored here.

@@ -109,6 +109,7 @@ impl From<Explanation> for WriteResponse {
     ) -> Self {
         Self {
             id,
+            // An `Explanation` comes from a dry run, which stores no revision of the task.
             revision: None,
             text: Some(text),
             next: Some(next),

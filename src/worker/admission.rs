@@ -113,6 +113,7 @@ impl Worker {
                 log_repeat(&request);
                 Ok(Admission::Repeat(StatusCode::OK, "already succeeded"))
             }
+            // The request is no newer than the one whose run has failed, so it is a replay and not a retry.
             RunState::FailedAndRequestIsStale => {
                 log_repeat(&request);
                 let text = "this run has failed, and only a request with a later webhook-timestamp starts it again";
@@ -186,6 +187,7 @@ impl Worker {
         }
 
         request.set_variable("XCRON_TEST", true);
+        // A command may write its progress to this file. A test call reports no progress, so discard it.
         request.set_variable("XCRON_PROGRESS_FILE", "/dev/null");
 
         // The response waits for the command, so limit the command to the time allowed for a response.
@@ -229,7 +231,7 @@ async fn respond_when_claim_is_decided(
         // has assigned the run to this worker, and learns of the failure from the final report.
         ClaimResult::WonButDiskWriteFailed(reason) => &format!("not started: {reason}"),
         ClaimResult::Lost => "not started: another worker has the run, or it has ended",
-        // The server has rejected the claim request itself. The text names `origins`, the worker's setting that lists
+        // The claim request has failed permanently, without a decision. `origins` is the worker's setting that lists
         // the server's addresses.
         ClaimResult::Refused(cause) => {
             return Err(unavailable(&format!(

@@ -12,8 +12,8 @@ impl WorkerConfig {
     /// Returns a warning for each thing that the jobs need but this machine lacks: environment variables, working
     /// directories and programs.
     ///
-    /// These are not errors, because the configuration may be meant for another machine, and because one broken job
-    /// must not block the reload of all others.
+    /// These are only warnings, because the configuration may be meant for another machine. On a start or a reload,
+    /// only a missing variable is an error: one job's missing directory or program must not block all other jobs.
     pub fn machine_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if let Err(cause) = self.check_variables() {
@@ -24,6 +24,7 @@ impl WorkerConfig {
             if !job.directory.is_dir() {
                 let directory = job.directory.display();
                 warnings.push(format!("the directory of job {name} does not exist: {directory}"));
+                // Programs are looked up from the job's directory, so they cannot be checked without it.
                 continue;
             }
 

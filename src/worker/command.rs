@@ -74,12 +74,15 @@ pub(crate) async fn run(
 
     // The guard died without reporting an exit, so the command may still be running unsupervised.
     kill_descendants(&guard);
+    // Orphans are the command's remaining processes, such as those that have left the guard's session. The report is
+    // "in doubt", because the command may or may not have done its work.
     let mut report = kill_orphans_and_report_in_doubt(lock_path, "the command's guard process was killed").await;
     report.output = non_empty(live_output.borrow().output.clone());
     report
 }
 
 /// Builds the instructions for the guard, the child process that runs and supervises a job's command.
+/// `lock_path` is the file that the guard keeps locked while the command runs.
 fn build_launch(
     job: &Job,
     request_body: &[u8],
@@ -91,7 +94,7 @@ fn build_launch(
         Some(text) => text.clone().into_bytes(),
         None => request_body.to_vec(),
     };
-    // The guard records the command's process here, so that the worker can kill it if the guard dies.
+    // The guard writes the command's identity to this file, so that the worker can kill the command if the guard dies.
     let pid_file = lock_path.with_extension("pid");
 
     Launch {
@@ -259,10 +262,10 @@ fn describe_exit(exit: &Exit, stop_reason: &str) -> String {
         parts.push(format!("killed by signal {signal}"));
     }
 
-    // The status is missing if the command could not be killed, or else because it never started.
     if exit.has_survivors {
         parts.push(SURVIVING_PROCESSES_TEXT.to_owned());
     } else if status.is_none() {
+        // No process is still running, so a missing status means that the command never started.
         parts.push("cannot start the command".to_owned());
     }
     if let Some(cause) = &exit.log_error {

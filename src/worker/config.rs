@@ -152,17 +152,17 @@ impl WorkerConfig {
         Self::parse(&path, &text, &|name| std::env::var(name).ok(), tls)
     }
 
-    /// Parses `text` as the content of the file at `path`. `variable` looks up the worker's environment variables.
+    /// Parses `text` as the content of the file at `path`. `get_variable` looks up the worker's environment variables.
     pub fn parse(
         path: &Path,
         text: &str,
-        variable: &dyn Fn(&str) -> Option<String>,
-        tls: TlsFactory,
+        get_variable: &dyn Fn(&str) -> Option<String>,
+        build_tls: TlsFactory,
     ) -> anyhow::Result<Self> {
         let parser = Parser {
             path,
             text,
-            worker_variable: variable,
+            worker_variable: get_variable,
         };
         let file: Document = toml::from_str(text).map_err(|error| parser.syntax_error(&error))?;
 
@@ -171,7 +171,7 @@ impl WorkerConfig {
             concurrency: parser.concurrency(&file)?,
             jobs: parser.jobs(&file)?,
             state_directory: parser.state_directory(&file),
-            reporter: parser.reporter(&file, tls)?,
+            reporter: parser.reporter(&file, build_tls)?,
             secrets: parser.secrets(&file)?,
             stop_timeout: file.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, Into::into),
             unset_variables: parser.unset_variables(&file),
@@ -225,8 +225,9 @@ impl Parser<'_> {
         let path = self.path.display();
         let line_number = self.line(&span);
         let line_text = self.text.lines().nth(line_number - 1).unwrap_or_default();
-        let key = quotable_key(line_text);
 
+        // The line's key is `None` if it is missing, or if it might be a secret.
+        let key = quotable_key(line_text);
         let hint = syntax_hint(line_text, key);
 
         // The parser's message may quote the offending value, so replace it if that value is a secret.
@@ -394,6 +395,7 @@ impl Parser<'_> {
                 return Err(self.error(name.span(), "pass_environment", reason));
             }
 
+            // Skip a variable that is not set. `check_variables` reports it later.
             if let Some(value) = (self.worker_variable)(name.get_ref()) {
                 command_environment.insert(name.get_ref().clone(), value);
             }

@@ -84,7 +84,7 @@ fn looks_like_utf8(line: &[u8]) -> bool {
         return true;
     }
 
-    // A line that is unlikely to be GBK may have some UTF-8 errors. Any other line needs stronger evidence.
+    // A byte that is rare in GBK is evidence for UTF-8, so a few errors are tolerated. Without one, be strict.
     if has_byte_rare_in_gbk(line) {
         as_utf8.is_mostly_valid()
     } else {

@@ -86,6 +86,7 @@ pub fn run() -> anyhow::Result<ExitCode> {
 async fn guard() -> io::Result<()> {
     become_supervisor()?;
     let launch = read_launch()?;
+    // Standard input closes when the worker wants the command terminated, or when the worker dies.
     let stop = notify_when_stdin_closes()?;
 
     // Everything that the command prints is sent to the worker, and saved in the log of this run.
@@ -327,6 +328,7 @@ impl ProcessTree {
             is_harmless: self.has_harmless_exit_code(),
             was_terminated: is_still_running,
             has_survivors,
+            // `report_exit` fills in the output and any logging error.
             ..Exit::default()
         }
     }

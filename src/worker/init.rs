@@ -59,6 +59,7 @@ async fn supervise_worker(child_exits: &mut unix::Signal) -> anyhow::Result<Exit
     let worker = Pid::from_child(&child.context("cannot start the worker's process")?);
 
     loop {
+        // Reap all children that have exited, because one SIGCHLD on `child_exits` can stand for several.
         while let Some((pid, status)) = wait(WaitOptions::NOHANG)? {
             if pid == worker {
                 return Ok(ExitStatus::from_raw(status.as_raw()));

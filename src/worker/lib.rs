@@ -73,7 +73,8 @@ pub struct WorkerService {
 }
 
 impl WorkerService {
-    /// Installs the signal handlers and loads the stored runs. The worker needs a multi-threaded Tokio runtime.
+    /// Installs the signal handlers and loads the stored runs. The worker needs a multi-threaded Tokio runtime, because
+    /// it calls `block_in_place`.
     pub fn open(config: WorkerConfig, clock: Arc<dyn Clock>) -> anyhow::Result<Self> {
         let stop_signals = StopSignals {
             terminate: signal(SignalKind::terminate())?,
@@ -209,6 +210,7 @@ async fn drain(worker: &Worker, signals: &mut StopSignals) {
     }
 
     worker.terminate_commands();
+    // This wait needs no timeout, because a command that ignores SIGTERM is killed after its job's `kill_after`.
     worker.wait_until(RunStore::is_idle).await;
 
     let all_reported = worker.wait_until(RunStore::are_all_reported);

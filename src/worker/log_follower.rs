@@ -131,11 +131,11 @@ impl Cursor {
         }
 
         let end = file.metadata()?.len();
-        let added_count = end.saturating_sub(self.offset);
-        // Read the last `added_count` bytes before `end`. If they are too many, a note replaces the older ones.
-        let bytes = read_with_size_limit(&file, end, added_count)?;
+        let added_bytes = end.saturating_sub(self.offset);
+        // Read the added bytes. If they exceed the size limit, "[output omitted]" replaces the older ones.
+        let bytes = read_with_size_limit(&file, end, added_bytes)?;
 
-        if added_count > 0 {
+        if added_bytes > 0 {
             self.move_to(&file, end);
             self.has_found_output = true;
         }

@@ -61,10 +61,11 @@ fn append(file: &mut File, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)
 }
 
-/// Deletes the oldest log files that exceed the limits on age, count or total size. Always keeps the logs of
-/// `unreported_ids`, the runs whose result has not been reported to xcron yet.
+/// Deletes log files, keeping the newest ones that fit within the limits on age, count and total size. Always keeps the
+/// logs of `unreported_ids`, the runs whose result has not been reported to xcron yet.
 pub(crate) fn prune(state_directory: &Path, now_ms: u64, unreported_ids: &[String]) {
     let Ok(entries) = fs::read_dir(state_directory.join(DIRECTORY)) else {
+        // The directory does not exist until the first log is written.
         return;
     };
     let mut logs: Vec<_> = entries

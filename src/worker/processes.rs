@@ -104,6 +104,8 @@ fn find_session_and_descendants(leader: Pid) -> Vec<Process> {
 /// Whole process groups are signalled, to also reach processes that are being forked.
 ///
 /// The guard's own group is spared, because a living guard still has to report the result.
+///
+/// `command_group` is the command's own process group. It is `None` if the id is unknown or may have been reused.
 pub(crate) fn signal_descendants(guard: Pid, command_group: Option<Pid>, signals: &[Signal]) {
     let descendants = find_session_and_descendants(guard);
 
@@ -162,6 +164,7 @@ fn read_pid_file(file: &Path) -> Option<Process> {
 pub(crate) async fn kill_orphans(pid_file: &Path, marker_variable: &str) -> bool {
     let main_process = read_pid_file(pid_file);
     let session = main_process.map(|process| process.session);
+    // Each search starts from the processes found so far. At first, that is only the command's main process.
     let mut orphans = Vec::from_iter(main_process);
 
     // Search again after each round, because a process may have forked before it was killed.
@@ -173,6 +176,7 @@ pub(crate) async fn kill_orphans(pid_file: &Path, marker_variable: &str) -> bool
         }
 
         for id in orphans.iter().filter_map(|orphan| Pid::from_raw(orphan.id)) {
+            // Ignore errors: the next search shows whether the process has ended.
             let _ = kill_process(id, Signal::KILL);
         }
         sleep(KILL_INTERVAL).await;

@@ -55,10 +55,12 @@ struct ProgramChecker<'j> {
 }
 
 impl ProgramChecker<'_> {
-    /// Records a problem for each program in a shell script that cannot be started. Only the simple commands at the
-    /// start of the script are checked: in `backup && upload "$FILE"; tidy`, those are `backup` and `upload`.
+    /// Records a problem for each program in a shell script that cannot be started. Checking stops at the first
+    /// character that needs a real shell parser, such as a quote. In `backup && upload "$FILE"; tidy`, only `backup`
+    /// and `upload` are checked.
     fn check_script(&mut self, script: &str) {
         let Some(simple_part) = simple_prefix(script) else {
+            // The script defines a function, whose name would be mistaken for a missing program.
             return;
         };
 
@@ -127,13 +129,14 @@ impl ProgramChecker<'_> {
         }
 
         let next_step = self.check_nested_command(program, file, arguments);
+        // The program may create directories, so a later `cd` to a missing one is no longer a certain problem.
         self.may_have_new_files |= !is_builtin;
         next_step
     }
 
-    /// Checks the command that a wrapper or a shell runs, such as `backup` in `nice backup` or `sh -c backup`. `file`
-    /// is where `program` was found. Returns whether the script's later commands can be checked too.
-    fn check_nested_command(&mut self, program: &str, file: PathBuf, arguments: &[&str]) -> NextStep {
+    /// Checks the command that a wrapper or a shell runs, such as `backup` in `nice backup` or `sh -c backup`.
+    /// Returns whether the script's later commands can be checked too.
+    fn check_nested_command(&mut self, program: &str, program_path: PathBuf, arguments: &[&str]) -> NextStep {
         let name = program.rsplit('/').next().unwrap_or(program);
         if WRAPPERS.contains(&name) {
             return self.check_command(wrapped_command(name, arguments));
@@ -143,7 +146,7 @@ impl ProgramChecker<'_> {
             && let ["-c", script, ..] = arguments
         {
             // The nested script runs in its own process, so its shell and its `cd` do not apply to later commands.
-            let outer_shell = std::mem::replace(&mut self.shell, file);
+            let outer_shell = std::mem::replace(&mut self.shell, program_path);
             let outer_directory = self.directory.clone();
             self.check_script(script);
             self.shell = outer_shell;

@@ -53,7 +53,7 @@ struct Body {
 }
 
 impl RunRequest {
-    /// Verifies a callback's signature, and reads from it which job to run and where to report the result.
+    /// Verifies the signature of a request from xcron, and reads which job to run and where to report the result.
     pub(crate) fn parse(
         secrets: &[SigningSecret],
         now_ms: u64,

@@ -111,7 +111,8 @@ impl RunStore {
         let lock = create_and_lock(state_directory, &directory)?;
         let records = read_records(&directory)?;
 
-        // The commands of runs that had not ended may have outlived the previous worker process.
+        // Note the runs that the previous worker process left unfinished. Their commands may still be running, so new
+        // runs of the same jobs must wait for them.
         let inherited = records
             .iter()
             .filter(|(_, record)| record.ended.is_none())
@@ -185,8 +186,8 @@ impl RunStore {
     /// Makes room for one more run: deletes expired records and, if the store is still full, the oldest reported run.
     /// If there is no room, the error names the limit that was reached.
     pub(crate) fn make_room_for_record(&mut self, now_ms: u64) -> Result<(), String> {
-        // A run cannot be forgotten until its result is reported. Such runs pile up if the worker cannot reach the
-        // xcron nodes in its setting `origins`.
+        // Unreported runs have a limit of their own, because their records cannot be deleted. They pile up if the
+        // worker cannot reach the xcron nodes that its setting `origins` lists.
         let unreported_runs = self.unreported_ids().count();
         if unreported_runs >= WORKER_RUNS_MAX {
             return Err(format!(

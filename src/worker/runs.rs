@@ -200,10 +200,10 @@ impl Run {
     /// Claims the run, executes its command and reports the result. A claim asks xcron for the sole right to execute
     /// the run, and `claim_sender` gets xcron's decision.
     async fn execute(&self, job: &Job, request: RunRequest, claim_sender: oneshot::Sender<ClaimResult>) {
-        // Start a one-second timer now, and wait for it before reporting a failure. The server may retry as soon as it
-        // gets the report. Within the same second, the retry would have this request's `webhook-timestamp`, and this
-        // worker would refuse it as a replay.
-        let first_second = sleep(TIMESTAMP_STEP);
+        // A failure is reported one second from now at the earliest, because xcron may retry as soon as it gets the
+        // report. A retry within the same second would have this request's `webhook-timestamp`, and this worker would
+        // refuse it as a replay.
+        let one_second_timer = sleep(TIMESTAMP_STEP);
 
         let report = match self.claim_unless_stopped(request.headers.timeout).await {
             Ok(claim_result) => {
@@ -215,6 +215,7 @@ impl Run {
                     ClaimResult::WonButDiskWriteFailed(reason) => {
                         failure(format!("the command has not started, because {reason}"))
                     }
+                    // The run does not belong to this worker, so there is no result to report.
                     ClaimResult::Lost | ClaimResult::Refused(_) => return,
                 }
             }
@@ -227,7 +228,7 @@ impl Run {
         let has_failed = report.status == ReportStatus::Failed;
         self.save_result(report);
         if has_failed {
-            first_second.await;
+            one_second_timer.await;
         }
         self.send_saved_result().await;
     }
@@ -252,6 +253,7 @@ impl Run {
 
         let mut backoff = Backoff::new();
         loop {
+            // Start the timer first, so that the time spent sending counts towards the delay.
             let next_try = backoff.start_timer();
             let results = self.send_to_all_urls(&self.load_record(), claim.clone()).await;
 
@@ -444,11 +446,11 @@ impl Run {
                 schedule.make_due_now();
             }
 
-            // When xcron sends this run again, it adds a report URL, and expects a heartbeat there at once.
+            // If xcron sends this run again, the record gains a report URL. xcron expects a heartbeat there at once.
             if schedule.is_due(clock.monotonic()) || record.report_urls() != previous_urls {
                 let sent_at = clock.monotonic();
                 let results = self.send_to_all_urls(&record, heartbeat.clone().into()).await;
-                // If the server has sent the run again in the meantime, it wants the run after all.
+                // Ignore a cancellation if xcron has sent the run again meanwhile, because it wants the run after all.
                 if is_cancelled(&results) && !self.was_sent_again_since(&record) {
                     cancelled.notify_one();
                 }
@@ -465,7 +467,8 @@ impl Run {
         record.report_urls() != self.load_record().report_urls()
     }
 
-    /// Schedules the next heartbeat from the last one's `results`. Logs a warning when heartbeats begin to fail.
+    /// Schedules the next heartbeat. `results` holds the last heartbeat's result for each URL that it was sent to. Logs
+    /// a warning when heartbeats begin to fail.
     fn schedule_next_heartbeat(&self, schedule: &mut HeartbeatSchedule, sent_at: Duration, results: &[ReportResult]) {
         if is_accepted(results) {
             schedule.record_success(sent_at);
@@ -527,6 +530,7 @@ impl Run {
                 return;
             };
 
+            // Start the timer first, so that the time spent sending counts towards the delay.
             let next_try = backoff.start_timer();
             let results = self.send_to_all_urls(&record, report.clone()).await;
 

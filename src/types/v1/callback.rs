@@ -235,6 +235,7 @@ impl From<&str> for StatusPattern {
 }
 
 impl<'de> Deserialize<'de> for StatusPattern {
+    /// Accepts any string or unsigned integer. The server checks the value when it validates the task.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Status;
         impl Visitor<'_> for Status {
