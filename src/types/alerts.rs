@@ -266,7 +266,7 @@ pub struct AlertConditions {
 }
 
 impl AlertConditions {
-    /// Extends the basic conditions in `when`. The conditions other than `lost` get their defaults.
+    /// Combines the conditions in `when` with `lost`. Leaves `overdue`, `cluster` and `incidents` at their defaults.
     ///
     /// With `lost`, the rule also alerts when an edit cancels a run, or when a run is skipped although neither a client
     /// nor the task's policy asked for that.

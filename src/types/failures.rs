@@ -178,7 +178,8 @@ pub struct ResolveRequest {
 }
 
 impl ResolveRequest {
-    /// Builds a request that selects runs in the same way as `selection`, but resolves them instead of redriving them.
+    /// Builds a request to resolve failed runs, which closes them without sending anything. It selects the same runs
+    /// that `selection` would redrive (retry).
     pub fn new(selection: RedriveRequest, note: impl Into<String>) -> Self {
         let RedriveRequest {
             fires,
@@ -201,7 +202,8 @@ impl ResolveRequest {
         }
     }
 
-    /// Splits the request into its selection of runs, in the form of a `RedriveRequest`, and its note.
+    /// Splits the request into its selection of failed runs, and its note. The selection is a `RedriveRequest`, because
+    /// a request to redrive (retry) runs has the same fields apart from the note.
     pub fn into_parts(self) -> (RedriveRequest, String) {
         let Self {
             note,

@@ -29,7 +29,8 @@ impl HealthReport {
     /// Sorts the findings, and derives the status and the totals from them.
     pub fn new(namespace: Option<String>, mut findings: Vec<HealthFinding>) -> Self {
         findings.sort_by_key(|finding| {
-            // The most severe findings sort first, and `false` sorts before `true`.
+            // The most severe findings come first. Within one severity, recurring tasks come first, then other tasks,
+            // and then the findings that name no task.
             let is_not_recurring = !finding.recurring;
             let names_no_task = finding.task.is_none();
             (finding.severity, is_not_recurring, names_no_task)
@@ -50,6 +51,7 @@ impl HealthReport {
             status,
             namespace,
             overdue: total(FindingKind::Overdue),
+            // A failure that nobody has retried or resolved still counts after its task has expired.
             open_failures: total(FindingKind::OpenFailures) + total(FindingKind::ExpiredFailures),
             findings,
         }

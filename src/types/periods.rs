@@ -121,6 +121,7 @@ pub struct PeriodStatus {
 }
 
 impl PeriodStatus {
+    /// Creates a status without details. `period` is the label of a day, week or month, such as `2027-03-02`.
     pub fn new(period: String, state: PeriodState) -> Self {
         Self {
             period,
@@ -159,7 +160,8 @@ pub struct PeriodWait {
 }
 
 impl PeriodWait {
-    /// Returns a phrase that completes the sentence "It is waiting for ...".
+    /// Returns a phrase that completes the sentence "It is waiting for ...". "It" is a period: the day, week or month
+    /// that a run processes.
     pub fn phrase(&self, language: Language) -> String {
         // Name the blocking task if it is known, or else the blocking period of the same task. Without either, describe
         // the cause in general.
@@ -168,13 +170,16 @@ impl PeriodWait {
             (_, Some(task), None) => language
                 .t("task {}, which is deleted, is unreachable or has no period")
                 .with(task),
+            // "In doubt" means that xcron cannot tell whether the job did its work.
             ("job_in_doubt", None, Some(period)) => language.t("the job of period {}, which is in doubt").with(period),
             (_, None, Some(period)) => language.t("the earlier period {}").with(period),
             ("parent", None, None) => language.t("the tasks that it needs"),
+            // The task is deleted, or no longer has a `period`.
             ("definition", None, None) => language.t("a task with this id and a period"),
             ("pause", None, None) => language.t("the end of the pause"),
             ("due_time", None, None) => language.t("the next due time"),
             ("end", None, None) => language.t("the end of the period"),
+            // The periods of a task run one at a time. This arm also covers unknown causes.
             _ => language.t("its turn"),
         }
         .into()

@@ -340,18 +340,20 @@ async fn build_test_task(
 ) -> Result<TaskView, ApiError> {
     // `WithPeriod` adds the optional period fields to the `base` request.
     let requested_id = request.base.id.as_deref();
-    let names_task = requested_id.is_some();
+    let has_requested_id = requested_id.is_some();
     let id = task_id("id", requested_id.unwrap_or("test"), namespace)?;
 
     let now_ms = api.clock.wall_ms();
     let mut definition = validate_as_task_definition(request, namespace, now_ms)?;
     api.jobs.require_public_url_for_job(&definition)?;
 
-    let stored = if names_task {
+    let stored = if has_requested_id {
         read_if_exists(api, timeout, &id).await?
     } else {
         None
     };
+
+    // Responses mask secrets as `***`. If the client sends that mask back, use the stored value.
     let stored_callback = stored.as_ref().map(|view| &view.task.definition.callback);
     restore_secrets(&mut definition.callback, stored_callback)?;
 
@@ -446,7 +448,8 @@ fn build_attempt(
     // Use a random task key, so that the call's id matches no real run and a job's report changes nothing.
     let task_key = random_id(api, namespace).key();
     let fire_id = id_with_test_prefix(task_key, fire);
-    // The generation counts Raft leaders, and a receiver may reject a lower one than it has seen.
+    // The generation rises with each new Raft leader. A receiver may reject a lower one than it has seen, so send the
+    // highest that the task has used.
     let generation = highest_generation(&view.state);
 
     let body = if callback.batch_max().is_some() {
@@ -484,6 +487,7 @@ fn build_attempt(
         now_ms: fire.due_ms,
         timeout_ms: callback.timeout_ms,
         sign_with: callback.sign_with.as_deref().map(Into::into),
+        // Avoid pooled connections: the receiver may be closing one right now, and a test call is not retried.
         needs_own_connection: true,
     };
     (attempt, extras)
@@ -541,6 +545,7 @@ fn job_report_address(api: &ApiState, callback: &Callback, key: TaskKey, fire: F
         fire,
         terms,
         attempt: 1,
+        // The URL stays valid for a while after the job's timeout, to allow for late reports.
         expire_ms: fire.due_ms + terms.timeout_ms + REPORT_LATE_MS_MAX,
         // A test call runs as a temporary task that is never stored, so it has no real revision and no edits.
         revision: JobTicket::TEST_REVISION,

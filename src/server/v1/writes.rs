@@ -88,10 +88,11 @@ fn may_have_limits(api: &ApiState, id: &TaskId, flow: &str) -> bool {
         return true;
     }
 
-    // The limits are unknown until this node has loaded the cluster's settings.
+    // Until this node has loaded the cluster's settings, it cannot rule limits out.
     let Some(cluster_settings) = api.directory.known() else {
         return true;
     };
+    // A task id's namespace is already validated, so the default is never used.
     let namespace = Namespace::parse(id.namespace()).unwrap_or_default();
     cluster_settings.flows.contains_key(&flow_key(&namespace, flow))
 }
@@ -130,6 +131,7 @@ pub(super) fn distant_retry_note(task: &Task, state: &TaskState, now_ms: u64) ->
         return None;
     }
 
+    // A retry time is fixed if the receiver's recovery would not bring it forward.
     let retry_ms = latest_fixed_retry_ms(state)?;
     if retry_ms <= now_ms + MINUTE_MS {
         return None;

@@ -182,7 +182,10 @@ impl Prepared {
     }
 
     /// Caches a task's rows, charged to the namespace in `reservation` and with the expiry time given there. Returns
-    /// `false` if the namespace has no room, or if the cache has had an invalidation since the rows were read.
+    /// `false` if the namespace has no room, or if the rows may be stale.
+    ///
+    /// Each commit or expiry pass that could evict entries counts as an invalidation. The rows may be stale if that
+    /// count has changed since they were read.
     pub(super) fn try_insert(
         &self,
         key: TaskKey,
@@ -198,6 +201,7 @@ impl Prepared {
         }
 
         entries.insert(key, rows, reservation);
+        // This flag lets `get` skip the lock while the cache is empty.
         self.has_any.store(true, Ordering::SeqCst);
         true
     }

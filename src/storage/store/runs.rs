@@ -20,8 +20,10 @@ struct Recount<Usage> {
 }
 
 impl GroupStore {
-    /// Recomputes each namespace's usage counters for runs and output from the restored rows, and replaces all old
-    /// counters in one commit. Does blocking I/O.
+    /// Recomputes each namespace's usage counters for runs and output, and replaces all old counters in one commit.
+    /// Does blocking I/O.
+    ///
+    /// Restoring a backup can move runs to another Raft group, but their counters do not move with them.
     pub fn recount_runs(&self, meta: &mut GroupMeta) -> Result<(), StoreError> {
         let runs = self.measure_run_usage()?;
         let output = self.measure_output_usage()?;
@@ -34,7 +36,7 @@ impl GroupStore {
 
         // The batch has no special method for the output counters, so write them as plain rows.
         for (namespace, usage) in output.by_namespace {
-            // A namespace's counter belongs to no task, so its key uses the group's `home` in place of a task's key.
+            // A namespace's counter belongs to no task, so it is stored under `home`, the key for group-wide rows.
             let row_key = OutputUsage::row(&namespace, self.home());
             batch.restore_row(row_key, usage.encode().into())?;
         }
@@ -44,8 +46,8 @@ impl GroupStore {
         self.commit(meta, &mut changes)
     }
 
-    /// Recomputes each namespace's usage counters from its stored runs and hourly counts. Also returns the keys of the
-    /// old counters, for the caller to delete.
+    /// Recomputes each namespace's usage counters from its stored runs and its counts of outcomes per hour. Also
+    /// returns the keys of the old counters, for the caller to delete.
     fn measure_run_usage(&self) -> Result<Recount<RunUsage>, StoreError> {
         let mut by_namespace = BTreeMap::<String, RunUsage>::new();
         self.for_each_row_of_type::<RunRow>(|key, run| {
@@ -87,9 +89,11 @@ impl GroupStore {
         })
     }
 
-    /// Calls `visit` with every auxiliary row of type `R`, reading one page at a time.
+    /// Calls `visit` with every auxiliary row of type `R`, reading one page at a time. Auxiliary rows hold the data
+    /// that is stored outside the tasks, such as listed runs.
     fn for_each_row_of_type<R: AuxRow>(&self, mut visit: impl FnMut(AuxKey, R)) -> Result<(), StoreError> {
         let any_prefix = &[];
+        // Where the next page starts, or `None` after the last page. The empty position sorts before every row.
         let mut next = Some(Vec::new());
         while let Some(from) = next {
             // Read one extra row, whose position is where the next page starts.

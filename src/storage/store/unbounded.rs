@@ -7,7 +7,10 @@ use crate::store::kv::Scanned;
 use xcron_core::secondary_index::Facet;
 use xcron_types::id::TaskKey;
 
-/// Repeats a bounded scan from where it has stopped, until it has found `limit` rows or reached its end.
+/// Repeats `scan` until it has found `limit` rows or reached the end of its range.
+///
+/// One call of `scan` stops early if it meets too many deleted rows. It then sets `stopped_at` to the key at which to
+/// continue.
 fn scan_to_end<T, K>(
     mut from: K,
     limit: usize,

@@ -103,8 +103,8 @@ impl RowCheck {
     pub fn add_row(&mut self, view: &dyn ReadKv, table: Table, row_key: &[u8], value: &[u8]) -> Result<(), KvError> {
         self.add_to_digest(table, row_key, value);
 
-        // `Table::Facet` holds the secondary indexes, and also auxiliary rows such as stored responses. Those are not
-        // index entries, and count towards the checksum of `Table::State` instead.
+        // `Table::Facet` holds the secondary indexes, and also auxiliary rows such as stored responses. The group's
+        // stored checksum covers those rows together with the task states, so they count towards `Table::State`.
         let is_auxiliary = table == Table::Facet && key::is_auxiliary(row_key);
         if is_auxiliary {
             self.add_auxiliary_row_to_checksum(row_key, value);
@@ -212,6 +212,7 @@ impl RowCheck {
                 self.expect_index_key(&key::facet(self.group, facet, key));
             }
             if is_counted(facet) {
+                // A counter's checksum is the hash of its key times its count, so each task adds that hash once.
                 self.expect_index_key(&key::facet_count(self.group, facet));
             }
         }

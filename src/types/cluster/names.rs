@@ -87,8 +87,8 @@ impl NamedStatus {
 
     /// Returns the id of the node with this name, or `None` if there is no such node.
     ///
-    /// If several nodes share the name, `prefers_alive` chooses between live and dead ones. Among dead nodes, one that
-    /// still holds replicas wins. A remaining tie is an error.
+    /// If several nodes share the name, a live one wins if `prefers_alive` is set, and a dead one otherwise. Among dead
+    /// nodes, one that may still hold replicas wins. A remaining tie is an error.
     pub fn id_of(&self, name: &str, prefers_alive: bool) -> Result<Option<&str>, AmbiguousName> {
         let has_name = |node: &&NodeStatus| self.names.get(&node.id).is_some_and(|own| own == name);
         let namesakes = self.status.nodes.iter().filter(has_name);

@@ -130,8 +130,11 @@ pub(super) async fn simulate_write(
     build_response(api, after, id.as_ref(), before).await
 }
 
-/// Reads everything that the task's leader would need to decide on a write. Also makes the checks that the simulation
-/// cannot, because they need further reads. `verb` is the verb for their error messages.
+/// Reads everything that the task's leader would need to decide on a write. `id` is `None` if the node would generate
+/// one.
+///
+/// The simulation itself reads nothing, so the checks that need further reads happen here. `verb` is the verb for their
+/// error messages.
 async fn prepare_simulation(
     api: &ApiState,
     timeout: Option<Duration>,
@@ -162,7 +165,8 @@ async fn prepare_simulation(
         Arc::default()
     };
 
-    // A new task with a `period` inherits the finished periods of a deleted task with the same id.
+    // A task with a `period` keeps a ledger of the days, weeks or months that it has processed. A new task inherits the
+    // ledger of a deleted task with the same id.
     let may_inherit_periods = is_new_task && request.intent.period().is_some();
     let deleted_task = match id {
         Some(id) if may_inherit_periods => read_deleted_with_ledger(api, timeout, id).await?,
@@ -238,6 +242,7 @@ async fn check_id_not_reserved(
 }
 
 /// Builds the response to a dry run. `view` is the task as the write would leave it, and `old` is the stored task.
+/// `id` is `None` if the node would generate one.
 async fn build_response(
     api: &ApiState,
     view: TaskView,
@@ -257,9 +262,11 @@ async fn build_response(
         ..WriteResponse::default()
     };
 
-    // Add the effects on the task's periods and unfinished runs. A write that changes nothing keeps the revision.
+    // A write that changes nothing keeps the revision.
     let is_edited = old.as_ref().is_some_and(|old| old.revision != view.state.revision);
     let is_task_changed = old.is_none() || is_edited;
+
+    // Add the effects on the task's unfinished runs, and on its periods: the days, weeks or months that runs process.
     let preview = effect_on_periods(api, &view, is_task_changed).await?;
     body.periods = preview.periods;
     body.notes.extend(preview.notes);

@@ -61,10 +61,10 @@ pub(super) async fn request(
 }
 
 /// Finds the key (due time and trigger) with which to fill in the callback's placeholders for the run `fire_id`. "Fire"
-/// is the internal word for a run. For a run from the history, this is the key that its retry would have.
+/// is the internal word for a run.
 ///
 /// The id is a hash and cannot be decoded. So this compares it with the ids of the task's unfinished runs, its
-/// failures, and its recent history.
+/// failures, and its recent history. A run from the history has finished, so it gets the key that its retry would have.
 async fn find_fire_key(
     api: &ApiState,
     timeout: Option<Duration>,

@@ -48,10 +48,11 @@ pub(super) async fn undelete(
     Context { timeout, .. }: Context,
     TaskInPath(id): TaskInPath,
     Query(query): Query<UndeleteQuery>,
-    Query(mode): Query<WriteQuery>,
+    Query(write_options): Query<WriteQuery>,
     sizes: SizeLimits,
     body: JsonBytes<TaskSpec>,
 ) -> Result<Json<Undeleted>, ApiError> {
+    // A task id's namespace is already validated, so the default is never used.
     let namespace = Namespace::parse(id.namespace()).unwrap_or_default();
     let now_ms = api.clock.wall_ms();
     let (body_id, definition) = read::new_task(&body.bytes, &namespace, now_ms)?;
@@ -80,7 +81,7 @@ pub(super) async fn undelete(
     let request = simulated_request(&api, id.clone(), intent.clone(), now_ms);
     let response = simulate_undelete(&api, id.namespace(), request, stored, directory).await?;
 
-    if mode.dry_run != Some(true) {
+    if write_options.dry_run != Some(true) {
         let idempotency_key = None;
         let wording = error_wording("revived");
         Box::pin(write(&api, timeout, idempotency_key, id, intent, &wording)).await?;

@@ -49,10 +49,12 @@ pub(crate) fn task_info(TaskView { task, state }: &TaskView, visibility: UrlVisi
     // Group the unfinished runs in `state.live` by their phase.
     info.queued = state.live.iter().filter_map(as_queued_run).collect();
     info.retrying = state.live.iter().filter_map(as_retrying_run).collect();
-    // A claimed run is one that was recorded as started before its request was sent. The response has room for only
-    // one, so show the last.
+    // An at-most-once run is claimed, which means recorded as started, before its request is sent. The field holds only
+    // one run, so show the last.
     info.claimed = state.live.iter().rev().find_map(as_claimed_run);
     info.running = crate::v1::tasks::running::jobs(state, key, visibility);
+
+    // `outcomes` lists only the most recent finished runs.
     info.outcomes = state
         .outcomes
         .iter()
@@ -98,9 +100,11 @@ pub(crate) fn detailed_task_info(
     }
 
     let now_ms = api.clock.wall_ms();
-    // With a fixed delay between runs, the stored due time may be provisional and already past. Correct it.
+    // With a fixed delay between runs, the next due time depends on when the current run ends. Until then, the stored
+    // time is provisional and may be in the past, so show the earliest time that is still possible.
     info.next_due_at = stored.earliest_next_due_ms(now_ms).map(Timestamp::from_millis);
 
+    // An open failure is a failed run that still needs attention.
     info.unfinished.open_failures = state.open_failures();
     // `may_owe` is a cheap test that rules out overdue work for most tasks.
     if may_owe(state, now_ms) {
@@ -144,6 +148,7 @@ fn as_retrying_run(live: &LiveFire) -> Option<RetryingRun> {
     // `reason` says how the last attempt ended. If no response arrived, `cause` may say more precisely why.
     run.reason = reason.name().into_owned();
     run.cause = reason.cause().map(str::to_owned);
+    // `is_sent` is true if any part of the last attempt's request may have been sent.
     run.sent = is_sent;
     Some(run)
 }

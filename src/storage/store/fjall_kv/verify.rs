@@ -82,8 +82,8 @@ fn lock(state: &Path) -> Result<File, KvError> {
     Err(translate(state, fjall::Error::Locked))
 }
 
-/// Verifies the format marker, manifests and table files of the store in `store_dir`, and returns each table's manifest
-/// version. The caller holds the store's lock.
+/// Verifies the format marker and the tables of the store in `store_dir`. Each table has data files, and a manifest
+/// that lists them. Returns each table's manifest version. The caller holds the store's lock.
 ///
 /// The smallest files are checksummed in full, up to a total of `whole_bytes_max`. Of the other files, only the table
 /// of contents is verified.

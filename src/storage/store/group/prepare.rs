@@ -128,8 +128,8 @@ impl GroupStore {
         for tasks_of_shard in tasks.chunk_by(|task, next| task.shard() == next.shard()) {
             self.prefetch_shard(&mut reader, tasks_of_shard, reservation)?;
 
-            let free_share_of_cache = self.room_to_prepare(reservation).free;
-            if free_share_of_cache == 0 {
+            let tasks_that_still_fit = self.room_to_prepare(reservation).free;
+            if tasks_that_still_fit == 0 {
                 break;
             }
         }
@@ -141,7 +141,7 @@ impl GroupStore {
         &self,
         reader: &mut BulkReader<'_>,
         tasks: &[TaskKey],
-        cache_terms: Reserve<'_>,
+        reservation: Reserve<'_>,
     ) -> Result<(), StoreError> {
         let cache = &self.prepared;
         // Note this counter before reading, so that the cache can reject the rows if a commit happens meanwhile.
@@ -152,7 +152,8 @@ impl GroupStore {
         for ((task, state), definition) in tasks.iter().zip(states?).zip(definitions?) {
             if let (Some(state), Some(definition)) = (state, definition) {
                 let rows = prepared::Rows::new(&state, &definition);
-                cache.try_insert(*task, rows, invalidations, cache_terms);
+                // If the cache rejects the rows, the run reads them from disk instead.
+                cache.try_insert(*task, rows, invalidations, reservation);
             }
         }
         Ok(())
@@ -163,7 +164,8 @@ impl GroupStore {
     }
 
     /// Loads a task in order to send its callback, and returns the result of `read(definition, state, was_prefetched)`.
-    /// Returns `None` if the task does not exist. The definition and state may be of different revisions.
+    /// Returns `None` if the task does not exist. The definition and state are read separately, so a concurrent edit
+    /// can leave them at different revisions.
     ///
     /// The values are passed to a closure because they are large, and returning them would copy them twice.
     ///
@@ -206,6 +208,7 @@ impl GroupStore {
             return Ok(Some(TaskRows::Prefetched(cached)));
         }
 
+        // The caller may cache the state. With this counter, the cache can reject it if a commit happens meanwhile.
         let invalidations_before_read = cache.invalidations();
         let Some((state, definition)) = self.stored_rows(key)? else {
             return Ok(None);
