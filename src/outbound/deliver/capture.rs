@@ -135,8 +135,8 @@ impl Reading {
     /// Reads the response's body until `deadline`, and returns the attempt's final result, with a redacted copy of the
     /// response if the task's history keeps one.
     ///
-    /// The result is `result_by_status`, unless the body fails the task's `success_if` condition. For a batch request,
-    /// the results of the single runs are recorded in `self.batch`.
+    /// The result is `result_by_status`, unless the body fails the task's `success_if` condition. A batch request
+    /// carries several runs, and those that failed are recorded in `self.batch`.
     pub(super) async fn read(
         &self,
         mut response: Response<impl ResponseBody>,
@@ -146,7 +146,6 @@ impl Reading {
     ) -> (TargetAnswer, Option<Box<Captured>>) {
         let condition = self.condition(response.status().as_u16());
         let needs_whole_body = condition.is_some() || self.batch.is_some();
-        // If only the start is needed, read a little extra, so that a secret that crosses the cut is still redacted.
         let bytes_max = bytes_to_read(needs_whole_body, secrets);
         let body = ReadBody::of(&mut response, bytes_max, deadline.as_mut()).await;
 
@@ -157,7 +156,8 @@ impl Reading {
         let rejection = condition.and_then(|condition| reason_to_reject(condition, &body));
         let captured = self.copy_if_kept(&response, &body, rejection, secrets);
 
-        // If the whole body was needed and some is still unread, it has exceeded the size limit and is not drained.
+        // Drain only a body whose start was read for the history. A body that was needed whole has an unread rest only
+        // if it exceeds the size limit.
         if !needs_whole_body && body.has_unread_rest() {
             drain_to_reuse_connection(response.into_body(), deadline).await;
         }
@@ -183,8 +183,11 @@ impl Reading {
         Some(Box::new(self.redacted_copy(response, body, rejection, secrets)))
     }
 
-    /// Builds the copy of a response for the task's history, shortened and without secrets. If a redirect has failed
-    /// the attempt, the copy begins with its `Location`, to show where the receiver has moved.
+    /// Builds the copy of a response for the task's history, shortened and without secrets. `rejection` is why the body
+    /// failed the task's `success_if` condition, if it did.
+    ///
+    /// If the attempt failed with a 3xx status, the copy begins with the `Location` header, to show where the receiver
+    /// has moved.
     fn redacted_copy<B>(
         &self,
         response: &Response<B>,

@@ -108,8 +108,9 @@ impl Connection {
 
         let mut exchange = Exchange::new(request);
         let until_head_or_deadline = poll_fn(|context| self.poll_exchange(context, &mut exchange));
-        // Writing must begin in this very poll, or the node could lose its right to send first, for example by losing
-        // its Raft leadership. `unconstrained` keeps Tokio's cooperative scheduling from postponing it.
+        // For a callback, the caller has just checked that this node may send. A yield before the first write could
+        // outdate that check, for example if the node loses its Raft leadership. `unconstrained` keeps Tokio from
+        // forcing such a yield.
         unconstrained(until_head_or_deadline).await?;
 
         let Some(head) = exchange.response_head else {

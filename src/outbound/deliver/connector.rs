@@ -97,7 +97,7 @@ impl Connector {
     /// proxy, only those are tried.
     ///
     /// Returns the stream, and any bytes that have already been read from it. There can be some only with a proxy,
-    /// whose response may arrive together with the target's first bytes.
+    /// whose response may arrive together with the target's first bytes, such as a mail server's greeting.
     async fn connect_to_any(
         &self,
         host: &str,

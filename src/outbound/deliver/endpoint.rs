@@ -246,8 +246,9 @@ impl Endpoint {
         permit
     }
 
-    /// Queues an attempt until the target's concurrency limit lets it proceed. Attempts are served by the priority of
-    /// their `request_class`, and then in order of arrival.
+    /// Queues an attempt until it gets a slot: permission to use a pooled connection, to open a new one, or to test the
+    /// target for spare capacity. Attempts are served by the priority of their `request_class`, and then in order of
+    /// arrival.
     ///
     /// `flow` identifies the group of tasks that the attempt belongs to, and is used only for statistics.
     pub(super) async fn wait_for_slot(
@@ -265,8 +266,8 @@ impl Endpoint {
         });
 
         loop {
-            // Waiters are normally served when a request ends. But even if none ends, a waiter is due to probe the
-            // target for spare capacity every so often. So also serve the queue once per `PROBE_INTERVAL`.
+            // The queue is normally served when a request ends. Also serve it once per `PROBE_INTERVAL`, so that a
+            // waiter can be sent to test for spare capacity even if no request ends.
             self.serve_waiters(self.state.lock());
             if let Ok(slot) = timeout(PROBE_INTERVAL, &mut slot_receiver).await {
                 // The channel cannot be closed: the queue keeps our sender for as long as we are waiting.
@@ -289,8 +290,8 @@ impl Endpoint {
         }
     }
 
-    /// Walks the queue in order, removes the attempts that can proceed now, and returns them with their slots. Also
-    /// removes the cancelled attempts that it meets.
+    /// Walks the queue in order, and removes the attempts that can proceed now. Returns each with its slot, which says
+    /// how it may proceed. Also removes the cancelled attempts that it meets.
     fn dequeue_ready_waiters(self: &Arc<Self>, state: &mut State) -> Vec<(Waiter, RequestSlot)> {
         let now = self.clock.monotonic();
         let mut ready_waiters = Vec::new();
@@ -354,6 +355,7 @@ impl Endpoint {
         // Each attempt with a promised connection will soon need room under the concurrency limit, so leave it free.
         let reserved_requests = promised_connections as u64;
         if !state.limiter.has_room_after_reserving(request_class, reserved_requests) {
+            // This attempt stays queued, but a later one may still fit.
             return QueueDecision::Skip;
         }
         let permit = self.admit(state, request_class, now);
@@ -394,6 +396,7 @@ impl Endpoint {
     /// connection in the pool.
     pub(super) fn release_after_response(&self, mut link: Link, mut permit: Permit) {
         permit.outcome = Outcome::Response {
+            // A connection that has waited in the pool is not new, even if this was its first request.
             is_new_connection: !link.was_idle(),
         };
         let now = self.clock.monotonic();
@@ -418,7 +421,8 @@ impl Endpoint {
     /// Updates what is known about the target's keep-alive support, after a response on `link`. `can_stay_open` is
     /// whether the connection is still usable after that response.
     fn track_keep_alive(&self, state: &mut State, link: &mut Link, can_stay_open: bool) {
-        // Each keep-alive connection holds a clone of `keep_alive_token`, and the endpoint holds the original.
+        // Count the connections that have stayed open after an earlier response, which shows how many the target can
+        // hold at once. Each has a clone of `keep_alive_token`, and the endpoint has the original.
         let keep_alive_connections = Arc::strong_count(&self.keep_alive_token) - 1;
 
         if link.was_kept_alive() {
@@ -452,7 +456,8 @@ impl Endpoint {
         }
     }
 
-    /// Returns a placeholder for each further connection that is needed to have `count` open at the time `due`.
+    /// Works out how many more connections are needed to have `count` open at the time `due`, and returns a
+    /// `PendingConnection` for each.
     ///
     /// The caller opens the connections. Until then, attempts wait for them instead of opening their own.
     pub(super) fn announce_missing_connections(
@@ -463,6 +468,7 @@ impl Endpoint {
         let mut state = self.state.lock();
         state.preconnected.retain_mut(|link| link.connection.is_usable());
 
+        // `idle` connections have served a request, and `preconnected` ones were opened in advance.
         let links = state.idle.iter().chain(&state.preconnected);
         let open_at_due = links.filter(|link| !link.is_expired_at(due)).count();
         let missing = count
@@ -481,6 +487,7 @@ impl Endpoint {
 
         let mut expired_idle: Vec<Link> = state.idle.extract_if(.., |link| is_expired(link)).collect();
         for link in &mut expired_idle {
+            // If the connection is still open after idling so long, the target supports keep-alive.
             state.learn_from_expired_connection(link, now);
         }
 

@@ -186,8 +186,8 @@ impl Limiter {
     /// Counts a request as in flight, unless it is exempt from the limits. The caller must have checked
     /// [`Self::has_room`].
     ///
-    /// The ticket records how busy the target was at this moment. The caller must pass it to [`Self::finish`], which
-    /// needs that to interpret the response time.
+    /// The caller must pass the returned ticket to [`Self::finish`]. The ticket records the current load, against which
+    /// the response time is judged.
     pub(super) fn admit(&mut self, request_class: RequestClass, now: Duration) -> Ticket {
         if self.in_flight == 0 {
             self.reset_after_idle_period(now);
@@ -283,8 +283,8 @@ impl Limiter {
 
     /// Stops counting a request as in flight, and adjusts the concurrency limits according to its outcome.
     pub(super) fn finish(&mut self, ticket: Ticket, outcome: Outcome, now: Duration) {
-        // `connected_count - finished_count` is the number of requests that await a response, including exempt ones. A
-        // ticket has a `connection_order` if it was added to `connected_count`.
+        // `finished_count` counts only requests that got a connection, exempt or not. Subtracting it from
+        // `connected_count` then gives the number of requests that await a response.
         let was_connected = ticket.connection_order.is_some();
         if was_connected {
             self.finished_count += 1;
@@ -301,8 +301,10 @@ impl Limiter {
         match outcome {
             Outcome::Response { is_new_connection } => self.record_response(ticket, is_new_connection, now),
             Outcome::Timeout => self.record_timeout(ticket, now),
-            // The TCP handshake got no reply, so the target's listen queue may be full.
+            // The TCP handshake got no reply, so the target's listen queue may be full. The slow-start limit protects
+            // that queue, by capping the number of requests in flight.
             Outcome::Dropped => self.lower_slow_start_limit(),
+            // Any other end, such as a refused connection, says nothing about the target's load.
             Outcome::Unknown => {}
         }
     }
@@ -428,7 +430,7 @@ impl Limiter {
         } else {
             self.consecutive_delayed_responses = 0;
         }
-        // When the delays stop, the flag stays set until the limiter is next idle.
+        // There is no `else`: the flag outlasts the delays. Only a slow handler or an idle period clears it.
         if self.consecutive_delayed_responses >= QUEUE_SAMPLES_MIN {
             self.is_target_queueing = true;
         }
@@ -444,8 +446,12 @@ impl Limiter {
     }
 
     /// Chooses the next load limit from the latest `round` of measurements, so that requests finish well within their
-    /// timeout. The load is the summed weight of the requests in flight, and `request_weight` is the weight of one.
+    /// timeout.
+    ///
+    /// The load is the number of requests in flight, weighted so that one with a long timeout counts less.
+    /// `request_weight` is the load of one request.
     fn next_load_limit(&self, round: &RoundSummary, request_weight: u64) -> u64 {
+        // Response times are in thousandths of the timeout. A queue delays every request, so judge it by the quickest.
         let is_queue_too_long = self.is_target_queueing && round.quickest_response > THIRD_OF_TIMEOUT;
         if is_queue_too_long {
             return self.load_limit_to_shorten_queue(round);
@@ -485,8 +491,8 @@ impl Limiter {
     /// For example, a target with a short queue finishes 16 requests a second, and the timeout is 10 s. It is allowed
     /// the 40 requests that it finishes in a quarter of the timeout. A target without a queue gets a larger fraction.
     fn load_limit_for_healthy_target(&self, round: &RoundSummary, request_weight: u64) -> u64 {
-        // The target queues requests, but has kept up, so its queue is short. Allow at least 1/16 more than it just
-        // had, to discover any spare capacity.
+        // The target queues requests, but has kept up, so its queue is short. Raise the load by at least 1/16, to
+        // discover any spare capacity.
         if self.is_target_queueing {
             let recent_load = self.load_limit.min(round.peak_load);
             let slightly_more = recent_load * 17 / 16;

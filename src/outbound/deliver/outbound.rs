@@ -43,7 +43,8 @@ impl HttpDeliver {
                 retry_after_ms: response.retry_after_ms,
                 body: response.body.bytes,
             }),
-            // The service may have received the message, although it did not respond.
+            // The request was sent but got no response. The service may have received the message, so the error says
+            // that delivery is unconfirmed.
             Err(error) if error.is_sent => Err(NotSent::unconfirmed(error.failure.in_words())),
             Err(error) => Err(to_channel_error(error.failure)),
         }
@@ -57,6 +58,7 @@ impl HttpDeliver {
             url: &url,
             headers: HeaderMap::new(),
             body: None,
+            // Only the status matters.
             response_bytes_max: 0,
         };
 

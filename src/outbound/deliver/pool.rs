@@ -74,8 +74,10 @@ impl Pool {
         self.next_tls_config_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Returns the endpoint for `key`, creating it if necessary. Also starts the background task that closes expired
-    /// connections, unless it is running.
+    /// Returns the endpoint for `key`, creating it if necessary. An endpoint holds one target's open connections and
+    /// its queue of waiting attempts.
+    ///
+    /// Also starts the background task that closes expired connections, unless it is running.
     pub(super) fn endpoint(self: &Arc<Self>, key: EndpointKey) -> Arc<Endpoint> {
         let mut endpoints = self.endpoints.lock();
         if !self.is_cleanup_running.swap(true, Ordering::Relaxed) {
@@ -134,7 +136,8 @@ fn is_in_use(endpoint: &Arc<Endpoint>) -> bool {
     Arc::strong_count(endpoint) > 1 || endpoint.has_connections()
 }
 
-/// Closes the pool's expired connections at intervals. Returns when the pool is dropped or no endpoint is in use.
+/// Closes the pool's expired connections at intervals. Returns when the pool is dropped or no endpoint is in use. An
+/// endpoint is in use while it has pooled connections or something outside the pool holds it.
 async fn close_expired_periodically(pool: Weak<Pool>) {
     loop {
         tokio::time::sleep(CLEANUP_INTERVAL).await;
@@ -147,7 +150,8 @@ async fn close_expired_periodically(pool: Weak<Pool>) {
             .cloned()
             .collect();
         if endpoints_in_use.is_empty() {
-            // Clear the flag under the lock, so that the next user of the pool is sure to start this task again.
+            // Clear the flag while `endpoints` is locked. `Pool::endpoint` checks it under the same lock, so its next
+            // call is sure to start this task again.
             pool.is_cleanup_running.store(false, Ordering::Relaxed);
             return;
         }

@@ -150,6 +150,8 @@ impl Secrets {
         // follow a `%`, unescaping turns the two into `Aabc`.
         for haystack in [MappedText::verbatim(text), unescaped(text)] {
             for secret in matcher.find_overlapping_iter(&haystack.bytes) {
+                // Convert the match's offsets in `haystack` to offsets in `text`. A match at the end of `haystack`
+                // extends to the end of `text`.
                 let start = haystack.source_offsets[secret.start()];
                 let end = haystack.source_offsets.get(secret.end()).copied().unwrap_or(text.len());
                 // `NO_SECRET` is 0, so any real end replaces it.

@@ -94,16 +94,16 @@ impl Decoder {
         Ok(None)
     }
 
-    /// Consumes one head from `input`, whether interim or final. Returns `None` if the head is incomplete, or the
-    /// decoder is not expecting one.
+    /// Consumes one head (status line and headers) from `input`, even that of an interim response such as
+    /// `100 Continue`. Returns `None` if the head is incomplete, or the decoder is not expecting one.
     fn decode_next_head(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
         // `searched` is how many bytes of this head earlier calls have seen without finding its end.
         let Next::Head { searched } = self.next else {
             return Ok(None);
         };
 
-        // Skip empty lines before the head. Once part of the head has arrived, `input` starts with it and nothing is
-        // skipped, so `searched` remains a valid offset.
+        // Skip empty lines before the head. This cannot invalidate `searched`: if that is above 0, an earlier call has
+        // already skipped them.
         let leading_line_breaks = input.iter().take_while(|byte| b"\r\n".contains(byte)).count();
         input.advance(leading_line_breaks);
 
@@ -151,6 +151,7 @@ impl Decoder {
         headers: &[Header<'_>],
         is_http_10: bool,
     ) -> Result<(), Malformed> {
+        // An interim response, such as `100 Continue`, is followed by another head.
         if is_interim(status) {
             self.next = Next::Head { searched: 0 };
             return Ok(());
@@ -283,7 +284,7 @@ fn body_framing(headers: &[Header<'_>], is_http_10: bool) -> Result<Next, Malfor
         return Ok(Next::BodyUntilClose);
     };
 
-    // The length may be repeated, but only with the same value.
+    // The length may be repeated, but only with the same value. `first` is `None` if it is not a valid number.
     let all_agree = lengths.all(|other| other == first);
     match first {
         Some(0) if all_agree => Ok(Next::Nothing),
@@ -330,7 +331,10 @@ fn state_after_line(expected: Next, line: &[u8]) -> Result<Next, Malformed> {
 type DecodedResponse = Option<(StatusCode, HeaderMap, Option<Vec<u8>>)>;
 
 /// Decodes a response for tests and fuzzing: feeds `wire` to the decoder in pieces of `step` bytes, and then ends the
-/// stream. Returns the response, and whether the connection could have been reused for another request.
+/// stream.
+///
+/// Returns the response, and whether the connection could have been reused for another request. The response is `None`
+/// if no head was decoded, and its body is `None` if that is incomplete or malformed.
 pub fn decoded(wire: &[u8], step: usize, is_head_request: bool) -> (DecodedResponse, bool) {
     let mut decoder = Decoder::default();
     decoder.begin(is_head_request);

@@ -102,7 +102,7 @@ impl Sender {
     ) -> (Exchanged, Learned) {
         let mut progress = Progress::default();
         let (result, history_entry) = match self.send(&attempt, &extras, &may_send, pacing, &mut progress).await {
-            Ok(Some((answer, response))) => (Delivered::Ended { answer, is_sent: true }, response),
+            Ok(Some((answer, captured))) => (Delivered::Ended { answer, is_sent: true }, captured),
             // Nothing was sent.
             Ok(None) => (Delivered::Withdrawn, None),
             Err(failure) => self.handle_failure(&attempt, &extras, &failure, progress.is_sent),
@@ -111,8 +111,8 @@ impl Sender {
         ((result, history_entry), progress.observations)
     }
 
-    /// Logs an attempt that got no response. Returns its result (`Delivered` covers failures too), and the error to
-    /// keep in the task's history, if any.
+    /// Logs an attempt that got no response. Returns the failure as the attempt's result, and the error to keep in the
+    /// task's history, if any.
     ///
     /// `extras` says whether to keep errors. `is_sent` means that part of the request may have reached the target.
     fn handle_failure(
@@ -122,6 +122,7 @@ impl Sender {
         failure: &Failure,
         is_sent: bool,
     ) -> (Delivered, Option<Box<Captured>>) {
+        // If the node could not even send the request, the target may have moved to another address.
         if !is_sent && failure.suggests_stale_dns() {
             self.clients.look_up_again_soon(&attempt.url);
         }
@@ -147,10 +148,12 @@ impl Sender {
             return None;
         }
 
+        // A failure's text never contains the target's credentials, so they need no redaction.
         let credential = None;
         let oauth_token = None;
         let secrets = request_secrets(attempt, extras, credential, oauth_token);
         let message = secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX);
+        // Record the target's IP addresses, unless the attempt failed before it tried one.
         let address = if failure.has_tried_target() {
             self.clients.addresses_of(&attempt.url)
         } else {
@@ -194,7 +197,8 @@ impl Sender {
     pub(super) async fn probe(self: Arc<Self>, namespace: String, url: String) -> Option<bool> {
         let site = self.permitted_site(&url).ok()?;
 
-        // Resolve the host before connecting, so that the DNS lookup counts towards the namespace's share of lookups.
+        // Namespaces share a limited number of DNS lookups. Resolve the host before connecting, so that the lookup is
+        // charged to `namespace`. A failed lookup also ends the loop, and `connect` then reports the failure.
         while !self.clients.is_host_resolved(&url, &namespace).await {
             tokio::time::sleep(LOOKUP_POLL_INTERVAL).await;
         }
@@ -259,7 +263,8 @@ impl Sender {
             None => None,
         };
 
-        // The class is the request's weight and priority under the target's concurrency limit.
+        // The request's weight is how much of the target's concurrency limit it uses. The weight grows with the number
+        // of `nodes` that send to the target, and shrinks with a long timeout.
         let request_class = RequestClass::new(attempt_timeout, pacing.nodes, pacing.precedence);
         let mut sending = Sending {
             attempt,
@@ -271,7 +276,7 @@ impl Sender {
             signing_secret: &self.secret,
             pacing,
             request_class,
-            // Time spent in the queue postpones `deadline`, but not `original_deadline`.
+            // Waiting in the target's queue postpones only `deadline`, so the difference shows the time waited.
             original_deadline: deadline,
             deadline,
         };
@@ -325,8 +330,8 @@ impl Sending<'_> {
     /// Gets a connection, sends the request and reads the response. Returns `None` if nothing was sent, because the
     /// wait for the target's concurrency limit timed out or `may_send` returned false.
     ///
-    /// Every path releases the request's permit under that limit by dropping it. A timeout, or a response other than
-    /// "busy", is first recorded in the permit, so that the limit can adapt to how long the target took.
+    /// The request holds a permit under that limit, which every path releases by dropping it. The limit adapts to
+    /// timeouts and responses, so these are first recorded in the permit. A "busy" response is not recorded.
     async fn exchange(
         &mut self,
         endpoint: &Arc<Endpoint>,
@@ -369,6 +374,7 @@ impl Sending<'_> {
             }
         };
 
+        // A "busy" response is a 429 by which the receiver says that it has not started the work.
         progress.observations.is_busy = is_busy(&response, self.pacing.busy);
         progress.observations.transit = self.time_outside_handler(&response, sent_at);
 
@@ -403,13 +409,14 @@ impl Sending<'_> {
             endpoint.try_take_connection(self.request_class)
         };
 
-        // A pooled connection is used at once, unless it is the first that this node reuses for the target. The
-        // target may turn out not to support keep-alive, so the slow path checks that connection first.
+        // Fast path: use the pooled connection at once. That is unsafe for a first reuse, because the target has not
+        // yet shown that it supports keep-alive.
         if pooled.as_ref().is_some_and(|(link, _)| !link.is_first_reuse) {
             return Ok(pooled);
         }
 
-        // Without a usable connection, the slow path queues for one.
+        // Slow path: on a first reuse, wait briefly and check that the connection is still open. If it is closed, or
+        // there was none, queue for a connection.
         let slot_for_slow_path = pooled.map(|(link, permit)| RequestSlot::Send(link, permit));
         let slow_path = Acquiring {
             clients: self.clients,
@@ -545,7 +552,7 @@ fn request_secrets(
 
     secrets.add_query(&attempt.url);
 
-    // Anybody who knows the report URL of a long job can report its result.
+    // The receiver of a long job reports its outcome later, to this URL. Anybody who knows the URL could do so too.
     if let Some(report_to) = &extras.report_to {
         secrets.add_report_url(&report_to.url);
     }

@@ -185,8 +185,8 @@ impl Tokens {
                 return Ok(token.clone());
             }
 
-            // If the backoff before the next token request is long, return the last failure now. Waiting would end in a
-            // timeout that hides the real cause.
+            // After a failure, the next token request is delayed. If that would use up over half of a callback's
+            // default timeout, return the last failure now. Waiting could end in a timeout that hides the real cause.
             let delay = state.next_request_at.saturating_sub(now);
             if let Some(failure) = &state.last_failure
                 && delay > self.clients.attempt_time() / 2

@@ -60,9 +60,9 @@ impl State {
                 continue;
             }
 
-            // A pooled connection was either opened in advance, or kept alive after a response. Until one of the latter
-            // has been reused, it is unknown whether this target really supports keep-alive. Mark the link that will
-            // show it.
+            // Whether the target really supports keep-alive is unknown until a connection has served a second request.
+            // Mark this connection if it is about to test that. One that was opened in advance has served no request
+            // yet, so it is not marked.
             link.is_first_reuse = link.was_kept_alive() && self.reuse == Reuse::Untried;
             if link.connection.is_usable() {
                 return Some(link);

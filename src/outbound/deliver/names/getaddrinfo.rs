@@ -47,7 +47,7 @@ impl Getaddrinfo {
         Box::pin(async move {
             let permit = calls.acquire_owned().await.expect("the semaphore is never closed");
             let resolved = blocking::on_runtime(move || {
-                // The thread holds the permit, because the call continues after its caller has given up.
+                // The thread holds the permit, because `resolve` keeps running even if this future is dropped.
                 let _permit = permit;
                 resolve()
             });
@@ -56,7 +56,7 @@ impl Getaddrinfo {
                 Ok(addresses) if addresses.is_empty() => Err(LookupError::NoAddress),
                 Ok(addresses) => Ok(Found {
                     addresses: addresses.into(),
-                    // The C library reports no time to live, and the system has its own cache.
+                    // The C library reports no time to live. Use the shortest, because the system has its own cache.
                     ttl: Duration::from_millis(NAME_FRESH_MS_MIN),
                 }),
                 // Rust gives an unknown name and a failed name server the same error kind, so report every error as a

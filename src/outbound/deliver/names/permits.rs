@@ -149,7 +149,8 @@ impl Drop for Ticket<'_> {
 }
 
 impl State {
-    /// Gives a free permit to a waiting lookup. Returns `false` if there is no free permit or no waiter.
+    /// Lets one waiting DNS lookup run, which uses up a free permit. Returns `false` if no permit is free or no lookup
+    /// is waiting.
     fn grant_one(&mut self) -> bool {
         if self.free == 0 {
             return false;

@@ -109,7 +109,8 @@ fn normalise_backslashes_and_plus(text: MappedText) -> MappedText {
         if byte == b'\\' {
             first_backslash_offset.get_or_insert(offset);
         } else {
-            // A byte after backslashes takes the offset of the first one, so that they are redacted together with it.
+            // Each byte remembers its offset in the original text, where the redaction happens. In `a\/b`, the `/`
+            // takes the offset of the backslash, so that both are redacted together.
             let source_offset = first_backslash_offset.take().unwrap_or(offset);
             normalised.push(if byte == b'+' { b' ' } else { byte }, source_offset);
         }
