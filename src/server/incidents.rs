@@ -158,12 +158,12 @@ async fn review_all(api: &ApiState) {
 
     let mailboxes = mailboxes_ready_for_review(api, &directory);
 
-    // While an operator has put all runs on hold, as after a restore, events stay pending. The review still takes
-    // place, so that problems in the health report are not missed.
+    // New events, such as failed runs, wait in the mailbox while all runs are on hold, as after a restore. The review
+    // still takes place, so that problems in the health report are not missed.
     let are_runs_on_hold = directory.holds_firing();
     if !are_runs_on_hold {
-        // This comes before the review, so that the health report that it reads is at least as new as the events.
-        submit_pending_events_for_review(api, &mailboxes).await;
+        // Move the events before the review reads the health report, so that the report is at least as new as they are.
+        move_pending_events_to_incidents(api, &mailboxes).await;
     }
 
     let review = Review::new(api, &directory);
@@ -199,7 +199,7 @@ fn mailboxes_ready_for_review<'d>(api: &ApiState, directory: &'d Directory) -> V
 }
 
 /// Moves the pending events of each mailbox to its stored incidents, where the next review finds them.
-async fn submit_pending_events_for_review(api: &ApiState, mailboxes: &[ReadyMailbox<'_>]) {
+async fn move_pending_events_to_incidents(api: &ApiState, mailboxes: &[ReadyMailbox<'_>]) {
     let mut writes = Vec::new();
     for mailbox in mailboxes {
         if mailbox.has_pending_events {
@@ -251,11 +251,11 @@ impl<'a> Review<'a> {
             // This node no longer leads the mailbox's Raft group, or cannot read its store.
             return;
         };
-        let facts = self.collect_facts(subscription, &old_incidents, &health).await;
+        let observations = self.collect_observations(subscription, &old_incidents, &health).await;
 
-        // `review` updates the incidents in place, and returns the notice if one is due.
+        // `IncidentLog::review` updates the incidents in place, and returns a notice for the channel if one is due.
         let mut new_incidents = old_incidents.clone();
-        let mut notice = new_incidents.review(facts, &mailbox, rule.digest_ms, api.clock.wall_ms());
+        let mut notice = new_incidents.review(observations, &mailbox, rule.digest_ms, api.clock.wall_ms());
         if let Some(notice) = &mut notice {
             self.add_receiver_responses(mailbox_id, notice).await;
         }
@@ -276,9 +276,9 @@ impl<'a> Review<'a> {
         VisibleHealth { findings, absent_nodes }
     }
 
-    /// Collects the current facts about each incident. They come from the health report's findings, from the new events
-    /// that `incidents` has recorded, and from the state of the incident's task.
-    async fn collect_facts(
+    /// Collects what is currently known about each incident. The sources are the health report's findings, the new
+    /// events that `incidents` has recorded, and the state of the incident's task.
+    async fn collect_observations(
         &self,
         subscription: &Subscription<'_>,
         incidents: &IncidentLog,
@@ -289,19 +289,21 @@ impl<'a> Review<'a> {
             rule_name,
             rule,
         } = subscription;
-        // `Evidence` bundles the inputs for `observe`: the alert rule and the health report.
+
         let mut evidence = Evidence::new(mailbox_id, rule_name, rule, self.directory, health.findings);
         evidence.absent_nodes = &health.absent_nodes;
 
-        let mut facts = incidents.observe(&evidence);
-        self.add_task_states(mailbox_id, &mut facts).await;
-        facts
+        let mut observations = incidents.observe(&evidence);
+        self.add_task_states(mailbox_id, &mut observations).await;
+        observations
     }
 
-    /// Returns the findings of the health report for all namespaces. The report is costly, so each of its two variants
-    /// is built at most once per review.
-    async fn findings(&self, includes_cluster_problems: bool) -> &[HealthFinding] {
-        let cache = if includes_cluster_problems {
+    /// Returns the findings of the health report for all namespaces. An operator gets all of the cluster's problems,
+    /// and a team only those that stop tasks.
+    ///
+    /// The report is costly, so each of the two variants is built at most once per review.
+    async fn findings(&self, is_for_operator: bool) -> &[HealthFinding] {
+        let cache = if is_for_operator {
             &self.operator_findings
         } else {
             &self.team_findings
@@ -312,7 +314,7 @@ impl<'a> Review<'a> {
             let report = Box::pin(build_health_report(
                 self.api,
                 only_namespace,
-                includes_cluster_problems,
+                is_for_operator,
                 UrlVisibility::Masked,
             ))
             .await;
@@ -332,9 +334,10 @@ impl<'a> Review<'a> {
         for read in join_all(reads).await {
             match read {
                 Ok(Ok(view)) => observations.add_task(&view, mailbox.rule, self.api.clock.wall_ms()),
-                // The task was deleted.
+                // The task was deleted, so it has no state that could keep its incident open.
                 Ok(Err(Failed::Rejected(_))) => {}
-                // The read has failed or timed out, so this review cannot tell whether the task has recovered.
+                // The read has failed or timed out, so the task may still be in trouble. This marks all of
+                // `observations` as incomplete, so that missing information does not end an incident.
                 _ => observations.add_unread_task(),
             }
         }

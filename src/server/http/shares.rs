@@ -23,7 +23,7 @@ impl Tenant {
         Self::Namespace(xxh3_64(namespace.as_bytes()))
     }
 
-    /// Returns the tenant that is charged for the memory of a request and its response.
+    /// Returns the account, usually a namespace, that is charged for the memory of a request and its response.
     pub(crate) fn of(request: &Request) -> Self {
         // `Identified` holds the result of checking the request's API token.
         let token_check = request.extensions().get::<Identified>();

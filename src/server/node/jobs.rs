@@ -62,7 +62,8 @@ fn configured_or_node_origins<P>(config: &Config, world: &World<P>) -> Origins {
     let scheme = config.scheme();
     let view = world.view.clone();
     let clock = world.clock.clone();
-    // A node on loopback serves only its own machine, so its address needs no warning.
+    // Jobs may be unable to reach a node's own address, which calls for a warning. A node on loopback is exempt,
+    // because it serves only its own machine.
     let may_be_unreachable = !listens_on_loopback(config);
     let log_rate_limit = LogLimit::default();
 
@@ -208,8 +209,8 @@ impl MemberOrigins {
             }
         }
 
-        // While a live member's host is unknown, fall back on the origins in `public_url` too. That can last, because a
-        // node of release 0.3.0 never reports its host.
+        // While a live member's host is unknown, fall back on the origins in `public_url` too. A host can stay unknown
+        // for good, because a node of release 0.3.0 never reports it.
         if !self.knows_all_live_origins(&view) {
             origins.extend_from_slice(&self.config.public_url.0);
         }

@@ -62,7 +62,7 @@ async fn remove_newcomer_marker(node: &Node) -> Result<(), IdentityError> {
 }
 
 /// Polls the Raft groups until several checks in a row confirm that no group has a dead voter left to replace. Updates
-/// `unready_reason` after each check.
+/// `unready_reason` after each check; `None` there lets the node become ready.
 ///
 /// A check cannot inspect a group that has no leader. So two streaks are counted: `without_dead_voter` for checks that
 /// found no dead voter, and `conclusive` for those that also inspected every group.
@@ -70,7 +70,7 @@ async fn wait_for_dead_voters_to_be_replaced(node: &Node, unready_reason: &Unrea
     let mut streaks = CheckStreaks::default();
     while streaks.conclusive < CONCLUSIVE_CHECKS_MIN {
         tokio::time::sleep(POLL_INTERVAL).await;
-        // `takeover` only reports how far the replacement has come.
+        // Despite its name, `takeover` changes nothing. It reports whether dead voters still have to be replaced.
         let voter_replacement = node.cluster.takeover().await;
         streaks.record(&voter_replacement);
 

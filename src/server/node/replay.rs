@@ -31,6 +31,8 @@ impl ReplayedGroup {
     /// Applies the log entries of `slice` that the store does not have yet, and verifies the resulting state.
     ///
     /// For example, if the store is at index 12 and the slice has the entries 11 to 15, this applies 13 to 15.
+    ///
+    /// Calls `on_delete` with the last state of each task that the entries delete.
     fn replay(
         &mut self,
         slice: &LogSlice,
@@ -71,7 +73,8 @@ impl Replaying {
         })
     }
 
-    /// Loads one part of the base backup. Parts must be verified already, and added in order.
+    /// Loads one part of the base backup, the full copy on which the logs are replayed. Parts must be verified already,
+    /// and added in order.
     pub fn add(&mut self, BackupPart { head, from, rows, .. }: BackupPart) -> Result<(), RestoreError> {
         // Only the first part of a Raft group starts from the empty key.
         let begins_group = from.is_empty();
@@ -91,6 +94,7 @@ impl Replaying {
             });
         }
 
+        // The part belongs to the group that began last. If none has begun, the backup's first part is missing.
         let group = self.groups.last_mut().ok_or(BrokenBackup::Gap)?;
         Ok(group.store.restore_exactly(&mut group.meta, rows)?)
     }

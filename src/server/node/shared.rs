@@ -26,7 +26,8 @@ impl OwnSettings {
             .keys
             .insert(NodeSettings::HEADER_KEYS.to_owned(), header_keys.fingerprints());
 
-        // `xcron setup` puts the backup key next to the TLS certificate. On other machines, its location is unknown.
+        // `xcron setup` puts the backup key next to the TLS certificate. If this machine was prepared in another way,
+        // the key's location is unknown.
         let backup_key_file = if config.is_set_up() {
             Some(config.tls_cert_file.with_file_name(NodeSettings::BACKUP_KEYS))
         } else {

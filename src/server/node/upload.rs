@@ -260,8 +260,8 @@ impl Uploads {
         self.init.found().await
     }
 
-    /// Writes the uploaded parts, verifies them, and bootstraps the cluster. Does blocking I/O although it is async, so
-    /// it must run on a blocking thread.
+    /// Writes the uploaded parts of a backup, verifies them, and bootstraps the cluster. Does blocking I/O although it
+    /// is async, so it must run on a blocking thread.
     async fn receive(
         &self,
         mut restoring: Restoring,
@@ -272,9 +272,11 @@ impl Uploads {
             match tokio::time::timeout(SILENCE_MAX, steps.recv()).await {
                 Ok(Some(RestoreStep::Part(part))) => restoring.add(part).map_err(failed)?,
                 Ok(Some(RestoreStep::Finish(expected_inventory))) => break expected_inventory,
+                // The client has gone silent or sent a second `Begin`, or a newer upload has replaced this one.
                 _ => return Err(failed("the restore broke off; start again")),
             }
         };
+        // The inventory has the backup's task counts and a hash of its rows, which the received parts must match.
         restoring.finish(expected_inventory).await.map_err(failed)?;
 
         let _bootstrap_guard = self.bootstrap_lock.lock().await;
@@ -331,7 +333,7 @@ impl Restores for Uploads {
                 let existing = self.existing_cluster().await?;
                 return Err(InitError::Member(existing.cluster));
             }
-            // `step_number` only orders the steps within an upload, so the first step does not need it.
+            // `step_number` needs no check here, because `begin` refuses every step but an upload's first.
             *current = Some(self.begin(id, step)?);
             Ok(None)
         })

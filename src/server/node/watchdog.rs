@@ -111,7 +111,8 @@ fn is_channel_stuck(report: &HealthReport, namespace: &str, channel: &str) -> bo
     })
 }
 
-/// Calls the watchdog URL through `call` once per interval. Waits for as long as `obstacle` returns a reason not to.
+/// Calls the watchdog URL through `call` once per interval, except while `obstacle` returns a reason not to. An
+/// external monitor alerts when the calls stop.
 async fn keep_calling<O, C>(obstacle: impl Fn() -> O, call: impl Fn() -> C) -> Infallible
 where
     O: Future<Output = Option<&'static str>>,

@@ -15,6 +15,7 @@ use xcron_types::webhook::{
 pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
     let common_parameters = REQUEST_HEADERS.iter().map(|header| {
         let (name, _) = header;
+        // Only tasks with `callback.sign_with` send a signature.
         let is_required = *name != SIGNATURE;
         parameter(header, is_required)
     });
@@ -103,7 +104,8 @@ fn result_notification(common_parameters: &[Value], generator: &mut SchemaGenera
 ///
 /// Tasks with `callback.batch` send this request to their usual URL, instead of one request per run.
 ///
-/// The status 410 ends a task if it is the response to a single run. For a batch, it is retried like any other error.
+/// The responses have no entry for 410. That status ends a task if it answers a single run, but a batch is retried as
+/// after any other error.
 #[inline]
 fn batched_callback(generator: &mut SchemaGenerator) -> Value {
     let run_count_header = BATCH_HEADERS[0];

@@ -130,7 +130,8 @@ async fn run(
     check_run_note(&request)?;
 
     let must_identify = request.identify;
-    // The audit entry records the period options. A plain run has no such details to add.
+    // Every option besides `identify` concerns the period (day, week or month) that the run processes. The audit entry
+    // records those options.
     let (audit_change, intent) = if has_period_options(&request) {
         (Some(Change::of("run", &request)), Intent::RunPeriod(request))
     } else {
@@ -141,7 +142,8 @@ async fn run(
     let id = task.id().to_owned();
     let timeout = action.timeout;
     let QueuedRun { revision, stored_key } = queue_run(&api, action, intent).await?;
-    // Find the new run by the idempotency key that was stored with the write.
+    // Read the task, to name the new run if requested, and to warn if an earlier run is still waiting for a retry.
+    // The idempotency key `stored_key` tells the new run from the others.
     let report = started_run::report_after_write(&api, timeout, task, stored_key, must_identify).await?;
 
     let body = RunTaskResponse {
@@ -217,15 +219,15 @@ async fn touch(
         _ => return Err(malformed("`at` or `after` is required, but not both").into()),
     };
 
-    // Errors say that the task was not "rescheduled", and blame the field `at` for an invalid time.
+    // An error message uses the verb "rescheduled", and names the field `at` if the time is invalid.
     let wording = error_wording_for_time_field("rescheduled", "at");
-    // This name is hashed into the idempotency key, to tell this action from others.
+    // This name is only hashed into the idempotency key, to tell this action from others.
     let action_name = "touched";
     let id = action.task.id().to_owned();
     let written = action.write(&api, action_name, Intent::Touch(when), wording).await?;
 
     let revision = written.revision;
-    // A run that has moved to another day fills the placeholder `{{due}}` with another date, which may surprise.
+    // A callback can contain the run's date, as `{{due}}`. A move to another day may then repeat or skip a date.
     let warning = warning_if_touch_changed_date(written);
     Ok(response_with_notes(revision, TaskRevision { id, revision }, warning))
 }
@@ -406,7 +408,8 @@ async fn plan_due_time_backfill(
     }
     to_ms = to_ms.min(api.clock.wall_ms());
 
-    // Some definitions call for a warning about backfills. Get it now, because `task` moves into the search.
+    // Warn if the backfill may repeat work, as when the callback contains the run's date. Get the warning now, because
+    // `task` moves into the search.
     let warning = notes::of_backfill(&task.definition);
     let search =
         move || dues_to_backfill(&task, from_ms, to_ms).map_err(|error| ApiError::new(Code::BadSchedule, error));
@@ -476,7 +479,8 @@ impl<T: DeserializeOwned + JsonSchema + Send, const OPENAPI_REQUIRES_BODY: bool>
         let body = request.read_body(REQUEST_BYTES_MAX).await?;
         let TaskInPath(task) = TaskInPath::extract(request).await?;
 
-        // An empty body always counts as `{}`. If the action needs a field, the error then names that field.
+        // An empty body counts as `{}`, even with `OPENAPI_REQUIRES_BODY`. If the action needs a field, the error then
+        // names that field.
         let fields = json::parse_optional(&body)?;
         let action = PreparedAction {
             task,

@@ -132,8 +132,9 @@ fn show_message(mut stored: KeptMessage, redaction: Redaction) -> ListedMessage 
 
 /// Removes the texts that the caller may not see from a stored alert message.
 fn redact(stored: &mut KeptMessage, redaction: Redaction) {
-    // An event's excerpt is normally the response to a callback. An event without a task holds a notice instead.
     for event in &mut stored.message.events.samples {
+        // `excerpt` normally quotes the response to a callback. But a notice about incidents is stored as a dummy
+        // event, with an empty `task` and the notice's text in `excerpt`.
         let is_hidden_notice = redaction.hides_incident_notices && event.task.is_empty();
         if redaction.hides_responses || is_hidden_notice {
             event.excerpt.clear();
@@ -191,8 +192,9 @@ impl ApiResource for Rule {
 
     /// Validates a rule's definition, and converts it to the stored form.
     fn from_definition(request: &ResourceRequest, given: AlertRuleDefinition) -> Result<Self, Invalid> {
-        // The default conditions include alerts on lost runs, which need `Feature::Tracking` on every node. During an
-        // upgrade, turn that default off, so that the rule is not refused for something that it did not ask for.
+        // A rule without `when` alerts by default on lost runs: those skipped or cancelled although nobody asked for
+        // it. These alerts need `Feature::Tracking` on every node. Until an upgrade provides that, turn them off, so
+        // that the rule is not refused because of a default.
         let omits_lost_runs = given.when.is_none() && !request.api.tasks.supports(Feature::Tracking);
         let mut rule = Self::read(given, request.api.clock.wall_ms())?;
         if omits_lost_runs {

@@ -205,20 +205,23 @@ impl BurstNote {
     /// Returns one warning if the task is due in a burst, that is, among more runs than can be sent on time. Otherwise
     /// returns none. Call this after the write, so that the estimate can include the new task.
     pub(super) async fn into_warnings(self, api: &ApiState, id: &TaskId) -> Vec<String> {
-        let PendingEstimate { burst, flow_key } = match self {
+        let PendingEstimate {
+            burst: burst_key,
+            flow_key,
+        } = match self {
             Self::Omitted => return Vec::new(),
             Self::Cached(warning) => return vec![warning],
             Self::ToEstimate(pending) => *pending,
         };
 
-        let time_range_ms = burst.time_range_ms();
+        let time_range_ms = burst_key.time_range_ms();
         let estimate = Box::pin(estimate_burst(api, &flow_key, time_range_ms, Purpose::ResponseToWrite)).await;
         let warning = estimate.filter(is_slow).map(|estimate| estimate.text);
 
         // Further tasks in the same burst then get the warning even while estimates are rate-limited.
         api.forecast
             .bursts
-            .cache_note(id.namespace(), burst, warning.as_deref());
+            .cache_note(id.namespace(), burst_key, warning.as_deref());
         warning.into_iter().collect()
     }
 }
@@ -259,7 +262,9 @@ fn exact_schedule_and_flow(request: &Request) -> Option<(&Schedule, Option<&str>
     Some((&definition.schedule, definition.flow.as_deref()))
 }
 
-/// Returns the key that a new task shares with all tasks that are due in the same second, and are sent the same way.
+/// Returns the key that a new task shares with all tasks that are due in the same second, and have the same flow
+/// (delivery queue) and target (the callback's scheme, host and port).
+///
 /// Returns `None` if the task is never due, or if its first due time is too expensive to compute.
 fn burst_key(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<BurstKey> {
     let find_first_due = || {
@@ -381,6 +386,9 @@ impl Purpose {
 /// Looks for a burst in one flow (a delivery queue): runs in `time_range_ms` that are due faster than they can be sent.
 ///
 /// Returns an estimate of when the burst will have been sent, or `None` if there is no burst or this node cannot tell.
+///
+/// For a forecast, `purpose` selects the largest burst. For the response to a write, it selects the burst that would
+/// delay the new task, and a cheaper search.
 async fn estimate_burst(
     api: &ApiState,
     flow_key: &str,

@@ -85,7 +85,8 @@ fn update_for_groups(cluster_settings: &Directory, key: String) -> CalendarUpdat
             version: calendar.version,
             days: Some(calendar.days.clone()),
         },
-        // The calendar was deleted. An update without days removes it from the group.
+        // The calendar was deleted. An update without days removes it from the group. The calendar has no version of
+        // its own any more, so use the counter that each change or removal of a calendar raises.
         None => CalendarUpdate {
             key,
             version: cluster_settings.calendar_version,
@@ -132,6 +133,7 @@ impl ApiResource for xcron_schedule::Calendar {
         request: &ResourceRequest,
         response: &mut Self::Response,
     ) -> Result<(), ApiError> {
+        // The lookup fails only if the calendar does not exist yet.
         let stored_calendar = request.stored_resource().ok();
         let new_calendar = self.clone();
         let effect = dry_run::preview_change(
@@ -150,12 +152,12 @@ impl ApiResource for xcron_schedule::Calendar {
         Ok(())
     }
 
-    /// Sends the stored calendar to the Raft groups. If its dates have changed, also adds notes on the affected tasks
-    /// to the response, as a dry run does, and waits until the new dates take effect.
+    /// Sends the newly written calendar to the Raft groups. If its dates have changed, also adds notes on the affected
+    /// tasks to the response, as a dry run does, and waits until the new dates take effect.
     async fn after_write(&self, request: &ResourceRequest, response: &mut Self::Response) -> Result<(), ApiError> {
         response.unconfirmed_groups = send_newest_version_to_groups(request).await?;
 
-        // The call above has read the newest calendar afresh. `request` itself holds a snapshot from before the write.
+        // `stored_resource` returns the calendar from before the write, and fails if there was none.
         let old = match request.stored_resource::<Self>() {
             Ok(old) if old.days != self.days => old,
             _ => return Ok(()),

@@ -157,6 +157,8 @@ impl Admission {
 
     /// Returns the future that produces a request's response: the `refusal` if there is one, or else the response of
     /// its route. A streamed response is cut off when `token_revoked` completes.
+    ///
+    /// `busy_connection` is a guard that keeps the connection marked as busy until the response has ended.
     fn route_or_refuse(
         &self,
         mut request: Request<Incoming>,

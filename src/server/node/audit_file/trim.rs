@@ -18,7 +18,7 @@ pub(super) fn rotate(path: &Path, bytes_max: u64) -> io::Result<()> {
 
     let merged = path.with_extension("log.tmp");
     if let Err(error) = merge([&older, path], &merged, bytes_max) {
-        // Fall back on a plain rename, so that a full disk does not stop the audit log.
+        // Fall back on overwriting the older file. That loses its entries, but a full disk must not stop the audit log.
         drop(fs::remove_file(&merged));
         tracing::warn!(%error, path = %older.display(), "cannot trim this audit log file; dropping all of it");
         return fs::rename(path, older);
@@ -34,6 +34,7 @@ pub(super) fn rotate(path: &Path, bytes_max: u64) -> io::Result<()> {
 /// first, so that a busy caller cannot push out the entries of the others.
 fn merge(files: [&Path; 2], merged: &Path, bytes_max: u64) -> io::Result<()> {
     let share_sizes = bytes_per_share(files)?;
+    // For example, to fit shares of 10, 50 and 90 bytes into 100, the cap is 45.
     let share_bytes_max = fair_cap(share_sizes.values().copied().collect(), bytes_max);
     let largest_share = name_of_largest_share(&share_sizes);
 

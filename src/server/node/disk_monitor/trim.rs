@@ -78,7 +78,8 @@ fn needs_and_supports_trim(group: &LedGroup, view: &ClusterView, full_nodes: &BT
     must_trim(&replicas, full_nodes, log_version_of)
 }
 
-/// Removes the older half of every task's history, and of the group's lists of runs. `full_nodes` is only logged.
+/// Frees disk space in one Raft group. Removes the older half of every task's history, and of the lists of runs that
+/// `GET /v1/runs` reads. `full_nodes` is only logged.
 async fn trim_group(group: &LedGroup, full_nodes: &BTreeSet<NodeId>) -> Result<(), StoreError> {
     let _permit = wait_until_no_other_group_is_trimmed(group).await;
 
@@ -93,7 +94,7 @@ async fn trim_group(group: &LedGroup, full_nodes: &BTreeSet<NodeId>) -> Result<(
         );
     }
 
-    // The lists behind `GET /v1/runs` are stored apart from the tasks' histories.
+    // The lists of runs are stored apart from the tasks' histories.
     halve_runs(group).await?;
     Ok(())
 }
@@ -131,10 +132,10 @@ fn must_trim(
             .all(|node| log_version_of(*node) >= Some(Feature::HistoryTrim.since()))
 }
 
-/// Removes the older half of each task's history pages, and returns the number of pages removed. Stops early if a Raft
-/// proposal fails, as when this node loses the leadership.
+/// Removes the older half of each task's history, which is stored in pages of a few runs each. Returns the number of
+/// pages removed. Stops early if a Raft proposal fails, as when this node loses the leadership.
 pub(in crate::node) async fn halve_task_histories(group: &Group) -> Result<u64, StoreError> {
-    // The empty key starts at the first task, and `None` means that all tasks have been visited.
+    // `cursor` is the store key at which the scan continues. It starts empty, and becomes `None` after the last task.
     let mut cursor = Some(Vec::new());
     let mut removed = 0;
 
@@ -162,7 +163,7 @@ struct HistoryTrim {
 
 /// Returns one batch of operations, each of which removes the older half of a task's history.
 ///
-/// Starts at the store key in `cursor`, and advances it. It becomes `None` after the group's last task.
+/// Starts at the store key in `cursor`, and advances it. Sets `cursor` to `None` after the group's last task.
 async fn plan_next_trims(group: &Group, cursor: &mut Option<Vec<u8>>) -> Result<Vec<HistoryTrim>, StoreError> {
     let store = group.store();
     let mut trims = Vec::new();

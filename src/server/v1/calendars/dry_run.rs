@@ -65,7 +65,7 @@ fn collect_run_changes(tasks: &[Task], old: &Arc<Calendar>, new: &Arc<Calendar>,
     // nothing more, and `within` returns `None`.
     let finished = steps::within(REQUEST_STEPS_MAX, || {
         for task in tasks {
-            // `None` means that the task has no valid schedule on business days, so none of its runs change.
+            // `None` means that the task's schedule is invalid or ignores business days, so none of its runs change.
             let task_changes = run_changes_of_task(task, old, new, &affected_dates, now_ms).unwrap_or_default();
             effect.changes.extend(task_changes);
             effect.tasks += 1;
@@ -112,7 +112,8 @@ impl CalendarTasks {
     }
 }
 
-/// Reads the pending tasks that use the calendar `name`. Stops after `READ_TIME`, or when there are too many.
+/// Reads the pending tasks that use the calendar `name`. Stops early and sets `has_more` after `READ_TIME`, or when
+/// there are more tasks than a dry run may check.
 ///
 /// Also collects notes on how the change from `old` to `new` affects past dates. Those concern finished tasks too.
 pub(super) async fn read_calendar_tasks(
@@ -161,7 +162,7 @@ async fn read_page_of_calendar_index(
 }
 
 /// Lists how one task's runs on `dates` move, appear or disappear if its calendar changes from `old` to `new`. Returns
-/// `None` if the task's schedule does not use business days.
+/// `None` if the task's schedule is invalid or does not use business days.
 fn run_changes_of_task(
     task: &Task,
     old: &Arc<Calendar>,
