@@ -295,7 +295,7 @@ impl Business {
         let is_allowed = resolver.allows_run_at(day, second_of_day);
         let seconds_until_change = resolver.next_possible_change(day, second_of_day, is_allowed) - second_of_day;
 
-        // A clock change shifts the local time, so it ends the result's validity too.
+        // The calculation above assumes one UTC offset, so it holds only until the clocks change.
         let next_clock_change = offset_span.end;
         Permission {
             is_allowed,
@@ -440,11 +440,11 @@ impl RunDayResolver<'_> {
         steps::charge_search_budget(DAY_LOOKUP_COST * version_count);
 
         // Start with the day that the rule, such as "the next business day", selects in the oldest calendar version.
-        let oldest_version = self.calendar.version_at(self.oldest_version);
-        let mut due = self.day_choice.business_day_for(date, oldest_version);
+        let oldest_calendar = self.calendar.version_at(self.oldest_version);
+        let mut due = self.day_choice.business_day_for(date, oldest_calendar);
 
-        for (edit, new_version) in self.edits_and_new_versions() {
-            let new_due = self.day_choice.business_day_for(date, new_version);
+        for (edit, edited_calendar) in self.edits_and_new_versions() {
+            let new_due = self.day_choice.business_day_for(date, edited_calendar);
 
             // The run moves only if neither its old nor its new time had passed when the edit was made. An edit on
             // Monday at noon, for example, can move a run neither from nor to Monday 09:00.
@@ -506,18 +506,18 @@ impl RunDayResolver<'_> {
     /// Finds the next time at which the calendar may start or stop allowing runs, in seconds from the start of `day`.
     /// `is_allowed` says whether it allows them at `second_of_day`.
     fn next_possible_change(&self, day: Day, second_of_day: i64, is_allowed: bool) -> i64 {
-        // If Monday is declared a holiday at noon, only its afternoon runs move to Tuesday. On any day, the result can
-        // thus change at an edit's time of day.
+        // If Monday is declared a holiday at noon, only its afternoon runs move to Tuesday. Both days then change at
+        // noon. So an edit's time of day is a possible change on every day, and so is midnight.
         if !self.edits.is_empty() {
             return self.next_split_by_edit(second_of_day).unwrap_or(DAY);
         }
 
-        // Without edits, the result holds at least until midnight.
+        // Without edits, a day allows either all of its runs or none, so nothing changes before midnight.
         if is_allowed {
             return DAY;
         }
 
-        // There is no run today, so skip ahead to the next day with one.
+        // There is no run today, so skip ahead to the next day with one. Testing second 0 answers for a whole day.
         let days_to_next_run = (1..LOOKAHEAD_DAYS).find(|ahead| self.allows_run_at(day.plus_days(*ahead), 0));
         DAY * days_to_next_run.unwrap_or(LOOKAHEAD_DAYS)
     }
@@ -547,6 +547,7 @@ impl Cron {
             bits: field.full(),
             // No special syntax, such as `L` for the last day.
             special_day: None,
+            // As if the field were written as `*`.
             starred: true,
         };
         let fields = Fields {

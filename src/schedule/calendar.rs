@@ -183,7 +183,8 @@ impl BusinessDays {
     /// A run on a day off can move to the next or previous business day, so a change also affects the adjacent days
     /// off. For example, a new holiday on Monday affects the runs of Saturday and Sunday.
     pub fn affected_by(&self, new: &Self, today: Day) -> BTreeSet<Day> {
-        // A run can move by up to `MOVE_DAYS_MAX` days, so look that much further in both directions.
+        // A run can move by up to `MOVE_DAYS_MAX` days, so look that far before today, and that far past the last
+        // holiday or extra workday.
         let Day(today) = today;
         let first_day = today - MOVE_DAYS_MAX;
         let last_day = self.last_listed().max(new.last_listed()).max(today) + MOVE_DAYS_MAX;
@@ -195,7 +196,7 @@ impl BusinessDays {
         let mut last_added_day = i64::MIN;
         for day in changed_days {
             // A new holiday on the 2nd also moves a run on "the third business day of the month". Such a run has no
-            // fixed date, so the 1st of the month stands for it.
+            // fixed date, so it is always listed under the 1st of its month.
             affected.insert(first_of_month(Day(day)));
 
             // Add the day and its adjacent days off, unless it was already added along with an earlier changed day.
@@ -273,7 +274,7 @@ impl Calendar {
         if is_full { Err(TooManyVersions) } else { Ok(()) }
     }
 
-    /// Returns a new version of the calendar, in which `days` applies to runs due after `at_ms`.
+    /// Returns a new version of the calendar, numbered `version`, in which `days` applies to runs due after `at_ms`.
     ///
     /// Earlier runs must keep their due times, so the result also remembers the recently replaced versions.
     #[must_use]
@@ -310,7 +311,8 @@ impl Calendar {
     fn snapshot_if_nearby_days_change(&self, new: &BusinessDays, edit_ms: u64) -> Option<Earlier> {
         let Day(edit_day) = Day::at(edit_ms);
 
-        // A change to the nearest days can move runs. Due times up to `last_affected_day` then depend on the copy.
+        // A change within about a month of the edit can move runs that are due around then. Searches for due times
+        // must then consult the copy, up to `last_affected_day`.
         let nearest_days = self.days_that_runs_can_move_within(new, edit_day);
         let last_affected_day = *nearest_days.end();
         if self.days.differs_within(new, nearest_days) {
@@ -318,7 +320,7 @@ impl Calendar {
         }
 
         // A change that is further away moves no recent run, but can alter a date in a callback, such as "ten business
-        // days ago". Keep a copy for callbacks, with a placeholder instead of a last affected day.
+        // days ago". Keep a copy for callbacks only, which searches for due times ignore.
         let days_that_callbacks_use = edit_day - RECENT_DAYS..=edit_day + RECENT_DAYS;
         if self.days.differs_within(new, days_that_callbacks_use) {
             return Some(self.snapshot(edit_ms, AFFECTS_NO_DUE_TIME));
@@ -435,8 +437,10 @@ impl CalendarVersion<'_> {
         day
     }
 
-    /// Measures the move from `day` to the next business day, going [`FORWARDS`] or [`BACKWARDS`]. For example, Friday
-    /// to Monday is 3 days and 1 business day. The move covers at most `business_days_max` business days.
+    /// Measures the hop from `day` to the next business day, going [`FORWARDS`] or [`BACKWARDS`]. For example, Friday
+    /// to Monday is 3 days and 1 business day.
+    ///
+    /// A hop across more than a year of days off counts as several business days, but at most `business_days_max`.
     fn hop_to_next_business_day(self, day: Day, direction: i64, business_days_max: i64) -> Hop {
         // Days off beyond this limit cannot change the result.
         let search_limit = MOVE_DAYS_MAX + business_days_max;
@@ -449,27 +453,26 @@ impl CalendarVersion<'_> {
             };
         }
 
-        // To keep every move finite, one business day may be at most `MOVE_DAYS_MAX` (366) days off away. In a longer
-        // stretch, the excess counts as business days: of 370 days off, the first 4 count and the other 366 are
-        // skipped.
+        // A calendar may have no business day left, so a hop skips at most `MOVE_DAYS_MAX` (366) days off. Any excess
+        // counts as business days: of 370 days off, the first 4 count and the other 366 are skipped.
         let excess_days_off = days_off - MOVE_DAYS_MAX;
         if excess_days_off >= business_days_max {
-            // The excess days use up the whole move. With 4 of them and a maximum of 3, it ends after 3 days.
+            // The excess days alone reach the maximum. With 4 of them and a maximum of 3, the hop ends after 3 days.
             return Hop {
                 days: business_days_max,
                 business_days: business_days_max,
             };
         }
 
-        // The move crosses all excess days, and ends on the real business day.
+        // The hop crosses all excess days, and ends on the real business day.
         Hop {
             days: days_to_business_day,
             business_days: excess_days_off + 1,
         }
     }
 
-    /// Counts the consecutive days off from `from` on, going [`FORWARDS`] or [`BACKWARDS`]. May stop early once the
-    /// count reaches `limit`.
+    /// Counts the consecutive days off from `from` on, going [`FORWARDS`] (1) or [`BACKWARDS`] (-1). May stop early
+    /// once the count reaches `limit`.
     fn consecutive_days_off(self, from: Day, direction: i64, limit: i64) -> i64 {
         let is_business_day = self.has(from);
         if is_business_day {

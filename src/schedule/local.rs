@@ -75,6 +75,7 @@ impl LocalClock {
     }
 
     /// Returns `at_ms`, moved by `shifts`, as text in local time. `format` is a strftime format, by default RFC 3339.
+    /// `calendar` is used only for shifts by business days.
     pub fn write(
         &self,
         at_ms: u64,

@@ -338,6 +338,7 @@ impl Shapes {
 
         // Find the smallest unit whose mask is not full. For "every second from 09:00 to 09:59", that is the hours. The
         // search then knows that a matching hour matches throughout, without looking at its minutes.
+        // Levels 0 to 3 are days, hours, minutes and seconds. If levels 1 to 3 are full, a day matches throughout.
         let is_restricted = |level: &usize| bits[*level] != ALL_UNITS[*level];
         let finest_restricted_level = (1..LEVELS).rfind(is_restricted).unwrap_or(0);
         let shape = Shape::Cron {
@@ -402,7 +403,9 @@ impl Search<'_> {
                 continue;
             };
 
+            // This is never `None`, because `identical_units` includes `unit`.
             let due = DueSummary::repeated_in_units(identical_units, grid.unit_seconds(), due_in_each)?;
+            // If only the first due second is wanted, the count and the last second may stay incomplete.
             if self.wanted == Wanted::First {
                 return Some(due);
             }

@@ -93,11 +93,11 @@ impl Window {
     fn add_due_times(&mut self, cron: &Cron) {
         let first_second = self.from;
 
-        // End the window at the next clock change, and get the UTC offset that applies until then.
-        let utc_offset = self.truncate_at_next_clock_change(cron);
+        // End the window at the next clock change. `offset_span` holds the UTC offset that applies until then.
+        let offset_span = self.truncate_at_next_clock_change(cron);
 
         // If the clocks have just jumped from 02:00 to 03:00, a run for 02:30 is due at once.
-        if cron.is_due_for_skipped_time(&utc_offset, first_second) {
+        if cron.is_due_for_skipped_time(&offset_span, first_second) {
             self.add_due_second(first_second);
         }
 
@@ -109,7 +109,7 @@ impl Window {
         }
 
         // Add the expression's times as due times, rather than as exclusions.
-        self.add_matching_seconds(Role::Due, cron, utc_offset);
+        self.add_matching_seconds(Role::Due, cron, offset_span);
     }
 
     fn add_due_second(&mut self, unix_second: i64) {

@@ -22,6 +22,7 @@ impl Years {
         let mut years = Vec::new();
         for item in text.split(',') {
             let matching = item_years(item).ok_or_else(|| CronError::Year { item: item.to_owned() })?;
+            // The conversion drops nothing, because every valid year fits an `i16`.
             years.extend(matching.filter_map(|year| i16::try_from(year).ok()));
         }
 

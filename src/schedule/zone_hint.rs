@@ -46,17 +46,18 @@ fn suggestion(name: &str) -> Option<String> {
         return Some(windows.tzdb_id().to_owned());
     }
 
-    let city = city_of(name);
-    if let Some((_, zone)) = ALIASES.iter().find(|(names, _)| names.contains(&city.as_str())) {
+    // For example, `America/New York` gives `new_york`, and `Etc/GMT+8` gives `gmt+8`.
+    let last_part = city_of(name);
+    if let Some((_, zone)) = ALIASES.iter().find(|(names, _)| names.contains(&last_part.as_str())) {
         return Some((*zone).to_owned());
     }
 
     // A name with digits is probably a UTC offset, such as `GMT+8`.
     if name.contains(|c: char| c.is_ascii_digit()) {
-        return suggestion_for_offset(&city);
+        return suggestion_for_offset(&last_part);
     }
 
-    zone_with_similar_city(&city)
+    zone_with_similar_city(&last_part)
 }
 
 /// The zone whose city is most similar to `city`, if they are close enough for the difference to be a typo.

@@ -165,22 +165,22 @@ impl Foresight {
             checked.forget_outdated(round);
 
             // Recheck the targets that are listed as blocked.
-            for (target, key) in self.blocked_tasks() {
-                let is_still_blocked = self.check_and_record(&groups, target, key).await;
+            for (target, task_key) in self.blocked_tasks() {
+                let is_still_blocked = self.check_and_record(&groups, target, task_key).await;
                 if !is_still_blocked {
                     // This task may just have ended, so let the scan check another one with the same target.
                     checked.forget(target);
                 }
             }
 
-            // Look for more blocked targets.
+            // Look for more blocked targets. `check_and_record` adds them to `self.blocked`.
             for group in groups.with_tasks().collect::<Vec<_>>() {
                 let cursor = cursors.entry(group.id()).or_default();
                 // A read error needs no handling here, because a storage fault stops the node.
-                for (target, key) in next_targets(&group, cursor).unwrap_or_default() {
+                for (target, task_key) in next_targets(&group, cursor).unwrap_or_default() {
                     if !checked.contains(target) {
                         checked.insert(target, round);
-                        self.check_and_record(&groups, target, key).await;
+                        self.check_and_record(&groups, target, task_key).await;
                     }
                 }
                 tokio::task::yield_now().await;
@@ -288,7 +288,7 @@ struct DuePage {
 fn read_due_page(group: &Group, from: Option<DuePosition>) -> Result<DuePage, StoreError> {
     let store = group.store();
 
-    // No due time is earlier than the store's low-water mark.
+    // The index is sorted by due time and then by task key. It has no due time before `low_water_ms`.
     let lowest_task_key = TaskKey([0; 16]);
     let index_start = (store.low_water_ms(), lowest_task_key);
     let from = from.unwrap_or(index_start).max(index_start);
@@ -305,8 +305,8 @@ fn read_due_page(group: &Group, from: Option<DuePosition>) -> Result<DuePage, St
     Ok(DuePage { rows: scan.found, next })
 }
 
-/// Reads the next page of the group's recurring tasks, and adds the pending ones to `targets`. Advances
-/// `cursor.recurring`, which becomes empty after the last task, so that the next call starts over.
+/// Reads the next page of the group's recurring tasks, and adds those with a due time or retry ahead to `targets`.
+/// Advances `cursor.recurring`, which becomes empty after the last task, so that the next call starts over.
 fn scan_recurring_tasks(
     group: &Group,
     cursor: &mut ScanCursor,
@@ -324,16 +324,16 @@ fn scan_recurring_tasks(
     let last_row_of_full_page = rows.found.get(RECURRING_ROWS - 1);
     cursor.recurring = match last_row_of_full_page {
         // The page is full. Appending a zero byte gives the first key after its last row.
-        Some((row, _)) => [row, &[0][..]].concat(),
+        Some((index_key, _)) => [index_key, &[0][..]].concat(),
         // `stopped_at` is where to resume if the read ran into its work limit, and `None` at the end of the index.
         None => rows.stopped_at.unwrap_or_default(),
     };
 
-    for (_, key) in rows.found {
-        if let Some(state) = store.state(key)?
+    for (_, task_key) in rows.found {
+        if let Some(state) = store.state(task_key)?
             && state.life == Life::Pending
         {
-            targets.push((state.target, key));
+            targets.push((state.target, task_key));
         }
     }
     Ok(())

@@ -114,8 +114,8 @@ impl PageFormat {
         self.write(page, renamed.new_name, &help, family.kind, &series);
     }
 
-    /// Appends one metric to `page`: its `HELP` and `TYPE` lines, and then its series. If `name` is empty, only the
-    /// series are written.
+    /// Appends one metric to `page`: its `HELP` and `TYPE` lines, and then its series. `name` is empty for series that
+    /// the registry has output before any `HELP` line. Only the series are written then.
     fn write(self, page: &mut String, name: &str, help: &str, kind: &str, series: &[impl AsRef<str>]) {
         // The series of a counter `calls` is named `calls_total`. OpenMetrics leaves that suffix out of the HELP and
         // TYPE lines, but Prometheus needs it there. Prometheus also has no `info` type, and uses a gauge instead.

@@ -20,10 +20,11 @@ thread_local! {
 }
 
 impl ClusterSecret {
-    /// Returns the value of a callback's `webhook-signature` header. It has one signature for each key, so that a
-    /// receiver accepts both the old and the new key during a rotation.
+    /// Returns the value of a callback's `webhook-signature` header. It has one signature for each of the cluster's
+    /// keys, so that a receiver accepts both the old and the new key during a rotation.
     ///
-    /// `namespace` and `name` select the signing secret. `id`, `timestamp` and `body` are what is signed.
+    /// A key does not sign directly: a signing secret is derived from it, `namespace` and the secret's `name`. That
+    /// secret signs `id`, `timestamp` and `body`.
     pub fn sign_callback(&self, namespace: &str, name: &str, id: &str, timestamp: &str, body: &[u8]) -> String {
         LAST_DERIVED.with_borrow_mut(|cached| {
             let keys = self.keys.borrow();

@@ -7,8 +7,8 @@ use crate::{Cron, LocalClock, Mixed, Series, steps};
 use xcron_types::calendars::RunChangeKind;
 
 impl Business {
-    /// Describes what a calendar edit does to the runs that `expression` sets for `date`. If that is a day off, they
-    /// may be due on another day: Saturday's runs on Monday, for example.
+    /// Describes what a calendar edit does to the runs that `expression` schedules on `date`. If that is a day off,
+    /// they may be due on another day: Saturday's runs on Monday, for example.
     ///
     /// `new` is this schedule with the edited calendar. Only due times between `after_ms` and `end_ms` count.
     ///
@@ -29,6 +29,7 @@ impl Business {
         }
 
         // All runs of the date are reported as one change, by the first due time on the day where they end up.
+        // `Self::first_due_on` does not use the calendar, so it serves for `new` too.
         let first_due_on = |day| self.first_due_on(times_of_day, day, after_ms, end_ms);
         let old_due_ms = self.day_where_runs_end_up(cron, date).and_then(first_due_on);
         let new_due_ms = new.day_where_runs_end_up(cron, date).and_then(first_due_on);

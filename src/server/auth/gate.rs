@@ -59,8 +59,8 @@ impl AuditPolicy {
             Some(Scope::Operate) if is_write => Self::Always,
             Some(Scope::Write) if is_write && audit.logs_all_task_writes() => Self::Always,
 
-            // The writes to tasks that no arm above has matched can be very frequent. They are logged only if they
-            // override the recorded outcome of a run, or change a recurring task.
+            // Other writes to tasks can be very frequent. They are logged only if they override the recorded outcome of
+            // a run, or change a recurring task.
             _ if OVERRIDING_OPERATIONS.contains(&operation.id) => Self::IfOverrideOrRecurringTask,
             Some(Scope::Write) if is_write && writes_many_tasks => Self::OneEntryPerRecurringTask,
             Some(Scope::Write) if is_write => Self::IfRecurringTask,
@@ -151,7 +151,8 @@ async fn run_and_log_if_override_or_recurring<Fut: Future<Output = Response>>(
     let request_details = describe_request(endpoint, context, &mut request).await;
     let (response, recurring_task) = Box::pin(recurring::run_and_detect_write(handler(request))).await;
 
-    // A handler that overrides a run's outcome, as by resolving a failure, attaches a `Change` to its response.
+    // A person can override a run's outcome, for example by marking a failure as resolved. The handler signals that by
+    // attaching a `Change` to its response.
     let has_overridden = response.extensions().get::<Change>().is_some();
     if !has_overridden && recurring_task.is_none() {
         return response;
@@ -167,10 +168,11 @@ async fn log_task_write(
     task: TaskId,
     response: Response,
 ) -> Response {
+    // The handler has consumed the request, so rebuild it from the parts that were saved.
     let mut request = saved_request.into_request();
     let mut request_details = describe_request(endpoint, context, &mut request).await;
 
-    // The URL of a create has no task id, so use the task that the handler has written.
+    // A request that creates a task may have no id in its URL, so take the id and namespace from the written task.
     request_details.task = Some(task.id().to_owned());
     request_details.namespace = Namespace::parse(task.namespace()).ok();
     record_completed(&context.server, request_details, response).await
@@ -247,7 +249,8 @@ async fn describe_request(endpoint: &Endpoint, context: &Context, request: &mut 
 
     RequestDetails {
         who: caller.map(|caller| context.server.audit.caller_label(&caller.name, person)),
-        // The log's space is divided into shares, so that one caller's flood of entries cannot evict another's.
+        // Names the part of the log's space that these entries use. Groups of callers have separate parts, so that a
+        // flood of entries from one group cannot evict another's.
         share: share_of_audit_log(endpoint, identity, request.uri()).into(),
         from: context.client,
         method: endpoint.operation.method,
@@ -303,6 +306,7 @@ async fn names_in_url(endpoint: &Endpoint, request: &mut Request) -> NamesInUrl 
         }
     }
 
+    // The query parameter counts only if this endpoint declares it.
     if namespace.is_none() && endpoint.signature.has_namespace() {
         namespace = parameter(request, "namespace");
     }

@@ -69,7 +69,7 @@ impl JsonSchema for CreateTask {
         });
 
         // xcron also accepts optional fields of the `/v1` API here, such as `retry`, so copy their schemas from there.
-        // `delivery` is added by name, because it is parsed separately from the other options.
+        // `delivery` is one of them, but is missing from the list of options, because it is parsed separately.
         let same_as_in_v1 = top_level_option_names().chain(["delivery"]);
         copy_properties_from::<TaskSpec>(schema, same_as_in_v1, generator)
     }

@@ -15,14 +15,15 @@ xcron_types::as_text!(EarlierRelease);
 impl FromStr for EarlierRelease {
     type Err = String;
 
-    /// Parses a version such as `0.3.0` into its release number. Only versions older than this build are valid.
+    /// Parses a version into its release number: `0.3.0` is release 3. Only versions older than this build are valid.
     /// An empty string means that no release is set.
     fn from_str(text: &str) -> Result<Self, String> {
         if text.is_empty() {
             return Ok(Self(None));
         }
 
-        // Releases are numbered from 1, so the previous release's number is also the count of earlier releases.
+        // `PREVIOUS` is the number of the release before this build. Releases are numbered from 1 (`FIRST`), so it is
+        // also the count of earlier releases.
         let earlier_count = usize::from(PREVIOUS);
         let earlier_versions = &VERSIONS[..earlier_count];
         for (release, version) in (FIRST..).zip(earlier_versions) {

@@ -47,23 +47,24 @@ fn total_bytes_in(meminfo: &str) -> Option<u64> {
     Some(kib << 10)
 }
 
-/// Returns the lowest memory limit among this process's cgroups (v1 and v2) and their ancestors.
+/// Returns the lowest memory limit among this process's cgroups (v1 and v2) and their ancestors. `None` if no
+/// limit can be read.
 fn lowest_cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let memberships = read(Path::new("/proc/self/cgroup"))?;
 
     let mut limits = Vec::new();
     for line in memberships.lines() {
-        let Some((controllers, path)) = parse_cgroup_line(line) else {
+        let Some((controllers, relative_path)) = parse_cgroup_line(line) else {
             continue;
         };
-        let Some((root, files)) = memory_limit_files(controllers) else {
+        let Some((root, limit_files)) = memory_limit_files(controllers) else {
             continue;
         };
 
         // Check every ancestor up to the root, because a container may see its own cgroup mounted as the root.
-        for cgroup in Path::new(path).ancestors() {
+        for cgroup in Path::new(relative_path).ancestors() {
             let directory = Path::new(root).join(cgroup);
-            for file in files {
+            for file in limit_files {
                 let text = read(&directory.join(file));
                 limits.extend(text.as_deref().and_then(parse_limit));
             }
@@ -113,6 +114,7 @@ impl Config {
         if self.memory_bytes == 0 {
             self.memory_bytes = memory_budget();
         }
+        // Set aside the memory that the node needs anyway, for example for the program itself.
         let available = self.memory_bytes.saturating_sub(FIXED_BYTES);
 
         // The memtables are sized here only along with the cache. If the operator has sized the cache, `memtable_bytes`

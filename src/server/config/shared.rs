@@ -84,6 +84,8 @@ impl Config {
             // The list does not name this node, so it is shared unchanged.
             return origins;
         };
+
+        // Overwrite this node's origin with the placeholder, `{nodes}`.
         NODE_ORIGINS.clone_into(&mut origins[own_index]);
 
         // One placeholder stands for all nodes, so the peers' origins are removed.

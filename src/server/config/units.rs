@@ -85,10 +85,10 @@ impl Config {
                 continue;
             };
 
-            // A setting's range can end at another setting's value: `header_timeout_ms` cannot exceed
-            // `request_timeout_ms`. If both are 5, the first is as large as it may be, so only the second needs the
-            // warning.
+            // Do not warn about a value that is already at its maximum. For example, `header_timeout_ms` cannot exceed
+            // `request_timeout_ms`. If both are 5, only `request_timeout_ms` gets the warning.
             let is_capped = value == *number.range.end();
+            // A value of 0 is the same in every unit.
             let is_suspiciously_small = value > 0 && value < threshold.minimum;
             if is_suspiciously_small && !is_capped {
                 let Threshold { unit, likely_unit, .. } = threshold;

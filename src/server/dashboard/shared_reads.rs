@@ -71,10 +71,13 @@ impl SharedReads {
         let fetch_response = async {
             let response = into_shareable(call.await).await;
 
-            // Do not cache errors and large responses. The requests that are already waiting still get them.
+            // Do not cache errors and large responses: remove the slot, so that later requests cannot find it. The
+            // requests that already hold the slot still get the response.
             if response.status() != StatusCode::OK || response.body().len() > BYTES_MAX {
                 self.entries.lock().retain(|entry| entry.key != key);
             }
+
+            // The second value tells the slot how long the response stays fresh.
             (response, CACHE_TIME)
         };
 

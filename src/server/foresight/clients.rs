@@ -128,12 +128,12 @@ impl ClientTroubles {
     ///
     /// Tokens expire by the real clock, so `now_ms` must not come from a test clock.
     pub(crate) fn expiring_tokens(&self, directory: &Directory, now_ms: u64) -> Vec<HealthFinding> {
-        let mut uses = self.token_uses.lock();
+        let mut last_uses = self.token_uses.lock();
         // Forget the tokens that have been revoked.
-        uses.retain(|name, _| directory.tokens.contains_key(name));
+        last_uses.retain(|name, _| directory.tokens.contains_key(name));
 
         let mut findings = Vec::new();
-        for (name, &used_ms) in &*uses {
+        for (name, &last_used_ms) in &*last_uses {
             let token = &directory.tokens[name];
             let Some(expire_ms) = token.expire_ms else { continue };
             let life_ms = expire_ms.saturating_sub(token.created_ms);
@@ -141,15 +141,15 @@ impl ClientTroubles {
             let notice_ms = TOKEN_NOTICE_MS.min(life_ms / 4);
             let expires_at = rfc3339_ms(expire_ms);
 
-            let is_used_after_expiry = used_ms >= expire_ms && now_ms < used_ms + RECENT_MS;
+            let was_just_used_after_expiry = last_used_ms >= expire_ms && now_ms < last_used_ms + RECENT_MS;
             let expires_soon = now_ms < expire_ms && expire_ms < now_ms + notice_ms;
-            let is_in_use = now_ms < used_ms + DAY_MS;
+            let was_used_within_a_day = now_ms < last_used_ms + DAY_MS;
             // A token that lasts a day or less is meant to expire, so it gets no advance warning.
             let is_long_lived = life_ms > DAY_MS;
 
-            let message = if is_used_after_expiry {
+            let message = if was_just_used_after_expiry {
                 format!("Token {name} has expired, but is still in use. It has been refused since {expires_at}")
-            } else if is_long_lived && expires_soon && is_in_use {
+            } else if is_long_lived && expires_soon && was_used_within_a_day {
                 format!("Token {name} is in use, and expires soon. Replace and revoke it before {expires_at}")
             } else {
                 continue;

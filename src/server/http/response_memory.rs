@@ -41,12 +41,12 @@ pub(crate) async fn within_share<Fut: Future<Output = Response>>(
     request.context.bodies.tenant = tenant;
 
     let response_memory = request.context.bodies.response_memory();
-    let timeout = request.context.timeout;
+    let memory_wait_max = request.context.timeout;
     let response_future = handler(request);
 
     if BULK_READ_OPERATIONS.contains(&operation.id) {
         // Reading many tasks takes much memory before there is any response, so reserve the worst case first.
-        Box::pin(response_memory.reserve_then_run(tenant, timeout, response_future)).await
+        Box::pin(response_memory.reserve_then_run(tenant, memory_wait_max, response_future)).await
     } else if operation.method == "GET" {
         // A read has no side effects, so it can still be refused once the size of its response is known.
         let response = response_future.await;

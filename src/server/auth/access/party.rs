@@ -29,8 +29,8 @@ impl Party {
     pub(crate) fn of(Identified(token_check): &Identified, query: &str) -> Self {
         let caller = match token_check {
             Ok(caller) => caller,
-            // A job's report fails the token check because it has no API token. It is still legitimate: its signed URL
-            // proves the namespace.
+            // A long-running job reports its heartbeats and outcome without an API token, so it fails the token check.
+            // The request is still legitimate: its signed URL proves the namespace.
             Err(Unidentified::Job(namespace)) => return Self::Jobs(namespace.clone()),
             Err(_) => return Self::Unknown,
         };

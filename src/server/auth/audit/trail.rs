@@ -61,9 +61,11 @@ impl Trail {
         CURRENT_TRAIL.try_with(Self::clone).ok()
     }
 
-    /// Runs a handler, and writes one audit entry for each [`AuditedAction`] that it adds to this trail.
+    /// Runs a handler, and writes one audit entry for each [`AuditedAction`] that it adds to this trail, the list of
+    /// what the request has done.
     ///
-    /// If the handler adds no action, the request still gets one entry. On success, its result is `default_result`.
+    /// If the handler adds no action, the request still gets one entry. `default_result` is the result to log in that
+    /// entry if the request succeeds.
     pub(crate) async fn run_and_log(self, default_result: &str, handler: impl Future<Output = Response>) -> Response {
         let response = CURRENT_TRAIL.scope(self.clone(), handler).await;
 
@@ -187,7 +189,7 @@ fn result_of_response<'a>(response: &'a Response, default_result: &'a str) -> &'
     }
 
     // A background operation or a stream may still write after its handler has returned. It is then too early to log
-    // that nothing was done.
+    // "nothing_done", so log "begun" instead.
     let is_streamed = response.body().size_hint().exact().is_none();
     let is_still_running = response.status() == StatusCode::ACCEPTED || is_streamed;
     if is_still_running && default_result == NOTHING_DONE {

@@ -15,11 +15,11 @@ const SECRET_HEADERS: &str = "callback.secret_headers";
 /// One of [`OPTIONS`], with its value.
 type OptionField<'a> = (&'static str, &'a RawValue);
 
-/// Applies the valid options among `fields` to the definition. Returns the paths of the invalid options, which are
-/// ignored.
+/// Applies the valid options among `fields` to the definition. Returns the JSON paths of the invalid options, such
+/// as `callback.headers`. Those options are ignored.
 ///
-/// Options are the fields that xcron has added to the original API, such as `retry`. An existing client may already
-/// send such a name with another meaning, so an invalid value must not fail the request.
+/// Options are the fields that xcron has added to the original API under `/xcron/`, such as `retry`. An existing client
+/// may already send such a name with another meaning, so an invalid value must not fail the request.
 pub(super) fn add_valid(fields: &[(String, &RawValue)], definition: &mut Definition) -> Result<Vec<String>, Invalid> {
     let headers = find_option(fields, HEADERS);
 

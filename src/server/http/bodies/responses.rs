@@ -127,9 +127,11 @@ impl ResponseMemory {
         attach_reservation(response, held).await
     }
 
-    /// Waits in the tenant's `queue` until the memory to build one page of a list is free, and reserves it.
+    /// Waits in the tenant's `queue` until the memory to build one page of a list is free, and reserves it. The memory
+    /// is charged to `account`, the tenant's share for lists.
     ///
-    /// Fails if that takes longer than `wait_max`, or as soon as further waiting looks hopeless.
+    /// Fails if that takes longer than `wait_max`. Also fails if unread responses hold the memory, because their
+    /// clients may never read them.
     async fn wait_for_list_memory(
         &self,
         queue: &ListQueue,
