@@ -115,12 +115,12 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Takes held outcomes of one Raft group that should be written now, if any: as many as fit in one log entry. Call
-    /// [`Self::written`] after the write.
+    /// Takes the next batch of run outcomes to write to one Raft group's log, as many as fit in one entry. Returns
+    /// `None` if no write should start now. Call [`Self::written`] after the write.
     ///
-    /// Outcomes of runs are held during a burst, so that log writes do not slow its callbacks.
+    /// Outcomes are held in memory during a burst of runs, so that log writes do not slow the burst's callbacks.
     pub(crate) fn take_due_write(&mut self, now: Duration) -> Option<Vec<T>> {
-        // Each timer tick allows one write beyond the limit, so that groups with stuck writes do not block the others.
+        // One write per `TICK` may exceed this limit, so that groups with stuck writes do not block the others.
         let is_at_limit = self.outcomes_being_written >= OUTCOMES_BEING_WRITTEN_MAX;
         if is_at_limit && !self.is_first_write_of_tick {
             return None;

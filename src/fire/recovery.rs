@@ -74,8 +74,10 @@ impl RoundState {
 }
 
 impl WatchedRoute {
-    /// Reads the next batch (wave) of this route's failed runs in `cohort`, and records that the caller retries them
-    /// now. `queued` runs already wait for the limits of the route's flow, which makes the wave smaller.
+    /// Reads the next batch (wave) of this route's failed runs, and records that the caller retries them now. `cohort`
+    /// selects either the runs that have failed even while the receiver worked, or the others.
+    ///
+    /// `queued` is how many runs already wait in the route's flow. The more there are, the smaller the wave.
     ///
     /// Returns `None` if the receiver has not recovered, or earlier waves must finish first.
     async fn take_next_wave(
@@ -151,13 +153,13 @@ impl Recovery {
         let groups = self.led_groups();
         let leaderships = leaderships_of(&groups);
 
-        let mut round = self.round_state.lock().await;
-        round.at_ms = now_ms;
+        let mut round_state = self.round_state.lock().await;
+        round_state.at_ms = now_ms;
         // A Raft group that this node has newly come to lead brings parked runs that earlier rounds have not seen.
-        let has_new_groups = round.update_and_detect_new_groups(leaderships);
+        let has_new_groups = round_state.update_and_detect_new_groups(leaderships);
 
-        // A route stands for one endpoint of a receiver.
-        let failing_routes = round.lister.list(&groups).await?;
+        // A route is one endpoint of a receiver. It counts as failing while it has parked runs.
+        let failing_routes = round_state.lister.list(&groups).await?;
         self.begin_round(&failing_routes, has_new_groups).await?;
 
         let probes = self.choose_probes(&failing_routes, now_ms).await?;
@@ -218,11 +220,12 @@ impl Recovery {
         let mut was_any_ready = false;
         let mut runs = Vec::new();
 
-        for endpoint in self.watched_routes() {
-            let queued = queue_length_of(endpoint.flow);
-            // Suspects have failed even while the receiver worked, so they get waves of their own.
+        for route in self.watched_routes() {
+            let queued = queue_length_of(route.flow);
+            // Untried runs have not been retried since the receiver recovered. Suspects have failed even while it
+            // worked, so they get waves of their own.
             for cohort in [Cohort::Untried, Cohort::Suspects] {
-                if let Some(wave) = endpoint.take_next_wave(cohort, queued, &groups, now_ms).await? {
+                if let Some(wave) = route.take_next_wave(cohort, queued, &groups, now_ms).await? {
                     runs.extend(wave);
                     was_any_ready = true;
                 }
@@ -279,29 +282,29 @@ impl Recovery {
         Ok(live.is_some_and(|live| live.attempts == run.attempts && !state.must_stay(live)))
     }
 
-    /// Chooses one of the endpoint's failed runs to retry now, as a test of whether the others would succeed too.
-    /// Returns `None` if they need no test, or none of them is suitable.
+    /// Chooses one failed run of a route (a receiver's endpoint) to retry now, as a test of whether the others would
+    /// succeed too. Returns `None` if they need no test, or none of them is suitable.
     ///
     /// `cohort` selects either the runs that have failed even while the receiver worked, or the others.
     async fn choose_probe(
         &self,
-        endpoint: &RouteWithParkedRuns,
+        failing_route: &RouteWithParkedRuns,
         cohort: Cohort,
         now_ms: u64,
     ) -> Result<Option<ParkedRun>, StoreError> {
-        let Some(watched) = self.watched_route(endpoint.route) else {
+        let Some(watched) = self.watched_route(failing_route.route) else {
             return Ok(None);
         };
-        // This remembers the endpoint's earlier probes and their results.
-        let probe_history = &watched.backlog;
+        // The backlog remembers the route's earlier probes and their results.
+        let backlog = &watched.backlog;
 
         // Some runs always fail, so the search varies: it starts at the newest run, the oldest, or one in between.
         let random_offset = self.random_run_position();
-        let ranges_to_search = probe_history.lock().probe_scans(cohort, random_offset);
+        let ranges_to_search = backlog.lock().probe_scans(cohort, random_offset);
 
         for range in ranges_to_search {
-            let candidates = index::read(&endpoint.groups, endpoint.route, &range, PROBE_CANDIDATES).await?;
-            let probe = probe_history.lock().pick_probe(cohort, &candidates, now_ms);
+            let candidates = index::read(&failing_route.groups, failing_route.route, &range, PROBE_CANDIDATES).await?;
+            let probe = backlog.lock().pick_probe(cohort, &candidates, now_ms);
             if probe.is_some() {
                 return Ok(probe);
             }

@@ -155,7 +155,7 @@ impl TestClock {
         job_timeout: Duration,
         events: mpsc::Sender<AdvanceEvent>,
     ) -> Result<(), StoreError> {
-        // These are the timers that earlier advances have given up waiting for. The lock keeps other advances out.
+        // `stuck` holds the timers that earlier advances have given up waiting for. Its lock keeps other advances out.
         let mut stalled_timers = self.stuck.lock().await;
         // Callback attempts are recorded for `events` until this guard is dropped.
         let _recording = self.observed.record();
@@ -177,13 +177,15 @@ impl TestClock {
         }
 
         let at = Timestamp::from_millis(self.clock.wall_ms());
+        // Ignore the error: it only means that the client has gone.
         drop(events.send(AdvanceEvent::Done { at }).await);
         Ok(())
     }
 
     /// Waits for the work that is due at the clock's present time, and decides where the clock goes next.
     ///
-    /// Also does the work of two loops that do not run on the test clock. Either may make more runs due right now.
+    /// Also starts waiting periods, and retries runs whose receivers have recovered. The background loops that normally
+    /// do this are not driven by the test clock. Either step may make more runs due right now.
     async fn finish_due_work(
         &self,
         advance: &mut Advance<'_>,
@@ -198,7 +200,8 @@ impl TestClock {
             return Ok(NextMove::Stay);
         }
 
-        // Retry the failed runs whose receivers work again. How often receivers are probed depends on `began_ms`.
+        // Retry the failed runs whose receivers work again. The further the clock is from `began_ms`, the less often
+        // receivers are probed, so that a long advance stays fast. The result is the time of the next check.
         let next_recovery_ms = self.dispatcher.recover_now(advance.began_ms).await?;
         let may_have_new_retries = next_recovery_ms == Some(self.clock.wall_ms());
         if may_have_new_retries && !events.is_closed() {
@@ -208,6 +211,7 @@ impl TestClock {
         // The clock's next stop is the earliest time at which anything happens, and at the latest the goal.
         let upcoming = [next_due_ms, periods.next_alert_ms, next_recovery_ms];
         let planned_stop_ms = upcoming.into_iter().flatten().fold(advance.goal_ms, u64::min);
+        // This also raises alerts, so it is needed even at the goal.
         let next_stop_ms = self.check_overdue_work(advance, planned_stop_ms, is_at_goal).await?;
 
         if is_at_goal || events.is_closed() {
@@ -219,8 +223,10 @@ impl TestClock {
     /// Raises alerts for overdue work before the clock jumps to `planned_stop_ms`. Returns where the clock has to stop:
     /// there, or earlier if more work becomes overdue on the way.
     ///
-    /// Searching at every stop would be slow. So after a search, the next waits until the clock is about to reach the
-    /// time that it has found, or has gone on for `OVERDUE_SEARCH_MS`. The goal always gets one.
+    /// Searching for overdue work at every stop would be slow. So this searches only if the clock is at the goal, or if
+    /// the jump reaches one of these times:
+    /// - the time at which, according to the last search, more work becomes overdue;
+    /// - `OVERDUE_SEARCH_MS` after the last search.
     async fn check_overdue_work(
         &self,
         advance: &mut Advance<'_>,
@@ -279,8 +285,8 @@ impl TestClock {
         loop {
             let current = self.wake_groups_and_take_snapshot(is_at_goal)?;
 
-            // Check the dispatcher only after taking the snapshot. A run's timer is removed only while the dispatcher
-            // is active, so every unfinished run shows up in one of the two.
+            // A run's timer is removed only while the dispatcher is active. So check the dispatcher after taking the
+            // snapshot: an unfinished run then either has a timer in the snapshot, or counts as active here.
             let has_active_runs = self.has_active_runs();
             let new_attempts = self.observed.take();
             let is_working = has_active_runs || !new_attempts.is_empty();

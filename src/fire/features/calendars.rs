@@ -110,15 +110,15 @@ impl Leader {
     /// Keeps the group's calendars, and the due times that depend on them, up to date until the store fails.
     async fn work(&self) -> Result<Infallible, StoreError> {
         // The directory holds the cluster-wide settings, including the calendars. Each group stores copies of those.
-        let mut settings_updates = self.parts.directory.clone();
+        let mut directory_updates = self.parts.directory.clone();
         let mut rescheduler = sweep::Rescheduler::default();
         let mut warnings = expiry::ExpiryWarnings::default();
 
         loop {
-            let settings = settings_updates.borrow_and_update().clone().unwrap_or_default();
+            let directory = directory_updates.borrow_and_update().clone().unwrap_or_default();
             let copies = stored_calendars(&self.group).await?;
 
-            let has_proposed_updates = self.sync_calendars(&settings, &copies).await?;
+            let has_proposed_updates = self.sync_calendars(&directory, &copies).await?;
 
             let now_ms = self.parts.trusted_clock.best_ms();
             for copy in copies.values() {
@@ -137,7 +137,7 @@ impl Leader {
                 .any(|copy| now_ms < copy.calendar.since_ms + RECENT_CHANGE_MS);
             let expects_work = has_proposed_updates || has_recent_change || progress == Progress::NeedsAnotherScan;
             let interval = self.parts.poll_interval(expects_work);
-            wait_for_change(&mut settings_updates, &settings, interval).await;
+            wait_for_change(&mut directory_updates, &directory, interval).await;
         }
     }
 
@@ -160,7 +160,8 @@ impl Leader {
             if copy.is_deleted {
                 self.remove_calendar_if_unused(key, copy).await?;
             } else if is_directory_newer_than(directory, copy) {
-                // An older directory could also lack the calendar because it has not heard of its creation yet.
+                // The directory is newer than the copy, so the calendar was deleted. An older directory might just not
+                // have heard of its creation yet.
                 updates.push(update_marking_deleted(key, directory));
             }
         }

@@ -128,7 +128,7 @@ impl Leader {
 
         let mut round = 0;
         loop {
-            // Both calls below skip their searches of the store if no log entry has been applied since the last time.
+            // The period check and the metrics skip their searches of the store while this log index stays the same.
             let applied_index = self.group.applied_index();
 
             // There is no wall time while the clock is distrusted. A frozen clock is the test clock, and the code that
@@ -137,7 +137,7 @@ impl Leader {
             if let Some(now_ms) = clock.wall_ms()
                 && !clock.is_frozen()
             {
-                // The round number lets it take turns in polling the parents.
+                // The check uses `round` to track which parents it has asked longest ago, and polls those first.
                 self.check_waiting_periods(round, applied_index, now_ms).await?;
             }
 
@@ -235,6 +235,7 @@ impl Leader {
         let now_ms = parts.trusted_clock.best_ms();
         let mut answers = ParentAnswers::new();
         for (question, reply) in replies {
+            // `None` is no response, and `Some(None)` is the response that nothing is unmet.
             let has_responded = reply.is_some();
             let is_unreachable = self.silent_parents.record(question.parent, has_responded, now_ms);
             if let Some(unmet_dependency) = reply {
@@ -247,10 +248,11 @@ impl Leader {
         answers
     }
 
-    /// Selects the open questions to ask again in this polling round, and marks them as asked. The least recently asked
-    /// go first.
+    /// Selects the questions to ask parent tasks again in this polling round, and marks them as asked. The least
+    /// recently asked go first.
     ///
-    /// A task that depends on a parent task asks it questions such as "have you finished 2 March?".
+    /// A task asks its parent questions such as "have you finished 2 March?". A question is watched, and so repeated,
+    /// while its answer keeps a task waiting.
     fn select_questions_to_repeat(&mut self, round: u64) -> Vec<Question> {
         let mut questions = Vec::new();
         for namespace_questions in self.watched_questions.values_mut() {
@@ -380,12 +382,13 @@ impl Leader {
                 continue;
             };
 
-            // Wait for the namespace's turn, which paces this loop to one task per turn, so that a large namespace
-            // cannot hold up the others. The turn lasts over the yield, during which other groups queue for theirs. The
-            // read above has to come first, because a key does not tell its namespace.
+            // Namespaces take turns at background work, so that a large one cannot hold up the others. Each task takes
+            // one turn. The task has to be read first, because its key does not tell its namespace.
             let _turn = self.group.turn(view.task.id.namespace()).await;
             questions.extend(unanswered_questions(&view, answers, now_ms));
             views.push(view);
+
+            // Yield while still holding the turn, so that other groups can queue for theirs.
             tokio::task::yield_now().await;
         }
 
@@ -418,7 +421,8 @@ impl Leader {
         }
     }
 
-    /// Counts the group's unfinished periods and finds the oldest, for the metrics.
+    /// Counts the group's open periods, which have come due but are not finished, and finds the oldest. Stores both in
+    /// `shared.open`, for the metrics.
     async fn count_open_periods(&self) -> Result<(), StoreError> {
         let store = self.group.store();
         let mut count = 0;
@@ -426,6 +430,7 @@ impl Leader {
 
         for key in tasks_in_index(store, WITH_OPEN_PERIOD).await? {
             let Some(state) = store.state(key)? else { continue };
+            // The ledger is the task's record of which periods (days, weeks or months) it has processed.
             if let Some(ledger) = state.ledger {
                 count += ledger.open().count() as u64;
                 oldest_ms = earliest(oldest_ms, ledger.oldest_open_ms());
@@ -486,8 +491,9 @@ fn decide_periods(
     Ok(judged)
 }
 
-/// Returns all tasks that the group's index of labels lists under `internal_label`, a reserved label hash such as
-/// [`BLOCKED`]. Yields between pages.
+/// Returns all tasks that the group's index of labels lists under `internal_label`. Yields between pages.
+///
+/// xcron attaches such labels itself. For example, [`BLOCKED`] marks the tasks that wait for a parent task.
 async fn tasks_in_index(store: &GroupStore, internal_label: u64) -> Result<Vec<TaskKey>, StoreError> {
     let mut keys = Vec::new();
     let mut from = FIRST_PAGE.to_vec();
@@ -518,6 +524,7 @@ pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<PeriodChec
     for group in groups.with_tasks().collect::<Vec<_>>() {
         for key in tasks_with_waiting_periods(group.store()).await? {
             let Some(view) = read_task(&group, key)? else { continue };
+            // A node with the test clock holds every Raft group, so all parents are local.
             answer_from_local_parents(groups, &view, &mut parent_progress, now_ms)?;
 
             let decision = decide_periods(&group, &view, &parent_progress, now_ms)?;

@@ -134,12 +134,13 @@ impl DueSlots {
 
 impl Flow {
     /// Creates this node's state for the flow `name`: a set of tasks that share the rate and concurrency limits in
-    /// `pace`. `None` means that the flow is paused.
+    /// `pace`. A paused flow has no `pace`.
     ///
     /// The node starts without slots (permissions to start one run each). It has to request them from the cluster's
     /// limiter.
     pub(super) fn new(name: &str, pace: Option<Pace>, metrics: &Metrics) -> Self {
-        // A run may have to pass several flows' limits. The form of the name decides this one's place in their order.
+        // A run may have to pass several flows' limits in turn, such as its handler's and then its host's. The name
+        // tells which kind of flow this is, and so at which stage its limit applies.
         let stage = Stage::of(name);
 
         Self {
@@ -198,7 +199,7 @@ impl Flow {
         self.let_runs_pass(limit_key, queues, slots_by_queue);
     }
 
-    /// Lets one run of each queue pass this limit for each slot that the queue has got.
+    /// Lets runs pass this flow's limit, `limit_key`. Each queue passes as many runs as it has in `slots_by_queue`.
     ///
     /// A run may have to pass several limits in turn, such as its handler's and then its host's. It starts after the
     /// last, and until then holds its slots of the earlier ones.
@@ -210,6 +211,7 @@ impl Flow {
                 queue.may_start = new_slots;
                 queue.runs_at_next_limit = 0;
             } else {
+                // The runs that passed this limit earlier, and those that pass it now, all wait at the next limit.
                 let slot_holders = self.count_slot_holders(queue) + new_slots as usize;
                 queue.runs_at_next_limit = slot_holders;
                 slot_holders_by_queue.insert(queue.flow, slot_holders);
@@ -319,7 +321,7 @@ impl Flow {
             let response = limiter.ask_by_age(flow_key, request, pace, demand.oldest_due_ms);
             iteration.deliver_response_later(flow_key, response);
         } else if self.is_limiter_unreachable(now_us) && demand.waiting_runs > 0 {
-            // Keep the flow going at this node's share of the rate.
+            // The outage has outlasted an election. Keep the flow going at this node's share of the rate.
             self.schedule_slot_during_long_outage(pace, iteration.groups, now_us);
         }
 
@@ -445,19 +447,20 @@ impl Flow {
     }
 
     /// Returns the request to send to the limiter now, if any. It says how many more slots (permissions to start one
-    /// run each) this node wants, and how many it holds. `just_taken` slots are being given to waiting runs right now.
+    /// run each) this node wants, and how many it holds. `slots_due_now` counts the granted slots that the caller is
+    /// about to give to waiting runs.
     ///
-    /// For example, 10 runs wait, 2 are in flight, and the node has 3 slots at hand. It wants 7 more, and holds 5.
-    fn next_request(&self, demand: &Demand, just_taken: u32, now_us: u64) -> Option<Ask> {
+    /// For example, 10 runs wait, 2 are in flight, and the node has 3 unused slots. It wants 7 more, and holds 5.
+    fn next_request(&self, demand: &Demand, slots_due_now: u32, now_us: u64) -> Option<Ask> {
         if self.requests.is_in_flight {
             return None;
         }
 
-        let slots_at_hand = just_taken as usize + self.count_future_slots();
-        // Runs that were due soon may be waiting by now, so adding the two counts could count them twice.
+        let unused_slots = slots_due_now as usize + self.count_future_slots();
+        // Take the maximum and not the sum: a run that was counted as due soon may also be waiting by now.
         let runs_needing_slots = demand.waiting_runs.max(self.runs_due_soon);
-        let wanted = runs_needing_slots.saturating_sub(slots_at_hand);
-        let held = demand.occupied_slots + slots_at_hand;
+        let wanted = runs_needing_slots.saturating_sub(unused_slots);
+        let held = demand.occupied_slots + unused_slots;
         if !self.has_reason_to_ask(wanted, held, now_us) {
             return None;
         }
@@ -481,7 +484,8 @@ impl Flow {
         let limits_concurrency = self.pace.is_some_and(|pace| pace.concurrency.is_some());
         let has_freed_slots = limits_concurrency && held < self.requests.slots_known_to_limiter;
 
-        // Running jobs that were taken over from another leader occupy slots that the limiter has not granted here.
+        // Running jobs that were taken over from another leader occupy slots that the limiter has not granted to this
+        // node. The limiter must hear of them at once.
         let has_new_jobs = self.running_jobs > self.requests.jobs_known_to_limiter;
 
         // Only a node whose last request was granted in full may ask for more before its next periodic request.

@@ -50,8 +50,9 @@ impl RateSlots {
     fn self_granted(rate: Rate, groups: LedGroups, now_us: u64) -> Self {
         let interval_us = groups.interval_after_node_death_us(rate);
 
-        // If the limiter is in fact alive, these slots come on top of the flow's rate. So bound the excess as a part of
-        // that whole rate, whatever this node's share is. For example, at 100 runs a second, 400 ms give 40 slots.
+        // If the limiter is in fact alive, these slots come on top of the flow's rate. So their number is capped at
+        // what the whole flow may start in `SELF_GRANT_SPAN_US`, whatever this node's share is. For example, a rate of
+        // 100 runs a second and a span of 400 ms give 40 slots.
         let slot_count = SELF_GRANT_SPAN_US / rate.interval_us();
 
         // Backdate the series, to make up for the time already spent waiting for the limiter.
@@ -128,7 +129,8 @@ impl SelfGrants {
     /// Returns how many runs may start now without the consent of the cluster's limiter. `pace` has the flow's limits,
     /// of which this node takes a share in proportion to the Raft `groups` that it leads.
     pub(super) fn take_due_slots(&mut self, pace: Pace, groups: LedGroups, now_us: u64) -> u32 {
-        // Without a series under way, this holds once the limiter's response is late.
+        // The node grants itself slots (permissions to start one run) in short series. Between two series, a slot
+        // counts as due once the limiter's response is late, which starts the next series.
         let is_slot_due = self.next_slot_us().is_some_and(|at_us| at_us <= now_us);
         if !is_slot_due {
             return 0;

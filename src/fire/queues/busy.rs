@@ -56,8 +56,8 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.by_flow.get(&flow)?.capacity.as_ref()
     }
 
-    /// Updates the estimate of how many requests the flow's receiver can take at once, from the result of one request.
-    /// Its `signal` is a busy response, any other response, or a timeout. Call this before subtracting the request from
+    /// Updates the estimate of how many requests the flow's receiver can take at once. `signal` says how one request
+    /// has ended: with a busy response, any other response, or a timeout. Call this before subtracting the request from
     /// those in flight.
     ///
     /// `node_count` is the number of nodes that send the flow's runs. Returns how long to pause before repeating a
@@ -75,6 +75,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             capacity.adjust_limit(signal, queue.in_flight, node_count.max(1), now);
             capacity.busy_pause()
         });
+        // `pause` is `None` if the flow has no queue.
         pause.unwrap_or_default()
     }
 

@@ -97,9 +97,11 @@ impl Capacity {
         self.quickest_transit.is_some()
     }
 
-    /// Lowers the limit on requests in flight after a busy or delayed response, and may raise it after a prompt one.
-    /// `in_flight` still counts the request that has ended, and `node_count` is the number of nodes that send the
-    /// flow's runs.
+    /// Adjusts the limit on requests in flight after a request has ended. Lowers it if the receiver said that it is
+    /// busy, the request timed out, or it waited in a queue at the receiver. Otherwise may raise it.
+    ///
+    /// `in_flight` still counts the ended request. `node_count` is the number of nodes that send the flow's runs, and
+    /// so share the receiver's capacity.
     pub(super) fn adjust_limit(&mut self, signal: LoadSignal, in_flight: usize, node_count: usize, now: Duration) {
         match signal {
             LoadSignal::Busy => self.note_busy(in_flight, now),

@@ -220,8 +220,8 @@ impl<K: Copy + Ord + Hash> Share<K> {
         let mut best: Option<Candidate<K>> = None;
 
         for (health, available) in self.available_permits_by_health(namespace_max, cost) {
-            // The second half of the permits is reserved for flows with priority, so that hanging hosts cannot take
-            // them all. Flows of worse health than these two levels get half or less anyway.
+            // Once half of `namespace_max` or less is left, only flows with priority get permits, so that hanging hosts
+            // cannot take them all. The other health levels are capped at half or less anyway.
             let is_scarce = matches!(health, Health::Answers | Health::Unknown) && available <= namespace_max / 2;
 
             for &priority in Priority::eligible(is_scarce) {
@@ -229,6 +229,7 @@ impl<K: Copy + Ord + Hash> Share<K> {
                 let Some(&first_host) = self.waiting_hosts.queue(class).first() else {
                     continue;
                 };
+                // This is never `None`, because a host waits in a class only while one of its flows does.
                 let candidate = self.first_flow_of(first_host, class)?;
 
                 let may_take = leaves_enough_for_others(health, candidate, available);
@@ -301,8 +302,8 @@ impl<K: Copy + Ord> Host<K> {
 
         self.permits.recount_flow(before, after);
 
-        // Among equals, the lowest turn number is served first. A flow that was just served has the highest, so
-        // adopting it moves the host to the back.
+        // Among hosts with equally many permits, the lowest turn number is served first. A flow that was just served
+        // has the highest number, so copying that number moves the host to the back.
         let was_served = after.permits > before.permits;
         if was_served {
             self.turn = after.turn;

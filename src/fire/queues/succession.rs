@@ -21,7 +21,8 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             return None;
         }
 
-        // If only the flow's own concurrency limit holds its items back, the freed permit starts exactly one of them.
+        // The freed permit starts exactly one item only if nothing but the flow's own concurrency limit holds its items
+        // back. An unresponsive receiver or a namespace's quota could hold them back too.
         let queue = self.by_flow.get_mut(&flow)?;
         let namespace = self.namespaces.get_mut(&queue.owner.namespace)?;
         if !queue.is_responsive_and_at_limit() || namespace.has_quota() {

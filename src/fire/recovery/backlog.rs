@@ -67,7 +67,7 @@ impl CohortState {
     /// Records that the sweep has woken `run`, that is, made it due ahead of its backoff. `is_first_try` means that the
     /// run has not been retried since its receiver recovered.
     ///
-    /// A sweep pays one credit for each run that it wakes, and earns credit back only from successes.
+    /// Credit limits how many runs a sweep retries in vain: waking a run costs one, and only successes earn credit.
     fn note_woken(&mut self, run: &ParkedRun, is_first_try: bool, now_ms: u64) {
         let Some(sweep) = &mut self.sweep else { return };
 
@@ -77,7 +77,8 @@ impl CohortState {
             self.woken.insert(run.position(), *run);
         }
 
-        // So a waiting run cannot earn its credit back, and many of them would end the sweep. Their first try is free.
+        // A run whose result is not awaited earns no credit, so many such runs would use it all up and end the sweep.
+        // Their first try is therefore free.
         let is_free = must_wait && is_first_try;
         if is_free {
             sweep.note_deferred();
@@ -173,8 +174,9 @@ impl Backlog {
             return;
         }
 
-        // A sweep first goes through the untried runs from the oldest on, so all runs behind it have now had a try.
-        // Later it may jump elsewhere, and that says nothing about the runs in between.
+        // Runs are untried until they are retried after their receiver's recovery. A sweep's first scan reads them
+        // oldest first, so only its unread runs are still untried. Later scans may skip runs, and so prove nothing
+        // about the older ones.
         let is_first_try = cohort == Cohort::Untried && sweep.is_first_scan;
         if is_first_try {
             self.untried_from = sweep.scan.oldest_unread();
@@ -219,11 +221,11 @@ impl Backlog {
     /// Records the result of a run that was retried ahead of its backoff. Returns whether to try it once more soon,
     /// which only some of the runs that fail during a sweep are allowed.
     ///
-    /// A sweep retries all failed runs of one `cohort` (the untried ones or the suspects) after a recovery. Outside a
-    /// sweep, the run was a single probe that tested the receiver.
+    /// After a recovery, a sweep retries the failed runs of one `cohort`: either those that have failed even while the
+    /// receiver worked, or the others. Outside a sweep, the run was a single probe that tested the receiver.
     fn note_early_retry_result(&mut self, cohort: Cohort, run: &ParkedRun, response: ResponseKind) -> bool {
         let state = self.state(cohort);
-        // This shows the periodic check for stalled sweeps that requests are not just hanging.
+        // Without any result in a whole round of probes, `unblock_stalled_sweep` assumes that requests are hanging.
         state.had_result_this_round = true;
 
         let Some(sweep) = &mut state.sweep else {

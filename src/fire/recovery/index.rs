@@ -40,8 +40,9 @@ impl RoutePage {
             });
         listed.groups.push(group.clone());
 
-        let page_and_next_start = ROUTES_PER_NAMESPACE_MAX + 1;
-        if self.by_number.len() > page_and_next_start {
+        // Keep one route more than a page lists. The next page starts at that route.
+        let routes_kept_max = ROUTES_PER_NAMESPACE_MAX + 1;
+        if self.by_number.len() > routes_kept_max {
             self.by_number.pop_last();
         }
         self.by_number.contains_key(&route.number)
@@ -104,8 +105,10 @@ impl RouteLister {
         Ok(())
     }
 
-    /// Adds the route of `run` to its namespace's page, if it belongs there. Returns the next route that might belong
-    /// on a page, or `None` if there can be none.
+    /// Adds the route (receiver endpoint) of `run` to its namespace's page, if it belongs there. A page is the range of
+    /// a namespace's routes that one call of `list` returns.
+    ///
+    /// Returns the route at which the caller continues to read the index, or `None` if there can be no later route.
     fn visit_route_of(&self, run: &ParkedRun, group: &Group, pages: &mut PagesByNamespace) -> Option<Route> {
         let route = run.route;
         let page_start = self.page_start_of(route.namespace);

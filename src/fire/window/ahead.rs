@@ -62,8 +62,8 @@ impl Window {
         may_have.then_some(ToPrepare { from_ms, added })
     }
 
-    /// Counts the in-memory runs that are due after `now_ms` and before `to_ms`, grouped by lane and due time. A lane
-    /// is the timer queue of one flow. Lanes that may not dispatch any more runs at present are skipped.
+    /// Counts the in-memory runs whose first attempt is due after `now_ms` and before `to_ms`, grouped by lane and due
+    /// time. A lane is the timer queue of one flow. Lanes that may not dispatch any more runs at present are skipped.
     ///
     /// The counts may be too low, because only a limited number of timers is examined.
     pub fn upcoming(&self, now_ms: u64, to_ms: u64) -> Vec<UpcomingFires> {

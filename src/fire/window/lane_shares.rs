@@ -237,7 +237,7 @@ impl Window {
             namespace, free_lanes, ..
         } = self.lane_shares.next_to_reload(now_ms, self.entries_max)?;
 
-        // Every dropped run had been handed to the dispatcher, so none is due after the latest that was.
+        // Only runs that had reached the dispatcher were dropped, so the range can end at the latest dispatched run.
         let last_due_ms = self.latest_dispatched_ms;
         let unread_range = self.lane_shares.begin_reload(&namespace, last_due_ms, now_ms)?;
 
@@ -247,6 +247,7 @@ impl Window {
             from: unread_range.from,
             to_ms: unread_range.to_ms,
             limit: page_size,
+            // The caller's read sets this if it stops early.
             stopped_at: None,
         };
         Some((namespace, page))

@@ -100,6 +100,7 @@ impl Acquiring<'_> {
             RequestSlot::Connect(mut permit) => {
                 let handshake = self.connect_before_deadline(&permit, stall_count).await?;
                 let Handshake::Completed(link) = handshake else {
+                    // `Dropped` reports that the handshake got no reply, so the target's listen queue may be full.
                     permit.finish(Outcome::Dropped);
                     return Ok(SlotResult::HandshakeStalled);
                 };
@@ -138,8 +139,8 @@ impl Acquiring<'_> {
     /// Tests whether the target has a free worker, by checking whether it accepts one more connection. Reports the
     /// result to `probe`.
     ///
-    /// The test runs in the background if the pool has room for its socket. Otherwise this attempt waits for the test,
-    /// so that the two never hold a socket each.
+    /// The test runs in the background if the pool has room for its socket. Otherwise this attempt waits for the test
+    /// before it connects, so that the test and the attempt together hold only one socket at a time.
     async fn probe_for_free_worker(&self, probe: Probe) {
         let connector = self.clients.connector().clone();
         let uri = self.site.uri.clone();

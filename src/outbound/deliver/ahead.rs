@@ -71,8 +71,8 @@ pub(super) async fn connect(clients: &Clients, site: &Site, expected: &Expected)
     preconnector.fill_dns_cache().await;
     let target = preconnector.check_target().await?;
 
-    // An untested receiver may accept only one connection in its life, as `nc -l` does. Give that one the much longer
-    // `UNUSED_TIMEOUT`, because closing it before a slightly late attempt would fail the run.
+    // An untested receiver may accept only one connection in its life, as `nc -l` does. Keep that connection open much
+    // longer, because closing it before a slightly late attempt would fail the run.
     if target.is_untested && expected.connections == 1 {
         preconnector.close_unused_after = UNUSED_TIMEOUT;
     }
@@ -178,8 +178,8 @@ impl Preconnector<'_> {
             self.open_early(early_count, at_once, target.connect_time).await?;
         }
 
-        // The second stage pays off only if connecting is slow. After early connections it also needs TLS, because only
-        // a TLS handshake shows that the server has room for another connection.
+        // The second stage pays off only if connecting is slow. If the first stage has opened any connections,
+        // `should_open_more` also requires TLS: only a TLS handshake shows that the server has room for another.
         let total_count = wanted_count.min(self.connections_max(concurrency_limits));
         if target.may_connect_slowly() && self.should_open_more(early_count, total_count) {
             self.open_just_in_time(total_count, target.connect_time).await?;
@@ -304,7 +304,7 @@ impl Preconnector<'_> {
 
         let began = self.clients.now();
         let connection = self.open_one().await?;
-        // This place only counted the socket while it was connecting. `pool_or_close` reserves a new one.
+        // This reservation only covered the socket while it was connecting. `pool_or_close` makes a new one.
         drop(place_in_pool);
 
         let connect_time = self.clients.now().saturating_sub(began);
@@ -330,7 +330,6 @@ impl Preconnector<'_> {
     /// node's connection pool has no room for them.
     fn plan_missing_connections(&self, count: usize) -> Vec<PlannedConnection> {
         // A pending connection is a placeholder that tells one attempt to wait, instead of opening its own connection.
-        // Those for which the pool has no room are dropped below, which withdraws them.
         let pending_connections = self
             .endpoint
             .announce_missing_connections(count, self.latest_start_time());
@@ -338,6 +337,7 @@ impl Preconnector<'_> {
         let mut planned = Vec::new();
         for pending_connection in pending_connections {
             let Some(place_in_pool) = self.clients.pool().reserve_connection() else {
+                // The pool is full. Dropping the remaining placeholders withdraws them.
                 break;
             };
             planned.push(PlannedConnection {

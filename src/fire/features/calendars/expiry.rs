@@ -40,24 +40,25 @@ impl ExpiryWarnings {
 
         let store = leader.group.store();
         // This holds the calendar's id, and the time at which its current contents took effect.
-        let calendar = version_of(copy);
-        // A replica that runs an older release could not read the warning's log entry.
-        if may_have_replica_too_old_for_warning(store, copy) || count_tasks_using(store, calendar.id)? == 0 {
+        let calendar_version = version_of(copy);
+        // Do not warn if a replica's release may be too old to read the warning's log entry, or if no task uses the
+        // calendar.
+        if may_have_replica_too_old_for_warning(store, copy) || count_tasks_using(store, calendar_version.id)? == 0 {
             return Ok(());
         }
 
         // The alert goes to the rules that match a task using the calendar. Finding such tasks is expensive, so search
         // at most once an hour, unless the calendar or the rules have changed.
         let alert_rules = stored_alert_rules(store)?;
-        let may_search = self.try_start_search(calendar, alert_rules.version, now_ms);
+        let may_search = self.try_start_search(calendar_version, alert_rules.version, now_ms);
         if !may_search {
             return Ok(());
         }
 
         let (namespace, _name) = parts_of(&copy.key);
-        let tasks = matching_tasks(leader, namespace, calendar.id, alert_rules.rules).await?;
+        let tasks = matching_tasks(leader, namespace, calendar_version.id, alert_rules.rules).await?;
         if !tasks.is_empty() {
-            leader.propose(warning_op(copy, calendar, tasks, now_ms)).await;
+            leader.propose(warning_op(copy, calendar_version, tasks, now_ms)).await;
         }
         Ok(())
     }

@@ -51,11 +51,13 @@ impl Rescheduler {
             }
 
             let (namespace, _name) = parts_of(calendar_key);
+            // A new scan starts at the empty position, which is the first page.
             let from = self.resume_positions.remove(&calendar.id).unwrap_or_default();
             if let Some(next_page) = reschedule_page(leader, namespace, calendar, &from).await? {
                 next_positions.insert(calendar.id, next_page);
             } else {
-                // That was the last page, but the scan has skipped any tasks that changed meanwhile.
+                // That was the last page. Tasks that were edited during the scan were skipped, and may still be
+                // outdated.
                 has_left_outdated_tasks |= has_outdated_tasks(store, calendar)?;
             }
         }
@@ -100,7 +102,8 @@ async fn reschedule_tasks(leader: &Leader, version: SeenCalendar, keys: &[TaskKe
             let Some(TaskView { task, state }) = read_task_if_outdated(leader.group.store(), version, key)? else {
                 continue;
             };
-            // The calendar also decides which days, weeks or months the task must process. Write those at once.
+            // The calendar also decides the task's periods: the days, weeks or months that it must process. These are
+            // written now, task by task, while the new due times are collected in `moves`.
             update_periods(leader, &task, &state).await?;
             moves.extend(recompute_due_time(&leader.parts, key, &task, &state).await);
         }
@@ -124,8 +127,8 @@ fn read_task_if_outdated(
     let Some(state) = store.state(key)? else {
         return Ok(None);
     };
-    // A version is identified by `since_ms`, the time at which it took effect. A task stores that of the version under
-    // which it was scheduled in `calendar_ms`.
+    // A calendar version is identified by `since_ms`, the time at which it took effect. `calendar_ms` is the `since_ms`
+    // of the version under which the task was scheduled.
     let is_up_to_date = state.calendar_ms == version.since_ms;
     if is_up_to_date {
         return Ok(None);

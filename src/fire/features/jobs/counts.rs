@@ -118,7 +118,7 @@ impl JobCounts {
         }
     }
 
-    /// Adds the Raft groups that this node leads to `led_groups`, or renews their time there. Lost groups are left to
+    /// Records in `led_groups` that this node leads its Raft groups as of `now_us`. Groups that it has lost are left to
     /// [`Self::forget_lost_groups`].
     ///
     /// Adds each flow of a newly led group to `to_recount`, because its jobs may have changed under another leader.

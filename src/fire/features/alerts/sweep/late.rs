@@ -36,10 +36,11 @@ impl LateRuns {
         self.resume_at.is_some() || !self.bookmarks.stopped_at.is_empty()
     }
 
-    /// Continues the pass over the stored timers, and returns up to about `limit` tasks of the given `namespaces` that
-    /// were due before `before_ms`. The namespaces share `limit` equally.
+    /// Returns up to about `limit` tasks to check for `late` alerts: those of the given `namespaces` that were due
+    /// before `before_ms`. The namespaces share `limit` equally.
     ///
-    /// Each call does a bounded amount of reading, so one pass may take many calls.
+    /// A pass reads through all timers before `before_ms`. Each call does a bounded part of it, and the next call
+    /// continues from there.
     pub(super) async fn next_candidates(
         &mut self,
         store: &GroupStore,
@@ -161,15 +162,17 @@ impl<'n> Selection<'n> {
         }
     }
 
-    /// Selects the task of the timer at `position`, if its namespace wants alerts and is within its quota. If the quota
-    /// is used up, sets a bookmark instead, so that the next pass continues from this timer.
+    /// Selects the task of the timer at `position`, if its namespace wants alerts and is within its quota.
+    ///
+    /// A namespace's backlog is spread over several passes through the stored timers. If the quota is used up, this
+    /// sets a bookmark at the timer, and the namespace continues from there in the next pass.
     fn add_within_quota(&mut self, timer_namespace: &str, position: Position, bookmarks: &mut Bookmarks) {
         // Use the set's own copy of the name, which lives long enough to be a key in `keys_by_namespace`.
         let Some(&namespace) = self.namespaces.get(timer_namespace) else {
             // The namespace has no `late` rule.
             return;
         };
-        // Skip timers that the previous pass has covered, and all further ones once the quota is used up.
+        // Skip the timers before the previous pass's bookmark, and all timers once this pass has set its own.
         if bookmarks.should_skip(namespace, position) {
             return;
         }
@@ -223,7 +226,7 @@ struct FlowNamespaces {
 
 impl FlowNamespaces {
     /// Returns the namespace of `flow`. If it is not cached, learns it by reading `task_of_flow`, and charges that read
-    /// to the `budget`. Returns `None` if the task no longer exists, or its state lacks its id.
+    /// to the `budget`. Returns `None` if the task no longer exists.
     fn get_or_read(
         &mut self,
         store: &GroupStore,
@@ -233,6 +236,7 @@ impl FlowNamespaces {
     ) -> Result<Option<&str>, StoreError> {
         if let Entry::Vacant(uncached) = self.by_flow.entry(flow) {
             budget.charge_task();
+            // The state has a copy of the task's id, which is `None` only in tests.
             if let Some(id) = store.state(task_of_flow)?.and_then(|state| state.extract.id) {
                 uncached.insert(id.namespace().to_owned());
             }
