@@ -20,7 +20,9 @@ enum Freshness {
 }
 
 /// Checks whether the calendar that was `loaded` with a task is still the one that its Raft group stores.
-/// `generation` identifies this node's term as the group's leader.
+///
+/// The answer is `Uncertain` while a change that should be in effect at `now_ms` is proposed but not stored yet. Only
+/// the proposals of `generation`, this node's term as the group's leader, count.
 fn freshness_of(loaded: SeenCalendar, group: &Group, generation: u64, now_ms: u64) -> Freshness {
     // A change is first proposed to the Raft log, and then stored. Check in that order, so that a change that is stored
     // between the two checks is not missed.
@@ -71,6 +73,7 @@ impl Dispatcher {
         match freshness_of(loaded_calendar, group, run.generation, now_ms) {
             // The calendar has changed since the task was loaded. Loading the task again also loads the new version.
             Freshness::Outdated => Some(Step::ReloadTask),
+            // A change of the calendar is still being written, or the stored calendar cannot be read.
             Freshness::Uncertain => Some(Step::retry_later()),
             // The loaded calendar is the latest, but the stored due time may have been computed from an older version.
             Freshness::Current => {

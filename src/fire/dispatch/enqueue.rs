@@ -119,10 +119,11 @@ impl Dispatcher {
         let window = self.0.parts.windows.of(group);
         let flows_without_room = admit_flows_and_list_overflow(window, flows);
 
+        // Queue the runs of all flows, even those without room, so that each gets the chance to start at once.
         self.push_to_queues(runs, flows);
         self.start_allowed();
 
-        // Evict those runs of the overflowing flows that did not start just now.
+        // If a flow has no room, evict those of its runs that did not start just now.
         for (flow, namespace) in flows_without_room {
             let is_of_group = |queued: &WaitingRun| queued.run.group == group;
             let unstarted = self.0.queues.lock().withdraw(flow, is_of_group);

@@ -62,13 +62,15 @@ impl Dispatcher {
         key: TaskKey,
         watch: JobWatch,
     ) -> Result<Option<(u64, DueEntry)>, StoreError> {
-        // While this node rejects reports, it must not time jobs out: they may have tried to report in time.
+        // Without the lease, this node rejects reports. It must not time jobs out then, because they may have tried to
+        // report in time.
         let accepts_reports = has_leader_lease(group);
 
         if let Some(task) = read_task_with_state(group, key)?
             && accepts_reports
         {
-            // A worker may outlive its job, and blocks other runs meanwhile. Stop waiting for those that went silent.
+            // A worker can keep running after its job has timed out or was cancelled, and blocks other runs while it
+            // sends heartbeats. Unblock those runs if the heartbeats have stopped.
             release_silent_workers(group, &task, watch).await;
             // Then deal with the jobs that have not ended, but are past their deadline.
             self.time_out_or_extend_jobs(group, &task, watch).await;
@@ -123,6 +125,7 @@ impl Dispatcher {
             return;
         };
 
+        // `admit` returns `None` to suppress this line, and otherwise the number of lines that it has suppressed.
         if let Some(left_out) = self.0.failure_log_limit.admit(state.target, parts.clock.monotonic_ms()) {
             tracing::warn!(
                 task = task.id.as_str(),
@@ -221,7 +224,8 @@ impl JobHost for Dispatcher {
     /// In the operations, `key` identifies a task, and `fire` one run of that task.
     fn recorded(&self, group: &Group, op: &JobOp) {
         match op {
-            // A first heartbeat may record the job's start, and with it the missed due times that this run skips.
+            // A run can replace earlier, missed due times, which are recorded as skipped when its job starts. A
+            // heartbeat records that start if it arrives before the receiver's acceptance of the job is stored.
             JobOp::Heartbeat { ticket, report } => self.publish_skipped_due_times(group, ticket, report.at_ms),
             JobOp::Finish { ticket, report, ending } => {
                 let will_rerun = ending.retry_ms.is_some();
@@ -270,13 +274,13 @@ fn job_ticket(
     JobTicket {
         key: task_key,
         revision: task.state.revision,
-        // A run can keep its id when its task is edited. This count leads back to the revision that gave it the id.
+        // A run can keep its id when its task is edited. The id is derived from the revision `revision - edits`.
         edits: edits_since_run_id(&task.state, attempt.fire),
         fire: attempt.fire,
         attempt: attempt.attempt,
 
-        // A report that arrives before the job's start is recorded must advance the schedule itself: from the stored
-        // due time `expected_ms`, past the `skipped` due times and this run, to `next_due_ms`.
+        // Recording the job's start moves the task's due time from `expected_ms` to `next_due_ms`, past this run and
+        // any `skipped` due times. The ticket carries these values, because an early report has to record the start.
         expected_ms: attempt.expected_ms,
         skipped: attempt.skipped,
         next_due_ms: attempt.next_due_ms,

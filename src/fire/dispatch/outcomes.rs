@@ -69,7 +69,7 @@ impl Queued {
             NextStep::Nothing => Next::Nothing,
             // Nothing was due yet, so the task waits for its own timers again.
             NextStep::PutBack(stored_timers) => Next::PutBack(stored_timers),
-            // `AT_ONCE` stands for "now". Even a millisecond later, the task would not be due and would wake nobody.
+            // Use exactly `now_ms`, because releasing a task wakes the group's loop only if work is already due.
             NextStep::Defer(AT_ONCE) => Next::Defer(now_ms, DueEntry { kind, target }),
             // Wait at least a millisecond, so that a time in the past cannot cause a busy loop.
             NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
@@ -130,6 +130,7 @@ impl Dispatcher {
         report: Result<AttemptReport, Requeue>,
         pressure: Pressure,
     ) {
+        // `Err(Requeue)` means that the task could not proceed, and is to be tried again shortly.
         let report = report.unwrap_or(AttemptReport::without_outcome(NextStep::Requeue));
         let Some(outcome) = report.outcome else {
             self.release_task(active, report.next_step, self.0.parts.trusted_clock.best_ms());
@@ -140,7 +141,8 @@ impl Dispatcher {
             active,
             record: outcome,
             next_step: report.next_step,
-            // An at-most-once run cannot be repeated, so this guard makes a stopping node wait for the write.
+            // This guard makes a stopping node wait for the write. If an at-most-once run lost its outcome, it could
+            // not be sent again to get another.
             _at_most_once_guard: report.at_most_once_guard,
         };
 
@@ -209,6 +211,7 @@ impl Dispatcher {
                 biased;
                 () = &mut tick => {
                     tick.set(tokio::time::sleep(TICK));
+                    // Check whether the burst has eased, and which outcomes have become urgent.
                     self.tick_outbox();
                 }
                 () = self.0.write_finished.notified() => {}
@@ -220,6 +223,7 @@ impl Dispatcher {
                 self.spawn_delayed_write(outcomes);
             }
 
+            // The outbox notes that this loop ends, so that the next delayed outcome starts a new one.
             if outbox.stop_ticking_if_empty() {
                 return;
             }
@@ -282,6 +286,7 @@ impl Dispatcher {
             let may_store_responses = self.0.parts.nodes.may_record(&group);
             let (entry, outcome_count) = encode_log_entry(&outcomes, first_run.generation, may_store_responses);
 
+            // The retries stop when the term of leadership (`generation`) in which `first_run` started has ended.
             let replies_if_committed = self.propose_with_retries(&group, first_run, &entry).await;
 
             let entry_outcomes = outcomes.drain(..outcome_count);

@@ -19,10 +19,10 @@ impl Dispatcher {
     /// again. Does nothing unless the task has persistent retries.
     ///
     /// `log_record` is about to be written to the Raft log, and holds the attempt's result and any retry time. This
-    /// function may move that retry earlier. `attempt` determines the earliest time that is allowed.
+    /// function may move that retry earlier.
     ///
     /// If the retry is still far away, the run is *parked*: this returns the index entry by which the recovery logic
-    /// can find it later.
+    /// can find it later. Otherwise returns `None`.
     pub(super) fn note_attempt_and_park(
         &self,
         task: &LoadedTask,
@@ -37,6 +37,7 @@ impl Dispatcher {
         let route = route_of(task.id.namespace(), &task.state, &task.url);
         let should_retry_early = self.report_to_recovery(route, task, log_record);
 
+        // Even an early retry must respect the receiver's `Retry-After`, and pause after a timeout.
         let not_before_ms = earliest_allowed_retry_ms(attempt);
         if should_retry_early {
             bring_retry_forward(log_record, attempt.at_ms, not_before_ms);
@@ -128,7 +129,7 @@ impl Dispatcher {
         }
 
         self.0.recovery.probe_receivers(now_ms).await?;
-        // The probes are due now, so the clock must not move on yet.
+        // That call has only made the chosen runs due. The clock must not move on before they are sent.
         Ok(Some(now_ms))
     }
 

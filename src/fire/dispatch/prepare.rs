@@ -77,9 +77,9 @@ impl Dispatcher {
         let mut last_eviction = parts.clock.monotonic();
 
         loop {
-            let next_second = until_next_second(parts.clock.as_ref());
+            let time_to_next_second = until_next_second(parts.clock.as_ref());
             let pause = if resume_points.is_empty() {
-                next_second
+                time_to_next_second
             } else {
                 RESUME_INTERVAL
             };
@@ -111,6 +111,7 @@ impl Dispatcher {
     fn plan_prefetches(&self, mut resume_points: BTreeMap<GroupId, ResumePoint>) -> Vec<GroupPrefetch> {
         let parts = &self.0.parts;
         let Some(now_ms) = parts.trusted_clock.wall_ms() else {
+            // The clock is not trusted at the moment.
             return Vec::new();
         };
         // This setting says how long before its due time a task is loaded. Zero turns prefetching off.
@@ -129,6 +130,7 @@ impl Dispatcher {
             // Claiming marks the timers as handled, so that the next plan does not include them again.
             let new_timers = match self.claim_timers_to_prefetch(group.id(), now_ms, to_ms) {
                 NewTimers::ToLoad(timers) => Some(timers),
+                // Nothing is new, but the tasks that did not fit earlier still have to be loaded.
                 NewTimers::NothingDue if resume_point.is_some() => None,
                 NewTimers::NothingDue | NewTimers::NotLeader => continue,
             };
@@ -263,21 +265,22 @@ impl GroupPrefetch {
         let has_loaded_any = self.prefetch_entries(page, only_namespace)?;
 
         let Some(&(next_due_ms, next_task_key, _)) = beyond_page.first() else {
-            // This is the last page, unless the scan gave up early because it met many deleted rows.
+            // `stopped_at` is normally `None`, because this is the last page. But a scan that meets many deleted rows
+            // stops early, and `stopped_at` then says where to continue.
             return Ok(scan.stopped_at);
         };
 
         if has_loaded_any {
             Ok(Some((next_due_ms, next_task_key)))
         } else {
-            // Not one task of a whole page was loaded, probably because the cache has no room for them. More pages of
-            // the same burst would fare no better, so jump to the first timer after `next_due_ms`.
+            // Not one task of a whole page was loaded, probably because the cache has no room for them. Further timers
+            // with the same due time would fare no better, so skip all those that are due at `next_due_ms`.
             Ok(Some((next_due_ms + 1, LOWEST_KEY)))
         }
     }
 
     /// Loads the tasks of the sorted timer `entries` into the cache, as far as each namespace's share of it allows.
-    /// Returns whether any task was loaded.
+    /// If `only_namespace` is set, loads just its tasks. Returns whether any task was loaded.
     ///
     /// The first task that does not fit becomes the resume point, from which a later prefetch continues.
     fn prefetch_entries(&mut self, entries: &[Due], only_namespace: Option<&str>) -> Result<bool, StoreError> {
@@ -286,7 +289,7 @@ impl GroupPrefetch {
 
         let mut has_loaded_any = false;
         for (namespace, timers) in group_by_namespace(entries, &self.flow_namespaces, only_namespace) {
-            // If the resume point is an earlier task of this namespace, leave any free room to that task.
+            // `timers` is never empty. If an earlier task of this namespace did not fit, leave any free room to it.
             if self.has_earlier_task_waiting_for_room(namespace, timers[0]) {
                 continue;
             }

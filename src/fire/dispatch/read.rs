@@ -88,7 +88,7 @@ impl Dispatcher {
     fn build_loaded_task(&self, run: Queued, stored: Task, state: TaskState, schedule_rules: Rules) -> Box<LoadedTask> {
         // The dispatcher's `parts` include the node-wide settings for capture, retry and retention.
         let defaults = &self.0.parts;
-        // Filling in a template and computing periods need the whole task, which is taken apart below.
+        // `stored` is taken apart below. Keep a whole copy if one is needed to fill in a template or compute periods.
         let stored_task = copy_if_has_template_or_periods(&stored, &state);
 
         let definition = stored.definition;
@@ -164,18 +164,19 @@ impl Dispatcher {
         let stored = task.stored_task.as_deref()?;
         let open_due_periods = move |task: &Task, state: &TaskState| open_due(task, state, last_restore, now_ms);
 
-        // Reuse the queue in which slow schedule searches wait for the blocking thread.
+        // Slow computations share one queue with the searches in schedules. It runs one at a time on a blocking thread,
+        // and the namespaces take turns.
         let slow_work_queue = self.searches();
         let namespace = task.id.namespace();
 
         if is_far_behind(&task.state, now_ms) {
-            // Catching up on many periods is known to be slow, so wait for the namespace's turn on that thread.
+            // Catching up on many periods is known to be slow, so join the queue at once.
             let stored = stored.clone();
             let state = task.state.clone();
             let turn = slow_work_queue.turn(namespace).await;
             turn.run(move || open_due_periods(&stored, &state)).await
         } else {
-            // `patiently` tries on this thread first, and moves to the blocking one only if that takes too long.
+            // `patiently` tries on this thread first, and joins the queue only if that takes too long.
             let input = (stored, &task.state);
             slow_work_queue.patiently(namespace, input, open_due_periods).await
         }
@@ -191,6 +192,7 @@ impl Dispatcher {
         };
         let Some(able_to_send_since_ms) = self.able_to_send_since_ms(run, now_ms) else {
             // This node may not send the run at all: the task has changed, or the node no longer leads its group.
+            // The default report records nothing, and schedules no further try.
             return Step::SendNothing(AttemptReport::default());
         };
 
@@ -300,8 +302,10 @@ impl Dispatcher {
             return Step::SendNothing(AttemptReport::without_outcome(when_to_revisit));
         };
 
-        // Wait in two cases. A task that processes periods, such as days, must first store this due time as a period,
-        // which the next try does. And just after a clock jump, it is unclear whether the attempt is too late to send.
+        // Wait in two cases:
+        // - The task processes periods, such as days, and this due time is not stored as a period yet. The next try
+        //   stores it.
+        // - The clock has just jumped, so it is unclear whether the attempt is too late to send.
         if needs_period_recorded_first(task, attempt) || self.may_be_missed_after_clock_jump(task, attempt) {
             return Step::retry_later();
         }
@@ -312,7 +316,7 @@ impl Dispatcher {
 
         Step::Due {
             attempt,
-            // This saves the caller from reading the task again after the attempt, to look for more.
+            // If this is true, the caller need not read the task again afterwards to look for further due attempts.
             is_only_due_attempt: has_single_due_attempt(task, due),
         }
     }

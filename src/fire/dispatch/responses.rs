@@ -43,7 +43,7 @@ pub(super) fn push_attempt(ops: &mut EncodedOps, outcome: &AttemptOutcome, may_s
 /// Builds the log operation that records an attempt's `outcome`, in a format that every node can read.
 /// `may_store_responses` means that no node runs release 0.1.0, which cannot read captured responses.
 fn attempt_op(outcome: &AttemptOutcome, may_store_responses: bool) -> Op<'static> {
-    // Every format contains this record of the attempt's number, result and times.
+    // `settle` holds the attempt's number, result and times. Each of the three operations below contains it.
     let settle = outcome.settle.clone();
 
     // The receiver has accepted a long job, whose time limits are `terms`. No older format is needed, because such

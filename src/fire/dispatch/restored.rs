@@ -107,8 +107,10 @@ impl Dispatcher {
         task: &LoadedTask,
         attempt: DueAttempt,
     ) -> Option<AttemptReport> {
+        // This returns early unless there was a restore that forbids sending the attempt.
         let failure = self.failure_imposed_by_restore(task, attempt)?;
-        // A notification to the task's `on_result` URL is always sent, and a skipped run sends nothing anyway.
+        // Two kinds of run are exempt. A notification to the task's `on_result` URL is always sent, and a skipped run
+        // sends nothing anyway.
         if run.is_result_notification() || attempt.skip.is_some() {
             return None;
         }
@@ -130,11 +132,11 @@ impl Dispatcher {
         result: AttemptResult,
     ) -> Settle {
         // Start from the record of a skipped run, which also makes no request and has the right identity and times.
-        // None of the specific reasons for a skip applies, hence `Unknown`.
+        // The reason is `Unknown`, because none of the specific reasons for a skip applies.
         let mut record = self.skip_record(run, task, attempt, Reason::Unknown);
         record.attempt = attempt.attempt;
         record.result = result;
-        // The flag means "may have been sent", here by the cluster from which the backup was taken.
+        // `is_sent` only means "may have been sent". The cluster from which the backup was taken may have sent the run.
         record.is_sent = true;
 
         // Keep the task long enough for a user to notice the failure.

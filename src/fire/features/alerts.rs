@@ -65,6 +65,7 @@ async fn run_alert_loops(leader: &Leader) -> Result<Infallible, StoreError> {
             // memory.
             tokio::select! {
                 biased;
+                // Only this loop can end without an error: when no rule is left. That cancels the other two.
                 ended = Box::pin(relay.run_while_rules_exist()) => ended?,
                 Err(error) = Box::pin(send::run(leader)) => return Err(error),
                 Err(error) = Box::pin(sweep::run(leader)) => return Err(error),

@@ -269,7 +269,7 @@ impl<'l> Search<'l> {
         checker: &TaskChecker<'_>,
     ) -> Result<Vec<TaskKey>, StoreError> {
         let limit = self.tasks_per_step().div_ceil(SPOT_CHECK_DIVISOR);
-        // The indexes do not list all overdue work of recurring tasks.
+        // Always check some recurring tasks. The scans miss one whose run is waiting for a cancelled job to stop.
         let mut keys = self.next_recurring_tasks(limit)?;
 
         // A backlog can make one scan take minutes. Meanwhile, check the most urgent tasks directly: those that have
@@ -523,7 +523,8 @@ struct Forecast {
 }
 
 /// Predicts when a task would become overdue if the test clock jumped from `jump_from_ms` to the time of `after_jump`.
-/// For example, in a jump from 10:00 to 12:00, a run that is due at 10:30 would become overdue at 10:45.
+/// For example, in a jump from 10:00 to 12:00, a run that is due at 10:30 and may be 15 minutes late would become
+/// overdue at 10:45.
 async fn forecast_task(
     group: &Group,
     key: TaskKey,
@@ -537,7 +538,7 @@ async fn forecast_task(
 
     // An assessment covers only the runs that are due by its time, so make it for the end of the jump.
     let assessment = task.assess(after_jump);
-    // Of its deadlines, the first one after the start of the jump is when there is next something to report.
+    // Find the first time after the start of the jump at which an alert may be needed.
     let next_deadline_ms = assessment.next_report_ms(jump_from_ms);
     Ok(Some(Forecast {
         next_deadline_ms,

@@ -142,7 +142,8 @@ impl<'l> Relay<'l> {
                 };
                 self.propose_rules(op).await;
             }
-            // Usually this node's settings only lag. This sets `ahead_since`, and rolls back if the lag persists.
+            // Usually this node's copy of the settings only lags, and catches up soon. If the group stays ahead, the
+            // settings may have been rolled back. `ahead_since` times that wait.
             RulesStatus::GroupIsAhead => self.wait_for_settings_or_roll_back(&stored).await,
         }
         self.leader.rules()
@@ -222,6 +223,7 @@ impl<'l> Relay<'l> {
 
         let rule_outboxes = keys(alert_rows::<Outbox>(leader.group.store(), ALL_ROWS).await?);
         let shared_outboxes = keys(alert_rows::<SharedOutbox>(leader.group.store(), ALL_ROWS).await?);
+        // An outbox's row is removed when its last event has been forwarded.
         let is_empty = rule_outboxes.is_empty() && shared_outboxes.is_empty();
         self.empty_at_index = is_empty.then_some(applied_index);
 
@@ -270,10 +272,10 @@ async fn add_rows_of_deleted_rules(
     rules: &RuleSet,
 ) -> Result<(), StoreError> {
     let outboxes = keys(alert_rows::<Outbox>(store, ALL_ROWS).await?);
-    let last_received_batches = keys(alert_rows::<Collected>(store, ALL_ROWS).await?);
-    let sent = keys(alert_rows::<SentMessages>(store, ALL_ROWS).await?);
+    let last_batch_numbers = keys(alert_rows::<Collected>(store, ALL_ROWS).await?);
+    let sent_messages = keys(alert_rows::<SentMessages>(store, ALL_ROWS).await?);
 
-    for row in outboxes.into_iter().chain(last_received_batches).chain(sent) {
+    for row in outboxes.into_iter().chain(last_batch_numbers).chain(sent_messages) {
         // The sort key (`order`) of such a row begins with the id of its rule.
         let rule = row.order.first_chunk().and_then(|id| rules.get(RuleId(*id)));
         if rule.is_none() {
@@ -342,6 +344,7 @@ async fn forward_rule_outbox(leader: &Leader, id: OutboxId) -> Result<(), StoreE
     let parts = &leader.shared.parts;
     let rules = leader.rules()?;
     let Some(rule) = rules.get(id.rule) else {
+        // The rule was deleted. `remove_unneeded_alert_rows` removes its outbox.
         return Ok(());
     };
 
@@ -354,12 +357,14 @@ async fn forward_rule_outbox(leader: &Leader, id: OutboxId) -> Result<(), StoreE
     if read_sealed()?.is_none() {
         leader.propose(AlertOp::Seal(id)).await;
     }
+    // If sealing has failed, there is still no batch, and a later call tries again.
     let Some(batch) = read_sealed()? else { return Ok(()) };
 
     let home = parts.groups.group_of(home_of(&rule.namespace));
     let number = batch.number;
     let has_arrived = parts.router.propose_alert(home, AlertOp::Collect(id, batch)).await == Ok(true);
     if has_arrived {
+        // Remove the batch from the outbox. If that fails, a later call repeats the transfer, which is harmless.
         leader.propose(AlertOp::Acknowledge(id, number)).await;
     }
     Ok(())
@@ -371,6 +376,7 @@ async fn forward_rule_outbox(leader: &Leader, id: OutboxId) -> Result<(), StoreE
 async fn forward_shared_outbox(leader: &Leader, outbox_key: AuxKey) -> Result<(), StoreError> {
     // Sealing freezes and numbers the batch, so that the destination can recognise a repeated transfer.
     let Some((number, mut events)) = seal_next_shared_batch(leader, &outbox_key).await? else {
+        // Sealing has failed. A later call tries again, if the outbox still exists.
         return Ok(());
     };
 
@@ -379,6 +385,7 @@ async fn forward_shared_outbox(leader: &Leader, outbox_key: AuxKey) -> Result<()
 
     let has_arrived = transfer_shared_batch(leader, &outbox_key, number, events).await;
     if has_arrived {
+        // If the removal fails, a later call repeats the transfer, which is harmless.
         let remove_batch = SharedOp::Acknowledge(outbox_key, number);
         leader.propose(AlertOp::Shared(remove_batch)).await;
     }
@@ -408,9 +415,9 @@ async fn seal_next_shared_batch(
 async fn transfer_shared_batch(leader: &Leader, outbox_key: &AuxKey, number: BatchNumber, events: Addressed) -> bool {
     let parts = &leader.shared.parts;
 
-    // A row's key has a sort key (`order`) and a hash that selects its Raft group (`home`). An outbox is sorted by its
-    // namespace's name, and is stored in the group that raised its events.
+    // The sort key (`order`) of an outbox's row is the name of its namespace.
     let namespace = String::from_utf8_lossy(&outbox_key.order).into_owned();
+    // A row's `home` is a hash that selects the Raft group that stores it: here, the group that raised the events.
     let source = outbox_key.home;
 
     // The inbox's `home` is the hash of the namespace's name.

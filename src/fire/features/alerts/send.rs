@@ -90,6 +90,7 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
 
         tokio::select! {
             biased;
+            // A finished send frees its channel, so look for the next message without waiting for the tick.
             Some(_) = sender.sends.join_next() => idle_at_index = None,
             () = tokio::time::sleep(TICK) => {}
         }
@@ -187,10 +188,13 @@ impl Sender<'_> {
         let Some(channel) = cluster_settings.channels.get(key) else {
             return;
         };
+        // Pick the message that has been due the longest. One that waits for its retry is not due.
         let Some(mailbox) = next_to_send(channel, mailboxes, parts.trusted_clock.best_ms()) else {
             return;
         };
 
+        // A channel is suspended, for example, while an operator has put callbacks on hold. And if the result could not
+        // be recorded, the message would be sent again and again.
         let is_within_rate = channel_state.pacer.allows(channel.pace(), parts.clock.monotonic_ms());
         if is_within_rate && !is_channel_suspended(cluster_settings, mailboxes) && can_record_send_result(leader) {
             let sending = send(leader.clone(), key.to_owned(), channel.clone(), mailbox.clone());
@@ -249,8 +253,8 @@ impl Sender<'_> {
         });
     }
 
-    /// Composes the alert messages that are due, and clears outdated send failures. Returns the updated mailboxes,
-    /// each of which holds one rule's unsent events for one channel. Mailboxes of deleted rules are left out.
+    /// Combines the events of each mailbox into a message if one is due, and clears outdated send failures. A mailbox
+    /// holds one rule's unsent events for one channel. Returns the updated mailboxes, except those of deleted rules.
     async fn refresh_mailboxes(&mut self) -> Result<Vec<Mailbox>, StoreError> {
         let leader = self.leader;
         let store = leader.group.store();
@@ -262,7 +266,8 @@ impl Sender<'_> {
         let rules = leader.rules()?;
         let at_ms = leader.shared.parts.trusted_clock.best_ms();
         let cluster_settings = leader.shared.directory();
-        // A message may be delayed to collect more events. Once its mailbox is empty, the next delay starts afresh.
+        // `is_message_due` may delay a message for a limited time, to collect more events. Reset that time for the
+        // mailboxes that have no events waiting.
         self.forget_delays_of_empty_mailboxes(&rows);
 
         let mut proposals = Vec::new();
@@ -380,6 +385,7 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
     let parts = &leader.shared.parts;
     // A panic here is reported as a fault of the node, which would otherwise look healthy and send nothing.
     let _guard = parts.failure.on_panic("sending an alert");
+    // The caller only picks mailboxes that have a message.
     let Some(message) = &mailbox.message else { return };
 
     let result = parts.messenger.send_with_receipt(&channel_key, &channel, message).await;
@@ -397,6 +403,7 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
         can_record_giving_up: all_nodes_support_close(&leader),
     };
     let op = attempt.op_for_result(result);
+    // If this write fails, the message stays in the mailbox and is sent again.
     leader.propose(op).await;
 }
 
@@ -466,7 +473,8 @@ impl SendAttempt<'_> {
         let rule = self.message.rule.as_str();
         let (failure, reason_to_give_up) = assess_failure(self.mailbox, self.channel, error, self.at_ms);
 
-        // While a node of an older release could not read such a record, every failure is retried.
+        // Older releases cannot read the operation that gives a message up (closes it). So every failure is retried
+        // until all nodes are upgraded.
         if self.can_record_giving_up
             && let Some(reason) = reason_to_give_up
         {

@@ -322,8 +322,8 @@ pub(super) fn recurring_tasks() -> Facet {
 /// Returns the log operation that raises time-based alerts for the task, or `None` if no rule has anything new to
 /// report.
 fn alert_op_for(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Result<Option<AlertOp>, StoreError> {
-    // Note whether the task has a request in flight before reading the stored state. In the other order, a request that
-    // ends between the two reads would show up in neither.
+    // `observation` says whether the task has a request in flight. Take it before reading the stored state. Otherwise a
+    // request that ends in between would be seen neither as in flight nor as finished.
     let observation = observe_task(leader, key, at_ms);
     let store = leader.group.store();
     let Some(state) = store.state(key)? else {
@@ -367,11 +367,11 @@ fn has_request_in_flight(leader: &Leader, key: TaskKey) -> bool {
     window.with(|window| window.has_begun(key)) == Some(true)
 }
 
-/// Returns a log operation that makes each replica check the task's `no_success_for` rules at once, if the task is
-/// scheduled too rarely for its work.
+/// Returns a log operation that raises the task's `no_success_for` alerts at once, if it has gone too long without a
+/// success and is scheduled too rarely for its work.
 ///
-/// For example, a task exports one day (its period) per run, but an edit has made it run weekly. The usual check would
-/// not alert before the next due time, although days go unprocessed meanwhile.
+/// For example, a task exports one day (its period) per run, but an edit has made it run weekly. Such alerts normally
+/// wait for the task's next due time, but here days would go unprocessed meanwhile.
 fn alert_op_if_scheduled_too_rarely(
     leader: &Leader,
     rules: &RuleSet,
