@@ -70,6 +70,8 @@ async fn report(
 ///
 /// `sees_cluster` means that the caller has access to all namespaces. Such a caller gets all of the cluster's problems,
 /// with the names of the nodes. Other callers get only the problems that stop their tasks.
+///
+/// `visibility` decides whether a failing alert channel's finding may quote the reply of its service.
 pub(crate) async fn build_health_report(
     api: &ApiState,
     only_namespace: Option<&str>,
@@ -101,12 +103,13 @@ struct ReportInputs {
 impl ReportInputs {
     /// Reads all inputs concurrently. `sees_cluster` means that the caller has access to all namespaces.
     async fn read(api: &ApiState, only_namespace: Option<&str>, sees_cluster: bool, visibility: UrlVisibility) -> Self {
+        // The directory holds the cluster's replicated settings, such as alert rules and calendars.
         let known_directory = api.directory.known();
         let is_directory_loaded = known_directory.is_some();
         let directory = known_directory.unwrap_or_default();
 
-        // During a rolling restart, an operator stops the next node as soon as the report is clean. So for such a
-        // caller, the cached status of the cluster is not good enough.
+        // During a rolling restart, an operator stops the next node as soon as the report is clean. A cached status
+        // could be clean by mistake, so a caller with `sees_cluster` gets a fresh one.
         let read_fresh_status = OptionFuture::from(sees_cluster.then(|| api.cluster.named_status()));
         let (unfinished_work, fresh, cached, node_reports, calendar_and_channel_findings) = join5(
             api.health.work(only_namespace),
@@ -140,6 +143,8 @@ impl ReportInputs {
         let problems = self.cluster.visible_problems(directory);
         let mut findings = check_cluster(api, directory, status, problems, sees_cluster);
         findings.extend(merge_node_findings(status, self.findings_by_node, sees_cluster));
+
+        // Settings that differ between nodes are expected while the nodes are restarted one by one.
         let is_rolling_restart = has_recently_started_node(status);
         let node_names = api.cluster.names();
         findings.extend(settings::findings(
@@ -159,7 +164,7 @@ impl ReportInputs {
         findings.extend(self.calendar_and_channel_findings);
         findings.extend(check_flows(directory, &self.cluster.cached));
 
-        // Without the directory, all alert rules would seem to be missing.
+        // The alert rules are stored in the directory. If that is not loaded, they would all seem to be missing.
         if self.is_directory_loaded {
             let namespaces = &self.unfinished_work.namespaces;
             add_gaps_in_alerting(api, directory, namespaces, sees_cluster, &mut findings);
@@ -243,8 +248,8 @@ fn has_recently_started_node(status: &ClusterStatus) -> bool {
         .any(|node| node.alive && node.since_secs < SETTINGS_GRACE_SECS)
 }
 
-/// Adds a finding for each thing that no alert rule covers, because nobody would hear of trouble there. That can be one
-/// of the `namespaces`, overdue work that is in `findings` already, or the cluster itself.
+/// Adds findings for trouble that would raise no alert: in any of the `namespaces` that has no alert rule, in overdue
+/// work that no rule reports, and in the cluster itself. The overdue work is taken from `findings`.
 ///
 /// `sees_cluster` is whether the caller may see findings about the cluster as a whole.
 #[inline]
@@ -301,13 +306,13 @@ fn merge_node_findings(
             continue;
         };
 
-        let name = node_label(node_id, sees_cluster);
+        let label = node_label(node_id, sees_cluster);
         for mut finding in reported {
             if !sees_cluster && finding.namespace.is_none() {
                 continue;
             }
 
-            finding.message = format!("{} (on {name})", finding.message.trim_end_matches('.'));
+            finding.message = format!("{} (on {label})", finding.message.trim_end_matches('.'));
             finding.name = sees_cluster.then(|| node_id.clone());
             // Without node ids, the findings of several nodes can be identical.
             if !findings.contains(&finding) {
@@ -327,6 +332,7 @@ fn check_cluster(
     visible_problems: Vec<ClusterProblem>,
     sees_cluster: bool,
 ) -> Vec<HealthFinding> {
+    // A Raft group without a leader runs none of its tasks. While there is one such group, all problems are critical.
     let is_leaderless = status.groups.iter().any(GroupStatus::is_leaderless);
     let severity = if is_leaderless {
         FindingSeverity::Critical
@@ -366,7 +372,8 @@ fn add_zone_and_backup_findings(
     status: &ClusterStatus,
     findings: &mut Vec<HealthFinding>,
 ) {
-    // If the summary is one of the cluster's problems, the report has it already.
+    // The summary says which zone outages the cluster would survive. If it is also one of the cluster's problems, the
+    // report has it already.
     if let Some(summary) = zone_summary(status)
         && !status.problems.contains(&summary)
     {
@@ -409,6 +416,7 @@ async fn check_calendars_and_channels(
     only_namespace: Option<&str>,
     visibility: UrlVisibility,
 ) -> Vec<HealthFinding> {
+    // A channel gets messages only through alert rules, so only a namespace with rules can have a failing channel.
     let mut namespaces = BTreeSet::new();
     for key in directory.rules.keys().chain(directory.calendars.keys()) {
         let (namespace, _) = parts_of(key);
@@ -443,6 +451,7 @@ async fn check_calendars(api: &ApiState, directory: &Directory, namespace: &str)
 
         let mut finding = HealthFinding::new(FindingKind::Calendar, Some(namespace), warning);
         finding.name = Some(name.to_owned());
+        // For a calendar, `since` holds the last date that it covers, which may be in the future.
         let last_day = runs_out_after(&calendar.days, now_ms);
         finding.since = last_day.map(utc_midnight);
 
@@ -478,6 +487,7 @@ async fn check_channels(api: &ApiState, namespace: &str, visibility: UrlVisibili
 
     let mut findings = Vec::new();
     for delivery in redacted_for(deliveries, visibility) {
+        // A delivery is the state of one rule's messages to one channel. Both values are `None` unless it is failing.
         let Some(message) = delivery.problem() else { continue };
         let Some(failure) = delivery.failure else { continue };
 
@@ -503,6 +513,7 @@ fn check_flows(directory: &Directory, cached_view: &Observation) -> Vec<HealthFi
     }
 
     for (key, activity) in &cached_view.flows {
+        // The circuit breaker opens when the receiver does not respond.
         if activity.breaker == Breaker::Open {
             findings.push(flow_finding(key, "unresponsive", "flow show"));
         }

@@ -182,12 +182,14 @@ async fn resume_firing(
 
     if query.overdue == Some(OverduePolicy::Fail) {
         let directory = directory::known(&api)?;
+        // `firing_held_ms` is when the hold began. It is `None` if runs are not on hold.
         if let Some(held_since_ms) = directory.firing_held_ms {
             let fail_overdue_runs = edit_that_fails_overdue_runs(&directory, held_since_ms, api.clock.wall_ms());
             edit(&api, timeout, fail_overdue_runs).await?;
         }
     }
 
+    // End the hold last, because the overdue runs would otherwise start before they could be failed.
     let end_hold = Edit::HoldFiring(None);
     edit(&api, timeout, end_hold).await?;
     Ok(Json(FiringResumed { firing_held: false }))

@@ -180,7 +180,7 @@ async fn send_cancel(api: &ApiState, timeout: Option<Duration>, request: CancelR
         Ok(Some(revision)) => Ok(revision),
         Ok(None) => Err(nothing_to_cancel_error(run_id)),
         Err(failed) => {
-            // The error says that the task was not "changed".
+            // "changed" is the verb for messages such as "the task was not changed".
             let wording = error_wording_with_advice("changed", retry_advice.to_owned());
             Err(wording.error(failed))
         }
@@ -238,6 +238,7 @@ async fn report(
     let result = forward_report(&api, &token, request).await;
 
     let label = match &result {
+        // The job had already ended in another way, so the report has changed nothing.
         Ok(response) if response.late => "late",
         Ok(response) if response.cancel => "cancelled",
         Ok(_) => "ok",
@@ -347,7 +348,8 @@ async fn store_report(
     if has_sender_details {
         match jobs.calls.report_by(sender, ticket, report.clone()).await? {
             Some(response) => return Ok(ReportResult::Handled(response)),
-            // Some node is too old for the details. Go on without them only if that is safe.
+            // `None` means that some node is too old for the details, and that nothing was stored. Send the report
+            // without them only if that is safe.
             None if needs_details_to_prevent_double_run(&sender) => return Ok(ReportResult::NeedsUpgrade),
             None => {}
         }
@@ -369,10 +371,11 @@ fn needs_details_to_prevent_double_run(sender: &ReportSender) -> bool {
 }
 
 /// Checks the signature and expiry of the `token` in a long job's report URL. Returns the ticket in it, which
-/// identifies the job's attempt, and a sender that records whether the job began before a restore.
+/// identifies the job's attempt, and what the URL reveals about the worker that sent the report.
 fn verify_report_url(api: &ApiState, token: &str) -> Result<(JobTicket, ReportSender), ApiError> {
     let jobs = &api.jobs;
 
+    // A job can outlive a restore from a backup. Its URL was then signed by the cluster that made the backup.
     let own_ticket = jobs.ticket_signed_by_this_cluster(token);
     let Some(ticket) = own_ticket.or_else(|| jobs.ticket_signed_before_restore(token)) else {
         return Err(ApiError::new(
@@ -409,6 +412,7 @@ fn hash_claimant(given: Option<&str>) -> Result<Option<u128>, ApiError> {
 /// prints its environment would otherwise show it to everyone who reads an alert.
 fn validate_report(request: ClaimedReport, token: &str) -> Result<StoredReport, ApiError> {
     let has_succeeded = match request.status {
+        // A heartbeat has no outcome yet.
         ReportStatus::Running => None,
         status => Some(status == ReportStatus::Succeeded),
     };

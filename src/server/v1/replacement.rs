@@ -183,15 +183,16 @@ impl Replacement {
         let now_ms = api.clock.wall_ms();
         let parsed = read::replacement(&self.json.bytes, id.namespace(), now_ms);
 
-        // A parse error is not final yet: the body may be invalid only because it lacks a stored field. So
-        // `fields_to_keep` gets the result of parsing, whether good or bad.
+        // A parse error is not final yet. For example, a body with `needs` is invalid without `period`, but may become
+        // valid once the stored `period` is filled in.
         let body = &*self.text();
-        // `knows` needs the body because, for some older clients, only the body reveals which fields they know.
+        // For some older clients, only the body reveals which fields they know.
         let kept_fields = fields_to_keep(body, &parsed, |field| self.client.knows(field, body));
 
         if !kept_fields.is_empty()
             && let Some(stored) = read_stored_definition(api, self.timeout, id).await?
         {
+            // Parse the body again, with the stored values of those fields filled in.
             let (definition, note) = keeping(&kept_fields, body, &stored, id.namespace(), now_ms)?;
             return Ok((definition, note));
         }

@@ -189,6 +189,7 @@ async fn put<R: ApiResource>(
     // The response shows the resource, and who manages it if it has an owner.
     let mut body = request.response_with_owner(&edited_directory, &request.name, new_version);
 
+    // A dry run changes nothing, so it has no change to record in the audit log.
     let audit_change = if query.dry_run == Some(true) {
         add_predicted_effects(new_version, &request, &mut body).await?;
         None

@@ -47,10 +47,12 @@ async fn list(
     Query(paging): Query<PageQuery>,
 ) -> Result<Page<Json<RunPage>>, ApiError> {
     let selection = parse_filter(&namespace, &filter)?;
+    // A page token is valid only for the same cluster and selection.
     let token_scope = format!("runs {:x} {selection:?}", api.cluster.id());
     let tokens = PageTokens::new(&api, token_scope);
     let from = match paging.token() {
         Some(token) => tokens.read(token, |position| URL_SAFE_NO_PAD.decode(position).ok())?,
+        // An empty position starts the first page.
         None => Vec::new(),
     };
 
@@ -77,9 +79,10 @@ async fn list(
     Ok(Page(Json(page), link))
 }
 
-/// Validates the query's filter, and converts it to the form in which the groups read their runs.
+/// Validates the query's filter, and converts it to the form that is sent to each Raft group.
 fn parse_filter(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, ApiError> {
     let kind = match (filter.status, filter.verdict) {
+        // `status` defaults to `finished`. Only a finished run has a verdict, such as `failed`.
         (None | Some(RunStatus::Finished), verdict) => RunKind::Finished(verdict),
         (Some(RunStatus::Running), None) => RunKind::Running,
         (Some(RunStatus::Retrying), None) => RunKind::Retrying,
@@ -131,13 +134,12 @@ struct RunFacts {
 
 impl RunFacts {
     /// Extracts the same set of facts from a finished run or from one in progress.
-    ///
-    /// A run's `fire` is the key that identifies it within its task. `id_revision` is the revision of the task from
-    /// which the run's public id is computed.
     fn of(stage: RunStage) -> Self {
         match stage {
             RunStage::Finished(outcome) => Self {
+                // `fire` identifies the run within its task.
                 key: outcome.fire,
+                // The run's public id is computed from this revision of the task.
                 id_revision: outcome.id_revision(),
                 attempts: outcome.attempts,
                 status: RunStatus::Finished,

@@ -86,7 +86,7 @@ fn bucket_for_each_step(range: &Period, counted: &Buckets) -> Vec<StatsBucket> {
     buckets
 }
 
-/// Determines the time range in which to count runs, and the length of its steps.
+/// Determines the time range in which to count runs, and the length of its steps. Each step gets its own counts.
 ///
 /// The requested range is widened to whole minutes, and then limited to the time for which runs are kept.
 fn resolve_range(namespace: &Namespace, query: &StatsQuery, now_ms: u64) -> Result<Period, ApiError> {
@@ -115,6 +115,7 @@ fn resolve_range(namespace: &Namespace, query: &StatsQuery, now_ms: u64) -> Resu
         None => HOUR_MS,
     };
 
+    // This `Period` is only the range to count. It is unrelated to the periods that a task processes.
     Ok(Period {
         namespace: namespace.to_string(),
         since_ms,

@@ -183,8 +183,9 @@ async fn replace(
         &body.json.bytes,
     );
 
-    // An older `xcron apply` may remove a field only after a dry run has shown it that removal. The dry run sets a mark
-    // in the revision that it returns, and the client confirms by sending that revision as its condition.
+    // An older `xcron apply` must confirm the removal of a field, which takes two requests:
+    // 1. Its dry run shows the removal, and returns the task's revision with a mark (a high bit) set.
+    // 2. Its real write sends that marked revision back as its condition.
     let removal_confirmation = body.removal_confirmation();
 
     let (definition, kept_fields_note) = body.parse_keeping_unknown_fields(&api, &id).await?;
@@ -271,8 +272,8 @@ static DELETE: Operation = Operation {
     ..Operation::delete("/v1/tasks/{id}")
 };
 
-/// Deletes a task, and reports in `fired` whether its callback was sent before the delete. With `if_unsent`, the delete
-/// is refused if it was. A dry run only previews the delete.
+/// Deletes a task, and reports in `fired` whether its callback had already been sent. With `if_unsent`, a task whose
+/// callback has been sent is not deleted. A dry run only previews the delete.
 async fn delete(
     State(api): Shared,
     Context { timeout, .. }: Context,
@@ -379,12 +380,12 @@ async fn apply_edit(
         .await;
     }
 
-    // The response has notes that warn of likely mistakes, and of unexpected effects on the task's runs. Those about
-    // the definition are begun now, because the write consumes it. The others are added after the write.
+    // The response has notes that warn of likely mistakes, and of unexpected effects on the task's runs. Collect the
+    // mistakes now, because the write consumes `intent`.
     let mut notes = ResponseNotes::before_write(api, &id, &intent);
     let is_timer_restart = restarts_timer(&intent);
 
-    // Every edit needs a key, by which `read_notes_on_runs` recognises it in the task's state.
+    // Use a key even if the client sent none: `read_notes_on_runs` finds this edit in the task's state by its key.
     let idempotency_key = idempotency_key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
     let written = write(
         api,
@@ -514,6 +515,7 @@ async fn read_notes_on_runs(
 ) -> Vec<String> {
     let view = match read_task(api, timeout, id.clone()).await {
         Ok(view) => view,
+        // The task has been removed since the edit, so there are no runs to warn about.
         Err(error) if error.code == Code::TaskNotFound => return Vec::new(),
         Err(_) => return vec![EFFECT_ON_RUNS_UNKNOWN_NOTE.to_owned()],
     };

@@ -21,7 +21,7 @@ pub(super) fn namespaces_without_rules(directory: &Directory, namespaces: &BTree
 
 /// Returns a finding for each namespace with overdue work that none of its own alert rules reports.
 ///
-/// The rules that cover the whole cluster send these findings, so that somebody still hears of that work.
+/// These findings can trigger the operator's cluster-wide alert rules, so that somebody still hears of that work.
 pub(super) fn unreported_overdue_work(directory: &Directory, findings: &[HealthFinding]) -> Vec<HealthFinding> {
     // If there are no rules at all, the health report already says so for each namespace.
     if directory.rules.is_empty() {
@@ -66,6 +66,7 @@ fn is_reported_by_a_rule(directory: &Directory, namespace: &str, overdue: &Healt
 /// Returns a note if no alert rule sends the cluster's problems to a channel. Returns `None` if there are no rules at
 /// all, because the report then says so for each namespace.
 pub(super) fn unmonitored_cluster(directory: &Directory) -> Option<HealthFinding> {
+    // The cluster's problems are sent as incidents, so a channel that gets only digests of events does not count.
     let is_covered = directory.rules.iter().any(|(key, rule)| {
         let (namespace, _) = parts_of(key);
         rule.covers_cluster(namespace) && has_incident_channel(directory, namespace, rule)

@@ -35,7 +35,7 @@ const SHOULD_MATCH: &[&str] = &[
 ];
 
 /// Returns findings for settings that differ between nodes, and for guessable secrets. The findings quote no values,
-/// because a `read` token may see them.
+/// because even a caller with read-only access may see the report.
 ///
 /// During a rolling restart a difference is only a note, so that a script can go on to the next node.
 pub(super) fn findings(
@@ -83,6 +83,7 @@ fn guessable_key_finding(nodes: &[(&str, &NodeSettings)], file: &str) -> Option<
         return None;
     }
 
+    // A key that is not in use is retired: it only decrypts old data.
     let advice = if is_in_use {
         PEM_WARNING
     } else {
@@ -131,6 +132,7 @@ fn disagreement_finding(nodes: &[(&str, &NodeSettings)], key: &str, is_rolling_r
     let must_match = MUST_MATCH.contains(&key);
     let is_warning = must_match && !is_rolling_restart;
     let mut finding = finding(message, is_warning);
+    // This cause makes the summary of `xcron check` show the finding in full, even if it is only a note.
     finding.cause = must_match.then(|| "settings".to_owned());
     Some(finding)
 }

@@ -57,6 +57,7 @@ pub(super) async fn send(
         ));
     };
 
+    // `kept` is false if the leader has discarded the output, for example because the job is no longer running.
     let mut receipt = OutputReceipt::default();
     receipt.kept = is_kept;
     Ok(Json(receipt))

@@ -44,6 +44,7 @@ async fn count(
 
     let mut counts = TaskCounts::default();
     let count_task = |view: TaskView| {
+        // The scan has applied the filter already. But a list by due time also omits tasks, such as paused ones.
         if would_be_listed(&filter, &view) {
             counts.total += 1;
             *counts.health.entry(view.state.health().to_string()).or_default() += 1;

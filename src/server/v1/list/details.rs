@@ -21,8 +21,10 @@ use xcron_types::v1::TaskInfo;
 const HISTORY_TIME: Duration = Duration::from_secs(1);
 const HISTORIES_AT_ONCE: usize = 32;
 
-/// Reads the latest outcomes of each task from its history, oldest first. An entry is `None` if the outcomes in the
-/// task's state are enough, or if the history could not be read.
+/// Reads as many of each task's latest outcomes as the client asks for in `details`, from the task's history.
+///
+/// Returns one entry for each of `views`, with its outcomes sorted oldest first. An entry is `None` if the client asks
+/// for no outcomes beyond the few in the task's state, or if the history could not be read.
 pub(super) async fn read_outcomes(
     api: &ApiState,
     views: Vec<&TaskView>,

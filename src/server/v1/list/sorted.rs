@@ -42,7 +42,8 @@ pub(super) async fn by_name(api: &ApiState, filter: &Filter, from: (String, Task
     read_sorted_page(api, filter, from, page_size, sort_key, position).await
 }
 
-/// Returns the page of tasks with the lowest sort keys from `from` on. Holds only one page in memory during the scan.
+/// Returns the page of tasks that starts at the sort key `from`. Scans all tasks that match the filter, but holds only
+/// one page in memory.
 ///
 /// Omits the tasks for which `sort_key_of` returns `None`. `to_position` converts a sort key for use in a page token.
 async fn read_sorted_page<P: Ord>(

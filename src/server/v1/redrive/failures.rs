@@ -113,7 +113,8 @@ pub(super) async fn search(
     let is_wanted = |failure: &FailedFire| {
         let is_being_retried = failure.is_redriven;
         let is_selected = filter.includes(failure) && !is_being_retried && accepts(&failure.outcome);
-        // A read returns all failures of its first task at that time. Skip those that the previous page had.
+        // A read starts at a time and a task, but several failures can share both. The previous page may have ended
+        // among them, so skip those before `start`.
         is_selected && FailurePosition::of(failure) >= *start
     };
 

@@ -158,6 +158,7 @@ impl BulkRetry<'_> {
                 Ok(found) => found,
                 Err(unreadable_group) => {
                     page.unreadable_groups.push(unreadable_group);
+                    // The response reports this group as unreadable, and the next page skips the rest of it.
                     return Some(from.next_group());
                 }
             };
@@ -244,7 +245,8 @@ impl BulkRetry<'_> {
     /// Turns a run that waits for its next attempt into a candidate for the bulk retry. `task_position` is the cursor
     /// of the run's task, from which a later request can resume.
     ///
-    /// Returns `None` if the run is not waiting, was due too late for the filter, or has been retried already.
+    /// Returns `None` if the run is not waiting, was due at or after the request's `until`, or has been retried since
+    /// the bulk retry began.
     fn candidate_from_waiting_run(
         &self,
         TaskView { task, state }: &TaskView,
@@ -286,19 +288,19 @@ impl BulkRetry<'_> {
         was_attempted || self.remembers_retry_key(state, run_id)
     }
 
-    /// Returns why a waiting run must not be retried, if there is a cause. `reason` is why its last attempt failed.
+    /// Returns why the bulk retry must leave out a run that waits for its next attempt, or `None` if it may retry it.
     fn cause_to_omit_waiting_run(
         &self,
         state: &TaskState,
         run: &LiveFire,
-        reason: Reason,
+        last_failure_reason: Reason,
         last_attempt: Option<&AttemptRecord>,
     ) -> Option<OmissionCause> {
         if last_attempt.is_some_and(|last| last.at_ms < self.filter.since_ms) {
             return Some(OmissionCause::BeforeSince);
         }
         // A job that has gone silent may still have done its work.
-        if reason == Reason::HeartbeatLost && !self.includes_runs_in_doubt() {
+        if last_failure_reason == Reason::HeartbeatLost && !self.includes_runs_in_doubt() {
             return Some(OmissionCause::InDoubt);
         }
         let is_held_by_paused_task = state.is_held(run);

@@ -65,6 +65,7 @@ impl Progress {
     fn parse(text: &str) -> Option<Self> {
         let (began_ms, rest) = text.split_once('.')?;
         let (key, stage) = rest.split_once('.')?;
+        // The stage is where to resume: `f` for the failures or `w` for the waiting runs, then a position among them.
         let stage = match stage.split_once('.')? {
             ("f", position) => ResumePoint::InFailures(FailurePosition::parse(position)?),
             ("w", cursor) => ResumePoint::InWaitingRuns(cursor.parse().ok()?),
@@ -100,6 +101,7 @@ async fn retry(
     let writes = RunWrites {
         timeout,
         key: Some(progress.key),
+        // With a note, the writes would close the failures instead of retrying them.
         note: None,
     };
     let bulk_retry = BulkRetry {
@@ -157,8 +159,8 @@ fn batch_len(runs: &[Candidate]) -> usize {
     end.unwrap_or(runs.len())
 }
 
-/// Retries `runs` concurrently, as one step of `bulk_retry`. Adds each run to one list of the response:
-/// `fires` (retried), `omitted` or `refused`.
+/// Retries `runs` concurrently, as one step of `bulk_retry`. The response lists them under `fires` (retried),
+/// `omitted` (not tried) or `refused` (tried, but with an error). A dry run lists them without retrying any.
 async fn retry_batch(bulk_retry: &BulkRetry<'_>, runs: &[Candidate], response: &mut RetryRunsResponse) {
     let mut selected = Vec::new();
     let mut ids = Vec::new();
@@ -221,6 +223,7 @@ fn page_tokens<'a>(api: &'a ApiState, wanted: &Wanted, request: &RetryRunsReques
 fn add_result(response: &mut RetryRunsResponse, run: &Candidate, result: Result<(), ApiError>) {
     let run = run.to_response();
     match result {
+        // The API calls runs "fires". This list has the ones that were retried.
         Ok(()) => response.fires.push(run),
         // These errors are not reported, because nothing is left to retry. Either a later run covers this run's work,
         // or the run or its task has changed since it was read.

@@ -38,8 +38,8 @@ impl RunWrites {
     pub(super) async fn send(&self, api: &ApiState, runs: Vec<(TaskId, FireId)>) -> Vec<Result<(), ApiError>> {
         let wording = error_wording(if self.note.is_some() { "resolved" } else { "redriven" });
 
-        // Write only one run of each task at a time. Concurrent writes to a task's record of its periods would
-        // conflict, and have to be repeated.
+        // Write only one run of each task at a time. A task may record which periods (such as days) it has processed.
+        // Concurrent writes to that record would conflict, and have to be repeated.
         let task_locks: BTreeMap<_, _> = runs.iter().map(|(task, _)| (task.key(), Mutex::new(()))).collect();
 
         let writes = runs.into_iter().map(async |(task, run)| {
