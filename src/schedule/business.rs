@@ -507,7 +507,7 @@ impl RunDayResolver<'_> {
     /// `is_allowed` says whether it allows them at `second_of_day`.
     fn next_possible_change(&self, day: Day, second_of_day: i64, is_allowed: bool) -> i64 {
         // If Monday is declared a holiday at noon, only its afternoon runs move to Tuesday. Both days then change at
-        // noon. So an edit's time of day is a possible change on every day, and so is midnight.
+        // noon. So on any day, the result may change at an edit's time of day as well as at midnight.
         if !self.edits.is_empty() {
             return self.next_split_by_edit(second_of_day).unwrap_or(DAY);
         }
@@ -517,7 +517,7 @@ impl RunDayResolver<'_> {
             return DAY;
         }
 
-        // There is no run today, so skip ahead to the next day with one. Testing second 0 answers for a whole day.
+        // There is no run today, so skip ahead to the next day with one. It is enough to test each day's start.
         let days_to_next_run = (1..LOOKAHEAD_DAYS).find(|ahead| self.allows_run_at(day.plus_days(*ahead), 0));
         DAY * days_to_next_run.unwrap_or(LOOKAHEAD_DAYS)
     }

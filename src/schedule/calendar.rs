@@ -320,7 +320,7 @@ impl Calendar {
         }
 
         // A change that is further away moves no recent run, but can alter a date in a callback, such as "ten business
-        // days ago". Keep a copy for callbacks only, which searches for due times ignore.
+        // days ago". Keep a copy for callbacks, and mark it as affecting no due time.
         let days_that_callbacks_use = edit_day - RECENT_DAYS..=edit_day + RECENT_DAYS;
         if self.days.differs_within(new, days_that_callbacks_use) {
             return Some(self.snapshot(edit_ms, AFFECTS_NO_DUE_TIME));

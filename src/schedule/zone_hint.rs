@@ -46,7 +46,7 @@ fn suggestion(name: &str) -> Option<String> {
         return Some(windows.tzdb_id().to_owned());
     }
 
-    // For example, `America/New York` gives `new_york`, and `Etc/GMT+8` gives `gmt+8`.
+    // The last part is not always a city: `America/New York` gives `new_york`, but `Etc/GMT+8` gives `gmt+8`.
     let last_part = city_of(name);
     if let Some((_, zone)) = ALIASES.iter().find(|(names, _)| names.contains(&last_part.as_str())) {
         return Some((*zone).to_owned());

@@ -448,8 +448,8 @@ impl Limiter {
     /// Chooses the next load limit from the latest `round` of measurements, so that requests finish well within their
     /// timeout.
     ///
-    /// The load is the number of requests in flight, weighted so that one with a long timeout counts less.
-    /// `request_weight` is the load of one request.
+    /// The load is the summed weight of the requests in flight, and `request_weight` is the weight of one. A request
+    /// with a long timeout weighs less.
     fn next_load_limit(&self, round: &RoundSummary, request_weight: u64) -> u64 {
         // Response times are in thousandths of the timeout. A queue delays every request, so judge it by the quickest.
         let is_queue_too_long = self.is_target_queueing && round.quickest_response > THIRD_OF_TIMEOUT;
@@ -491,8 +491,8 @@ impl Limiter {
     /// For example, a target with a short queue finishes 16 requests a second, and the timeout is 10 s. It is allowed
     /// the 40 requests that it finishes in a quarter of the timeout. A target without a queue gets a larger fraction.
     fn load_limit_for_healthy_target(&self, round: &RoundSummary, request_weight: u64) -> u64 {
-        // The target queues requests, but has kept up, so its queue is short. Raise the load by at least 1/16, to
-        // discover any spare capacity.
+        // The target queues requests, but has kept up, so its queue is short. Allow at least 1/16 more than its
+        // recent load, to discover any spare capacity.
         if self.is_target_queueing {
             let recent_load = self.load_limit.min(round.peak_load);
             let slightly_more = recent_load * 17 / 16;

@@ -124,7 +124,7 @@ fn combine_failures(failed: &[(SocketAddr, Failure)]) -> Failure {
         // This node ran out of file descriptors or memory, so the address might otherwise have worked.
         Fault::Lacks(LocalLimit::Files | LocalLimit::Memory) => 0,
         Fault::Failed(NoAnswer::Refused) => 1,
-        // A timeout says less than any other error from the target, so it ranks after those of the next arm.
+        // A timeout says less than any other error from the target.
         Fault::Failed(NoAnswer::ConnectTimeout) => 3,
         Fault::Failed(_) => 2,
         // Any other shortage on this node, such as a missing IPv6 route, matters only if no address could be tried.

@@ -130,8 +130,8 @@ async fn run(
     check_run_note(&request)?;
 
     let must_identify = request.identify;
-    // Every option besides `identify` concerns the period (day, week or month) that the run processes. The audit entry
-    // records those options.
+    // Every option besides `identify` concerns the period that the run processes, such as a day or a month. The audit
+    // entry records those options.
     let (audit_change, intent) = if has_period_options(&request) {
         (Some(Change::of("run", &request)), Intent::RunPeriod(request))
     } else {

@@ -34,7 +34,7 @@ pub(super) fn rotate(path: &Path, bytes_max: u64) -> io::Result<()> {
 /// first, so that a busy caller cannot push out the entries of the others.
 fn merge(files: [&Path; 2], merged: &Path, bytes_max: u64) -> io::Result<()> {
     let share_sizes = bytes_per_share(files)?;
-    // For example, to fit shares of 10, 50 and 90 bytes into 100, the cap is 45.
+    // All shares get the same cap. For example, to fit shares of 10, 50 and 90 bytes into 100, the cap is 45.
     let share_bytes_max = fair_cap(share_sizes.values().copied().collect(), bytes_max);
     let largest_share = name_of_largest_share(&share_sizes);
 
