@@ -107,8 +107,6 @@ struct RunQuery {
 
 impl Args {
     /// The queries to send, in display order. By default, a few running and retrying runs precede the finished ones.
-    ///
-    /// `since` and `until` are the two time flags as timestamps.
     fn queries_by_status(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> Vec<RunQuery> {
         let mut queries = Vec::new();
 
@@ -130,7 +128,7 @@ impl Args {
         queries
     }
 
-    /// Builds the API's filter from the command's flags. `since` and `until` are the two time flags as timestamps.
+    /// Builds the API's filter from the command's flags. `since` and `until` are `--since` and `--until` as timestamps.
     fn filter_from_flags(&self, since: Option<Timestamp>, until: Option<Timestamp>) -> RunFilter {
         // `--status` takes either a run's stage, such as `running`, or the verdict of a finished run, such as `failed`.
         // The API has a separate field for each, so try to parse the word as both. Without the flag, both parses fail,
@@ -251,7 +249,7 @@ impl Args {
     /// `xcron runs --failed`: prints the failed runs that still need to be retried or resolved.
     async fn list_open_failures(&self, api: &Api, since: Option<Timestamp>) -> anyhow::Result<()> {
         let mut request = api.sdk().list_open_failures(&FailedFilter {
-            // This field has no effect, because the list has only failed runs.
+            // The node ignores this field.
             verdict: Some(FailedVerdict::Failed),
             since,
             label: self.labels.clone(),

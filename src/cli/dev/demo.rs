@@ -149,8 +149,8 @@ async fn create_recurring_tasks(client: &Client, services: &Services, now_ms: u6
 async fn create_pipeline(client: &Client, receiver_url: &str, today: jiff::civil::Date) -> anyhow::Result<()> {
     let end_of_last_month = today.first_of_month().yesterday()?;
     let start_of_last_month = end_of_last_month.first_of_month();
-    // A task's `period` is the day or month that each run processes. `catch_up` limits how many past periods start
-    // at once, and must cover every day since the start of last month.
+    // A task's `period` is the day or month that each run processes. `catch_up` limits how many periods one due time
+    // may start, so it must cover every day since the start of last month.
     let daily = json!({"unit": "day", "first": start_of_last_month.to_string(), "catch_up": 100});
     let monthly = json!({"unit": "month", "first": end_of_last_month.strftime("%Y-%m").to_string()});
     let banks = json!({"tasks": ["bank-a", "bank-b"]});

@@ -385,7 +385,7 @@ impl Report {
 
     /// Warns of the tasks that the node has not brought back, and says how to get them anyway.
     fn warn_of_tasks_left_deleted(&self) {
-        // These tasks were edited between the export and their delete, so the exported definition is outdated.
+        // These tasks were edited or created again after the export, so the exported definition is outdated.
         warn_if_any(
             self.count_of(UndeleteResult::Changed),
             "tasks that were changed after the export",

@@ -356,8 +356,8 @@ fn read_from_start(file: &mut File) -> std::io::Result<String> {
 async fn bootstrap(api: &Api, join_file: &mut JoinFile, alerting: &Alerting) -> anyhow::Result<()> {
     retry_while_unavailable(async || Ok(api.sdk().init_cluster().await?)).await?;
 
-    // A new cluster cannot serve tokens at once. Wait for that with a harmless read, because a request that creates a
-    // token is not safe to repeat.
+    // A new cluster needs a moment before it can handle token requests. Poll with a read, because a request that
+    // creates a token is not safe to repeat.
     retry_while_unavailable(async || Ok(api.sdk().list_tokens().await?)).await?;
     join_file.token = new_admin_token(api, "admin").await?;
 

@@ -70,7 +70,7 @@ impl AttemptWriter {
         if let Some(report) = &attempt.report {
             self.write_report("report", report, times);
         }
-        // A late report is a final report that arrived after the run already had its outcome.
+        // A late report is a heartbeat or a final report that arrived after the job had ended.
         if let Some(report) = &attempt.late_report {
             self.write_report("late report", report, times);
         }

@@ -328,7 +328,6 @@ pub(super) async fn only_unfinished(api: &Api, id: &str, subcommand: &str) -> an
     }
 
     if runs.is_empty() {
-        // No run awaits another attempt either, but the message names only the usual kind of candidate.
         let message = format!("{id} has no open failure that waits for a retry");
         return Err(CliError::new(Exit::Conflict, message).into());
     }

@@ -289,7 +289,7 @@ fn describe_run_in_progress(task: &TaskInfo, followed: &FollowedRun<'_>) -> Opti
         return Some(describe_running_job(job));
     }
 
-    // `retrying` has no run ids, so recognise the run by its due time and its number (`retry.run`).
+    // `retrying` has no run ids, so recognise the run by its due time and by whether it is a scheduled run.
     let mut retries = task.retrying.iter();
     if let Some(retry) = retries.find(|retry| followed.resembles(retry.due_at, retry.run)) {
         return Some(format!(

@@ -97,7 +97,7 @@ impl Receive for Endpoint {
                 (202, r#"{"accepted": true}"#)
             }
             // `PERIOD` is the day that the run processes. Only the scheduled run for the late day fails, so that a
-            // manual retry succeeds. Two `None`s would match too, but the demo's task always has a `late` query.
+            // manual retry succeeds.
             ("/bank-b", _) if trigger == "schedule" && header(PERIOD) == late_period => {
                 (404, r#"{"error": "the bank has not uploaded this file yet"}"#)
             }
