@@ -277,7 +277,8 @@ fn suggest_remedy(visit: &Visit, finding: &HealthFinding, covers_several_tasks: 
     }
 }
 
-/// Suggests the finding's CLI command if the dashboard has no page for the problem. Returns `None` otherwise.
+/// Suggests the finding's CLI command for two problems that have no dashboard page: retired periods, and failures of
+/// expired tasks. Returns `None` for any other finding.
 fn suggest_command(visit: &Visit, finding: &HealthFinding) -> Option<Suggestion> {
     // A period is the day, week or month that a run processes. A task's periods are "retired" once the task is
     // deleted, or no longer has a `period` setting.

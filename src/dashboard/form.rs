@@ -219,7 +219,7 @@ impl Field {
     /// Converts the field's input to JSON text, or to `None` if it should be omitted. Most validation is left to the
     /// API.
     fn json(&self, visit: &Visit) -> Result<Option<String>, PageError> {
-        // A `HiddenTrue` field has no input element, so its value is always empty. It must still be sent, as `true`.
+        // A `HiddenTrue` field has no input element, so the browser submits no value. It is still sent, as `true`.
         let is_blank = self.value.is_empty() && self.kind != Kind::HiddenTrue;
         // For example, if the retry policy is "Custom" instead of a preset, further fields supply its value.
         let is_set_by_other_fields = self.kind == Kind::ControllingChoice && self.value == CUSTOM_OPTION;

@@ -122,7 +122,8 @@ impl Month {
     pub(crate) async fn read(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
         let times = visit.times.in_zone(zone_of(&task.definition.schedule));
 
-        // `day` is set if the visitor has asked whether the task runs on a certain date. `month` is a full date too.
+        // `day` is set if the visitor has asked whether the task runs on a certain date. `month` holds a full date,
+        // such as `2027-03-01`.
         let asked_day = date_parameter(visit, "day")?;
         let selected = asked_day.or(date_parameter(visit, "month")?);
         let first_day = selected.unwrap_or(times.today()).first_of_month();

@@ -211,8 +211,8 @@ impl<'a> Listing<'a> {
             self.add_failure_and_retry(&mut status, entry, period_state);
             status.waits_for = wait_reason(self.ledger, self.state, entry, self.now_ms);
         } else if period_state == PeriodState::Waiting {
-            // The period is due, but has no run yet. It gets one when the pause ends, or else at the task's next due
-            // time.
+            // The period is due, but has no run yet. It waits for the task's next due time or, if the task is paused,
+            // for the end of the pause.
             let is_paused = self.state.pause.is_some();
             status.waits_for = Some(wait_for(if is_paused { "pause" } else { "due_time" }));
         }

@@ -223,8 +223,8 @@ fn add_periods_without_run(
     // A new task may have to catch up on periods from before its creation. Those come due at the task's first due time.
     let new_task_first_due_ms = first_due_ms_if_new(dates, ledger, due_times.created_ms);
 
-    // If a client has postponed the task's next run, the periods are not late until that new time. 0 means that the run
-    // was not moved.
+    // If a client has postponed the task's next run, the default overdue deadline counts from the new time. 0 means
+    // that the run was not moved.
     let excused_until_ms = rescheduled_due_ms(state).unwrap_or(0);
 
     // The range also includes days off, and periods that a client has run or resolved early.

@@ -90,8 +90,9 @@ impl<'a> LedgerEditor<'a> {
     /// Accounts for the time in which a ledger was unused, after its task was re-created or got its `period` setting
     /// back.
     fn reconcile_if_back_in_use(&mut self) {
-        // Taking a ledger back into use sets `review_requested_ms`. A resume or a schedule change sets it too, which is
-        // harmless: the steps below leave out what an earlier review has handled.
+        // Taking a ledger back into use sets `review_requested_ms`, and so does a resume or a schedule change. Getting
+        // here again is harmless, because committing a review records the skipped periods and empties
+        // `runs_without_period_ms`.
         let metadata = match &self.ledger.metadata {
             Some(metadata) if metadata.review_requested_ms.is_some() => metadata.clone(),
             _ => return,
@@ -126,7 +127,7 @@ impl<'a> LedgerEditor<'a> {
 
         if self.has_room_for_entry(index) {
             let note = "The task ran without `period` when this was due, so check whether the work is done.";
-            // A period in doubt is stored as a failure with the reason `Unknown`.
+            // `insert_failed_entry` treats the reason `Unknown` as "in doubt".
             let entry = self.insert_failed_entry(index, Reason::Unknown, note.to_owned());
             self.changes.in_doubt.push(entry);
         } else {
@@ -196,8 +197,8 @@ impl<'a> LedgerEditor<'a> {
         };
         entry.note = note;
 
-        // `Unknown` means that the work may be done already. `has_reported_doubt` then prevents a retry until someone
-        // has checked. Normally a job sets that flag, but it has the same effect here.
+        // `Unknown` means that the work may be done already. `has_reported_doubt` marks the period as in doubt, so that
+        // it runs only if a client names it.
         let may_be_done = reason == Reason::Unknown;
         entry.stage = Stage::Failed(Outcome {
             has_reported_doubt: may_be_done,

@@ -321,8 +321,8 @@ impl<V: View> Decider<'_, V> {
         let first_restart_ms = countdown.first_restart_ms().unwrap_or(now_ms);
         let latest_allowed_ms = match options.max_wait_ms {
             Some(max_wait_ms) => {
-                // If the deadline has passed already, the run is due now. A run whose own due time has passed too keeps
-                // that time.
+                // If the deadline has passed already, the run is due now. If the run's own due time has passed too,
+                // the later of those two times is used instead.
                 let deadline_ms = first_restart_ms.saturating_add(max_wait_ms);
                 deadline_ms.max(countdown.earliest_due_ms(now_ms))
             }

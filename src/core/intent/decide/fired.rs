@@ -36,8 +36,8 @@ impl Sends {
 }
 
 /// Determines whether the callback of a task that is being deleted was already sent: yes, no or maybe. For a recurring
-/// task, only the run that came due last counts. For example, if an hourly task is deleted at 10:30, this current run
-/// is the one of 10:00.
+/// task, the question is about its current run, which is the one that came due last. For example, if an hourly task is
+/// deleted at 10:30, that is the run of 10:00. A long job in progress or an unfinished manual run counts too.
 ///
 /// `sends` says which runs the leader may have sent without having recorded them yet.
 pub(super) fn was_callback_sent<V: View>(
