@@ -109,7 +109,7 @@ impl From<Explanation> for WriteResponse {
     ) -> Self {
         Self {
             id,
-            // An `Explanation` comes from a dry run, which stores no revision of the task.
+            // A write responds with an `Explanation` only in a dry run, which creates no revision.
             revision: None,
             text: Some(text),
             next: Some(next),

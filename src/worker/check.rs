@@ -12,8 +12,8 @@ impl WorkerConfig {
     /// Returns a warning for each thing that the jobs need but this machine lacks: environment variables, working
     /// directories and programs.
     ///
-    /// These are only warnings, because the configuration may be meant for another machine. On a start or a reload,
-    /// only a missing variable is an error: one job's missing directory or program must not block all other jobs.
+    /// These are only warnings, because the configuration may be meant for another machine. A start or a reload fails
+    /// on a missing variable, but not on a missing directory or program: one broken job must not block all others.
     pub fn machine_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if let Err(cause) = self.check_variables() {

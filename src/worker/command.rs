@@ -265,7 +265,7 @@ fn describe_exit(exit: &Exit, stop_reason: &str) -> String {
     if exit.has_survivors {
         parts.push(SURVIVING_PROCESSES_TEXT.to_owned());
     } else if status.is_none() {
-        // No process is still running, so a missing status means that the command never started.
+        // A command that could not be killed has no status either, but it counts as a survivor above.
         parts.push("cannot start the command".to_owned());
     }
     if let Some(cause) = &exit.log_error {

@@ -226,7 +226,7 @@ impl Parser<'_> {
         let line_number = self.line(&span);
         let line_text = self.text.lines().nth(line_number - 1).unwrap_or_default();
 
-        // The line's key is `None` if it is missing, or if it might be a secret.
+        // `key` is `None` if the line has no well-formed key, or if the key might be a secret.
         let key = quotable_key(line_text);
         let hint = syntax_hint(line_text, key);
 

@@ -41,7 +41,7 @@ impl Pattern {
             .determinize_size_limit(size_limit);
         let nfa = thompson::Config::new().utf8(false).nfa_size_limit(size_limit);
         // Default to ASCII classes, because users do not expect `\d` to match the digits of other scripts.
-        // Then `.` matches any single byte, even part of a character, which is allowed only with `utf8(false)`.
+        // `.` then matches one byte, which can be part of a character. That requires `utf8(false)`.
         let syntax = syntax::Config::new().unicode(false).utf8(false);
 
         let automaton = dense::Builder::new()

@@ -248,8 +248,8 @@ fn has_recently_started_node(status: &ClusterStatus) -> bool {
         .any(|node| node.alive && node.since_secs < SETTINGS_GRACE_SECS)
 }
 
-/// Adds findings for trouble that would raise no alert: in any of the `namespaces` that has no alert rule, in overdue
-/// work that no rule reports, and in the cluster itself. The overdue work is taken from `findings`.
+/// Adds findings for what no alert rule covers: any of the `namespaces` that has no rule, overdue work in `findings`
+/// that no rule reports, and the cluster itself.
 ///
 /// `sees_cluster` is whether the caller may see findings about the cluster as a whole.
 #[inline]

@@ -371,7 +371,7 @@ fn needs_details_to_prevent_double_run(sender: &ReportSender) -> bool {
 }
 
 /// Checks the signature and expiry of the `token` in a long job's report URL. Returns the ticket in it, which
-/// identifies the job's attempt, and what the URL reveals about the worker that sent the report.
+/// identifies the job's attempt, and a `ReportSender` that says whether the URL was issued before a restore.
 fn verify_report_url(api: &ApiState, token: &str) -> Result<(JobTicket, ReportSender), ApiError> {
     let jobs = &api.jobs;
 

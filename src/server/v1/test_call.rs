@@ -449,7 +449,7 @@ fn build_attempt(
     let task_key = random_id(api, namespace).key();
     let fire_id = id_with_test_prefix(task_key, fire);
     // The generation rises with each new Raft leader. A receiver may reject a lower one than it has seen, so send the
-    // highest that the task has used.
+    // highest among the task's recorded attempts.
     let generation = highest_generation(&view.state);
 
     let body = if callback.batch_max().is_some() {

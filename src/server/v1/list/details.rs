@@ -23,8 +23,8 @@ const HISTORIES_AT_ONCE: usize = 32;
 
 /// Reads as many of each task's latest outcomes as the client asks for in `details`, from the task's history.
 ///
-/// Returns one entry for each of `views`, with its outcomes sorted oldest first. An entry is `None` if the client asks
-/// for no outcomes beyond the few in the task's state, or if the history could not be read.
+/// Returns one entry for each of `views`, with its outcomes sorted oldest first. An entry is `None` if the history
+/// would add nothing to the few outcomes in the task's state, or if it could not be read in time.
 pub(super) async fn read_outcomes(
     api: &ApiState,
     views: Vec<&TaskView>,

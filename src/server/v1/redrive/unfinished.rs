@@ -161,6 +161,8 @@ fn batch_len(runs: &[Candidate]) -> usize {
 
 /// Retries `runs` concurrently, as one step of `bulk_retry`. The response lists them under `fires` (retried),
 /// `omitted` (not tried) or `refused` (tried, but with an error). A dry run lists them without retrying any.
+///
+/// A run that turns out to need no retry is not listed.
 async fn retry_batch(bulk_retry: &BulkRetry<'_>, runs: &[Candidate], response: &mut RetryRunsResponse) {
     let mut selected = Vec::new();
     let mut ids = Vec::new();
