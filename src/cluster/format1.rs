@@ -77,7 +77,8 @@ fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationErr
     let work_directory = data.path().join(WORK_DIRECTORY);
     let identity_record = data.identity_record()?.unwrap_or_default();
 
-    // The record's first byte is `IDENTITY_V1` until the migration is committed, and `IDENTITY_MIGRATED` after that.
+    // The record's first byte is `IDENTITY_V1` until the migration is committed, and then `IDENTITY_MIGRATED` until the
+    // new files are in place.
     let has_old_format = identity_record.first() == Some(&IDENTITY_V1);
     if has_old_format {
         tracing::info!(directory = %data.path().display(), "migrating the data directory from format 1");

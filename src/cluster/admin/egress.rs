@@ -114,8 +114,8 @@ impl Cluster {
         let pause = self.probe_pause(&suspect.namespace);
 
         let Some(witness) = self.find_witness(suspect, pause).await else {
-            // No peer connects either, so the target seems to be down. That gives no new evidence, but does not
-            // disprove a block that an earlier examination has found.
+            // None of the peers that were asked can connect, so the target seems to be down. That gives no new
+            // evidence, but does not disprove a block that an earlier examination has found.
             return self.keep_earlier_evidence_if_still_failing(suspect, pause).await;
         };
         if !self.is_block_confirmed(suspect, witness, pause).await {

@@ -126,8 +126,8 @@ fn definition(spec: &old::Spec) -> Task {
 
 /// Merges a task's retrying runs and its claimed run into one list, ordered by due time.
 ///
-/// A claimed run is an at-most-once run that was logged before its only attempt, and has no result yet. The current
-/// format calls a run a "fire", and its field `run` is the run's number.
+/// A claimed run is an at-most-once run that was logged before its only attempt, and has no result yet. In a
+/// `LiveFire`, `fire` identifies the run, and `run` is its number.
 fn live_runs(state: &old::State) -> Vec<LiveFire> {
     let retries = state.retrying.iter().map(|retry| LiveFire {
         fire: FireKey::scheduled(retry.due_ms),

@@ -544,15 +544,15 @@ impl GroupMigration<'_> {
 
         // `task` has the rows in format 1, and `convert::rows` translates them to the current format.
         let converted_before = task.as_ref().map(convert::rows);
-        // This changes `task` in place. `None` means that the task does not exist, before or after the operation.
-        let is_definition_stored = machine::apply(op, task)?;
+        // This changes `task` in place: from `None` if it creates the task, and to `None` if it expires it.
+        let new_definition = machine::apply(op, task)?;
         let converted_after = task.as_ref().map(convert::rows);
 
         // Keep the expected checksum of the new store up to date: take out the former rows, and add the new ones.
         replay
             .fingerprint
             .replace(key, converted_before.as_ref(), converted_after.as_ref());
-        Ok(store_rows_op(key, converted_after, is_definition_stored))
+        Ok(store_rows_op(key, converted_after, new_definition))
     }
 
     /// Returns a task's entry in `cache`, which is loaded from the old store on first use. The entry is `None` while

@@ -78,7 +78,7 @@ impl Phase {
                 }
             }
             Self::Recovery { age, min_age } => {
-                // `min_age` is at least the burst's length, so that background work gets half of the time.
+                // `min_age` is at least the burst's length, so that background work gets at least half of the time.
                 if age >= min_age && !is_busy {
                     Self::Calm { busy_streak: 0 }
                 } else {

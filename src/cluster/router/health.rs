@@ -248,7 +248,8 @@ impl GroupReportBuilder<'_> {
         // Add what the leader has recently found by checking single tasks.
         self.add_spot_check_findings();
 
-        // For each longer index, `add_index` has fetched the findings of the leader's background scan. Add them now.
+        // If an index was too long to read here, `add_index` has fetched the findings of the leader's background scan
+        // of it. Add them now.
         self.merge_background_findings().await?;
         // The sources above overlap. Findings that may be duplicates were set aside, and are now added only if new.
         self.merge_possible_duplicates().await?;

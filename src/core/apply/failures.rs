@@ -16,9 +16,9 @@ pub(crate) const NO_NOTE: &str = "";
 impl<V: View> Batch<'_, V> {
     /// Updates the task's open failures (failed runs that still need attention) after an operation.
     ///
-    /// The operation has already added its own failures to `state.failed`. `failures_before` is a copy of that list
-    /// from before the operation. The outcomes of the runs that the operation has ended are in `state.outcomes`, from
-    /// the index `first_new_outcome` on.
+    /// The operation has already added its own failures to `state.failed`. `failures_before` has that list's entries
+    /// from before the operation, and for an undelete also the failures that it has added. The outcomes of the runs
+    /// that the operation has ended are in `state.outcomes`, from the index `first_new_outcome` on.
     pub(crate) fn track_failures(
         &mut self,
         key: TaskKey,
@@ -80,7 +80,7 @@ impl<V: View> Batch<'_, V> {
             end_early(state, outcome, expire_ms, metrics);
         }
 
-        // The dispatcher may have queued that attempt already.
+        // The dispatcher may have queued the rerun already, and must not send it.
         loaded.refresh_dispatcher();
 
         // This success may have done the work of other failed runs too.
@@ -239,7 +239,7 @@ fn cancel_queued_retry(state: &mut TaskState, retry: FireKey, at_ms: u64, metric
 /// `success_covers_earlier` means that a successful run also does the work of the failed runs before it. For example,
 /// Tuesday's run processes Monday's data too.
 fn find_resolution(state: &TaskState, run: RunRef, success_covers_earlier: bool, at_ms: u64) -> Option<ResolvedBy> {
-    // A run that was resolved once stays resolved, even if it fails again afterwards.
+    // The record of an earlier resolution also closes a later failure of the same run.
     if let Some(resolution) = state.tracking.resolution(run) {
         return Some(resolution.by);
     }

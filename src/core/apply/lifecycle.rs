@@ -204,7 +204,6 @@ impl<V: View> Batch<'_, V> {
 
         if old_due_ms != planned.due_ms {
             record_moved_due_time(state, old_due_ms);
-            // A refresh drops queued attempts, so frequent restarts could keep an unfinished run from being sent.
             refresh_dispatcher_if_no_unfinished_run(loaded);
         }
         Ok(Reply::Done)

@@ -100,7 +100,7 @@ impl<V: View> Batch<'_, V> {
             TrackingOp::KeepCauses => self.mark_replicas_as_upgraded(),
             // A freeze makes the Raft group refuse writes and stop sending callbacks. It proceeds in stages.
             TrackingOp::Freeze(stage) => self.advance_freeze(stage),
-            // A generation is a number that rises with each new leader. This raises it after an import, because
+            // A generation is a number that rises with each new leader. An import first raises it, because
             // receivers may have seen higher generations from the old cluster.
             TrackingOp::RaiseGeneration(generation_min) => self.raise_next_leader_generation(generation_min),
 

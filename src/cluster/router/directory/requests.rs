@@ -141,7 +141,7 @@ impl Replicas {
         let editing = self.editing();
         let acquire_locks = async move {
             // First wait for a turn among the edits of the same namespace, so that one namespace with many edits cannot
-            // starve the others. If `edit` revokes a token, it queues only behind other revocations.
+            // starve the others. Revocations of tokens have a separate queue.
             let namespace_turn = editing.queues.take(edit.namespace(), edit).await;
             // The mutex around the list of recent edits also serves as the lock of the whole directory.
             let recent_edits = editing.recent_edits.lock().await;

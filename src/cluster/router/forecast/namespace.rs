@@ -168,8 +168,8 @@ fn count_one_shots(sample: &TaskTimers, from_ms: u64) -> Result<Forecast, Refusa
 
 /// Samples the namespace's pending one-shot tasks, which are those not in `recurring`.
 ///
-/// Looks among the first `STATE_ROWS_MAX` task states of the group, because those are cheap to read. They are an
-/// unbiased sample, because states are stored in hash order.
+/// Tries the group's first `STATE_ROWS_MAX` task states, which are cheap to read. They are an unbiased sample, because
+/// states are stored in hash order. If too few of them qualify, samples from the namespace's task keys instead.
 async fn sample_one_shots(
     store: &GroupStore,
     namespace: &str,

@@ -180,8 +180,8 @@ impl Router {
     /// Forecasts the cluster's runs in the day that begins at `from_ms`. Also returns the groups that did not respond.
     ///
     /// A group with few runs in that day counts them all. Any other group is called large, and counts only the runs of
-    /// its recurring tasks, unless it has too many of those too. The uncounted runs are then estimated from a sample of
-    /// the large groups.
+    /// its recurring tasks, or none at all if it has too many such tasks. The uncounted runs are then estimated from a
+    /// sample of the large groups.
     pub(in crate::router) async fn sample_day(&self, from_ms: u64) -> (Forecast, Vec<Missing>) {
         let mut forecast = Forecast::default();
         let mut large_groups = BTreeSet::new();
