@@ -72,9 +72,9 @@ impl<'a> TaskDetails<'a> {
 
     /// Loads the page's overview of past runs, and the task's open (unresolved) failures.
     ///
-    /// The overview lists the task's periods: the days, weeks or months that its runs process. If there is no such
-    /// list, a view of one month's runs takes its place. If only the overview fails, the page is still shown, with
-    /// the error.
+    /// The overview lists the task's periods: the days, weeks or months that its runs process. Without such a list, a
+    /// task on a repeating schedule gets a view of one month's runs. If only the overview fails, the page is still
+    /// shown, with the error.
     async fn load_sections(&mut self) -> Result<(), PageError> {
         let visit = self.v;
         let schedule = &self.task.definition.schedule;

@@ -141,7 +141,7 @@ impl Dispatcher {
             };
 
             let flow_forecasts = self.forecast_flows(now.wall_ms);
-            // The limiter requests the rate-limit slots.
+            // This wakes the loop that enforces the flows' limits, which then requests the rate-limit slots.
             self.announce_to_limiter(&flow_forecasts, now);
 
             preconnects.forget_due_times_before(now.wall_ms);

@@ -280,7 +280,8 @@ fn job_ticket(
         attempt: attempt.attempt,
 
         // Recording the job's start moves the task's due time from `expected_ms` to `next_due_ms`, past this run and
-        // any `skipped` due times. The ticket carries these values, because an early report has to record the start.
+        // any `skipped` due times. The ticket carries these values, because a report that arrives before the start is
+        // recorded has to record it.
         expected_ms: attempt.expected_ms,
         skipped: attempt.skipped,
         next_due_ms: attempt.next_due_ms,

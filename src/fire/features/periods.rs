@@ -195,7 +195,8 @@ impl Leader {
         tasks_in_index(self.group.store(), UNCHECKED).await
     }
 
-    /// Publishes the metrics of unfinished periods. Counts them again only if a log entry has been applied since.
+    /// Publishes the metrics of failed and missed periods. Counts them again only if a log entry has been applied since
+    /// the last count.
     async fn update_metrics(&mut self, applied_index: u64) -> Result<(), StoreError> {
         if self.counted_at_index != Some(applied_index) {
             self.counted_at_index = Some(applied_index);
@@ -421,8 +422,8 @@ impl Leader {
         }
     }
 
-    /// Counts the group's open periods, which have come due but are not finished, and finds the oldest. Stores both in
-    /// `shared.open`, for the metrics.
+    /// Counts the group's open periods, which are those that have failed or were missed, and finds when the oldest
+    /// ended. Stores both in `shared.open`, for the metrics.
     async fn count_open_periods(&self) -> Result<(), StoreError> {
         let store = self.group.store();
         let mut count = 0;
@@ -451,7 +452,7 @@ impl Drop for Leader {
 }
 
 impl Shared {
-    /// Sets the metrics of unfinished periods from the counts of all groups that this node leads.
+    /// Sets the metrics of failed and missed periods from the counts of all groups that this node leads.
     fn publish_metrics(&self) {
         let mut open = self.open.lock();
         open.retain(|_, (count, _)| *count > 0);

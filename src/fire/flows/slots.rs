@@ -130,7 +130,7 @@ impl SelfGrants {
     /// of which this node takes a share in proportion to the Raft `groups` that it leads.
     pub(super) fn take_due_slots(&mut self, pace: Pace, groups: LedGroups, now_us: u64) -> u32 {
         // The node grants itself slots (permissions to start one run) in short series. Between two series, a slot
-        // counts as due once the limiter's response is late, which starts the next series.
+        // counts as due if the limiter's response becomes late after the cooldown. That may start the next series.
         let is_slot_due = self.next_slot_us().is_some_and(|at_us| at_us <= now_us);
         if !is_slot_due {
             return 0;

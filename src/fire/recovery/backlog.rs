@@ -77,8 +77,8 @@ impl CohortState {
             self.woken.insert(run.position(), *run);
         }
 
-        // A run whose result is not awaited earns no credit, so many such runs would use it all up and end the sweep.
-        // Their first try is therefore free.
+        // A run whose result is not awaited cannot earn its credit back. Many such runs would use up the credit and end
+        // the sweep, so their first try is free.
         let is_free = must_wait && is_first_try;
         if is_free {
             sweep.note_deferred();

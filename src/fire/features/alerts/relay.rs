@@ -143,7 +143,7 @@ impl<'l> Relay<'l> {
                 self.propose_rules(op).await;
             }
             // Usually this node's copy of the settings only lags, and catches up soon. If the group stays ahead, the
-            // settings may have been rolled back. `ahead_since` times that wait.
+            // settings may have been rolled back, and the group's rules have to follow.
             RulesStatus::GroupIsAhead => self.wait_for_settings_or_roll_back(&stored).await,
         }
         self.leader.rules()

@@ -193,8 +193,8 @@ impl Sender<'_> {
             return;
         };
 
-        // A channel is suspended, for example, while an operator has put callbacks on hold. And if the result could not
-        // be recorded, the message would be sent again and again.
+        // Do not send while the channel is suspended, as when an operator has put callbacks on hold. Also wait until
+        // the result can be recorded, or the message would be sent again and again.
         let is_within_rate = channel_state.pacer.allows(channel.pace(), parts.clock.monotonic_ms());
         if is_within_rate && !is_channel_suspended(cluster_settings, mailboxes) && can_record_send_result(leader) {
             let sending = send(leader.clone(), key.to_owned(), channel.clone(), mailbox.clone());

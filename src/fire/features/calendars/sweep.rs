@@ -56,8 +56,8 @@ impl Rescheduler {
             if let Some(next_page) = reschedule_page(leader, namespace, calendar, &from).await? {
                 next_positions.insert(calendar.id, next_page);
             } else {
-                // That was the last page. Tasks that were edited during the scan were skipped, and may still be
-                // outdated.
+                // That was the last page. A task that changed while it was being rescheduled was skipped, and may still
+                // be outdated.
                 has_left_outdated_tasks |= has_outdated_tasks(store, calendar)?;
             }
         }
