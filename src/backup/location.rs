@@ -464,7 +464,6 @@ impl Location {
         if let Some(legacy_prefix) = &self.legacy_prefix
             && let Err(object_store::Error::NotFound { .. }) = self.store_at(legacy_prefix).head(&MANIFEST.into()).await
         {
-            // A failure is ignored, because the credentials need not cover the legacy prefix.
             let _ = delete_backup_files(&self.store_at(legacy_prefix)).await;
         }
 

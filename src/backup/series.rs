@@ -262,8 +262,8 @@ pub async fn survey(root: &Location, keys: &[BackupKey]) -> anyhow::Result<Histo
     Ok(histories)
 }
 
-/// Groups backup series by cluster, oldest first. If the files of a series do not say at which log position it began,
-/// that position is estimated from the series before it.
+/// Groups backup series by cluster, oldest first. If the files of a series do not record its starting log position or
+/// its epoch (how often the log was rolled back), these are estimated from the series before it.
 ///
 /// A series whose files name no cluster is assigned to the cluster of the series before it. If there is none before it,
 /// it is assigned to the cluster of the oldest series that names one.

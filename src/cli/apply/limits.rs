@@ -135,7 +135,7 @@ async fn copy_cluster_settings(client: &Client, namespace: &str) -> anyhow::Resu
     for kind in RESOURCES {
         for (metadata, definition) in resource::list(client, kind).await? {
             // The cluster stores a flow without limits only while it is paused, and counts it towards the maximum
-            // number of flows. The copy does not record pauses, so it counts such a flow only if that has a limit.
+            // number of flows. The copy does not record pauses, so such a flow needs a dummy limit to count there too.
             let definition = with_dummy_limit_if_paused_flow(definition)?;
 
             // Leave out a resource that cannot be copied. The copy may then accept an edit that exceeds a maximum, but

@@ -35,7 +35,7 @@ pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], pla
         return Ok(());
     }
 
-    // Searching all stored tasks for `needs` is costly, so it is done only if a deleted task may have dependents. The
+    // Searching the stored tasks for `needs` is costly, so it is done only if a deleted task may have dependents. The
     // loop inspects only the first `TASKS_MAX` deleted tasks, so assume that any further ones have dependents.
     let mut may_have_dependent_tasks = deleted_task_ids.len() > TASKS_MAX;
     for id in deleted_task_ids.iter().take(TASKS_MAX) {

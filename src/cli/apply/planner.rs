@@ -133,7 +133,7 @@ impl Plan {
         ancestor_counts: &BTreeMap<String, usize>,
     ) {
         // Pruning deletes the stored items that are not in `items_in_files`, so record the name as the cluster spells
-        // it. The cluster may have normalised a resource's name. A task or a new resource has no `stored_name`.
+        // it. The cluster may have normalised a resource's name. A task has no `stored_name`.
         let stored_name = comparison.stored_name.unwrap_or(item.name.clone());
         self.items_in_files.insert((item.kind, stored_name));
 

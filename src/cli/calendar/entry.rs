@@ -239,8 +239,8 @@ impl Entry {
             return;
         }
 
-        // "Workday" within a longer name counts only if the entry falls on a weekend. On a weekday, it refers to
-        // another date, as in "National Day (work on 11 October)".
+        // "Workday" within a longer name counts only if the entry falls on a weekend. A weekday is worked anyway, so
+        // there the word is taken to refer to another date.
         let type_within_name = self
             .names
             .iter()

@@ -300,7 +300,7 @@ pub(super) fn apply_kind_flags(entries: &mut [Entry], flags: &ImportFlags) -> Re
         let chosen_type = labels_of(entry).find_map(|label| user_choice_for(&flags.kinds, label));
         if chosen_type.is_some() {
             entry.day_type = chosen_type;
-            // Record that the user has decided this entry, so that it causes no further question or warning.
+            // Record that the user has decided this entry, so that its type is not questioned again.
             entry.user_chosen_type = chosen_type;
         }
     }

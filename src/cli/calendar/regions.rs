@@ -37,7 +37,7 @@ pub(super) fn select(entries: &mut Vec<Entry>, flags: &ImportFlags, dates: &mut 
     }
 
     // Decide the remaining entries of the type "regional holiday". One that names its regions applies to the user, and
-    // becomes a day off. For one that names none, the user is normally asked.
+    // becomes a day off. For one that names none, the user is asked, unless `--region none` has ruled it out.
     for entry in entries {
         if entry.day_type == Some(DayType::RegionalHoliday) {
             resolve_regional_holiday(entry, flags);

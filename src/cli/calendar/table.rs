@@ -72,8 +72,8 @@ fn parse_rows(
         if let Some(holiday_heading) = holiday_heading {
             row.mark_unclear_if_no_holiday_mark(cells, holiday_heading);
         }
-        // A "regional holiday" that names only its country would become a holiday in all of that country. Without the
-        // country, the user is asked about the row instead.
+        // A "regional holiday" that names only its country would become a holiday in all of that country. Clear the
+        // country, so that the user is asked about the row instead.
         row.clear_country_if_regions_are_missing();
         parsed_rows.push(row);
     }

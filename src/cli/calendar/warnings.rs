@@ -148,8 +148,9 @@ fn years_without_data(dates: &Dates, first: Date, last: Date) -> Option<String> 
     )
 }
 
-/// Warns if a file's dates, from `first` to `last`, just fall short of whole years, as 4 January to 30 December does.
-/// The omitted days may be a closure for New Year. Returns `None` if there is no such gap.
+/// Warns if a file's dates, from `first` to `last`, begin in January and end in December, but fall short of whole
+/// years, as 4 January to 30 December does. The omitted days may be a closure for New Year. Returns `None` if there is
+/// no such gap.
 fn uncovered_new_year(first: Date, last: Date) -> Option<String> {
     // Only a file that runs from January to December seems meant to cover whole years.
     if first.0.month() != 1 || last.0.month() != 12 {

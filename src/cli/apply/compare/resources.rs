@@ -69,7 +69,7 @@ impl Comparer<'_> {
         } else {
             self.plan_update(preview, &stored_definition, metadata.owner.as_deref())?
         };
-        // The cluster may have normalised the name, and `--prune` must recognise the resource by that spelling.
+        // The cluster may have normalised the name, and `--prune-all` must recognise the resource by that spelling.
         comparison.stored_name = Some(metadata.name);
         Ok(comparison)
     }

@@ -36,8 +36,8 @@ impl ScratchStore {
 }
 
 impl OpenedBackup {
-    /// Applies the log files 1 to `file_count` to `store`, but only those that end by `until_ms`. Returns the time that
-    /// the store has reached.
+    /// Applies the log files 1 to `file_count` to `store`, and stops before the first one that ends after `until_ms`.
+    /// Returns the time that the store has reached.
     ///
     /// Also updates the manifest to describe the new state, and records the remaining files in `unreplayed_logs`.
     ///
