@@ -256,7 +256,7 @@ fn parse_time_ms(text: Option<&String>) -> Option<u64> {
 /// `Overdue::Fire`.
 ///
 /// `Overdue::Skip` guards against repeating a run that happened after the export. A paused task does not run until it
-/// is resumed, so one with a fixed time is imported even with `Skip`.
+/// is resumed, so one with a fixed time is treated as if the user had chosen `Fire`.
 fn plan_overdue_one_shot(
     task: &mut PlannedTask,
     outline: &DefinitionOutline,
@@ -436,7 +436,6 @@ fn plan_unknown_schedule(
     moved_to_ms: Option<u64>,
     now_ms: u64,
 ) -> Option<Loss> {
-    // Repeat the client's move, unless the import already sets the due time directly and that is enough.
     if let Some(moved_to_ms) = moved_to_ms
         && must_replay_client_move(task, state)
     {

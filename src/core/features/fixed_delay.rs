@@ -73,6 +73,7 @@ impl<V: View> Batch<'_, V> {
     /// after that end. Does nothing for any other task.
     ///
     /// If every run sends the same request, a success also resolves earlier failures, because it has done their work.
+    /// Failures that are in doubt stay open.
     pub(crate) fn start_fixed_delay(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let Some(ended_run) = self.newly_ended_fixed_delay_run(key) else {
             return Ok(());

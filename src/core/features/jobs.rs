@@ -351,8 +351,8 @@ fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults:
     let failed_run = Tried {
         // Attempts are numbered from 1, so their count is also the number of the last one.
         attempt: attempts,
-        // The policy's maximum age normally counts from when the run was due to start. A persistent policy has no
-        // other limit, so it counts a backfill's age from the client's request instead of from the past due time.
+        // The policy's maximum age normally counts from when the run was due to start. A backfill or a client's retry
+        // is old on purpose, so it ages only under a persistent policy, and then from the client's request.
         due_ms: view.state.aging_since_ms(fire, policy.is_persistent(), at_ms),
         // If the task's next run waits for this one, the policy stops retrying before that wait gets too long.
         next_from_ms: start_of_waiting_run_ms(view, fire),

@@ -307,7 +307,7 @@ fn unfinished_runs(state: &TaskState) -> impl Iterator<Item = UnfinishedWork> {
 
 /// The run for the task's next due time, if that time has come.
 fn next_run_if_due(state: &TaskState, now_ms: u64) -> Option<UnfinishedWork> {
-    // Some schedules count each due time from the end of the previous run. Their next due time is not firm until then.
+    // A fixed delay counts from the end of the previous run, so the next due time is not firm until that run has ended.
     let due_ms = state.firm_next_due_ms()?;
     if due_ms > now_ms {
         return None;

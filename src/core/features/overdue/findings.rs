@@ -104,7 +104,8 @@ impl Assessment<'_> {
 
     /// Prepares a "parent is gone" finding for every parent task listed in `needs`, paired with the parent's id.
     ///
-    /// This does not check whether a parent exists. The caller does, and reports only the findings of missing parents.
+    /// This does not check whether a parent exists, because it may be in another Raft group. The node that merges the
+    /// groups' health reports does that, and reports only the findings of missing parents.
     pub fn findings_if_parents_are_gone(&self) -> Vec<(String, HealthFinding)> {
         let Some(task) = self.task else { return Vec::new() };
         let has_ended = self.state.life != Life::Pending;

@@ -267,7 +267,7 @@ pub(super) fn close_period(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64
         return None;
     }
 
-    // A period can be open without having an entry, for example if it was missed. Its time span and note stay empty.
+    // The period may have no entry, for example if it was missed. Its time span and note then stay empty.
     let entry = ledger.mark_succeeded(run.index);
     let (span_ms, note) = entry.map(|entry| (entry.span_ms, entry.note)).unwrap_or_default();
     Some(ClosedPeriod {
@@ -293,7 +293,7 @@ pub(super) fn resolve(ledger: &mut PeriodLedger, index: u32, note: &str, at_ms: 
 /// that job's deadline.
 fn blocking_silent_job(ledger: &PeriodLedger, state: &TaskState, at_ms: u64) -> Option<SilentJob> {
     for job in &state.tracking.executions {
-        // `is_in_doubt` means that the job has sent no final report, so its result is unknown.
+        // `is_in_doubt` means that the job has lost its heartbeat and sent no final report, so its result is unknown.
         let may_be_working = job.is_in_doubt && job.status == ExecutionStatus::Silent && job.deadline_ms > at_ms;
         if !may_be_working {
             continue;

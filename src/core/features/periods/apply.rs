@@ -137,8 +137,8 @@ impl<V: View> Batch<'_, V> {
         let first_index = ledger.map_or(0, |ledger| ledger.first);
 
         for closed in periods {
-            // The list begins at the ledger's first period. A client can run an earlier one, but its details are not
-            // kept.
+            // A client can run a period that precedes the ledger's first one. The list shows such a period only while
+            // it is unfinished, so its details are not needed.
             if closed.run.index < first_index {
                 continue;
             }

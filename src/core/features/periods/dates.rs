@@ -372,7 +372,7 @@ impl<'t> Dates<'t> {
         newest_index: u32,
         due_ms: u64,
     ) -> impl Iterator<Item = Entry> {
-        // `has_or_needs_run` is false only for a day off.
+        // Leave out the days off, which need no run.
         let newly_due = (ledger.next..=newest_index).filter(move |index| self.has_or_needs_run(ledger, *index));
         let mut previous_end_ms = ledger.end_ms;
 

@@ -42,7 +42,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Makes the task's ledger (its record of which periods are done) match the definition that was just written. A
     /// task with `period` gets an active ledger. If a task without `period` has a ledger, that is retired: it is kept,
-    /// but starts no runs.
+    /// but starts no runs. A ledger in the format of release 0.3.0 is deleted instead.
     pub(crate) fn define_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let Some(mut task) = self.definition(key)? else {
             return Ok(());

@@ -107,7 +107,7 @@ pub fn render(message: &AlertMessage, kind: ChannelKind, dashboard: Option<&str>
 
     let title = writer.title();
     for layout in Layout::longest_first(message) {
-        // Start over, with less detail each time, until the text fits. The last layout is kept in any case.
+        // Start over, with less detail each time, until the text fits. The shortest layout is used even if too long.
         writer.text.clone_from(&title);
         writer.write_body(layout);
         if writer.text.len() <= text_bytes_max(kind) {

@@ -203,7 +203,8 @@ impl NoticeEntry {
             EntryState::New => format!("New: {}", self.headline()),
             EntryState::Worse => format!("Worse, open for {age}: {}", self.headline()),
             EntryState::Unchanged if self.observation.is_ongoing() => format!("Open for {age}: {}", self.headline()),
-            // Nothing is left to fix, but an incident is cleared only after it has stayed that way for a while.
+            // Nothing was seen that needs fixing. But the incident has not been quiet for long enough, or part of the
+            // health report could not be read.
             EntryState::Unchanged => format!("Not confirmed as over yet: {}", self.label),
             // A one-off event that has left nothing to fix, such as a skipped run.
             EntryState::Transient => format!("Happened: {}", self.headline()),
