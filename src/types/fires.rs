@@ -88,7 +88,7 @@ pub struct Attempt {
     /// The report that ended the long job, or else its latest heartbeat.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub report: Option<AttemptReport>,
-    /// A final report that arrived after the run had its outcome. It did not change the verdict.
+    /// A report that arrived after the run had its outcome. It did not change the verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub late_report: Option<AttemptReport>,
 }

@@ -34,7 +34,7 @@ pub struct AttemptDetail {
     pub captured: Option<Captured>,
     /// The report that ended the job, or its last heartbeat if it ended without one.
     pub report: Option<StoredReport>,
-    /// A final report that came after the job had its outcome.
+    /// A final report or a heartbeat that came after the job had its outcome.
     pub late_report: Option<StoredReport>,
 }
 

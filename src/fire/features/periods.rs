@@ -1,6 +1,6 @@
 //! Background work of Raft group leaders for periods (the days, weeks or months that runs process). A leader polls the
-//! parent tasks (listed in `needs`) that periods wait for, and counts unfinished periods. After a restore from a
-//! backup, it marks unfinished periods as in doubt, because their work may already be done.
+//! parent tasks (listed in `needs`) that periods wait for, and counts failed and missed periods. After a restore from
+//! a backup, it marks unfinished periods as in doubt, because their work may already be done.
 //!
 //! Child tasks that wait for the same dates of a parent share one query (`Question`), and are read again only when its
 //! result changes.
@@ -36,7 +36,7 @@ use xcron_types::id::{GroupId, TaskKey};
 mod silence;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Number of polling rounds between two counts of the unfinished periods, which are exported as metrics.
+/// Number of polling rounds between two counts of the failed and missed periods, which are exported as metrics.
 const ROUNDS_PER_COUNT: u64 = 8;
 /// Number of polling rounds between two checks of all waiting tasks: about an hour.
 const ROUNDS_PER_FULL_CHECK: u64 = 1_800;
@@ -82,7 +82,7 @@ struct Leader {
     silent_parents: SilentParents,
     /// The applied log index at the last search for periods that no leader has checked.
     searched_at_index: Option<u64>,
-    /// The applied log index at the last count of unfinished periods.
+    /// The applied log index at the last count of failed and missed periods.
     counted_at_index: Option<u64>,
 }
 

@@ -2139,7 +2139,7 @@ export interface components {
             error?: components["schemas"]["AttemptError"] | null;
             /** @description The value of the attempt's `xcron-generation` header. */
             generation: number;
-            /** @description A final report that arrived after the run had its outcome. It did not change the verdict. */
+            /** @description A report that arrived after the run had its outcome. It did not change the verdict. */
             late_report?: components["schemas"]["AttemptReport"] | null;
             /** @description The index of the attempt's result in the Raft log of the task's group. */
             log_index: number;

@@ -253,7 +253,7 @@ class Attempt(TypedDict):
     generation: int
     """The value of the attempt's `xcron-generation` header."""
     late_report: NotRequired[AttemptReport | None]
-    """A final report that arrived after the run had its outcome. It did not change the verdict."""
+    """A report that arrived after the run had its outcome. It did not change the verdict."""
     log_index: int
     """The index of the attempt's result in the Raft log of the task's group."""
     node: str
