@@ -50,7 +50,7 @@ impl OutputSender {
     /// Makes one attempt to send a job's live output to a node. Remembers the update if the node has stored it, so that
     /// unchanged output need not be sent every time.
     async fn send(&mut self, reporter: &Reporter, report_path: &str, update: OutputUpdate) {
-        // What the node holds is unknown until it confirms this update.
+        // A failed request may still have reached the node, so forget the last stored update until one is confirmed.
         self.last_stored = None;
         // Restart the count of updates that were skipped for being unchanged.
         self.skipped_updates = 0;

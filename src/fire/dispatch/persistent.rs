@@ -129,7 +129,7 @@ impl Dispatcher {
         }
 
         self.0.recovery.probe_receivers(now_ms).await?;
-        // That call has only made the chosen runs due. The clock must not move on before they are sent.
+        // `probe_receivers` only makes the probes due. The clock must not move on before they are sent.
         Ok(Some(now_ms))
     }
 
