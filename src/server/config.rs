@@ -118,7 +118,7 @@ settings! {
         /// File of keys that encrypt secret task headers at rest, the same on every node. If empty, they are not
         /// encrypted
         header_key_file: PathBuf = PathBuf::new(), "FILE";
-        /// Store only what the previous release, 0.4.0, can read, so that the cluster can still be downgraded. Newer features are refused
+        /// Store only what the previous release, 0.5.0, can read, so that the cluster can still be downgraded. Newer features are refused
         #[arg(action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         allow_downgrade: bool = false, "BOOL";

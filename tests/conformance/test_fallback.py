@@ -11,7 +11,7 @@ from world import World
 
 
 def test_the_fallback_lasts_until_the_nodes_know_the_protocol(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("XCRON_ALLOW_DOWNGRADE", "true")
+    monkeypatch.setenv("XCRON_DOWNGRADE_TO", "0.4.0")
     with World() as world:
         world.open_one_process(tmp_path, RECONCILE_SECS="1").start_apps()
         eventually(lambda: world.timers_limit() == 3)
@@ -19,7 +19,7 @@ def test_the_fallback_lasts_until_the_nodes_know_the_protocol(tmp_path: Path, mo
         assert early["flow"] == world.timers_flow
         assert "retry" not in early
 
-        monkeypatch.delenv("XCRON_ALLOW_DOWNGRADE")
+        monkeypatch.delenv("XCRON_DOWNGRADE_TO")
         (node,) = world.nodes
         node.kill()
         node.start()
@@ -34,7 +34,7 @@ def test_the_fallback_lasts_until_the_nodes_know_the_protocol(tmp_path: Path, mo
 def test_hung_handlers_cannot_take_the_whole_pool(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, gate: Path, pool: ThreadPoolExecutor
 ) -> None:
-    monkeypatch.setenv("XCRON_ALLOW_DOWNGRADE", "true")
+    monkeypatch.setenv("XCRON_DOWNGRADE_TO", "0.4.0")
     with World() as world:
         world.open_one_process(tmp_path, TIMERS_CONCURRENCY="1").start_apps()
         eventually(lambda: world.timers_limit() == 1)

@@ -25,7 +25,7 @@ var (
 		"Give each shard or tenant database its own App, with its own URL")
 
 	// ErrOldCluster means that the cluster does not know the protocol of timers yet.
-	ErrOldCluster = errors.New("xcron: timers need xcron 0.5.0 on every node: finish the upgrade, and turn allow_downgrade off")
+	ErrOldCluster = errors.New("xcron: timers need xcron 0.5.0 on every node: finish the upgrade, and remove allow_downgrade and downgrade_to")
 )
 
 // APIError is an error response from xcron, or from a proxy in front of it.

@@ -65,6 +65,7 @@ mod tests {
             (false, "0.2.0", 2),
             (false, "0.3.0", 3),
             (false, "0.4.0", 4),
+            (false, "0.5.0", 5),
         ] {
             let config = Config {
                 allow_downgrade,

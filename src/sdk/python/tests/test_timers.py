@@ -127,7 +127,7 @@ def test_schedule_notices_the_end_of_an_outage(shop: Shop, monkeypatch: pytest.M
 
 def test_an_older_cluster_gets_one_limited_flow(sink: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     with reserved_address() as address:
-        node = Node(tmp_path / "node", address, "--allow-downgrade")
+        node = Node(tmp_path / "node", address, "--downgrade-to=0.4.0")
         request.addfinalizer(node.kill)
         node.wait_until_ready()
 

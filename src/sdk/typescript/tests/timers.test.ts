@@ -114,7 +114,7 @@ describe("with a frozen loop", () => {
 });
 
 describe("in a cluster without handler flows", () => {
-  const older = sharedNode(["--allow-downgrade"]);
+  const older = sharedNode(["--downgrade-to=0.4.0"]);
 
   test("timers share one flow with a limit of three", async () => {
     const { place, taskOf } = await openTimers(older, inMemory());
