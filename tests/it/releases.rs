@@ -20,12 +20,17 @@ macro_rules! for_each_release {
     };
 }
 
+mod crontab;
 mod fixture;
 mod histories;
 mod installed;
 mod ledgers;
+mod ongoing;
 mod overdue;
+mod receiver;
+mod timers;
 mod usage;
+mod worker;
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
@@ -104,10 +109,13 @@ directories! {
     a_stopped_node_of_3fa4523_opens: "3fa4523/one-clean",
     a_killed_node_of_3fa4523_opens: "3fa4523/one-kill9",
     a_killed_cluster_of_3fa4523_opens: "3fa4523/three-kill9",
+    a_stopped_node_of_4d078a7_opens: "4d078a7/one-clean",
+    a_killed_node_of_4d078a7_opens: "4d078a7/one-kill9",
+    a_killed_cluster_of_4d078a7_opens: "4d078a7/three-kill9",
 }
 
 for_each_release! {
-    [of_359c0a0, of_3fa4523]
+    [of_359c0a0, of_3fa4523, of_4d078a7]
     compressed_tables_are_read: "compressed",
 }
 

@@ -12,6 +12,7 @@ use crate::harness::client::Client;
 use crate::harness::command::xcron;
 use crate::harness::node::{Launch, Node, Place};
 use crate::harness::{eventually, namespace, wall_secs};
+use crate::worker::fixture::Worker;
 
 /// Fields that are different in each answer, or texts for people.
 const NOT_COMPARED: [&str; 4] = ["uuid", "message", "detail", "title"];
@@ -35,6 +36,8 @@ pub struct Fixture {
     pub saved: Value,
     /// It shows the time at which the data was written, so nothing in it comes due or expires as the years pass.
     pub clock: WrongClock,
+    /// How far `clock` is ahead of the machine's clock.
+    clock_offset_secs: i64,
 }
 
 impl Fixture {
@@ -57,17 +60,25 @@ impl Fixture {
         }
         let written: jiff::Timestamp = text_of(&saved["written_at"]).parse().expect("an instant");
         let clock = WrongClock::new(&place, &test)?;
-        clock.set(written.as_second() + 10 - wall_secs().cast_signed());
+        let clock_offset_secs = written.as_second() + 10 - wall_secs().cast_signed();
+        clock.set(clock_offset_secs);
         let fixture = Self {
             release,
             place,
             saved,
             clock,
+            clock_offset_secs,
         };
         if has_keys {
             fixture.unpack("keys");
         }
         Some(fixture)
+    }
+
+    /// Moves the clock forward. A running node holds its runs if its jumps add up to over five minutes.
+    pub fn advance_clock(&mut self, secs: i64) {
+        self.clock_offset_secs += secs;
+        self.clock.set(self.clock_offset_secs);
     }
 
     /// The path of one of the release's files.
@@ -86,7 +97,7 @@ impl Fixture {
     /// Verifies the backup in `NAME.tar.gz`, and restores it for the first node.
     pub fn restore(&self, name: &str) {
         self.unpack(name);
-        let (backup, data) = (self.place.path("backup"), self.place.path("n1"));
+        let (backup, data) = (self.place.path(name), self.place.path("n1"));
         self.run(&format!("backup verify {}", backup.display()));
         self.run(&format!(
             "backup restore {} --data {}",
@@ -97,14 +108,22 @@ impl Fixture {
 
     /// Runs a command that must succeed, on the fixture's clock. Returns its output.
     pub fn run(&self, line: &str) -> String {
-        let variables = [
-            &self.clock.variables()[..],
-            &[("CLEARING_TOKEN", "made-up-apply-token")],
-        ]
-        .concat();
+        let home = self.place.path("").display().to_string();
+        let mut variables = self.variables();
+        variables.push(("HOME", &home));
+
         let (code, output, errors) = xcron(line, &variables);
         assert_eq!(code, 0, "{line}: {output}{errors}");
         output
+    }
+
+    /// The fixture's clock, and the secrets to which its apply file and its worker's file refer.
+    fn variables(&self) -> Vec<(&str, &str)> {
+        let secrets = [
+            ("CLEARING_TOKEN", "made-up-apply-token"),
+            ("LEDGER_PASSWORD", "made-up-password"),
+        ];
+        [self.clock.variables(), secrets].concat()
     }
 
     fn texts(&self, field: &str) -> Vec<&str> {
@@ -136,10 +155,11 @@ impl Fixture {
             if others.is_empty() {
                 return self.clock.before(launch);
             }
-            if self.release == "3fa4523" {
+            let has_names = !["d25d430", "0742030", "7924237"].contains(&self.release.as_str());
+            if has_names && self.release != "359c0a0" {
                 launch = launch.set_text("zone", ["a", "b", "c"][number - 1]);
             }
-            if ["359c0a0", "3fa4523"].contains(&self.release.as_str()) {
+            if has_names {
                 launch = launch.set_text("name", &format!("node-{number}"));
             }
             (self.clock.before(launch))
@@ -160,19 +180,40 @@ impl Fixture {
         nodes
     }
 
+    /// Starts the one node into which a continuous backup was restored, and ends the hold on its runs.
+    pub async fn start_restored(&mut self) -> Node {
+        self.saved["addresses"].as_array_mut().expect("a list").truncate(1);
+        let node = self.start().await.remove(0);
+
+        eventually("firing resumes", async || {
+            let mut client = node.client();
+            let reply = client.request(Method::POST, "/v1/cluster/resume-firing", "").await;
+            reply.ok().filter(|reply| reply.status.is_success())
+        })
+        .await;
+        node
+    }
+
+    /// Starts a worker on the fixture's clock, with the variables that the release's worker had.
+    pub fn start_worker(&self, file: &str) -> Worker {
+        Worker::start_with(&self.place, file, &self.variables())
+    }
+
     /// Checks that the node gives the saved answers, and knows the saved tokens.
     pub async fn is_answered_by(&self, node: &Node) {
         let answers = self.saved["answers"].as_object().expect("answers by path");
         assert!(answers.len() > 20);
         let mut wrong = Vec::new();
         for (path, saved) in answers {
-            // The tasks of a namespace are counted in the background, and `overdue_after` begins anew at a restore.
-            for field in ["pending", "overdue"] {
-                let Some(count) = saved[1].get(field) else { continue };
-                let is_counted = async || (answer(&mut node.client(), path).await[1][field] == *count).then_some(());
-                eventually(&format!("{path} counts {count} as {field}"), is_counted).await;
-            }
-            differences(path, saved, &answer(&mut node.client(), path).await, &mut wrong);
+            // The tasks of a namespace are counted in the background, and `overdue_after` begins anew at a restore. While
+            // leaders move, a count may be right and then wrong again, so the response with the right counts is compared.
+            let found = eventually(&format!("{path} has the saved counts"), async || {
+                let found = answer(&mut node.client(), path).await;
+                let is_counted = |field| saved[1].get(field).is_none_or(|count| found[1][field] == *count);
+                (is_counted("pending") && is_counted("overdue")).then_some(found)
+            })
+            .await;
+            differences(path, saved, &found, &mut wrong);
         }
         for (name, token) in self.saved["tokens"].as_object().into_iter().flatten() {
             let mut client = node.client().with_token(text_of(&token[0]));
@@ -183,8 +224,8 @@ impl Fixture {
     }
 }
 
-/// Gives the saved answers of 7924237 and later releases the form of the earlier ones. Each begins with the days for which it holds, and `written_at`
-/// is when the writing began.
+/// Gives the saved answers of 7924237 and later releases the form of the earlier ones. An answer may begin with the days for which it holds,
+/// and `written_at` may be when the writing began.
 fn normalize(saved: &mut Value) {
     let ended = jiff::Timestamp::from_second(saved["written_at"].as_i64().expect("seconds") + 600);
     saved["written_at"] = ended.expect("an instant").to_string().into();
@@ -194,7 +235,9 @@ fn normalize(saved: &mut Value) {
         "--failed-retention-secs=316224000"
     ]);
     for answer in saved["answers"].as_object_mut().into_iter().flat_map(Map::values_mut) {
-        answer.as_array_mut().expect("a list").remove(0);
+        if let [_days, status, body] = answer.as_array().expect("a list").as_slice() {
+            *answer = json!([status, body]);
+        }
     }
 }
 
@@ -203,7 +246,7 @@ pub fn text_of(value: &Value) -> &str {
 }
 
 /// The status and the body of the first answer that is definite. After a start, leaders are still being elected.
-async fn answer(client: &mut Client, path: &str) -> Value {
+pub async fn answer(client: &mut Client, path: &str) -> Value {
     eventually(path, async || {
         let reply = client.request(Method::GET, path, Bytes::new()).await.ok()?;
         let body: Value = serde_json::from_slice(&reply.body).expect("JSON");

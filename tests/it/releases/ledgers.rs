@@ -138,18 +138,13 @@ async fn replays(mut fixture: Fixture, name: &str, key_option: &str) {
         fixture.saved["before_bulk_delete"] = ends(&export, 0, "bulk-plain").into();
     }
     allow_for_restore(&mut fixture);
-    fixture.saved["addresses"].as_array_mut().expect("a list").truncate(1);
-    let node = &fixture.start().await[0];
-    eventually("firing resumes", async || {
-        (call(node.client(), Method::POST, "/v1/cluster/resume-firing", "").await[0] == 200).then_some(())
-    })
-    .await;
+    let node = &fixture.start_restored().await;
     fixture.is_answered_by(node).await;
     goes_on(&fixture, node, Source::Backup).await;
 }
 
 for_each_release! {
-    [of_359c0a0, of_3fa4523]
+    [of_359c0a0, of_3fa4523, of_4d078a7]
     a_continuous_backup_replays_to_the_same_result: "one-kill9",
     an_encrypted_backup_of_a_cluster_replays_to_the_same_result: "three-kill9",
     a_continuous_backup_is_restored_to_a_point_in_time: "one-kill9",

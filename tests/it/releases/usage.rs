@@ -16,13 +16,13 @@ use crate::harness::client::Client;
 use crate::harness::eventually;
 use crate::harness::node::Node;
 use crate::harness::sink::Sink;
-use crate::worker::fixture::{Worker, written};
+use crate::worker::fixture::written;
 
 /// The receiver address in the URLs of the fixtures' tasks and channels.
 pub(super) const RECEIVER: &str = "127.0.24.9:9000";
 
 for_each_release! {
-    [of_7924237, of_359c0a0, of_3fa4523]
+    [of_7924237, of_359c0a0, of_3fa4523, of_4d078a7]
     a_backup_is_restored: "one-clean",
     an_export_is_imported: "one-clean",
     a_file_of_tasks_means_the_same: "one-clean",
@@ -33,7 +33,7 @@ for_each_release! {
 
 /// Starts a node without data, with its clock set to when the old release wrote the fixture. The node has its own
 /// secret, so it initialises a new cluster.
-async fn start_empty(fixture: &Fixture) -> Node {
+pub(super) async fn start_empty(fixture: &Fixture) -> Node {
     fixture
         .clock
         .before(fixture.place.node().set("groups", 4))
@@ -70,12 +70,29 @@ pub(super) fn assert_kept(what: &str, saved: &Value, found: &Value) {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-async fn ends_as(node: &Node, id: &str, reason: &str) {
-    eventually(&format!("{id} ends as {reason}"), async || {
-        let history = call(node.client(), Method::GET, &format!("/v1/tasks/{id}/fires"), "").await;
-        (history[1]["fires"][0]["reason"] == reason).then_some(())
+/// Sends a request that must succeed, and repeats it while the node is unavailable, as during an election.
+pub(super) async fn write(node: &Node, method: Method, path: &str, body: Value) {
+    let body = if body.is_null() {
+        String::new()
+    } else {
+        body.to_string()
+    };
+    let response = eventually(path, async || {
+        let response = call(node.client(), method.clone(), path, &body).await;
+        (response[0] != 503).then_some(response)
     })
     .await;
+    assert!(matches!(response[0].as_u64(), Some(200..300)), "{path}: {response}");
+}
+
+/// Waits until the task's latest run has ended for this reason, and returns that run.
+pub(super) async fn ends_as(node: &Node, id: &str, reason: &str) -> Value {
+    eventually(&format!("{id} ends as {reason}"), async || {
+        let mut history = call(node.client(), Method::GET, &format!("/v1/tasks/{id}/fires"), "").await;
+        let run = history.pointer_mut("/1/fires/0")?.take();
+        (run["reason"] == reason).then_some(run)
+    })
+    .await
 }
 
 /// Checks that alerts and callbacks are sent with the secrets that the old release stored, and that `xcron plan` finds
@@ -213,6 +230,7 @@ async fn while_a_downgrade_is_kept_possible_all_of_it_is_still_served(fixture: F
     let flag = match fixture.release.as_str() {
         "7924237" => "--downgrade-to=0.2.0",
         "359c0a0" => "--downgrade-to=0.3.0",
+        "3fa4523" => "--downgrade-to=0.4.0",
         _ => "--allow-downgrade",
     };
     let node = fixture.launches().remove(0).argument(flag).start().await;
@@ -245,7 +263,7 @@ async fn a_worker_reports_its_open_runs_and_repeats_none(fixture: Fixture) {
     fixture.unpack("one-clean");
     fixture.unpack("worker");
     let (node, saved) = (&fixture.start().await[0], &fixture.saved);
-    let worker = Worker::start_with(&fixture.place, "worker/jobs.toml", &fixture.clock.variables());
+    let worker = fixture.start_worker("worker/jobs.toml");
     ends_as(node, "open-worker-unreported", "job_succeeded").await;
     ends_as(node, "open-worker-crashed", "job_failed").await;
 

@@ -1,0 +1,96 @@
+//! The target of a release's callbacks and alerts after an outage has ended. It accepts every request, whereas the
+//! harness's `Sink` responds according to the path.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::{HeaderMap, Request, Response};
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::net::TcpListener;
+use xcron::cli::receiver::{Receive, serve};
+
+use super::usage::RECEIVER;
+use crate::harness::eventually;
+
+#[derive(Clone, Debug)]
+pub struct ReceivedRequest {
+    path: String,
+    headers: HeaderMap,
+    body: Value,
+}
+
+impl ReceivedRequest {
+    /// The header's value, or an empty string.
+    pub fn header(&self, name: &str) -> &str {
+        self.headers
+            .get(name)
+            .map_or("", |value| value.to_str().expect("ASCII"))
+    }
+
+    pub fn run_id(&self) -> &str {
+        self.header("webhook-id")
+    }
+}
+
+/// Records each run and each alert once, because a failover or a timeout may repeat a request.
+#[derive(Default)]
+pub struct Receiver {
+    requests: Mutex<Vec<ReceivedRequest>>,
+}
+
+impl Receiver {
+    pub async fn start() -> Arc<Self> {
+        let listener = TcpListener::bind(RECEIVER).await.expect("the test has its own network");
+        let receiver = Arc::new(Self::default());
+        tokio::spawn(serve(listener, Arc::clone(&receiver)));
+        receiver
+    }
+
+    pub fn runs_of(&self, task: &str) -> Vec<ReceivedRequest> {
+        let mut requests = self.requests.lock().clone();
+        requests.retain(|request| request.header("xcron-task-id") == task);
+        requests
+    }
+
+    /// Waits until at least `count` runs of the task have arrived, and returns all of them.
+    pub async fn wait_for(&self, task: &str, count: usize) -> Vec<ReceivedRequest> {
+        eventually(&format!("{count} runs of {task}"), async || {
+            let runs = self.runs_of(task);
+            (runs.len() >= count).then_some(runs)
+        })
+        .await
+    }
+
+    /// The messages of the alert channel whose URL ends in `/notice/NAME`.
+    pub fn notices(&self, name: &str) -> Vec<Value> {
+        let path = format!("/notice/{name}");
+        let requests = self.requests.lock();
+        let notices = requests.iter().filter(|request| request.path == path);
+        notices.map(|request| request.body.clone()).collect()
+    }
+}
+
+impl Receive for Receiver {
+    async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
+        let (head, body) = request.into_parts();
+        let body = body.collect().await.map_err(|_| "the body is cut off")?.to_bytes();
+        let request = ReceivedRequest {
+            path: head.uri.path().to_owned(),
+            headers: head.headers,
+            body: serde_json::from_slice(&body).unwrap_or_default(),
+        };
+
+        // A chat's message has no id, so its body identifies it.
+        let mut requests = self.requests.lock();
+        let is_repeat = requests.iter().any(|earlier| {
+            earlier.path == request.path && earlier.run_id() == request.run_id() && earlier.body == request.body
+        });
+        if !is_repeat {
+            requests.push(request);
+        }
+        Ok(Response::new(Full::default()))
+    }
+}
