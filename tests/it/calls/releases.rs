@@ -41,6 +41,11 @@ async fn what_3fa4523_has_answered_is_still_answered() {
     replay("3fa4523", include_str!("releases/3fa4523.ndjson")).await;
 }
 
+#[tokio::test]
+async fn what_4d078a7_has_answered_is_still_answered() {
+    replay("4d078a7", include_str!("releases/4d078a7.ndjson")).await;
+}
+
 async fn replay(release: &str, recording: &str) {
     let place = Place::new();
     let node = place.node().set("groups", 4).start().await;
