@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Checks the Go SDK and its README with gofmt, go vet and the race detector, and builds its conformance applications.
+# It also tests the shop of each release's README.
 # Usage: scripts/sdk-go.sh PROGRAM [gate | full], after scripts/sdk-python.sh has installed the test tools.
 # `full` adds Gin, SQLite and the benchmark's clients, which take minutes to compile.
 # With INSTALL_ONLY it only downloads modules, and with BUILD_ONLY it stops after the applications.
@@ -30,18 +31,19 @@ timeout 600 go list -C "$apps" -deps -test "${programs[@]}" ./drivers >/dev/null
 go build -C "$apps" -o "$target/sdk-go/" "${programs[@]}"
 [ -z "${BUILD_ONLY:-}" ] || exit 0
 
-# The shop is installed by the README's first shell block. Each of its files begins with a comment that has its name.
-shop=$target/sdk-go/readme
-rm -rf "$shop"
-mkdir "$shop"
-install=$(sed -n '/^```sh$/,${/^```$/q;/^```/!p;}' "$sdk/README.md")
-(
-    export CHECKOUT=$PWD
-    cd "$shop"
-    sh -ec "$install"
-    awk '/^```/ { file = "" } file { print >file } /^(\/\/|#) [a-z_]+\.(go|yaml)$/ { file = $2 }' "$sdk/README.md"
+# Usage: install_shop FOLDER README CHECKOUT. Installs the README's shop in a new folder, with the SDK of that checkout.
+# The README's first shell block does that. Each of the shop's files begins with a comment that has its name.
+install_shop() (
+    mkdir -p "$1"
+    cd "$1"
+    CHECKOUT=$3 sh -ec "$(sed -n '/^```sh$/,${/^```$/q;/^```/!p;}' "$2")"
+    awk '/^```/ { file = "" } file { print >file } /^(\/\/|#) [a-z_]+\.(go|yaml)$/ { file = $2 }' "$2"
     timeout 600 go mod tidy
 )
+
+shop=$target/sdk-go/readme
+rm -rf "$shop" "$target/sdk-go/releases"
+install_shop "$shop" "$sdk/README.md" "$PWD"
 
 unformatted=$(gofmt -l "$sdk" "$apps" "$benchmark" "$shop"/*.go)
 [ -z "$unformatted" ] || { echo "run gofmt -w on: $unformatted" >&2 && exit 1; }
@@ -50,6 +52,21 @@ go vet -C "$shop" .
 [ "$mode" != full ] || go vet -C "$benchmark" ./...
 
 go test -C "$sdk" -vet=off -count=1 ./...
+
+# The shop of a release compiles and works with today's SDK, and works with the SDK of that release.
+shops=("$shop")
+for archive in tests/releases/*/sdks.tar.gz; do
+    release=$target/sdk-go/releases/$(basename "$(dirname "$archive")")
+    mkdir -p "$release"
+    tar -xzf "$archive" -C "$release"
+    # Releases before 0.5.0 have no Go SDK.
+    [ -d "$release/src/sdk/go" ] || continue
+
+    install_shop "$release/with-todays-sdk" "$release/src/sdk/go/README.md" "$PWD"
+    install_shop "$release/with-own-sdk" "$release/src/sdk/go/README.md" "$release"
+    go vet -C "$release/with-todays-sdk" .
+    shops+=("$release/with-todays-sdk" "$release/with-own-sdk")
+done
 
 PATH=$PATH:/usr/sbin$(printf ':%s' /usr/lib/postgresql/*/bin)
 if ! type initdb mariadbd &>/dev/null || [ ! -d "$target/sdk-python/site" ]; then
@@ -60,4 +77,8 @@ export PYTHONPATH=$target/sdk-python/site:$PWD/src/sdk/python/tests:$PWD/scripts
 # shellcheck disable=SC2016 # The inner shell expands these.
 "$target/sdk-python/venv/bin/python" tests/conformance/with_databases.py sh -ec '
     go test -C "$1" -vet=off -count=1 ./drivers
-    TEST_DATABASE_URL=$POSTGRESQL_URL go test -C "$2" -vet=off -count=1 .' - "$apps" "$shop"
+    shift
+    for shop; do
+        echo "-- $shop"
+        TEST_DATABASE_URL=$POSTGRESQL_URL go test -C "$shop" -vet=off -count=1 .
+    done' - "$apps" "${shops[@]}"

@@ -57,3 +57,7 @@ struct ReadmeOf359c0a0;
 #[cfg(doctest)]
 #[doc = include_str!("../../tests/releases/3fa4523/examples/README.md")]
 struct ReadmeOf3fa4523;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../tests/releases/4d078a7/examples/README.md")]
+struct ReadmeOf4d078a7;

@@ -42,6 +42,11 @@ examples!(
     "../releases/3fa4523/examples",
     "../../../it/sdk/examples.rs"
 );
+examples!(
+    examples_of_4d078a7,
+    "../releases/4d078a7/examples",
+    "../../../it/sdk/examples.rs"
+);
 
 use std::time::Duration;
 

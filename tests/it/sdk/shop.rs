@@ -68,6 +68,7 @@ macro_rules! payment_tests {
 payment_tests! {
     in_359c0a0_a_payment_deletes_only_its_own_timeout: examples_of_359c0a0,
     in_3fa4523_a_payment_deletes_only_its_own_timeout: examples_of_3fa4523,
+    in_4d078a7_a_payment_deletes_only_its_own_timeout: examples_of_4d078a7,
 }
 
 #[tokio::test]
