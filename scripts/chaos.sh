@@ -18,7 +18,7 @@ checks the callbacks. Without a CASE, all cases run:
   partition-deaf     it can send to the others, but receives nothing from them, for 10 s
   partition-mute     it receives from the others, but cannot send to them, for 10 s
   rolling-restart    stop and start each node in turn
-  upgrade            three nodes are upgraded one by one from release 3fa4523 (or $XCRON_BEFORE), and downgraded again
+  upgrade            three nodes are upgraded one by one from release 4d078a7 (or $XCRON_BEFORE), and downgraded again
   power-cut          kill -9 of all nodes at the same time, then a start of all
   power-loss         the same, and the disks lose all data that was not synced (needs root, loop devices, perl)
   grow               1 -> 3 -> 5 -> 7 nodes with tasks pending
@@ -293,7 +293,7 @@ rolling_restart() {
 # Sets BEFORE to the program of the latest release. Builds it if the caller names none.
 find_before() {
     # By its hash, because tags do not reach every clone.
-    local tree=target/before/tree release=3fa4523
+    local tree=target/before/tree release=4d078a7
     BEFORE=${XCRON_BEFORE:-}
     note "beside ${BEFORE:-$release}"
     if [ -n "$BEFORE" ]; then

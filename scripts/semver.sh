@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Checks with cargo-semver-checks that the Rust SDK and every crate that `xcron` re-exports keep the public API of the latest release.
-# Usage: scripts/semver.sh. Part of `scripts/test.sh full`. Runs from any directory.
+# Usage: scripts/semver.sh. Part of `scripts/full.sh`. Runs from any directory.
 set -euo pipefail
 [ $# = 0 ] || { echo 'usage: scripts/semver.sh' >&2 && exit 2; }
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # The release is named by its hash, because tags do not reach every clone.
-release=3fa4523
+release=4d078a7
 # The tool does not follow a re-export into another crate, so each crate is checked separately.
 crates=(xcron xcron-{bench,cli,client,cluster,core,fire,outbound,runtime,schedule,server,storage,types})
 
