@@ -327,6 +327,7 @@ impl Node {
             (group.store().is_recording() && !Feature::Runs.is_read_by(release))
                 || (group.store().has_started_tracking() && !Feature::Tracking.is_read_by(release))
                 || (group.store().has_started_ledgers() && !Feature::Ledgers.is_read_by(release))
+                || (group.store().keeps_causes() && !Feature::JobOutput.is_read_by(release))
         });
         if is_too_new {
             return Err(NodeError::TooLateToDowngrade(self.config.downgrade_to.to_string()));

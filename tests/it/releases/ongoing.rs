@@ -248,7 +248,6 @@ async fn the_responses_are_the_same(mut cluster: Upgraded) {
     }
 }
 
-#[expect(clippy::unused_async, reason = "the macro awaits every test")]
 async fn the_export_is_the_same(cluster: Upgraded) {
     let fixture = &cluster.fixture;
     let mut saved = by_name(&fs::read_to_string(fixture.file("ongoing-export.ndjson")).expect("a fixture"));

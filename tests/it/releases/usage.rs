@@ -243,7 +243,8 @@ async fn a_downgrade_that_its_data_rules_out_is_refused(fixture: Fixture) {
     let older = match fixture.release.as_str() {
         "7924237" => "0.1.0",
         "359c0a0" => "0.2.0",
-        _ => "0.3.0",
+        "3fa4523" => "0.3.0",
+        _ => "0.4.0",
     };
     let refused = fixture
         .launches()
