@@ -227,12 +227,15 @@ impl<R: BufRead> Journal<R> {
 
     /// Checks that only zeros follow the last batch.
     fn unwritten(&mut self) -> io::Result<Next> {
+        // A new journal has 64 MiB of zeros. Comparing slices is many times faster than a loop over bytes.
+        static ZEROS: [u8; 4096] = [0; 4096];
+
         loop {
             let there = self.reader.fill_buf()?;
             if there.is_empty() {
                 return Ok(Next::End);
             }
-            if there.iter().any(|byte| *byte != 0) {
+            if there.chunks(ZEROS.len()).any(|chunk| *chunk != ZEROS[..chunk.len()]) {
                 return Ok(Next::Broken);
             }
             let read = there.len();
