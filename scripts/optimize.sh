@@ -6,8 +6,6 @@
 # The nodes listen on $BASE_PORT (18400) and the 103 ports after it.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-# Even an empty RUSTFLAGS replaces the flags of .cargo/config.toml, which give up a little speed for a shorter build.
-export RUSTFLAGS=${RUSTFLAGS-}
 
 profdata=${LLVM_PROFDATA:-$(rustc --print target-libdir)/../bin/llvm-profdata}
 if ! command -v "$profdata" >/dev/null; then

@@ -23,8 +23,6 @@ fi
 needs_old_glibc() { [ $system = linux ] && [ "${HOST_GLIBC:-}" != 1 ]; }
 
 if needs_old_glibc && [ -z "${XCRON:-}" ]; then use_old_glibc; fi
-# Even an empty RUSTFLAGS replaces the flags of .cargo/config.toml, which give up a little speed for a shorter build.
-export RUSTFLAGS=${RUSTFLAGS-}
 if [ -n "${XCRON:-}" ]; then
     :
 elif [ "$profile" = release ]; then
