@@ -230,7 +230,15 @@ fn build(root: &Path, mutations: &[Mutation]) -> anyhow::Result<PathBuf> {
     if tree.exists() {
         fs::remove_dir_all(&tree)?;
     }
-    for part in ["Cargo.toml", "Cargo.lock", "src", "sim", "scripts", "tests/testkit"] {
+    for part in [
+        "Cargo.toml",
+        "Cargo.lock",
+        "src",
+        "sim",
+        "scripts",
+        "tests/features",
+        "tests/testkit",
+    ] {
         copy(&root.join(part), &tree.join(part))?;
     }
     for mutation in mutations {
@@ -276,7 +284,6 @@ fn build(root: &Path, mutations: &[Mutation]) -> anyhow::Result<PathBuf> {
         ])
         .arg("--manifest-path")
         .arg(tree.join("Cargo.toml"))
-        // Cargo looks for `.cargo/config.toml` from its working directory. With other flags, it would rebuild every dependency.
         .current_dir(root)
         .env("CARGO_TARGET_DIR", &target)
         .output()?;
