@@ -31,7 +31,7 @@ use self::proxy::TypedLine;
 use self::receiver::Receiver;
 use self::tally::DemoTally;
 use crate::platform::PLATFORM;
-use crate::{cluster, print, serve};
+use crate::{UNOPTIMISED_WARNING, cluster, complain, print, serve};
 use xcron_cluster::admin::status::ClusterStatus;
 use xcron_runtime::clock::{Clock, FrozenClock, SystemClock};
 use xcron_server::config::Config;
@@ -64,6 +64,14 @@ pub(super) struct Args {
     /// API port of the first node; the others use the next ports. 0 picks free ports
     #[arg(long, value_name = "PORT", default_value_t = 8000)]
     port: u16,
+    /// Port of the receiver that prints callbacks [default: a free port]
+    #[arg(
+        long,
+        value_name = "PORT",
+        conflicts_with = "clock",
+        overrides_with = "receiver_port"
+    )]
+    receiver_port: Option<u16>,
     /// Directory for data and logs [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -105,6 +113,12 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
             args.until_stdin_ends,
         );
     }
+
+    // The nodes warn too, but only in their log files.
+    if let Some(warning) = UNOPTIMISED_WARNING {
+        complain(&format!("warning: {warning}"));
+    }
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let ended = runtime.block_on(async {
         let mut dev = Dev::new(args, &directory)?;
@@ -142,7 +156,7 @@ impl Dev {
             tally: tally.clone(),
             clock: clock.clone(),
         };
-        let target = format!("http://{}/", receiver.start()?);
+        let target = format!("http://{}/", receiver.start(args.receiver_port.unwrap_or(0))?);
         Ok(Self {
             nodes,
             tally,

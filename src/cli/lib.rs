@@ -70,6 +70,15 @@ pub use {apply::is_apply_file, calendar::is_calendar_file};
 /// Exit code for invalid flags or settings. clap uses the same one.
 const EXIT_USAGE: u8 = 2;
 
+/// The warning of a binary from cargo's profile `dev`, which the quick start and the tests build. `None` in other builds.
+const UNOPTIMISED_WARNING: Option<&str> = if cfg!(debug_assertions) {
+    Some(
+        "this is an unoptimised build, for development only; to measure or deploy xcron, install it with 'cargo install --locked --path .'",
+    )
+} else {
+    None
+};
+
 /// A timer service: create a task on any node, and the cluster sends its callback when it is due.
 #[derive(Debug, Parser)]
 #[command(name = "xcron", version = xcron_runtime::version::own(), after_help = EXAMPLES)]

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use crate::config::refuse;
 use crate::online::VARIABLES;
-use crate::{logging, print, process, signals, systemd};
+use crate::{UNOPTIMISED_WARNING, logging, print, process, signals, systemd};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::secret::PEM_WARNING;
 use xcron_runtime::version;
@@ -94,6 +94,9 @@ pub(super) fn run_with(config: Config, clock: Arc<dyn Clock>, until_stdin_ends: 
 
 fn start(mut config: Config, clock: Arc<dyn Clock>, until_stdin_ends: bool) -> anyhow::Result<()> {
     process::fit(&mut config, process::raise_open_files())?;
+    if let Some(warning) = UNOPTIMISED_WARNING {
+        warn!("{warning}");
+    }
     for warning in config.warnings() {
         warn!("{warning}");
     }

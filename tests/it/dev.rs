@@ -1,13 +1,14 @@
 //! `xcron dev` loses no task when a node is killed, and leaves no process behind. `xcron listen` prints callbacks.
 
 use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use crate::harness::client::one_shot;
-use crate::harness::command::captured;
+use crate::harness::command::{captured, ends, xcron};
 use crate::harness::node::Place;
 use crate::harness::wall_secs;
 
@@ -22,8 +23,11 @@ struct Running {
 
 impl Running {
     fn start(arguments: &[&str]) -> Self {
-        let mut process = Command::new(env!("CARGO_BIN_EXE_xcron"))
-            .args(arguments)
+        Self::spawn(Command::new(env!("CARGO_BIN_EXE_xcron")).args(arguments))
+    }
+
+    fn spawn(command: &mut Command) -> Self {
+        let mut process = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(captured())
@@ -188,6 +192,77 @@ fn nodes_end_when_dev_is_killed() {
         std::thread::sleep(Duration::from_millis(100));
     }
     panic!("left behind: {:?}", processes(&name));
+}
+
+/// Runs `scripts/demo.sh` on free ports, with a function in place of cargo, and then the README's first `curl` command.
+#[test]
+fn the_quick_start_delivers_a_callback() {
+    const README_RECEIVER: &str = "http://127.0.0.1:8009/";
+    assert!(include_str!("../../scripts/demo.sh").contains("--receiver-port 8009"));
+
+    let place = Place::new();
+    let target_folder = Path::new(env!("CARGO_BIN_EXE_xcron")).ancestors().nth(2);
+    let script =
+        "cargo() { true; }; export -f cargo; exec scripts/demo.sh --port 0 --receiver-port 0 --nodes 1 --dir $0";
+    let demo = Running::spawn(
+        Command::new("bash")
+            .args(["-c", script])
+            .arg(place.data())
+            .current_dir(env!("CARGO_MANIFEST_DIR"))
+            .env(
+                "CARGO_TARGET_DIR",
+                target_folder.expect("the program is in a profile's folder"),
+            ),
+    );
+    let url_in = |line: String| {
+        let url = line.split_whitespace().find(|word| word.starts_with("http://"));
+        url.expect("the line has a URL").to_owned()
+    };
+    let api = url_in(demo.wait_for("starting node 1"));
+    let receiver = url_in(demo.wait_for("prints every callback"));
+
+    let mut readme = include_str!("../../README.md").lines();
+    let command = readme.find_map(|line| line.strip_prefix("$ ")).expect("a command");
+    let command = command
+        .replace("http://127.0.0.1:8000", &api)
+        .replace(README_RECEIVER, &receiver);
+    let sent = Command::new("sh").args(["-c", &command]).output().expect("sh runs");
+    assert!(sent.status.success(), "{command}");
+
+    let callback = demo.wait_for("  first  ");
+    assert!(callback.ends_with(r#"{"text":"hi"}"#), "{callback}");
+}
+
+#[test]
+fn a_receiver_port_that_is_taken_is_refused() {
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let port = taken.local_addr().expect("the listener is bound").port();
+
+    ends(
+        &format!("dev --port 0 --receiver-port {port}"),
+        1,
+        &format!("on port {port}; choose another with --receiver-port"),
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn serve_says_whether_its_build_is_unoptimised() {
+    let place = Place::new();
+    let node = place.node().start().await;
+
+    let log = node.terminate().await.stderr;
+    assert_eq!(log.contains("unoptimised build"), cfg!(debug_assertions), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bench_says_whether_its_build_is_unoptimised() {
+    let place = Place::new();
+    let node = place.node().set("groups", 4).start().await;
+
+    let bench = format!("bench --json --no-probes --pending -n 1 --api {}", node.address());
+    let (_, report, errors) = xcron(&bench, &[]);
+    assert_eq!(errors.contains("unoptimised build"), cfg!(debug_assertions), "{errors}");
+    serde_json::from_str::<serde_json::Value>(&report).expect("the report is still only JSON");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,7 +20,7 @@ const ANYTHING: &str = "...";
 async fn the_readme_shows_the_real_output() {
     let readme = include_str!("../../README.md");
     let sink = Sink::start().await;
-    let steps = transcript(&readme.replace("http://127.0.0.1:9000", &sink.url("/ok")));
+    let steps = transcript(&readme.replace("http://127.0.0.1:8009", &sink.url("/ok")));
     assert!(steps.len() >= 4, "the README has a transcript: {steps:?}");
     // On the real clock, the README's task could come due between two commands.
     let node = test_clock::start();
@@ -90,7 +90,9 @@ fn python_examples_are_quoted_from_the_sdk_readme() {
     ] {
         for block in page.split("```python\n").skip(1) {
             let (code, _) = block.split_once("```").expect("the block ends");
-            assert!(tested.contains(code), "not in the SDK's README:\n{code}");
+            // The quick start uses the receiver of the demo, and the SDK's README uses that of `xcron listen`.
+            let code = code.replace("127.0.0.1:8009", "127.0.0.1:9000");
+            assert!(tested.contains(&code), "not in the SDK's README:\n{code}");
         }
     }
 }

@@ -29,7 +29,7 @@ def test_each_example_that_creates_a_task_gets_its_callback(page, xcron_node, mo
     monkeypatch.setenv("XCRON_API", xcron_node.url)
     text = (ROOT / page).read_text(encoding="utf-8")
     text = text.replace("http://127.0.0.1:8000", xcron_node.url)
-    text = text.replace("http://127.0.0.1:9000", xcron_node.serve(receiver))
+    text = text.replace("http://127.0.0.1:8009", xcron_node.serve(receiver))
     blocks = re.findall(r"```(console|python)\n(.*?)```", text, re.DOTALL)
     assert {language for language, _ in blocks} == {"console", "python"}
 

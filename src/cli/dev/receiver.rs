@@ -29,9 +29,11 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Listens on a free port of loopback and serves until the runtime ends. Returns where.
-    pub fn start(self) -> anyhow::Result<SocketAddr> {
-        let listener = listen((Ipv4Addr::LOCALHOST, 0).into()).context("cannot listen for callbacks")?;
+    /// Listens on loopback and serves until the runtime ends. Port 0 picks a free port. Returns the address.
+    pub fn start(self, port: u16) -> anyhow::Result<SocketAddr> {
+        let listener = listen((Ipv4Addr::LOCALHOST, port).into()).with_context(|| {
+            format!("cannot listen for callbacks on port {port}; choose another with --receiver-port")
+        })?;
         let address = listener.local_addr()?;
         tokio::spawn(serve(listener, Arc::new(self)));
         Ok(address)

@@ -1,0 +1,8 @@
+# shellcheck shell=bash
+# The build settings of scripts/demo.sh and the test scripts, which source this file and therefore reuse each other's builds.
+# Cargo's own defaults for the profile `dev` suit editing, but these scripts often start from an empty target folder.
+
+# The incremental cache makes a first build slower, and fills gigabytes.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+# Each further codegen unit repeats some work, so there is only one for each core.
+export CARGO_PROFILE_DEV_CODEGEN_UNITS=${CARGO_PROFILE_DEV_CODEGEN_UNITS:-$(getconf _NPROCESSORS_ONLN)}
