@@ -11,9 +11,9 @@ dev *flags:
     cargo build --workspace --bin xcron
     "${CARGO_TARGET_DIR:-target}/debug/xcron" dev "$@"
 
-# Run the unit tests whose paths contain a filter
-unit *filters:
-    cargo test --workspace --lib -- "$@"
+# Run the unit tests of one crate or of all, for example `just unit core retry::`
+unit *crate_and_filters:
+    scripts/unit.sh "$@"
 
 # Run the integration tests whose paths contain a filter
 it +filters:
@@ -40,6 +40,6 @@ gate:
     XCRON_TEST_OPTIMIZE=1 scripts/test.sh
     scripts/check.sh
 
-# Before a release: the gate and the long campaigns, which take hours
-full:
-    scripts/test.sh full
+# Before a release: the gate and the long campaigns, which take hours; or only the named parts
+full *parts:
+    scripts/full.sh "$@"

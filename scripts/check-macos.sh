@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Type-checks the program and its tests for macOS, on Linux. It links and runs nothing. Part of `scripts/test.sh full`.
+# Type-checks the program and its tests for macOS, on Linux. It links and runs nothing. Part of `scripts/full.sh`.
 # Needs `rustup target add aarch64-apple-darwin`, or else micromamba. Arguments go to `cargo check`. Runs from any directory.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."

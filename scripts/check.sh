@@ -2,17 +2,17 @@
 # The checks that take long or need more than Rust: the long tests, the simulation, lints, dependencies, SDKs, generated clients,
 # and the dashboard in a browser.
 # doc/testing.md lists their tools. It never changes the working tree. Runs from any directory.
+# shellcheck disable=SC2329 # `step` and `in_background` call the functions.
 set -euo pipefail
-# `scripts/test.sh full` sources this file, and has one closing line for all steps.
-if [ "${BASH_SOURCE[0]}" = "$0" ]; then
-    [ $# = 0 ] || { echo 'usage: scripts/check.sh' >&2 && exit 2; }
-    cd "$(dirname "$0")/.."
-    source scripts/steps.sh
-    source scripts/long-tests.sh
-    export XCRON_TEST_LINEAR_SECS=${XCRON_TEST_LINEAR_SECS:-12}
-fi
+[ $# = 0 ] || { echo 'usage: scripts/check.sh' >&2 && exit 2; }
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+source scripts/dev-build.sh
+source scripts/long-tests.sh
+source scripts/steps.sh
+export XCRON_TEST_LINEAR_SECS=${XCRON_TEST_LINEAR_SECS:-12}
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR
+program=$CARGO_TARGET_DIR/debug/xcron
 
 dependencies() {
     command -v cargo-deny >/dev/null || { echo 'NOT RUN: cargo-deny is not installed' && return; }
@@ -30,7 +30,6 @@ simulation() {
     local sim=(nice -n 5 "$CARGO_TARGET_DIR/debug/xcron-sim")
     # Without reproducible runs, a seed is useless.
     step 'simulation: a few seeds, each twice' "${sim[@]}" --seeds 1..4 --twice
-    [ "${mode:-}" != full ] || step 'simulation: seeds that once failed' "${sim[@]}" --regressions
     step 'simulation: scenarios' "${sim[@]}" --seeds 1..1 --scenario all
 }
 
@@ -38,37 +37,34 @@ options=(--locked --workspace --config scripts/fast-engine.toml)
 required_step 'build' cargo test "${options[@]}" --test '*' --lib --bin mutants --no-run
 required_step 'build: tools' cargo build "${options[@]}" --example conformance --bin xcron-sim
 
-# An install has a time limit, so no check may take its CPU. Each check reports a missing tool itself.
-install_tools() { INSTALL_ONLY=1 "scripts/$1.sh" "$CARGO_TARGET_DIR/debug/xcron" >/dev/null; }
+# An install has a time limit, so the lint only gets the CPU time that the installs leave. Each check reports a missing tool itself.
 for check in clients sdk-python sdk-typescript sdk-java sdk-go dashboard; do
-    in_background step "$check: tools" install_tools "$check"
+    in_background step "$check: tools" env INSTALL_ONLY=1 "scripts/$check.sh" "$program"
 done
+# With the options of the build, clippy reuses its build scripts and macros.
+step 'lint' nice -n 15 cargo clippy "${options[@]}" --all-targets --all-features -- -D warnings
 wait_for_all
 
 in_background simulation
-step 'long integration tests' rust_tests 4 "${options[@]}" --test '*' -- "${long_process_tests[@]}" "${campaign_tests[@]/#/--skip=}"
-if [ "${mode:-}" = full ]; then
-    XCRON_TEST_STORE_STATUSES=2 step 'campaigns' rust_tests 2 "${options[@]}" --test '*' -- "${campaign_tests[@]}"
-else
-    step 'short campaigns' rust_tests 2 "${options[@]}" --test '*' -- "${short_campaign_tests[@]}"
-fi
-step 'long unit tests' rust_tests 2 "${options[@]}" --lib --bin mutants -- "${long_unit_tests[@]}"
+skipped=("${campaign_tests[@]}" "${sample_tests[@]}")
+step 'long integration tests' rust_tests 4 "${options[@]}" --test '*' -- "${long_process_tests[@]}" "${skipped[@]/#/--skip=}"
+step 'short campaigns' rust_tests 2 "${options[@]}" --test '*' -- "${short_campaign_tests[@]}"
+step 'long unit tests' rust_tests 2 "${options[@]}" --exclude xcron-sim --lib -- "${long_unit_tests[@]}"
+step 'unit tests of the simulator' rust_tests 2 "${options[@]/--workspace/--package=xcron-sim}" --package=xcron-features --lib --bin mutants
 
-# These often wait for elections, so they run side by side, and the lints get the time that they leave.
+# These often wait for elections, so they run side by side, and the other steps get the time that they leave.
 for check in clients sdk-python sdk-typescript sdk-java dashboard; do
-    in_background step "$check" "scripts/$check.sh" "$CARGO_TARGET_DIR/debug/xcron"
+    in_background step "$check" "scripts/$check.sh" "$program"
 done
-in_background step 'sdk-go: build' env BUILD_ONLY=1 nice -n 5 scripts/sdk-go.sh "$CARGO_TARGET_DIR/debug/xcron" "${mode:-gate}"
-[ "${mode:-}" = full ] || in_background step 'mishaps' python3 -B tests/drill/mishaps.py "$CARGO_TARGET_DIR/debug/xcron" quick
+in_background step 'sdk-go: build' env BUILD_ONLY=1 nice -n 5 scripts/sdk-go.sh "$program"
+in_background step 'mishaps' python3 -B tests/drill/mishaps.py "$program" quick
 step 'format' cargo fmt --all -- --check
 step 'scripts: lint' scripts/lint.sh
 step 'dependencies' dependencies
-step 'lint' nice -n 5 cargo clippy --locked --workspace --all-targets --all-features -- -D warnings
-step 'real servers' python3 -B scripts/servers.py "$CARGO_TARGET_DIR/debug/xcron"
+step 'doctests' nice -n 5 cargo test "${options[@]}" --no-fail-fast --doc
+step 'real servers' python3 -B scripts/servers.py "$program"
 wait_for_all
-[ "${mode:-}" != full ] || step 'sdk-java: Spring Boot 4' scripts/sdk-java.sh "$CARGO_TARGET_DIR/debug/xcron" 4.2.0
-[ "${mode:-}" != full ] || step 'sdk-typescript: stacks' scripts/sdk-typescript-stacks.sh "$CARGO_TARGET_DIR/debug/xcron"
-in_background step 'sdk-go' scripts/sdk-go.sh "$CARGO_TARGET_DIR/debug/xcron" "${mode:-gate}"
-step 'conformance' scripts/conformance.sh "$CARGO_TARGET_DIR/debug/xcron" "${mode:-gate}"
-[ "${mode:-}" != full ] || step 'deployment files' scripts/deployed.sh "$CARGO_TARGET_DIR/debug/xcron"
+
+in_background step 'sdk-go' scripts/sdk-go.sh "$program"
+step 'conformance' scripts/conformance.sh "$program"
 finish

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs tests/conformance on the applications that scripts/check.sh has built.
-# Usage: scripts/conformance.sh PROGRAM [gate | full | drills | upgrade | burst | bench] [STACK-DATABASE...]
+# Usage: scripts/conformance.sh PROGRAM [gate | full | drills | upgrade | burst | bench] [STACK-DATABASE | DATABASE]...
 set -euo pipefail
-XCRON_BIN=$(realpath -e "${1:?usage: scripts/conformance.sh PROGRAM [gate | full | drills | upgrade | burst | bench] [STACK-DATABASE...]}")
+XCRON_BIN=$(realpath -e "${1:?usage: scripts/conformance.sh PROGRAM [gate | full | drills | upgrade | burst | bench] [STACK-DATABASE | DATABASE]...}")
 shift
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")

@@ -1,20 +1,55 @@
 # shellcheck shell=bash
-# Runs and counts the steps of scripts/test.sh and scripts/check.sh, which source it.
+# Runs, times and counts the steps of the test scripts, which source it. A step prints one line; its output is shown only if it fails.
 # A check that lacks a tool prints "NOT RUN: " and the reason. With REQUIRE_ALL_CHECKS=1 that is a failure, except for the advisories.
 
-logs=$(mktemp -d)
-trap 'rm -rf "$logs"' EXIT
-touch "$logs"/{passed,failed,output}
-background_logs=() background_jobs=()
+FAILURE_LINES_MAX=150
 
-# Usage: step NAME COMMAND... A failure is counted, and the next step still runs.
+logs=$(mktemp -d)
+mkdir "$logs"/{output,running}
+touch "$logs"/{passed,failed,output/notes}
+background_jobs=()
+began=$SECONDS
+
+# On a terminal, each line replaces the progress line.
+clear_line=''
+[ ! -t 1 ] || clear_line=$'\r\033[K'
+
+# Names the running steps, with the latest output of the newest: each second on a terminal, and otherwise each minute.
+show_progress() {
+    local reported=0 elapsed names newest line
+    while sleep 1 >/dev/null 2>&1 && kill -0 $$ 2>/dev/null; do
+        elapsed=$((SECONDS - began))
+        [ -n "$clear_line" ] || ((elapsed - reported >= 60)) || continue
+        reported=$elapsed
+
+        names=$(ls -t "$logs/running")
+        [ -n "$names" ] || continue
+        newest=${names%%$'\n'*}
+        line="  $((elapsed / 60)) min $((elapsed % 60)) s: ${names//$'\n'/, }: "
+        line+=$(tail -n 1 "$logs/output/$newest" | tr -cd '[:print:]' | tr -s ' ' | sed 's/^ //')
+
+        if [ -n "$clear_line" ]; then printf '%s%.79s' "$clear_line" "$line"; else printf '%.120s\n' "$line"; fi
+    done
+}
+show_progress &
+progress=$!
+trap 'kill $progress 2>/dev/null; [ -s "$logs/failed" ] || rm -rf "$logs"' EXIT
+
+# Usage: step NAME COMMAND... A failure is counted, and the next step still runs. NAME must be unique, and usable as a file name.
 step() {
-    local name=$1 start=$SECONDS result=passed
+    local name=$1 log=$logs/output/$1 result=passed times tests TIMEFORMAT='%0R %0U %0S' real user system
     shift
-    echo "== $name"
-    "$@" 2>&1 | tee -a "$logs/output" || result=failed
+
+    touch "$log" "$logs/running/$name"
+    times=$({ time "$@" >>"$log" 2>&1; } 2>&1) || result=failed
+    rm "$logs/running/$name"
     echo "$name" >>"$logs/$result"
-    echo "== $name: $result ($((SECONDS - start)) s)"
+
+    read -r real user system <<<"$times"
+    # These are the closing lines of `cargo test` and of nextest.
+    tests=$(awk '/^test result: / { count += $4 } /^ *Summary \[/ { sub(/.*\] /, ""); count += $1 }
+        END { if (count) print ", " count " tests" }' "$log")
+    printf '%s%s  %-42s %5d s (CPU %d s)%s\n' "$clear_line" $result "$name" "$real" $((user + system)) "$tests"
 }
 
 # A step that all later ones depend on.
@@ -23,28 +58,25 @@ required_step() {
     if grep -qxF "$1" "$logs/failed"; then finish; fi
 }
 
-# Usage: in_background COMMAND... Its output is shown by `wait_for_all`.
+# Usage: in_background COMMAND... The command runs steps, and `wait_for_all` waits for it.
 in_background() {
-    local log=$logs/background-${#background_logs[@]}
-    background_logs+=("$log")
     # Without the trap, a background job and its children would ignore Ctrl-C.
-    (trap - INT && "$@") >"$log" 2>&1 &
+    (trap - INT && "$@") &
     background_jobs+=($!)
 }
 
 wait_for_all() {
     local index
-    for ((index = 0; index < ${#background_logs[@]}; index++)); do
+    for ((index = 0; index < ${#background_jobs[@]}; index++)); do
         wait "${background_jobs[index]}" || echo 'a background job was cut short' >>"$logs/failed"
-        cat "${background_logs[index]}"
     done
-    background_logs=() background_jobs=()
+    background_jobs=()
 }
 
 # Usage: rust_tests THREADS_PER_CORE CARGO_OPTION... [-- FILTER...]
 # Uses nextest if it is installed, because it ends a test that hangs. `cargo test` runs the same tests without a time limit.
 rust_tests() {
-    local threads=$(($(nproc) * $1)) report=target/nextest/gate/junit.xml status=0 argument arguments=()
+    local threads=$(($(nproc) * $1)) argument arguments=()
     shift
     if ! cargo nextest --version &>/dev/null; then
         RUST_TEST_THREADS=$threads cargo test --no-fail-fast "$@"
@@ -59,28 +91,42 @@ rust_tests() {
         esac
     done
 
-    rm -f $report
-    cargo nextest run --profile gate --no-fail-fast --test-threads $threads "${arguments[@]}" || status=$?
+    # By default, nextest hides the output of a passed test, which may say that a tool is missing.
+    cargo nextest run --no-fail-fast --success-output final --failure-output final --test-threads $threads "${arguments[@]}"
+}
 
-    # nextest hides all output of a passed test, including its notice that a tool is missing.
-    [ -f $report ] || return 1
-    grep -ao 'NOT RUN: [^<]*' $report || true
-    return $status
+# Prints the end of each failed step's output, without the lines of passed tests and of compiled crates.
+show_failures() {
+    local name log
+    while read -r name; do
+        log=$logs/output/$name
+        [ -f "$log" ] || continue
+        echo "== $name"
+        grep -av -E '^test .* \.\.\. ok$|^ *(PASS|Compiling|Checking) ' "$log" | tail -n $FAILURE_LINES_MAX | cut -c 1-1000 || true
+
+        # After several failures, the end of the output has only the last of them.
+        grep -a -A 3 'panicked at' "$log" | tail -n 50 | cut -c 1-400 || true
+        grep -a -E '^ *(FAIL|TIMEOUT) \[' "$log" | sort -u || true
+    done <"$logs/failed"
+    echo "The whole output of each step is in $logs/output."
 }
 
 # Lists what has failed or not run, prints the closing line, and exits.
 finish() {
     local verdict=OK
     wait_for_all
-    # Whoever keeps only the end of a long log still learns why a test has failed.
-    [ ! -s "$logs/failed" ] || grep -a -m 10 -A 3 'panicked at' "$logs/output" | cut -c 1-400 || true
-    grep -a '^ *TIMEOUT \[' "$logs/output" | sort -u || true
-    grep -ao 'NOT RUN: .*' "$logs/output" | sort | tee "$logs/not-run" || true
-    sed 's/^/FAILED: /' "$logs/failed"
-    [ ! -s "$logs/failed" ] || verdict=FAILED
+    printf '%s' "$clear_line"
+    if [ -s "$logs/failed" ]; then
+        verdict=FAILED
+        show_failures
+    fi
+
+    cat "$logs"/output/* | grep -ao 'NOT RUN: .*' | sort | tee "$logs/not-run" || true
     if [ "${REQUIRE_ALL_CHECKS:-}" = 1 ] && grep -qv '^NOT RUN: the advisories ' "$logs/not-run"; then verdict=FAILED; fi
+
+    sed 's/^/FAILED: /' "$logs/failed"
     printf '%s: %d steps passed, %d failed; %d checks not run (%d s)\n' \
-        $verdict "$(wc -l <"$logs/passed")" "$(wc -l <"$logs/failed")" "$(wc -l <"$logs/not-run")" $SECONDS
+        $verdict "$(wc -l <"$logs/passed")" "$(wc -l <"$logs/failed")" "$(wc -l <"$logs/not-run")" $((SECONDS - began))
     [ $verdict = OK ] || exit 1
     exit 0
 }

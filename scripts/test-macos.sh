@@ -9,6 +9,7 @@ if [ "$mode" = full ]; then
     echo "'scripts/test.sh full' needs Linux; on macOS, run scripts/test.sh without an argument" >&2
     exit 2
 fi
+source scripts/dev-build.sh
 source scripts/steps.sh
 source scripts/long-tests.sh
 
@@ -21,7 +22,7 @@ leave_out() {
     for filter; do
         linux_tests+=("$filter")
     done
-    echo "NOT RUN: on macOS, $what${1:+: $*}" >>"$logs/output"
+    echo "NOT RUN: on macOS, $what${1:+: $*}" >>"$logs/output/notes"
 }
 
 # Tests that need namespaces or a preloaded library are not listed, because they report that themselves.

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Runs the unit tests, the tests with real processes and a sample of the simulation, except the tests in scripts/long-tests.sh. With
+# Runs the unit tests, the tests with real processes and a seed of the simulation, except the tests in scripts/long-tests.sh. With
 # scripts/check.sh, it is the gate that a change must pass. It never changes the working tree; scripts/fix.sh does. Runs from any directory.
-# With XCRON_TEST_OPTIMIZE=1, it uses the optimised build of scripts/check.sh, which saves time if you run both.
+# It reuses the build of scripts/demo.sh. With XCRON_TEST_OPTIMIZE=1, it uses the optimised build of scripts/check.sh instead,
+# which saves time if you run both.
 #   scripts/test.sh quick   format, lints, unit tests and a few seeds: for each commit
-#   scripts/test.sh full    the gate with more rounds, all campaigns, rustdoc, the Rust API, 1,000 seeds and all mutations: before a release
+#   scripts/test.sh full    all parts of scripts/full.sh: before a release
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -14,12 +15,13 @@ case $#:$mode in
 *) echo 'usage: scripts/test.sh [quick|full]' >&2 && exit 2 ;;
 esac
 [ "$(uname -s)" != Darwin ] || exec scripts/test-macos.sh "$mode"
+[ "$mode" != full ] || exec scripts/full.sh
 source scripts/steps.sh
 source scripts/long-tests.sh
 
 sim=${CARGO_TARGET_DIR:-target}/debug/xcron-sim
 options=(--locked --workspace)
-if [ "$mode" = full ] || [ "${XCRON_TEST_OPTIMIZE:-}" = 1 ]; then options+=(--config scripts/fast-engine.toml); fi
+if [ "${XCRON_TEST_OPTIMIZE:-}" = 1 ]; then options+=(--config scripts/fast-engine.toml); fi
 tests() { rust_tests 4 "${options[@]}" "$@"; }
 
 # The steps that only keep the processor busy, and never wait for a clock.
@@ -27,8 +29,8 @@ compute() {
     # Any lower, and a busy machine would starve them.
     renice -n 5 -p $BASHPID >/dev/null
     # The simulation goes first. Otherwise the build may take cargo's lock, and the integration tests could not start until it ends.
-    step 'simulation: two seeds' "$sim" --seeds 7..8
-    step 'unit tests: build' cargo test "${options[@]}" --lib --bin mutants --no-run
+    step 'simulation: one seed' "$sim" --seeds 7..7
+    step 'unit tests: build' cargo test "${options[@]}" --exclude xcron-sim --lib --no-run
 }
 
 if [ "$mode" = quick ]; then
@@ -41,29 +43,14 @@ if [ "$mode" = quick ]; then
     step 'simulation: a few seeds' "$sim" --seeds 1..4
     finish
 fi
-# The incremental cache makes a build from nothing slower, and fills gigabytes.
-export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+source scripts/dev-build.sh
 required_step 'build' cargo build "${options[@]}" --bin xcron-sim --test '*'
 
 # Most tests of whole nodes wait more than they work: several run on each core, and `compute` gets the time that they leave.
 in_background compute
+in_background step 'a cluster with kills, and past releases' rust_tests 1 "${options[@]}" --test it -- "${sample_tests[@]}"
 skipped=("${campaign_tests[@]}" "${long_process_tests[@]}")
 step 'integration tests' tests --test '*' -- "${skipped[@]/#/--skip=}"
-echo 'Waiting for the simulation, and for the build of the unit tests.'
 wait_for_all
-in_background step 'doctests' cargo test "${options[@]}" --no-fail-fast --doc
-step 'unit tests' tests --lib --bin mutants -- "${long_unit_tests[@]/#/--skip=}"
-wait_for_all
-
-if [ "$mode" = full ]; then
-    step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --exclude xcron-sim --all-features --no-deps
-    step 'Rust API against the latest release' scripts/semver.sh
-    step 'macOS: type check' scripts/check-macos.sh
-    XCRON_TEST_MACHINES=5 step 'five machines replaced in turn' tests --test it every_machine_is_replaced
-    step 'operating drill' python3 -B tests/drill/drill.py "${CARGO_TARGET_DIR:-target}/debug/xcron"
-    step 'mishaps' python3 -B tests/drill/mishaps.py "${CARGO_TARGET_DIR:-target}/debug/xcron" all
-    step 'simulation: 1,000 seeds' "$sim" --seeds 1..1000 --sometimes
-    step 'simulation: mutations' scripts/mutations.sh
-    source scripts/check.sh
-fi
+step 'unit tests' tests --exclude xcron-sim --lib -- "${long_unit_tests[@]/#/--skip=}"
 finish

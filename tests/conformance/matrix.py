@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 TARGET = Path(os.environ["CARGO_TARGET_DIR"])
+DATABASES = ("mariadb", "mysql", "postgresql", "sqlite")
 
 
 @dataclass(frozen=True)
@@ -54,11 +55,21 @@ def databases_of(stack: Stack, mode: str) -> list[str]:
     return stack.databases[:1] if mode == "burst" else stack.databases
 
 
+def selected_pairs(mode: str, chosen: tuple[str, ...]) -> list[str]:
+    """A database's name selects all of the mode's pairs on that database. An empty selection means all databases."""
+    pairs = []
+    for word in chosen or DATABASES:
+        if word in DATABASES:
+            pairs += [f"{name}-{word}" for name, stack in STACKS.items() if word in databases_of(stack, mode)]
+        else:
+            pairs.append(word)
+    return pairs
+
+
 def main(mode: str, *chosen: str) -> None:
-    pairs = chosen or [f"{name}-{database}" for name, stack in STACKS.items() for database in databases_of(stack, mode)]
-    for pair in pairs:
+    for pair in selected_pairs(mode, chosen):
         name, _, database = pair.partition("-")
-        if name not in STACKS or database not in ("postgresql", "mariadb", "mysql", "sqlite"):
+        if name not in STACKS or database not in DATABASES:
             sys.exit(f"{pair} is not STACK-DATABASE. The stacks are: {', '.join(STACKS)}")
         if not has_server(database):
             print(f"NOT RUN: the conformance of {pair} needs a {database} server on the PATH")

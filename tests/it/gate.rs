@@ -6,6 +6,8 @@ use std::process::Command;
 
 /// Whether these steps pass, and their output. It is in lower case, so that the real gate does not count it.
 fn run(steps: &str, requires_all: bool) -> (bool, String) {
+    // A failed run leaves its logs behind.
+    let logs = tempfile::tempdir().expect("a temporary directory");
     let output = Command::new("bash")
         .args([
             "-euo",
@@ -15,6 +17,7 @@ fn run(steps: &str, requires_all: bool) -> (bool, String) {
         ])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .env("REQUIRE_ALL_CHECKS", if requires_all { "1" } else { "" })
+        .env("TMPDIR", logs.path())
         .output()
         .expect("bash runs");
     (
@@ -24,14 +27,29 @@ fn run(steps: &str, requires_all: bool) -> (bool, String) {
 }
 
 #[test]
-fn a_failed_step_keeps_the_log_of_the_background() {
+fn a_passed_step_prints_its_time_and_its_count_of_tests_instead_of_its_output() {
     let (passes, output) = run(
-        "in_background step a echo seed 7; required_step b false; step c true",
+        "step a printf 'noise\\ntest result: ok. %d passed\\n' 3 4; step b echo ' Summary [ 1.0s] 12 tests run'",
         false,
     );
-    assert!(!passes && output.contains("seed 7"), "{output}");
+
+    let steps: Vec<&str> = output.lines().filter(|line| line.starts_with("passed")).collect();
+    assert!(passes && !output.contains("noise"), "{output}");
+    assert!(steps[0].ends_with(" s), 7 tests"), "{output}");
+    assert!(steps[1].ends_with(" s), 12 tests"), "{output}");
+}
+
+#[test]
+fn a_failed_step_shows_its_output_also_from_the_background() {
+    let (passes, output) = run("in_background step a sh -c 'echo seed 7; false'", false);
+    assert!(!passes && output.contains("== a\nseed 7\n"), "{output}");
+}
+
+#[test]
+fn no_step_follows_a_required_step_that_failed() {
+    let (passes, output) = run("step a true; required_step b false; step c true", false);
     assert!(
-        output.contains("failed: b\nfailed: 1 steps passed, 1 failed; 0 checks not run"),
+        !passes && output.contains("failed: b\nfailed: 1 steps passed, 1 failed; 0 checks not run"),
         "{output}"
     );
 }
@@ -63,17 +81,17 @@ fn the_advisories_are_never_required() {
     assert!(run("step a echo 'NOT RUN: the advisories cannot be fetched'", true).0);
 }
 
-/// Runs a step of Rust tests in an empty folder. `cargo` is the body of a shell function that replaces cargo.
+/// Runs a step of Rust tests. `cargo` is the body of a shell function that replaces cargo, and can print to descriptor 3.
 fn run_rust_tests(cargo: &str) -> (bool, String) {
     run(
-        &format!("cd $logs; cargo() {{ {cargo}; }}; step a rust_tests 1 --lib -- --skip=slow"),
+        &format!("exec 3>&1; cargo() {{ {cargo}; }}; step a rust_tests 1 --lib -- --skip=slow"),
         true,
     )
 }
 
 #[test]
 fn without_nextest_the_gate_uses_cargo_test() {
-    let (passes, output) = run_rust_tests("echo $*; [ $1 != nextest ]");
+    let (passes, output) = run_rust_tests("echo $* >&3; [ $1 != nextest ]");
     assert!(
         passes && output.contains("test --no-fail-fast --lib -- --skip=slow"),
         "{output}"
@@ -82,8 +100,7 @@ fn without_nextest_the_gate_uses_cargo_test() {
 
 #[test]
 fn a_test_that_did_not_run_is_counted_under_nextest() {
-    let (passes, output) =
-        run_rust_tests("mkdir -p target/nextest/gate; echo '<system-err>NOT RUN: t' >target/nextest/gate/junit.xml");
+    let (passes, output) = run_rust_tests("[[ $* != *'--success-output final'* ]] || echo '    NOT RUN: t'");
     assert!(
         !passes && output.contains("1 steps passed, 0 failed; 1 checks not run"),
         "{output}"

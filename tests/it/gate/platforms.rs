@@ -1,20 +1,23 @@
-//! Tests the scripts for other systems, with shell functions in place of `uname`, `cargo` and `objdump`.
+//! Tests the scripts for other systems and for releases, with shell functions in place of tools such as `uname` and `cargo`.
 
 use std::process::Command;
 
 /// Runs `line` with each named tool replaced by a function. Returns whether it passes, and its output. The output is in
-/// lower case, so that the real gate does not count it.
+/// lower case, so that the real gate does not count it. A step hides its output, so a function prints to descriptor 3.
 fn run_with(tools: &[(&str, &str)], line: &str) -> (bool, String) {
-    let mut script = vec!["exec 2>&1".to_owned()];
+    let mut script = vec!["exec 2>&1 3>&1".to_owned()];
     for (name, body) in tools {
         script.push(format!("{name}() {{ {body}; }}; export -f {name}"));
     }
     script.push(line.to_owned());
 
+    // A failed run leaves its logs behind.
+    let logs = tempfile::tempdir().expect("a temporary directory");
     let output = Command::new("bash")
         .args(["-euc", &script.join("\n")])
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .env_remove("REQUIRE_ALL_CHECKS")
+        .env("TMPDIR", logs.path())
         .output()
         .expect("bash runs");
     (
@@ -25,7 +28,10 @@ fn run_with(tools: &[(&str, &str)], line: &str) -> (bool, String) {
 
 #[test]
 fn on_macos_the_gate_names_what_it_leaves_out() {
-    let (passes, output) = run_with(&[("uname", "echo Darwin"), ("cargo", "echo \"$@\"")], "scripts/test.sh");
+    let (passes, output) = run_with(
+        &[("uname", "echo Darwin"), ("cargo", "echo \"$@\" >&3")],
+        "scripts/test.sh",
+    );
 
     assert!(passes, "{output}");
     for part in [
@@ -36,6 +42,18 @@ fn on_macos_the_gate_names_what_it_leaves_out() {
     ] {
         assert!(output.contains(part), "{part}: {output}");
     }
+}
+
+#[test]
+fn a_failed_part_fails_the_full_run_and_later_parts_still_run() {
+    let (passes, output) = run_with(
+        &[("cargo", "[ $part != seeds ]"), ("python3", "true")],
+        "scripts/full.sh seeds drills",
+    );
+
+    assert!(!passes, "{output}");
+    assert!(output.contains("\nfailed  seeds ("), "{output}");
+    assert!(output.contains("\npassed  drills ("), "{output}");
 }
 
 #[test]

@@ -1,0 +1,77 @@
+#!/usr/bin/env bash
+# Runs the checks before a release: the gate and the long campaigns. doc/testing.md says what each part covers, and which tools it needs.
+# Usage: scripts/full.sh [PART...]. Without an argument, it runs all parts. Runs from any directory.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+# The parts after `sdks` use the tools and applications that `gate` and `sdks` leave in the target folder.
+PARTS=(gate api campaigns drills seeds mutations sdks conformance-{postgresql,mariadb,mysql,sqlite} deployments)
+
+run_gate() {
+    local status=0
+    XCRON_TEST_OPTIMIZE=1 scripts/test.sh || status=$?
+    scripts/check.sh || status=$?
+    return $status
+}
+
+# Runs the steps of a part other than the gate, and exits with their result.
+run_steps() {
+    source scripts/dev-build.sh
+    source scripts/long-tests.sh
+    source scripts/steps.sh
+    local options=(--locked --workspace --config scripts/fast-engine.toml) built=${CARGO_TARGET_DIR:-target}/debug
+
+    case $1 in
+    api | mutations) ;;
+    *) required_step 'build' cargo build "${options[@]}" --bin xcron --bin xcron-sim ;;
+    esac
+
+    case $1 in
+    api)
+        step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --exclude xcron-sim --all-features --no-deps
+        step 'Rust API against the latest release' scripts/semver.sh
+        step 'macOS: type check' scripts/check-macos.sh
+        ;;
+    campaigns)
+        XCRON_TEST_STORE_STATUSES=2 step 'campaigns' rust_tests 2 "${options[@]}" --test it -- "${campaign_tests[@]}"
+        step 'twenty rounds of kills' rust_tests 4 "${options[@]}" --test it -- kill::
+        XCRON_TEST_MACHINES=5 step 'five machines replaced in turn' rust_tests 4 "${options[@]}" --test it every_machine_is_replaced
+        step 'simulation: seeds that once failed' "$built/xcron-sim" --regressions
+        ;;
+    drills)
+        step 'operating drill' python3 -B tests/drill/drill.py "$built/xcron"
+        step 'mishaps' python3 -B tests/drill/mishaps.py "$built/xcron" all
+        ;;
+    seeds) step 'simulation: 1,000 seeds' "$built/xcron-sim" --seeds 1..1000 --sometimes ;;
+    mutations) step 'simulation: mutations' scripts/mutations.sh ;;
+    sdks)
+        step 'sdk-java: Spring Boot 4' scripts/sdk-java.sh "$built/xcron" 4.2.0
+        step 'sdk-typescript: stacks' scripts/sdk-typescript-stacks.sh "$built/xcron"
+        step 'sdk-go: Gin and SQLite' scripts/sdk-go.sh "$built/xcron" full
+        ;;
+    conformance-*) step "$1" scripts/conformance.sh "$built/xcron" full "${1#conformance-}" ;;
+    deployments) step 'deployment files' scripts/deployed.sh "$built/xcron" ;;
+    esac
+    finish
+}
+
+[ $# -gt 0 ] || set -- "${PARTS[@]}"
+for part; do
+    [[ " ${PARTS[*]} " = *" $part "* ]] || { echo "usage: scripts/full.sh [PART...]. The parts are: ${PARTS[*]}" >&2 && exit 2; }
+done
+
+results=() status=0
+for part; do
+    echo "== $part"
+    start=$SECONDS result=passed
+    if [ "$part" = gate ]; then
+        run_gate || result=FAILED
+    else
+        (run_steps "$part") || result=FAILED
+    fi
+
+    [ $result = passed ] || status=1
+    results+=("$result  $part ($(((SECONDS - start + 59) / 60)) min)")
+done
+printf '%s\n' '== all parts' "${results[@]}"
+exit $status

@@ -1,0 +1,17 @@
+#!/usr/bin/env bash
+# Builds and runs the unit tests of one crate, or of all. Runs from any directory.
+# Usage: scripts/unit.sh [CRATE] [FILTER...], such as `scripts/unit.sh core retry::`. CRATE is `sim` or a crate's folder in src/.
+# Without a filter, it skips the long tests in scripts/long-tests.sh.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+source scripts/long-tests.sh
+
+packages=(--workspace)
+if [ "${1:-}" = sim ] || { [ -n "${1:-}" ] && [ -f "src/$1/Cargo.toml" ]; }; then
+    # With xcron-features, the dependencies have the same features as in every other build of the tests.
+    packages=(--package "xcron-$1" --package xcron-features)
+    shift
+fi
+
+[ $# -gt 0 ] || set -- "${long_unit_tests[@]/#/--skip=}"
+exec cargo test --locked "${packages[@]}" --lib -- "$@"
