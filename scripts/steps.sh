@@ -14,7 +14,7 @@ began=$SECONDS
 clear_line=''
 [ ! -t 1 ] || clear_line=$'\r\033[K'
 
-# Names the running steps, with the latest output of the newest: each second on a terminal, and otherwise each minute.
+# Names the running steps, with the latest line that one of them has printed: each second on a terminal, and otherwise each minute.
 show_progress() {
     local reported=0 elapsed names newest line
     while sleep 1 >/dev/null 2>&1 && kill -0 $$ 2>/dev/null; do
@@ -22,7 +22,7 @@ show_progress() {
         [ -n "$clear_line" ] || ((elapsed - reported >= 60)) || continue
         reported=$elapsed
 
-        names=$(ls -t "$logs/running")
+        names=$(ls -Lt "$logs/running" 2>/dev/null) || continue
         [ -n "$names" ] || continue
         newest=${names%%$'\n'*}
         line="  $((elapsed / 60)) min $((elapsed % 60)) s: ${names//$'\n'/, }: "
@@ -40,7 +40,8 @@ step() {
     local name=$1 log=$logs/output/$1 result=passed times tests TIMEFORMAT='%0R %0U %0S' real user system
     shift
 
-    touch "$log" "$logs/running/$name"
+    touch "$log"
+    ln -s "$log" "$logs/running/$name"
     times=$({ time "$@" >>"$log" 2>&1; } 2>&1) || result=failed
     rm "$logs/running/$name"
     echo "$name" >>"$logs/$result"
@@ -102,11 +103,16 @@ show_failures() {
         log=$logs/output/$name
         [ -f "$log" ] || continue
         echo "== $name"
-        grep -av -E '^test .* \.\.\. ok$|^ *(PASS|Compiling|Checking) ' "$log" | tail -n $FAILURE_LINES_MAX | cut -c 1-1000 || true
+        # nextest prints a test's output after the line with its result.
+        awk '/^ *[A-Z+ -]+ \[ *[0-9.]+s\]|^error/ { has_passed = /PASS|SLOW|LEAK/ && !/FAIL/ }
+            !has_passed && !/^test .* \.\.\. ok$|^ *(Compiling|Checking) /' "$log" | cut -c 1-1000 >"$logs/failure"
+        tail -n $FAILURE_LINES_MAX "$logs/failure"
 
         # After several failures, the end of the output has only the last of them.
-        grep -a -A 3 'panicked at' "$log" | tail -n 50 | cut -c 1-400 || true
-        grep -a -E '^ *(FAIL|TIMEOUT) \[' "$log" | sort -u || true
+        if [ "$(wc -l <"$logs/failure")" -gt $FAILURE_LINES_MAX ]; then
+            grep -a -m 10 -A 3 'panicked at' "$logs/failure" || true
+            grep -a -E '^ *(FAIL|TIMEOUT) \[' "$logs/failure" | sort -u || true
+        fi
     done <"$logs/failed"
     echo "The whole output of each step is in $logs/output."
 }

@@ -104,7 +104,8 @@ async fn calendars() {
 #[tokio::test(flavor = "multi_thread")]
 async fn chinese_readme() {
     let node = node_on_1_march();
-    let example = Example::new("doc/zh/README.md", node.url()).await;
+    let mut example = Example::new("doc/zh/README.md", node.url()).await;
+    example.replace("http://127.0.0.1:8009", RECEIVER);
     example.check().await;
 }
 
