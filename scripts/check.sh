@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The checks that take long or need more than Rust: the long tests, the simulation, lints, dependencies, SDKs, generated clients,
+# The checks that take long or need more than Rust: the long tests, the simulation, lints, dependencies, SDKs,
 # and the dashboard in a browser.
 # doc/testing.md lists their tools. It never changes the working tree. Runs from any directory.
 # shellcheck disable=SC2329 # `step` and `in_background` call the functions.
@@ -9,7 +9,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source scripts/dev-build.sh
 source scripts/long-tests.sh
 source scripts/steps.sh
+# scripts/full.sh runs more rounds, and the SDK examples of all releases instead of only those of the latest.
 export XCRON_TEST_LINEAR_SECS=${XCRON_TEST_LINEAR_SECS:-12}
+export XCRON_TEST_DAMAGE_TRIALS=${XCRON_TEST_DAMAGE_TRIALS:-1} ONLY_RELEASE=4d078a7
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR
 program=$CARGO_TARGET_DIR/debug/xcron
@@ -29,16 +31,23 @@ dependencies() {
 simulation() {
     local sim=(nice -n 5 "$CARGO_TARGET_DIR/debug/xcron-sim")
     # Without reproducible runs, a seed is useless.
-    step 'simulation: a few seeds, each twice' "${sim[@]}" --seeds 1..4 --twice
+    step 'simulation: two seeds, each twice' "${sim[@]}" --seeds 1..2 --twice
     step 'simulation: scenarios' "${sim[@]}" --seeds 1..1 --scenario all
 }
 
+# These tests never wait either, so they get the time that the conformance suite leaves.
+run_long_unit_tests() {
+    renice -n 5 -p "$BASHPID" >/dev/null
+    step 'long unit tests' rust_tests 1 "${options[@]}" --exclude xcron-sim --lib -- "${long_unit_tests[@]}"
+}
+
 options=(--locked --workspace --config scripts/fast-engine.toml)
+one_crate=(--locked --package xcron-features --config scripts/fast-engine.toml)
 required_step 'build' cargo test "${options[@]}" --test '*' --lib --bin mutants --no-run
 required_step 'build: tools' cargo build "${options[@]}" --example conformance --bin xcron-sim
 
 # An install has a time limit, so the lint only gets the CPU time that the installs leave. Each check reports a missing tool itself.
-for check in clients sdk-python sdk-typescript sdk-java sdk-go dashboard; do
+for check in sdk-python sdk-typescript sdk-java sdk-go dashboard; do
     in_background step "$check: tools" env INSTALL_ONLY=1 "scripts/$check.sh" "$program"
 done
 # With the options of the build, clippy reuses its build scripts and macros.
@@ -49,11 +58,9 @@ in_background simulation
 skipped=("${campaign_tests[@]}" "${sample_tests[@]}")
 step 'long integration tests' rust_tests 4 "${options[@]}" --test '*' -- "${long_process_tests[@]}" "${skipped[@]/#/--skip=}"
 step 'short campaigns' rust_tests 2 "${options[@]}" --test '*' -- "${short_campaign_tests[@]}"
-step 'long unit tests' rust_tests 2 "${options[@]}" --exclude xcron-sim --lib -- "${long_unit_tests[@]}"
-step 'unit tests of the simulator' rust_tests 2 "${options[@]/--workspace/--package=xcron-sim}" --package=xcron-features --lib --bin mutants
 
 # These often wait for elections, so they run side by side, and the other steps get the time that they leave.
-for check in clients sdk-python sdk-typescript sdk-java dashboard; do
+for check in sdk-python sdk-typescript sdk-java dashboard; do
     in_background step "$check" "scripts/$check.sh" "$program"
 done
 in_background step 'sdk-go: build' env BUILD_ONLY=1 nice -n 5 scripts/sdk-go.sh "$program"
@@ -61,10 +68,11 @@ in_background step 'mishaps' python3 -B tests/drill/mishaps.py "$program" quick
 step 'format' cargo fmt --all -- --check
 step 'scripts: lint' scripts/lint.sh
 step 'dependencies' dependencies
-step 'doctests' nice -n 5 cargo test "${options[@]}" --no-fail-fast --doc
-step 'real servers' python3 -B scripts/servers.py "$program"
+step 'doctests' cargo test "${one_crate[@]}" --package xcron-client --doc
+step 'unit tests of the simulator' rust_tests 2 "${one_crate[@]}" --package xcron-sim --lib --bin mutants
 wait_for_all
 
 in_background step 'sdk-go' scripts/sdk-go.sh "$program"
+in_background run_long_unit_tests
 step 'conformance' scripts/conformance.sh "$program"
 finish

@@ -34,17 +34,21 @@ run_steps() {
         ;;
     campaigns)
         XCRON_TEST_STORE_STATUSES=2 step 'campaigns' rust_tests 2 "${options[@]}" --test it -- "${campaign_tests[@]}"
-        step 'twenty rounds of kills' rust_tests 4 "${options[@]}" --test it -- kill::
+        step 'more rounds of kills and damage' rust_tests 4 "${options[@]}" --test it -- kill:: damage::
         XCRON_TEST_MACHINES=5 step 'five machines replaced in turn' rust_tests 4 "${options[@]}" --test it every_machine_is_replaced
         step 'simulation: seeds that once failed' "$built/xcron-sim" --regressions
         ;;
     drills)
         step 'operating drill' python3 -B tests/drill/drill.py "$built/xcron"
         step 'mishaps' python3 -B tests/drill/mishaps.py "$built/xcron" all
+        step 'real servers' python3 -B scripts/servers.py "$built/xcron"
         ;;
     seeds) step 'simulation: 1,000 seeds' "$built/xcron-sim" --seeds 1..1000 --sometimes ;;
     mutations) step 'simulation: mutations' scripts/mutations.sh ;;
     sdks)
+        for check in clients sdk-python sdk-typescript sdk-java; do
+            step "$check" "scripts/$check.sh" "$built/xcron"
+        done
         step 'sdk-java: Spring Boot 4' scripts/sdk-java.sh "$built/xcron" 4.2.0
         step 'sdk-typescript: stacks' scripts/sdk-typescript-stacks.sh "$built/xcron"
         step 'sdk-go: Gin and SQLite' scripts/sdk-go.sh "$built/xcron" full

@@ -5,7 +5,7 @@
 # and a module of tests/it if its tests together need more than ten and a first task can do without its feature.
 
 # The campaigns in tests/it. Each keeps several processes busy. The gate runs the short ones, and `scripts/full.sh campaigns` runs all.
-campaign_tests=(backup::s3::errors judge:: linear:: fuzz::)
+campaign_tests=(backup::s3::errors judge:: linear:: fuzz:: every_machine_is_replaced a_crash_at_any_step_of_a_migration)
 short_campaign_tests=(judge::each_run judge::deploys:: linear:: fuzz::)
 
 long_process_tests=(

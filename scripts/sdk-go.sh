@@ -55,7 +55,7 @@ go test -C "$sdk" -vet=off -count=1 ./...
 
 # The shop of a release compiles and works with today's SDK, and works with the SDK of that release.
 shops=("$shop")
-for archive in tests/releases/*/sdks.tar.gz; do
+for archive in tests/releases/${ONLY_RELEASE:-*}/sdks.tar.gz; do
     release=$target/sdk-go/releases/$(basename "$(dirname "$archive")")
     mkdir -p "$release"
     tar -xzf "$archive" -C "$release"

@@ -46,7 +46,7 @@ maven test dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory
 jar cf "$tools/conformance/app.jar" -C target/classes conformance
 
 # The examples of a release work with the SDK of that release, and compile and work with today's SDK.
-for archive in "$releases"/*/sdks.tar.gz; do
+for archive in "$releases"/${ONLY_RELEASE:-*}/sdks.tar.gz; do
     release=$(mktemp -d -p "$work")
     tar -xzf "$archive" -C "$release"
     # Release 0.2.0 has no Java SDK.

@@ -77,7 +77,7 @@ tables=$(realpath ../../../tests/releases/test_sql_tables.py)
 quick_start=$(realpath ../../../tests/readme/test_quick_start.py)
 (PYTHONDONTWRITEBYTECODE=1 run_tests quick-start "$quick_start")
 # The examples of a release work with today's SDK, and with the SDK of that release.
-for archive in ../../../tests/releases/*/sdks.tar.gz; do
+for archive in ../../../tests/releases/${ONLY_RELEASE:-*}/sdks.tar.gz; do
     release=$(mktemp -d -p "$work")
     tar -xzf "$archive" -C "$release"
     release+=/src/sdk/python

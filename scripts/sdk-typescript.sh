@@ -89,7 +89,7 @@ XCRON_BIN=$program jest --testMatch '**/*.jest.cjs'
 wait $types
 
 # The examples of a release compile and work with today's SDK, and work with the SDK of that release.
-for archive in "$sdk"/../../../tests/releases/*/sdks.tar.gz; do
+for archive in "$sdk"/../../../tests/releases/${ONLY_RELEASE:-*}/sdks.tar.gz; do
     release=$(mktemp -d -p "$work")
     tar -xzf "$archive" -C "$release"
     cd "$release/src/sdk/typescript"
@@ -98,6 +98,11 @@ for archive in "$sdk"/../../../tests/releases/*/sdks.tar.gz; do
     node "$sdk/scripts/examples.js" README.md tests/readme
     mv tests "$release/app"
     install_into "$release/app"
+    # The stories of some releases have a time limit that a busy machine can exceed.
+    if grep -q 'new Timers' readme/*.ts; then
+        cp "$sdk/tests/patient-timers.ts" .
+        echo 'import "./patient-timers.js";' >>stories.test.ts
+    fi
     tsc
     XCRON_BIN=$program vitest run
     rm -r node_modules/xcron

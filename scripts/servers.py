@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Sends bursts to real web servers on their defaults, beside a second client. Part of scripts/check.sh.
+"""Sends bursts to real web servers on their defaults, beside a second client. Part of scripts/full.sh.
 
 Each server gets two bursts of 1,000 runs: as a new target, and as a known one. A retry would wait ten minutes, so a minute without
 a delivery fails the check. The times are only printed.

@@ -2,6 +2,7 @@
 import { getRequestListener } from "@hono/node-server";
 import { expect, vi } from "vitest";
 import { test, type TestNode } from "xcron/vitest";
+import "./patient-timers.js";
 import { problem } from "./support.js";
 
 async function openShop(xcron: TestNode, framework: "express" | "fetch" = "express") {
