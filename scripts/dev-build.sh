@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The build settings of scripts/demo.sh and the test scripts, which source this file and therefore reuse each other's builds.
+# The build settings of scripts/demo.sh and the gate, which source this file and therefore reuse each other's builds.
 # Cargo's own defaults for the profile `dev` suit editing, but these scripts often start from an empty target folder.
 
 # The incremental cache makes a first build slower, and fills gigabytes.

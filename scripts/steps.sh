@@ -4,6 +4,11 @@
 
 FAILURE_LINES_MAX=150
 
+# `cargo test` runs many clusters in one process, which needs more open files than the usual soft limit of 256 or 1,024.
+if [ "$(ulimit -Sn)" != unlimited ] && [ "$(ulimit -Sn)" -lt 65536 ]; then
+    ulimit -Sn 65536 2>/dev/null || ulimit -Sn 10240 2>/dev/null || ulimit -Sn hard || true
+fi
+
 logs=$(mktemp -d)
 mkdir "$logs"/{output,running}
 touch "$logs"/{passed,failed,output/notes}

@@ -44,9 +44,6 @@ tests() {
     cargo test --locked --workspace --exclude xcron-sim --no-fail-fast "$target" -- "${skipped[@]/#/--skip=}"
 }
 
-# The default limit of 256 open files is too low for tests that run side by side.
-ulimit -Sn 10240 || echo 'warning: tests may run out of open files' >&2
-
 step 'unit tests' tests --lib "${long_unit_tests[@]}"
 if [ "$mode" = quick ]; then
     step 'format' cargo fmt --all -- --check

@@ -13,5 +13,8 @@ if [ "${1:-}" = sim ] || { [ -n "${1:-}" ] && [ -f "src/$1/Cargo.toml" ]; }; the
     shift
 fi
 
+# Tests that run side by side can need more open files than the usual soft limit.
+ulimit -Sn hard 2>/dev/null || true
+
 [ $# -gt 0 ] || set -- "${long_unit_tests[@]/#/--skip=}"
 exec cargo test --locked "${packages[@]}" --lib -- "$@"

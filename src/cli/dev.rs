@@ -31,7 +31,7 @@ use self::proxy::TypedLine;
 use self::receiver::Receiver;
 use self::tally::DemoTally;
 use crate::platform::PLATFORM;
-use crate::{UNOPTIMISED_WARNING, cluster, complain, print, serve};
+use crate::{cluster, print, serve};
 use xcron_cluster::admin::status::ClusterStatus;
 use xcron_runtime::clock::{Clock, FrozenClock, SystemClock};
 use xcron_server::config::Config;
@@ -113,12 +113,6 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
             args.until_stdin_ends,
         );
     }
-
-    // The nodes warn too, but only in their log files.
-    if let Some(warning) = UNOPTIMISED_WARNING {
-        complain(&format!("warning: {warning}"));
-    }
-
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let ended = runtime.block_on(async {
         let mut dev = Dev::new(args, &directory)?;

@@ -207,6 +207,15 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> anyhow::Result<Exit
 }
 
 fn start(command: Command) -> anyhow::Result<ExitCode> {
+    // A node warns in its log instead, which the user of these commands may never read.
+    let starts_or_measures_nodes = matches!(
+        command,
+        Command::Setup(_) | Command::Join(_) | Command::Dev(_) | Command::Bench(_)
+    );
+    if starts_or_measures_nodes && let Some(warning) = UNOPTIMISED_WARNING {
+        complain(&format!("warning: {warning}"));
+    }
+
     match command {
         Command::Serve(args) => serve::run(args),
         Command::Setup(args) => setup::setup(&args),

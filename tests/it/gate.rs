@@ -77,6 +77,16 @@ fn what_was_not_run_is_counted_and_fails_only_if_all_is_required() {
 }
 
 #[test]
+fn a_low_limit_of_open_files_is_raised() {
+    let script = "ulimit -Sn 256; source scripts/steps.sh; [ $(ulimit -Sn) -gt 256 ]";
+    let status = Command::new("bash")
+        .args(["-c", script])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .status();
+    assert!(status.expect("bash runs").success());
+}
+
+#[test]
 fn the_advisories_are_never_required() {
     assert!(run("step a echo 'NOT RUN: the advisories cannot be fetched'", true).0);
 }

@@ -102,6 +102,18 @@ fn nothing_is_overwritten_and_a_failure_leaves_nothing_behind() {
     }
 }
 
+#[test]
+fn setup_and_join_say_whether_their_build_is_unoptimised() {
+    let [first, second] = [(); 2].map(|()| Machine(Place::new()));
+
+    let setup = first.install(&format!("setup {}", host(20)), 0);
+    let join = second.install(&format!("join {} --host {}", first.file("join.json"), host(21)), 0);
+
+    for said in [setup, join] {
+        assert_eq!(said.contains("unoptimised build"), cfg!(debug_assertions), "{said}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn join_warns_of_a_missing_zone_and_of_one_that_differs_only_in_case() {
     let first = Machine(Place::new());
@@ -111,7 +123,8 @@ async fn join_warns_of_a_missing_zone_and_of_one_that_differs_only_in_case() {
     };
     assert!(join("").contains("has no --zone"));
     assert!(join(" --zone East").contains("only in letter case"));
-    assert!(!join(" --zone east").contains("warning"));
+    let is_about_the_node = |line: &str| line.contains("warning") && !line.contains("unoptimised build");
+    assert!(!join(" --zone east").lines().any(is_about_the_node));
 
     // A running cluster knows better than the join file.
     let settings = fs::read_to_string(first.file("node.toml")).expect("there");
