@@ -2,7 +2,7 @@
 # shellcheck disable=SC2034 # The scripts that source this file use its lists.
 # The tests that scripts/test.sh skips and scripts/check.sh runs, on an optimised build. Each entry is a filter for `cargo test`, so
 # it matches any part of a test's path. A test belongs here if it needs more than about two seconds of CPU time without optimisation,
-# and a module of tests/it if its tests together need more than ten and a first task can do without its feature.
+# and a module of tests/it if its tests start many nodes or commands, for a feature that the quick start does not use.
 
 # The campaigns in tests/it. Each keeps several processes busy. The gate runs the short ones, and `scripts/full.sh campaigns` runs all.
 campaign_tests=(backup::s3::errors judge:: linear:: fuzz:: every_machine_is_replaced a_crash_at_any_step_of_a_migration)
