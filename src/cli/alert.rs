@@ -10,7 +10,7 @@ use crate::online::{Api, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use xcron_types::alerts::{
-    AlertConditions, AlertMatch, AlertRule, AlertRuleDefinition, AlertWhen, Removed, WhenFailed,
+    AlertConditions, AlertMatch, AlertRule, AlertRuleDefinition, AlertWhen, ChannelKind, Removed, WhenFailed,
 };
 use xcron_types::common::{Label, Page};
 use xcron_types::json::Duration;
@@ -23,6 +23,7 @@ Examples:
   xcron alert set failures --channel chat           # every failed run of the namespace
   xcron alert set billing --label team=billing --channel chat --failed-after 3
   xcron alert set clearing --task clearing --channel chat,mail --failed --no-success-for 26h
+  xcron alert set quiet --namespace tests --ignore  # the operator does not hear of it
   xcron alert list
   xcron alert delete billing";
 const NAME: &str = "The rule's name";
@@ -55,7 +56,7 @@ pub(super) enum Command {
 #[derive(Debug, clap::Args)]
 pub(super) struct Fields {
     /// Send to this channel; repeat it or separate names with commas
-    #[arg(long, value_name = "NAME", required = true, value_delimiter = ',')]
+    #[arg(long, value_name = "NAME", required_unless_present = "ignore", value_delimiter = ',')]
     channel: Vec<String>,
     /// Watch only tasks with this label; repeat it to require several [default: all tasks of the namespace]
     #[arg(long, value_name = "NAME=VALUE")]
@@ -87,12 +88,15 @@ pub(super) struct Fields {
     /// Report recurring tasks without a successful run for this long
     #[arg(long, value_name = "DURATION")]
     no_success_for: Option<Duration>,
-    /// Also report the problems of the cluster [default: true for an operator's rule over all tasks of 'default']
+    /// Also report the problems of the cluster, and work that no other rule reports [default: true for an operator's rule over all tasks of 'default']
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     cluster: Option<bool>,
     /// Send a few messages for each incident, instead of all events [default: true for chats and mail, false for webhooks]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     incidents: Option<bool>,
+    /// Report nothing, and keep these tasks out of the rule that covers the cluster
+    #[arg(long, conflicts_with = "channel")]
+    ignore: bool,
     /// Shortest time between two messages; events in between go into one digest [default: 1m]
     #[arg(long, value_name = "DURATION")]
     digest: Option<Duration>,
@@ -127,6 +131,7 @@ impl Fields {
         conditions.overdue = self.overdue;
         conditions.cluster = self.cluster;
         conditions.incidents = self.incidents;
+        conditions.ignore = self.ignore;
 
         let is_empty = conditions == AlertConditions::default();
         if is_empty { None } else { Some(conditions) }
@@ -187,6 +192,9 @@ fn describe_conditions(alert: &AlertRule) -> String {
         Some(true) => parts.push("overdue".to_owned()),
         Some(false) => parts.push("not overdue".to_owned()),
         None => {}
+    }
+    if when.ignore {
+        parts.push("ignored".to_owned());
     }
     if when.skipped {
         parts.push("skipped".to_owned());
@@ -249,9 +257,28 @@ async fn set_rule(api: &Api, show: Show, name: &str, definition: &AlertRuleDefin
     if is_narrowing {
         complain("warning: this rule covered all tasks; nobody hears of the others unless another rule covers them");
     }
+    warn_if_cluster_is_not_reported(api, &alert.definition).await;
     warn_of_unknown_tasks_or_labels(api, alert.definition.matches).await;
 
     show.one(&response.body, ID_FIELD)
+}
+
+/// Warns of each channel that gets nothing of `--cluster`, because the cluster's problems are sent only as incidents.
+async fn warn_if_cluster_is_not_reported(api: &Api, rule: &AlertRuleDefinition) {
+    let when = rule.when.unwrap_or_default();
+    if when.cluster != Some(true) || when.incidents == Some(true) {
+        return;
+    }
+
+    for name in &rule.channels {
+        let channel = api.auxiliary_client().get_channel(name).await;
+        let is_webhook = channel.is_ok_and(|channel| channel.definition.kind == ChannelKind::Webhook);
+        if is_webhook || when.incidents == Some(false) {
+            complain(&format!(
+                "warning: channel {name} gets only the events of this namespace's tasks; add --incidents, so that it hears of the cluster"
+            ));
+        }
+    }
 }
 
 /// Whether the rule is known to exist, and to match every task of its namespace.

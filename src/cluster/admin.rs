@@ -24,6 +24,7 @@ mod readiness;
 mod relay;
 mod stand_down;
 pub mod status;
+mod successes;
 mod suspects;
 pub mod verify;
 mod vitals;
@@ -40,6 +41,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use xcron_core::activity::Measurements;
+use xcron_core::features::alerts::successes::Successes;
 
 use crate::gossip::{ClusterView, DuplicateNode, Facts, Health, Member, Membership};
 use crate::net::{Peers, Service};
@@ -184,6 +186,12 @@ pub trait ClusterCalls: Send + Sync + 'static {
         Box::pin(std::future::ready(BTreeMap::new()))
     }
 
+    /// Fills in when a run last succeeded at each of the targets.
+    #[doc(hidden)]
+    fn successes(&self, targets: Successes) -> BoxFuture<'_, Successes> {
+        Box::pin(std::future::ready(targets))
+    }
+
     /// The settings of the nodes that have responded, by their ids.
     fn node_settings(&self) -> BoxFuture<'_, BTreeMap<String, NodeSettings>> {
         Box::pin(std::future::ready(BTreeMap::new()))
@@ -252,6 +260,10 @@ impl ClusterCalls for Cluster {
 
     fn node_settings(&self) -> BoxFuture<'_, BTreeMap<String, NodeSettings>> {
         Box::pin(self.settings_of_all())
+    }
+
+    fn successes(&self, targets: Successes) -> BoxFuture<'_, Successes> {
+        Box::pin(self.successes_of_all(targets))
     }
 
     fn accept_clock(&self) -> Option<i64> {
@@ -393,6 +405,7 @@ impl Cluster {
             Ok(Request::Findings) => status::encode(&self.own_findings()),
             Ok(Request::Settings) => status::encode(&self.own_settings()),
             Ok(Request::Vitals) => status::encode(&self.vitals_for_peer()),
+            Ok(Request::Successes(targets)) => status::encode(&Answer::Successes(self.own_successes(targets))),
             Ok(Request::Faults) => status::encode(&Answer::Faults(self.0.groups.faults())),
             Ok(Request::DirectoryAge) => status::encode(&Answer::DirectoryAge(self.0.directory_age.ms())),
             Ok(Request::DiskUse) => status::encode(&Answer::DiskUse(self.disk_use())),

@@ -21,6 +21,7 @@ use xcron_core::features::alerts::rows::MailboxId;
 use xcron_core::features::alerts::rule::Rule;
 use xcron_core::features::alerts::rules::rule_id;
 use xcron_core::features::alerts::shared::SharedOp;
+use xcron_core::features::alerts::successes::{Successes, targets_of};
 use xcron_core::flow::parts_of;
 use xcron_core::release::Feature;
 use xcron_types::health::HealthFinding;
@@ -218,6 +219,8 @@ struct Review<'a> {
     team_findings: OnceCell<Vec<HealthFinding>>,
     /// The findings including all problems of the cluster and its nodes. Read on first use.
     operator_findings: OnceCell<Vec<HealthFinding>>,
+    /// The latest successes at the targets of those findings. Read on first use.
+    successes: OnceCell<Successes>,
 }
 
 /// The state of the cluster, with only the details that one alert rule may report.
@@ -234,6 +237,7 @@ impl<'a> Review<'a> {
             directory,
             team_findings: OnceCell::new(),
             operator_findings: OnceCell::new(),
+            successes: OnceCell::new(),
         }
     }
 
@@ -257,7 +261,7 @@ impl<'a> Review<'a> {
         let mut new_incidents = old_incidents.clone();
         let mut notice = new_incidents.review(observations, &mailbox, rule.digest_ms, api.clock.wall_ms());
         if let Some(notice) = &mut notice {
-            self.add_receiver_responses(mailbox_id, notice).await;
+            self.add_receiver_responses(notice).await;
         }
 
         // A failed write needs no handling, because the next review comes to the same conclusions.
@@ -290,8 +294,11 @@ impl<'a> Review<'a> {
             rule,
         } = subscription;
 
+        let read_successes = || self.api.cluster.successes(targets_of(health.findings));
         let mut evidence = Evidence::new(mailbox_id, rule_name, rule, self.directory, health.findings);
         evidence.absent_nodes = &health.absent_nodes;
+        evidence.successes = Some(self.successes.get_or_init(read_successes).await);
+        evidence.now_ms = self.api.clock.wall_ms();
 
         let mut observations = incidents.observe(&evidence);
         self.add_task_states(mailbox_id, &mut observations).await;
@@ -326,7 +333,9 @@ impl<'a> Review<'a> {
     /// Reads each task that has an incident, and adds its current state to `observations`. The state shows whether the
     /// task has recovered.
     async fn add_task_states(&self, mailbox: &MailboxId, observations: &mut Observations) {
-        let ids = observations.tasks().into_iter().filter_map(|id| task_id(mailbox, &id));
+        let ids = observations
+            .all_tasks()
+            .filter_map(|(namespace, id)| task_id(namespace, id));
         let reads: Vec<_> = ids
             .map(|id| timeout(READ_TIMEOUT, self.api.tasks.read(id, Consistency::Linearizable)))
             .collect();
@@ -345,10 +354,12 @@ impl<'a> Review<'a> {
 
     /// Adds the receiver's latest response to each entry of `notice` that describes a failing task. The notice is sent
     /// without the responses that cannot be read.
-    async fn add_receiver_responses(&self, mailbox: &MailboxId, notice: &mut Notice) {
+    async fn add_receiver_responses(&self, notice: &mut Notice) {
         let mut reads = Vec::new();
         for entry in notice.detailed_entries() {
-            let Some(id) = entry.failing_task().and_then(|id| task_id(mailbox, id)) else {
+            let finding = entry.failing_finding();
+            let Some(id) = finding.and_then(|finding| task_id(finding.namespace.as_ref()?, finding.task.as_ref()?))
+            else {
                 continue;
             };
             reads.push(async move {
@@ -373,8 +384,8 @@ impl<'a> Review<'a> {
     }
 }
 
-fn task_id(mailbox: &MailboxId, id: &str) -> Option<TaskId> {
-    let namespace = Namespace::parse(&mailbox.namespace).ok()?;
+fn task_id(namespace: &str, id: &str) -> Option<TaskId> {
+    let namespace = Namespace::parse(namespace).ok()?;
     Some(TaskId::parse(id).ok()?.within(&namespace))
 }
 

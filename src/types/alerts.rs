@@ -172,8 +172,8 @@ pub struct AlertDefinition<W = AlertWhen> {
     /// The tasks that the rule watches. Default: all tasks of the namespace.
     #[serde(rename = "match", default, skip_serializing_if = "is_default")]
     pub matches: AlertMatch,
-    /// The names of 1 to 8 channels of the namespace.
-    #[schemars(length(min = 1, max = RULE_CHANNELS_MAX))]
+    /// The names of 1 to 8 channels of the namespace. Empty only with `when.ignore`.
+    #[schemars(length(max = RULE_CHANNELS_MAX))]
     pub channels: Vec<String>,
     /// The events that the rule reports. Default: `{"failed":{},"lost":true}`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -255,14 +255,19 @@ pub struct AlertConditions {
     /// `failed`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overdue: Option<bool>,
-    /// Also report the problems of the cluster and its nodes. Needs a token for all namespaces. Default: `true` if the
-    /// rule is in the namespace `default`, has `failed` but no `match`, and was not written with a team's token.
+    /// Also report the problems of the cluster and its nodes, and all work that no other working rule reports. A webhook
+    /// gets these only with `incidents`. Needs a token for all namespaces. Default: `true` if the rule is in the
+    /// namespace `default`, has `failed` but no `match`, and was not written with a team's token.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cluster: Option<bool>,
     /// Send a few messages for each incident, including the health report's findings, instead of a digest of all
     /// events. Default: `true` for chats and mail, and `false` for webhooks.
     #[serde(default, skip_serializing_if = "is_default")]
     pub incidents: Option<bool>,
+    /// Report nothing, and keep the matching tasks out of the rule that covers the cluster. Needs a token for all
+    /// namespaces, and no channel or other condition.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ignore: bool,
 }
 
 impl AlertConditions {
@@ -288,6 +293,7 @@ impl AlertConditions {
             overdue: None,
             cluster: None,
             incidents: None,
+            ignore: false,
         }
     }
 }

@@ -188,7 +188,7 @@ pub struct HealthFinding {
     #[serde(default, skip_serializing_if = "is_default")]
     pub fire_id: Option<String>,
     /// When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC. For runs
-    /// that finished late, when the latest one finished.
+    /// that finished late, when the latest one finished. For a channel, when it began to fail.
     #[serde(default, skip_serializing_if = "is_default")]
     pub since: Option<Timestamp>,
     /// Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`. For a slow node, `disk` or `cpu`.

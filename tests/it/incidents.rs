@@ -56,7 +56,7 @@ async fn a_message_names_the_task_and_its_command_leads_to_the_all_clear() {
     setup.advance("75m");
 
     let message = hears(&setup, "xcron: Daily clearing (t) is overdue").await;
-    let command = message.lines().find_map(|line| line.strip_prefix("Run: xcron "));
+    let command = message.lines().find_map(|line| line.strip_prefix("Optional: xcron "));
     setup.types(&format!("task update t --to {}", setup.sink.url("/ok/")), 0, "");
     setup.types(command.expect("a command"), 0, "");
     hears(&setup, "xcron: all clear").await;
@@ -166,11 +166,40 @@ async fn the_operator_hears_of_overdue_work_in_a_namespace_without_a_rule() {
     let create = "task create --namespace billing --id t --after 1m --retry persistent --to";
     setup.types(&format!("{create} {}", setup.sink.url("/fail/")), 0, "");
     setup.advance("16m");
-    hears(
-        &setup,
-        "No alert rule of namespace billing reports the overdue work of t",
-    )
-    .await;
+    let message = hears(&setup, "in namespace billing (http_5").await;
+    assert!(message.contains("xcron task retry t --namespace=billing"), "{message}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_operator_can_exclude_a_namespace() {
+    let setup = with_incidents().await;
+    setup.types("alert set quiet --namespace trials --ignore", 0, "");
+    for namespace in ["trials", "billing"] {
+        let create = format!("task create --namespace {namespace} --after 1m --retry none --to");
+        setup.types(&format!("{create} {}", setup.sink.url("/fail/")), 0, "");
+    }
+
+    let message = hears(&setup, "in namespace billing").await;
+    assert!(!message.contains("trials"), "{message}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_success_beside_a_stuck_run_is_reported() {
+    let setup = with_incidents().await;
+    for (schedule, path) in [("--after 1m", "/fail/"), ("--every 2m", "/ok/")] {
+        setup.types(
+            &format!("task create {schedule} --retry none --to {}", setup.sink.url(path)),
+            0,
+            "",
+        );
+    }
+    hears(&setup, "runs succeed again").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_for_the_cluster_says_what_a_webhook_lacks() {
+    let setup = with_incidents().await;
+    setup.types("alert set cluster --cluster --channel c", 0, "add --incidents");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -193,6 +222,11 @@ async fn a_teams_rule_does_not_cover_the_cluster() {
 
     put(json!({"incidents": true})).await.expect("valid");
     assert_eq!(findings_of_kind(&setup, "no_alert_rule").await[0]["cause"], "cluster");
+
+    // The operator writes the rule again, as an edit or an import does.
+    setup.types("alert set a --incidents --channel c --digest 2m", 0, "");
+    assert_eq!(findings_of_kind(&setup, "no_alert_rule").await[0]["cause"], "cluster");
+    setup.types("export --all", 0, r#""cluster":false"#);
 }
 
 #[tokio::test(flavor = "multi_thread")]

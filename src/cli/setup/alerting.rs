@@ -8,7 +8,7 @@ use crate::exit::usage;
 use crate::installed::SETTINGS;
 use crate::online::Api;
 use crate::setup::join_file::JoinFile;
-use xcron_types::alerts::{AlertMatch, AlertRuleDefinition, ChannelDefinition, ChannelKind};
+use xcron_types::alerts::{AlertConditions, AlertMatch, AlertRuleDefinition, ChannelDefinition, ChannelKind};
 
 const CHANNEL: &str = "chat";
 
@@ -80,11 +80,13 @@ impl Alerting {
     pub(super) async fn set_up_chat_alerts(&self, api: &Api) -> anyhow::Result<()> {
         let Some(channel) = &self.chat else { return Ok(()) };
 
-        // The empty match selects every task, and without `when` the rule reports the default kinds of event.
+        // The empty match selects every task, and without other conditions the rule reports the default kinds of event.
+        let mut when = AlertConditions::default();
+        when.cluster = Some(true);
         let rule = AlertRuleDefinition {
             matches: AlertMatch::default(),
             channels: vec![CHANNEL.to_owned()],
-            when: None,
+            when: Some(when),
             digest: None,
         };
         api.sdk().put_channel(CHANNEL, channel).await?;

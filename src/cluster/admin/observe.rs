@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join3;
 use parking_lot::Mutex;
 use xcron_core::activity::Measurements;
+use xcron_core::features::alerts::successes::Successes;
 use xcron_core::release::Feature;
 
 use crate::admin::Cluster;
@@ -57,6 +58,12 @@ pub trait OwnActivity: Send + Sync + 'static {
     /// The problems that no other node can see, such as targets that this node's settings block.
     fn findings(&self) -> Vec<HealthFinding> {
         Vec::new()
+    }
+
+    /// Fills in when a run of this node last succeeded at each of the targets.
+    #[doc(hidden)]
+    fn successes(&self, targets: Successes) -> Successes {
+        targets
     }
 
     /// The settings and keys that this node should share with the others.

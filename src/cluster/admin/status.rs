@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use xcron_core::activity::Measurements;
+use xcron_core::features::alerts::successes::Successes;
 
 use crate::gossip::{ClusterView, Member};
 use crate::raft::Groups;
@@ -65,6 +66,8 @@ pub(super) enum Request {
     Settings,
     /// Report your disk latency, CPU delay and lost leases. Only for nodes that read `Feature::Recovery`.
     Vitals,
+    /// Report when a run last succeeded at these targets. A node of an older release gives no answer.
+    Successes(Successes),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +126,7 @@ pub(super) enum Answer {
     Settings(String),
     /// The node's vitals as JSON, which is `null` until it has measured them.
     Vitals(String),
+    Successes(Successes),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -286,6 +286,10 @@ impl Resource for Rule {
         form::rule::show_rule(self)
     }
 
+    fn reveal(&self) -> Self::Definition {
+        form::rule::export_rule(self)
+    }
+
     fn put(self, key: String, _: u64) -> Edit {
         Edit::PutRule(key, Box::new(self))
     }

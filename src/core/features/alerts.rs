@@ -15,6 +15,8 @@
 pub(crate) mod apply;
 pub mod channel;
 pub mod conditions;
+#[doc(hidden)]
+pub mod coverage;
 pub mod event;
 pub mod incidents;
 pub mod message;
@@ -23,3 +25,5 @@ pub mod rule;
 pub mod rules;
 pub mod sending;
 pub mod shared;
+#[doc(hidden)]
+pub mod successes;

@@ -29,13 +29,22 @@ pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invali
     let mut rule = Rule {
         labels: read_labels(selector.labels)?,
         tasks: read_task_ids(selector.tasks)?,
-        channels: read_names("channels", given.channels, RULE_CHANNELS_MAX)?,
-        when: read_conditions(task_conditions_or_default(given.when))?,
         digest_ms: read_digest_ms(given.digest)?,
         created_ms: now_ms,
-        // The real revision is set when the rule is stored.
-        revision: 0,
+        ..Rule::default()
     };
+
+    if let Some(mut when) = given.when.filter(|when| when.ignore) {
+        when.ignore = false;
+        if when != AlertConditions::default() || !given.channels.is_empty() {
+            return Err(malformed(
+                "`when.ignore` sends nothing, so it takes no channel and no other condition",
+            ));
+        }
+        return Ok(rule);
+    }
+    rule.channels = read_names("channels", given.channels, RULE_CHANNELS_MAX)?;
+    rule.when = read_conditions(task_conditions_or_default(given.when))?;
 
     // Besides the conditions on tasks, the API's `when` can have the options `cluster` and `incidents`, which a rule
     // stores outside its own `when`.
@@ -99,7 +108,17 @@ pub fn show_rule(rule: &Rule) -> AlertRuleDefinition {
     when.overdue = rule.when.overdue;
     when.cluster = rule.option(RuleOption::Cluster);
     when.incidents = rule.option(RuleOption::Incidents);
+    when.ignore = rule.ignores_tasks();
     shown
+}
+
+/// Like [`show_rule`], for an export. An operator imports that, so a team's rule must say that it leaves out the cluster.
+pub(crate) fn export_rule(rule: &Rule) -> AlertRuleDefinition {
+    let mut exported = show_rule(rule);
+    if rule.option(RuleOption::OfTeam).is_some() {
+        exported.when.get_or_insert_default().cluster.get_or_insert(false);
+    }
+    exported
 }
 
 /// Converts a rule to the older API type, which lacks the conditions that were added after release 0.2.0.

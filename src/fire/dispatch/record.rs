@@ -96,7 +96,7 @@ impl Dispatcher {
             settle.expire_ms = settle.expire_ms.max(expire_ms);
         }
         if matches!(result, AttemptResult::Delivered | AttemptResult::DeliveredLast) {
-            self.note_if_late(task, attempt.fire, at_ms);
+            self.note_success_for_alerts(task, attempt.fire, at_ms);
         } else {
             parts.metrics.failures.inc(settle.reason.label());
         }

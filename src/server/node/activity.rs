@@ -14,6 +14,7 @@ use xcron_core::activity::{AHEAD_SECS, DueCount, Measurements, NodeActivity};
 use xcron_core::apply::{TimerKind, View};
 use xcron_core::features::alerts::channel::Channel;
 use xcron_core::features::alerts::message::AlertMessage;
+use xcron_core::features::alerts::successes::Successes;
 use xcron_core::features::runs::output::OutputUsage;
 use xcron_fire::dispatch::Dispatcher;
 use xcron_outbound::channels::Messenger;
@@ -124,6 +125,10 @@ impl OwnActivity for ActivitySources {
         own.output_bytes = (0..self.groups.count().get()).map(used).collect();
         (own.learned, own.output_bytes_max) = (self.dispatcher.learned(namespace), Some(self.output_bytes_max));
         own
+    }
+
+    fn successes(&self, targets: Successes) -> Successes {
+        self.dispatcher.successes(targets)
     }
 
     fn suspects(&self) -> Option<&SuspectTargets> {

@@ -13,6 +13,7 @@ use crate::v1::directory::{ResourceCaller, ResourceRequest};
 use crate::v1::resource::{self, ApiResource, Name};
 use xcron_core::directory::resource::Resource;
 use xcron_core::features::alerts::channel::{notification, without_reply};
+use xcron_core::features::alerts::incidents::may_name_other_namespace;
 use xcron_core::features::alerts::rows::KeptMessage;
 use xcron_core::features::alerts::rule::{Rule, RuleOption};
 use xcron_core::release::Feature;
@@ -103,6 +104,8 @@ struct Redaction {
     /// Hides what the receivers of callbacks and the services behind channels have responded.
     hides_responses: bool,
     hides_incident_notices: bool,
+    /// A rule keeps its messages when a team replaces it, and those may be from a time when it covered the cluster.
+    hides_other_namespaces: bool,
 }
 
 impl Redaction {
@@ -113,6 +116,7 @@ impl Redaction {
             hides_responses: caller.visibility == UrlVisibility::Masked,
             // A token for one namespace may not read about the cluster's problems, even in its own rules.
             hides_incident_notices: may_report_on_cluster && caller.is_limited_to_one_namespace(),
+            hides_other_namespaces: caller.is_limited_to_one_namespace(),
         }
     }
 }
@@ -135,7 +139,8 @@ fn redact(stored: &mut KeptMessage, redaction: Redaction) {
     for event in &mut stored.message.events.samples {
         // `excerpt` normally quotes the response to a callback. But a notice about incidents is stored as a dummy
         // event, with an empty `task` and the notice's text in `excerpt`.
-        let is_hidden_notice = redaction.hides_incident_notices && event.task.is_empty();
+        let is_about_others = redaction.hides_other_namespaces && may_name_other_namespace(&event.excerpt);
+        let is_hidden_notice = event.task.is_empty() && (redaction.hides_incident_notices || is_about_others);
         if redaction.hides_responses || is_hidden_notice {
             event.excerpt.clear();
         }
@@ -165,6 +170,9 @@ fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceRequest) -> Result<
     if rule.option(RuleOption::Cluster) == Some(true) {
         return Err(malformed("`when.cluster` needs a token for all namespaces"));
     }
+    if rule.ignores_tasks() {
+        return Err(malformed("`when.ignore` needs a token for all namespaces"));
+    }
 
     // A rule for all failures in the namespace `default` covers the cluster implicitly. The option `OfTeam` turns that
     // off, but can be stored only once every node supports `Feature::Incidents`.
@@ -173,6 +181,14 @@ fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceRequest) -> Result<
         rule.set_option(RuleOption::OfTeam, true);
     }
     Ok(())
+}
+
+/// Whether `rule` replaces a team's rule, and still sends to one of its channels. An operator's edit must not make such a
+/// rule cover the cluster by default.
+fn keeps_channel_of_teams_rule(rule: &Rule, request: &ResourceRequest) -> bool {
+    request.stored_resource::<Rule>().is_ok_and(|stored| {
+        stored.option(RuleOption::OfTeam).is_some() && stored.channels.iter().any(|name| rule.channels.contains(name))
+    })
 }
 
 impl ApiResource for Rule {
@@ -205,6 +221,8 @@ impl ApiResource for Rule {
         // asks for cluster alerts, and turn them off where they are only implied.
         if request.caller.is_limited_to_one_namespace() {
             exclude_cluster_alerts(&mut rule, request)?;
+        } else if rule.option(RuleOption::Cluster).is_none() && keeps_channel_of_teams_rule(&rule, request) {
+            rule.set_option(RuleOption::OfTeam, true);
         }
         Ok(rule)
     }

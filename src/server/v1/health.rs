@@ -496,6 +496,7 @@ async fn check_channels(api: &ApiState, namespace: &str, visibility: UrlVisibili
         finding.alert_rules = vec![delivery.rule];
         finding.command = Some(command(namespace, "channel test", &delivery.channel, NO_FLAGS));
         finding.name = Some(delivery.channel);
+        finding.since = Some(Timestamp::from_millis(failure.since_ms));
         finding.reason = Some(failure.cause);
         findings.push(finding);
     }

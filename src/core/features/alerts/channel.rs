@@ -4,10 +4,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+mod notice;
 mod notification;
 mod reply;
 mod text;
 
+pub(crate) use notice::FURTHER_TASKS_PREFIX;
 pub use notification::notification;
 pub use reply::ServiceReply;
 pub use text::{Rendered, render, text_bytes_max};
@@ -120,6 +122,9 @@ impl Channel {
 /// Prefix of a failure's cause when the message may have arrived anyway. A prefix is used because the stored format has
 /// no field for this.
 pub(crate) const UNCONFIRMED: &str = "not confirmed";
+
+/// Follows [`UNCONFIRMED`] if the service has replied with a success status, but with a body that xcron does not know.
+pub(crate) const UNKNOWN_REPLY: &str = "not a reply of";
 
 impl NotSent {
     /// A retryable failure for a message that was transmitted, but that no reply has confirmed or refused.

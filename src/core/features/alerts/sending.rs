@@ -7,9 +7,11 @@ use std::collections::VecDeque;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::features::alerts::channel::{Channel, MessagePace, NotSent, PARTLY_SENT, UNCONFIRMED};
+use crate::features::alerts::channel::{Channel, MessagePace, NotSent, PARTLY_SENT, UNCONFIRMED, UNKNOWN_REPLY};
+use crate::features::alerts::message::AlertMessage;
 use crate::features::alerts::rows::{Mailbox, SendFailure};
 use xcron_types::alerts::ChannelKind;
+use xcron_types::instant::duration;
 use xcron_types::limits::{
     ALERT_BLOCKING_MS_MAX, ALERT_GIVEN_UP_SHOWN_MS, ALERT_RETRY_AFTER_MS_MAX, ALERT_RETRY_MS_MAX, ALERT_RETRY_MS_MIN,
     CLOCK_STEP_MS_MAX,
@@ -155,7 +157,7 @@ pub fn after_failure(
 
     // `with_prefix` copies the failure, and starts the copy's error text with how the message ended.
     let ending = if unconfirmed == UnconfirmedAttempts::EarlierAndLatest {
-        // People may have seen the message twice already, so do not risk a third copy.
+        // People may have seen the message twice, so it must not block newer ones. `repeat_due_ms` repeats a notice.
         Some(MessageEnd::GivenUp(failure.with_prefix(GIVEN_UP)))
     } else if is_stuck(mailbox, &failure, is_permanent, now_ms) && !mailbox.pending.is_empty() {
         // Later events are waiting behind the message, so merge ("fold") it into the next one.
@@ -232,8 +234,11 @@ enum FailureKind {
     Unconfirmed,
     /// An earlier attempt may have delivered the message.
     EarlierAttemptUnconfirmed,
-    /// The message was given up, or has reached some of its recipients.
-    Closed,
+    /// The message has reached some of its recipients.
+    PartlySent,
+    /// The message was given up after an attempt without a reply.
+    GivenUp,
+    GivenUpAfterUnknownReply,
     /// The message was merged into the next one.
     Folded,
 }
@@ -244,7 +249,7 @@ impl FailureKind {
     }
 
     fn leaves_message_in_mailbox(self) -> bool {
-        !matches!(self, Self::Closed | Self::Folded)
+        self == Self::Undelivered || self.has_unconfirmed_attempt()
     }
 }
 
@@ -254,8 +259,15 @@ impl SendFailure {
     fn kind_from_cause(&self) -> FailureKind {
         if self.cause.starts_with(FOLDED) {
             FailureKind::Folded
-        } else if self.cause.starts_with(GIVEN_UP) || self.cause.starts_with(PARTLY_SENT) {
-            FailureKind::Closed
+        } else if self
+            .cause
+            .starts_with(&format!("{GIVEN_UP}: {UNCONFIRMED}: {UNKNOWN_REPLY}"))
+        {
+            FailureKind::GivenUpAfterUnknownReply
+        } else if self.cause.starts_with(GIVEN_UP) {
+            FailureKind::GivenUp
+        } else if self.cause.starts_with(PARTLY_SENT) {
+            FailureKind::PartlySent
         } else if self.cause.starts_with(UNCONFIRMED) {
             FailureKind::Unconfirmed
         } else if self.cause.ends_with(EARLIER_ATTEMPT_UNCONFIRMED) {
@@ -296,10 +308,34 @@ pub fn is_failure_outdated(mailbox: &Mailbox, channel: &Channel, now_ms: u64) ->
         })
 }
 
-/// Whether the mailbox's last message was dropped in favour of the next one, so that nobody has read it.
-pub(super) fn was_folded(mailbox: &Mailbox) -> bool {
-    let kind = mailbox.failure.as_ref().map(SendFailure::kind_from_cause);
-    mailbox.message.is_none() && kind == Some(FailureKind::Folded)
+/// When to write a new notice in place of the one from `last_notice_ms`, if that was dropped without being confirmed.
+/// The wait is as long as the channel had been failing by then.
+pub(super) fn repeat_due_ms(mailbox: &Mailbox, last_notice_ms: u64) -> Option<u64> {
+    let failure = mailbox.failure.as_ref().filter(|_| mailbox.message.is_none())?;
+    let failing_ms = last_notice_ms.saturating_sub(failure.since_ms);
+
+    match failure.kind_from_cause() {
+        FailureKind::Folded => Some(last_notice_ms),
+        // Such a service probably shows every message, so its repeats must become rare.
+        FailureKind::GivenUpAfterUnknownReply => Some(last_notice_ms + failing_ms),
+        FailureKind::GivenUp => Some(last_notice_ms + failing_ms.min(2 * ALERT_RETRY_MS_MAX)),
+        _ => None,
+    }
+}
+
+/// The mailbox's message as it is sent now. A notice that a failing chat has delayed says how old it is, because it may
+/// no longer be true. A webhook's message never changes, so that its receiver can drop repeats.
+#[doc(hidden)]
+pub fn message_to_send(mailbox: &Mailbox, channel: &Channel, now_ms: u64) -> Option<AlertMessage> {
+    let mut message = mailbox.message.clone()?;
+    let age_minutes = now_ms.saturating_sub(message.created_ms) / 60_000;
+    let is_delayed = mailbox.failure.is_some() && age_minutes > 0;
+
+    if is_delayed && channel.kind != ChannelKind::Webhook && message.notice().is_some() {
+        let text = &mut message.events.samples[0].excerpt;
+        *text = text.replacen('\n', &format!(" (as of {} ago)\n", duration(age_minutes * 60_000)), 1);
+    }
+    Some(message)
 }
 
 /// Whether a wait of at most `longest_ms` that ends at `end_ms` is over. An end that is impossibly far ahead counts as
@@ -308,7 +344,7 @@ pub(super) fn has_passed(end_ms: u64, longest_ms: u64, now_ms: u64) -> bool {
     end_ms <= now_ms || end_ms - now_ms > longest_ms.saturating_add(CLOCK_STEP_MS_MAX)
 }
 
-fn settings_hash(channel: &Channel) -> u64 {
+pub(super) fn settings_hash(channel: &Channel) -> u64 {
     xxh3_64(&postcard::to_stdvec(channel).expect("plain structs encode into memory"))
 }
 
@@ -333,7 +369,7 @@ impl Pacer {
 mod tests {
     use super::*;
     use crate::features::alerts::channel::{ChannelKind, Secret};
-    use crate::features::alerts::message::{AlertMessage, EventDigest, EventKind};
+    use crate::features::alerts::message::{EventDigest, EventKind};
     use crate::features::alerts::rows::MailboxId;
     use crate::task::RuleId;
     use xcron_types::id::{FireId, TaskKey};

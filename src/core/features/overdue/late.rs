@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::directory::Directory;
+use crate::features::alerts::coverage::has_fallback_rule;
 use crate::features::alerts::event;
 use crate::features::overdue::assess::DEFAULT_OVERDUE_AFTER_MS;
 use crate::features::overdue::findings::matching_rules;
@@ -118,7 +119,7 @@ struct Episode {
 }
 
 impl LateWork {
-    /// Counts a run that has finished `delay_ms` after its due time. Does nothing if no alert rule matches its task.
+    /// Counts a run that has finished `delay_ms` after its due time. Does nothing if no alert rule covers its task.
     ///
     /// Late runs that follow each other closely are grouped into an episode, which the health report shows as one
     /// finding. Runs are grouped by task if the task is recurring, and by target otherwise.
@@ -172,7 +173,7 @@ impl LateWork {
     }
 }
 
-/// Builds the health finding for a late run, still without a message or a count. `None` if no alert rule matches the
+/// Builds the health finding for a late run, still without a message or a count. `None` if no alert rule covers the
 /// run's task.
 fn late_finding(
     run: &FinishedRun<'_>,
@@ -182,7 +183,7 @@ fn late_finding(
 ) -> Option<HealthFinding> {
     let mut finding = HealthFinding::new(FindingKind::FinishedLate, Some(run.task_id.namespace()), "");
     finding.alert_rules = matching_rules(directory, run.task_id, labels);
-    if finding.alert_rules.is_empty() {
+    if finding.alert_rules.is_empty() && !has_fallback_rule(directory, finding.kind) {
         return None;
     }
 

@@ -18,7 +18,7 @@ use xcron_core::features::alerts::rows::{Mailbox, SendFailure};
 use xcron_core::features::alerts::rules::{GroupRule, RuleSet};
 use xcron_core::features::alerts::sending::{
     MessageEnd, Pacer, after_failure as assess_failure, failed as failure_record, is_digest_due, is_failure_outdated,
-    next_to_send,
+    message_to_send, next_to_send,
 };
 use xcron_core::features::alerts::shared::{EventInbox, SharedOp};
 use xcron_core::op::alert::AlertOp;
@@ -386,7 +386,9 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
     // A panic here is reported as a fault of the node, which would otherwise look healthy and send nothing.
     let _guard = parts.failure.on_panic("sending an alert");
     // The caller only picks mailboxes that have a message.
-    let Some(message) = &mailbox.message else { return };
+    let Some(message) = &message_to_send(&mailbox, &channel, parts.trusted_clock.best_ms()) else {
+        return;
+    };
 
     let result = parts.messenger.send_with_receipt(&channel_key, &channel, message).await;
     let at_ms = parts.trusted_clock.best_ms();

@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 
 use xcron_core::directory::Directory;
-use xcron_core::features::alerts::rule::Rule;
+use xcron_core::features::alerts::coverage::{has_fallback_rule, has_incident_channel};
 use xcron_core::features::overdue::item::command;
 use xcron_core::flow::parts_of;
 use xcron_types::health::{FindingKind, HealthFinding};
 
-/// Notes each of the `namespaces` that has no rule at all.
+/// Notes each of the `namespaces` that has no rule at all, unless the operator's rule reports its work.
 pub(super) fn namespaces_without_rules(directory: &Directory, namespaces: &BTreeSet<String>) -> Vec<HealthFinding> {
+    if has_fallback_rule(directory, FindingKind::OpenFailures) {
+        return Vec::new();
+    }
+
     let without_rule = namespaces
         .iter()
         .filter(|name| directory.rules_of(name).next().is_none());
@@ -19,12 +23,10 @@ pub(super) fn namespaces_without_rules(directory: &Directory, namespaces: &BTree
         .collect()
 }
 
-/// Returns a finding for each namespace with overdue work that none of its own alert rules reports.
-///
-/// These findings can trigger the operator's cluster-wide alert rules, so that somebody still hears of that work.
+/// Returns a finding for each namespace with overdue work that no alert rule reports.
 pub(super) fn unreported_overdue_work(directory: &Directory, findings: &[HealthFinding]) -> Vec<HealthFinding> {
     // If there are no rules at all, the health report already says so for each namespace.
-    if directory.rules.is_empty() {
+    if directory.rules.is_empty() || has_fallback_rule(directory, FindingKind::Overdue) {
         return Vec::new();
     }
 
@@ -59,7 +61,7 @@ fn unreported_work_finding(namespace: &str, overdue: &HealthFinding) -> HealthFi
 fn is_reported_by_a_rule(directory: &Directory, namespace: &str, overdue: &HealthFinding) -> bool {
     directory.rules_of(namespace).any(|(name, rule)| {
         let matches_task = overdue.alert_rules.iter().any(|matching| matching == name);
-        matches_task && rule.when.reports_overdue()
+        matches_task && (rule.when.reports_overdue() || rule.ignores_tasks())
     })
 }
 
@@ -81,14 +83,6 @@ pub(super) fn unmonitored_cluster(directory: &Directory) -> Option<HealthFinding
     finding.cause = Some("cluster".to_owned());
     finding.command = Some("xcron alert set cluster --cluster --incidents --channel NAME".to_owned());
     Some(finding)
-}
-
-/// Whether the rule sends incidents to at least one existing channel. Other channels get only digests of events.
-fn has_incident_channel(directory: &Directory, namespace: &str, rule: &Rule) -> bool {
-    rule.channels
-        .iter()
-        .filter_map(|name| directory.channels.get(&format!("{namespace}/{name}")))
-        .any(|channel| rule.sends_incidents(channel.kind))
 }
 
 fn missing_rule_finding(namespace: &str, message: String) -> HealthFinding {

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use url::{Position, Url};
 
-use crate::features::alerts::channel::{Channel, ChannelKind, NotSent, Sent};
+use crate::features::alerts::channel::{Channel, ChannelKind, NotSent, Sent, UNKNOWN_REPLY};
 use crate::task::HIDDEN;
 use xcron_types::limits::CHANNEL_REPLY_SHOWN_BYTES_MAX;
 use xcron_types::text::escaped;
@@ -64,9 +64,10 @@ impl Channel {
             (_, ReplyKind::RetryLater(wait_ms)) => Err(retry_later(wait_ms)),
             // The result is unknown: an unrecognised body may come from a compatible chat server that posted the
             // message, or from a login page.
-            (200..=299, ReplyKind::Unrecognized) => {
-                Err(NotSent::unconfirmed(format!("not a reply of {}: {summary}", self.kind)))
-            }
+            (200..=299, ReplyKind::Unrecognized) => Err(NotSent::unconfirmed(format!(
+                "{UNKNOWN_REPLY} {}: {summary}",
+                self.kind
+            ))),
             (300..=399, _) => Err(NotSent::permanent(format!("HTTP {status}: redirects are not followed"))),
             // Other temporary errors: one in the body, 408 Request Timeout, 425 Too Early, 429 Too Many Requests, 5xx.
             (200..=299, ReplyKind::RetryableError) | (408 | 425 | 429 | 500.., _) => Err(retry_later(None)),

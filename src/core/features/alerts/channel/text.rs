@@ -9,6 +9,7 @@ use std::fmt::Write;
 use url::form_urlencoded::byte_serialize;
 
 use crate::features::alerts::channel::ChannelKind;
+use crate::features::alerts::channel::notice::{FURTHER_TASKS_PREFIX, Paragraph, QUOTE_PREFIX, fit, split_command};
 use crate::features::alerts::message::{AlertEvent, AlertMessage, EventCount, EventKind, EventRun};
 use crate::features::overdue::item::{RETRY_MANY, command};
 use crate::reason::Reason;
@@ -18,8 +19,6 @@ use xcron_types::text::escaped;
 
 /// Marks the place where text was truncated.
 const ELLIPSIS: &str = "…";
-/// Prefix for each quoted line of a response or job output, so that the line cannot be mistaken for xcron's own text.
-const QUOTE_PREFIX: &str = "| ";
 /// Maximum size of an escaped excerpt. `SHORT_EXCERPT_BYTES` applies instead if the message would be too long.
 const EXCERPT_BYTES: usize = 1_200;
 const SHORT_EXCERPT_BYTES: usize = 200;
@@ -236,8 +235,7 @@ impl MessageWriter<'_> {
 
     /// Renders a notice about incidents within the channel's size limit.
     ///
-    /// `notice` has a title line, one paragraph for each incident, and a summary paragraph. If it is too long,
-    /// incidents are dropped from the end. The summary stays, because it has the totals and the commands to run.
+    /// `notice` has a title line, one paragraph for each incident, and a summary paragraph.
     fn render_notice(mut self, notice: &str) -> Rendered {
         let (title, body) = split_notice_title(notice);
         let title = self.sanitized(title, NAME_BYTES);
@@ -245,38 +243,48 @@ impl MessageWriter<'_> {
         let paragraphs: Vec<&str> = body.trim().split("\n\n").collect();
         let (summary, incidents) = paragraphs.split_last().expect("a split is never empty");
 
-        // Try with all incidents, and then with one fewer each time, until the text fits or none is left.
-        for shown_count in (0..=incidents.len()).rev() {
-            let (shown, omitted) = incidents.split_at(shown_count);
-            self.replace_text_with_notice(&title, shown, omitted.len(), summary);
-            if self.text.len() <= text_bytes_max(self.kind) {
-                break;
+        self.write_line("");
+        for line in summary.lines() {
+            self.write_line(self.sanitized_line(line, NOTICE_LINE_BYTES));
+        }
+        self.write_notice_footer();
+
+        let room = text_bytes_max(self.kind).saturating_sub(title.len() + self.text.len());
+        let incidents = incidents.iter().map(|text| self.sanitized_paragraph(text)).collect();
+        let text = format!("{title}{}{}", fit(incidents, room), self.text);
+        Rendered { title, text }
+    }
+
+    fn sanitized_paragraph(&self, text: &str) -> Paragraph {
+        let mut lines = text.lines();
+        let mut paragraph = Paragraph {
+            headline: self.sanitized_line(lines.next().unwrap_or_default(), NOTICE_LINE_BYTES),
+            further_tasks: Vec::new(),
+            details: Vec::new(),
+        };
+
+        for line in lines {
+            match line.strip_prefix(FURTHER_TASKS_PREFIX) {
+                Some(ids) => {
+                    paragraph.further_tasks = ids.split(", ").map(|id| self.sanitized(id, NAME_BYTES)).collect()
+                }
+                None => paragraph.details.push(self.sanitized_line(line, NOTICE_LINE_BYTES)),
             }
         }
-        Rendered { title, text: self.text }
+        paragraph
     }
 
-    /// Discards what has been written to `self.text`, and writes a whole notice there. `incidents` are the paragraphs
-    /// to show, and `omitted_count` is the number of further incidents that are only counted.
-    fn replace_text_with_notice(&mut self, title: &str, incidents: &[&str], omitted_count: usize, summary: &str) {
-        self.text.clear();
-        self.text.push_str(title);
+    /// Like [`Self::sanitized`], but a command at the end of the line stays whole, and works when it is pasted.
+    fn sanitized_line(&self, line: &str, bytes_max: usize) -> String {
+        let Some((words, command)) = split_command(line) else {
+            return self.sanitized(line, bytes_max);
+        };
 
-        for paragraph in incidents {
-            self.write_paragraph(paragraph);
+        let mut output = self.sanitized(words, bytes_max);
+        for c in escaped(command).chars() {
+            push_escaped_for_shell(&mut output, c, self.kind);
         }
-        if omitted_count > 0 {
-            self.write_paragraph(&format!("Not shown: {omitted_count} more"));
-        }
-        self.write_paragraph(summary);
-        self.write_notice_footer();
-    }
-
-    fn write_paragraph(&mut self, text: &str) {
-        self.write_line("");
-        for line in text.lines() {
-            self.write_line(self.sanitized(line, NOTICE_LINE_BYTES));
-        }
+        output
     }
 
     /// Ends a notice about incidents with a dashboard link and the rule's name.
@@ -355,8 +363,8 @@ impl MessageWriter<'_> {
         }
 
         let command = command(&self.message.namespace, RETRY_MANY, "", "");
-        let command = self.sanitized(&command, NAME_BYTES);
-        self.write_line(format_args!("To retry them together, start with: {command}"));
+        let line = format!("To retry them together, start with: {command}");
+        self.write_line(self.sanitized_line(&line, NAME_BYTES));
     }
 
     /// Writes one line, such as "3 failed at example.com", for each of the `lines_max` largest event counts, and then
@@ -424,7 +432,7 @@ impl MessageWriter<'_> {
         // a command that must stay complete, so each line may use `EXCERPT_BYTES`, whatever `bytes_max` is.
         if event.kind.is_overdue() {
             for line in lines {
-                self.write_line(self.sanitized(line, EXCERPT_BYTES));
+                self.write_line(self.sanitized_line(line, EXCERPT_BYTES));
             }
             return;
         }
@@ -499,6 +507,24 @@ fn push_escaped(output: &mut String, c: char, kind: ChannelKind) {
         '(' if ends_with_ignore_case(output, "]") => output.push_str(" ("),
         _ => output.push(c),
     }
+}
+
+/// Like [`push_escaped`], but a shell reads the original character again. A command has users' text in single quotes,
+/// unless that text is plain.
+fn push_escaped_for_shell(output: &mut String, c: char, kind: ChannelKind) {
+    match c {
+        _ if kind == ChannelKind::Email => {}
+        '<' | '>' | '@' => {
+            write!(output, r#"'"$(printf '\{:03o}')"'"#, u32::from(c)).expect("a string takes every text");
+            return;
+        }
+        // A shell drops a pair of single quotes, both inside and outside of quoted text.
+        '/' if ends_with_ignore_case(output, ":") => output.push_str("''"),
+        '.' if ends_with_ignore_case(output, "www") => output.push_str("''"),
+        '(' if ends_with_ignore_case(output, "]") => output.push_str("''"),
+        _ => {}
+    }
+    push_escaped(output, c, kind);
 }
 
 fn ends_with_ignore_case(text: &str, suffix: &str) -> bool {

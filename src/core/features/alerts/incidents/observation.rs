@@ -1,14 +1,14 @@
-//! Sorts the health report's findings and a rule's events by the incidents that they belong to.
+//! Sorts the health report's findings and a rule's events by their subjects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::directory::Directory;
 use crate::features::alerts::channel::{headline, word};
-use crate::features::alerts::incidents::subject::Subject;
+use crate::features::alerts::coverage::{dead_channels, has_fallback_rule, is_unwatched};
+use crate::features::alerts::event;
+use crate::features::alerts::incidents::evidence::Evidence;
+use crate::features::alerts::incidents::subject::{Subject, key};
 use crate::features::alerts::message::{AlertEvent, EventCount, EventDigest, EventKind};
-use crate::features::alerts::rows::MailboxId;
-use crate::features::alerts::rule::Rule;
-use crate::features::overdue::item::command;
+use crate::features::alerts::sending::settings_hash;
 use crate::task::{Definition, RuleId, TaskState, TaskView, Trigger, Verdict};
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
 use xcron_types::instant::rfc3339_ms;
@@ -25,143 +25,17 @@ const RECENT_FAILURE_MS: u64 = 3 * 3_600_000;
 const LABEL_CHARS_MAX: usize = 160;
 const EVENT_CHARS_MAX: usize = 300;
 
-/// The input for the review of one mailbox.
-#[derive(Clone, Copy)]
-#[non_exhaustive]
-pub struct Evidence<'a> {
-    mailbox: &'a MailboxId,
-    rule_name: &'a str,
-    rule: &'a Rule,
-    directory: &'a Directory,
-    /// The findings of all namespaces, as the rule's owner may see them.
-    findings: &'a [HealthFinding],
-    /// The id and the address of each node that does not respond. The address is empty if gossip has forgotten it.
-    pub absent_nodes: &'a [(String, String)],
-}
+/// The causes that begin with this character say what kind of work is affected, and messages do not show them.
+const UNNAMED_CAUSE: char = '=';
+const AFFECTS_DEADLINE: &str = "=deadline";
+const AFFECTS_PERIOD: &str = "=period";
+/// Work no longer resumes by itself.
+const NEEDS_RETRY: &str = "=failed";
+/// No later run makes up for such work, so its news never waits.
+pub(super) const URGENT_CAUSES: [&str; 2] = [AFFECTS_DEADLINE, AFFECTS_PERIOD];
 
-impl<'a> Evidence<'a> {
-    /// Bundles an alert rule and one of its mailboxes with the health report's `findings`. The caller sets
-    /// [`Self::absent_nodes`] afterwards, if there are any.
-    pub fn new(
-        mailbox: &'a MailboxId,
-        rule_name: &'a str,
-        rule: &'a Rule,
-        directory: &'a Directory,
-        findings: &'a [HealthFinding],
-    ) -> Self {
-        Self {
-            mailbox,
-            rule_name,
-            rule,
-            directory,
-            findings,
-            absent_nodes: &[],
-        }
-    }
-
-    fn is_in_rule_namespace(&self, finding: &HealthFinding) -> bool {
-        finding.namespace.as_ref() == Some(&self.mailbox.namespace)
-    }
-
-    /// Whether the whole health report could be read. Each unreadable part appears as an `Unknown` finding.
-    fn is_report_complete(&self) -> bool {
-        self.findings.iter().all(|finding| finding.kind != FindingKind::Unknown)
-    }
-
-    fn rule_namespace(&self) -> &str {
-        &self.mailbox.namespace
-    }
-
-    /// Whether the health report warns of a calendar, and the alert rule passes that warning on.
-    fn has_calendar_warning(&self) -> bool {
-        self.findings
-            .iter()
-            .any(|finding| finding.kind == FindingKind::Calendar && self.rule_alerts_on_health_problem(finding))
-    }
-
-    /// Whether a finding shows that `task` is a one-shot.
-    fn shows_one_shot(&self, task: &str) -> bool {
-        self.findings.iter().any(|finding| {
-            self.is_in_rule_namespace(finding) && finding.task.as_deref() == Some(task) && !finding.recurring
-        })
-    }
-
-    fn rule_matches_tasks_of(&self, finding: &HealthFinding) -> bool {
-        self.is_in_rule_namespace(finding) && finding.alert_rules.iter().any(|name| name == self.rule_name)
-    }
-
-    /// Whether an open failure in the health report is enough for an incident.
-    ///
-    /// The report does not count consecutive failures, so a rule that asks for several relies on its events instead.
-    /// So does every rule while callbacks are on hold in the whole cluster, when no failure can be retried.
-    fn alerts_on_any_open_failure(&self) -> bool {
-        self.rule.when.failed_after == Some(1) && !self.directory.holds_firing()
-    }
-
-    /// The subject of an event. Each recurring task is a subject of its own, and one-shots share their target's.
-    fn subject_of(&self, event: &AlertEvent) -> Subject {
-        // `is_prominent` marks recurring tasks and one-shots with long jobs. Only the health report tells them apart.
-        let is_recurring = event.is_prominent && !self.shows_one_shot(&event.task);
-        if is_recurring {
-            Subject::Task(event.task.clone())
-        } else {
-            Subject::Target(event.target.clone())
-        }
-    }
-
-    /// Whether the rule alerts on a finding of the health report that is not about runs. Such a finding concerns the
-    /// cluster, a namespace or one task.
-    fn rule_alerts_on_health_problem(&self, finding: &HealthFinding) -> bool {
-        if !finding.needs_attention() {
-            return false;
-        }
-        if finding.kind == FindingKind::Channel {
-            return self.rule_reports_broken_channel(finding);
-        }
-
-        match (&finding.namespace, &finding.task) {
-            (None, _) => self.rule.covers_cluster(&self.mailbox.namespace) || self.rule_reports_general_problems(),
-            (Some(_), None) => self.is_in_rule_namespace(finding) && self.rule_reports_general_problems(),
-            (Some(_), Some(_)) => self.rule_matches_tasks_of(finding) && reports_undone_work(self.rule),
-        }
-    }
-
-    /// A broken channel cannot report itself, so the namespace's other channels and those of the operator do.
-    fn rule_reports_broken_channel(&self, finding: &HealthFinding) -> bool {
-        let covers_cluster = self.rule.covers_cluster(&self.mailbox.namespace);
-        let is_in_namespace = self.is_in_rule_namespace(finding);
-        let is_this_channel = is_in_namespace && finding.name.as_ref() == Some(&self.mailbox.channel);
-        !is_this_channel && (covers_cluster || (is_in_namespace && self.rule_reports_general_problems()))
-    }
-
-    /// Whether the rule reports the problems that concern no single task. Narrow rules do so only if no rule is wide.
-    fn rule_reports_general_problems(&self) -> bool {
-        let mut rules = self.directory.rules_of(&self.mailbox.namespace);
-        reports_undone_work(self.rule)
-            && (self.rule.matches_all() || !rules.any(|(_, rule)| rule.matches_all() && reports_undone_work(rule)))
-    }
-
-    /// The command that retries all runs that the rule matches, if one command can select them.
-    fn retry_command(&self) -> Option<String> {
-        let labels: Vec<_> = self.rule.task_labels().collect();
-        let is_plain = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "._:/-".contains(c));
-        let selector = match labels[..] {
-            [] if self.rule.tasks.is_empty() => " --all".to_owned(),
-            [(name, value)] if is_plain(name) && is_plain(value) => format!(" --label={name}={value}"),
-            _ => return None,
-        };
-        Some(command(&self.mailbox.namespace, "task retry", "", &selector))
-    }
-}
-
-/// Whether a rule asks to hear of undone work, as opposed to only of slow or skipped runs.
-fn reports_undone_work(rule: &Rule) -> bool {
-    rule.when.failed_after.is_some() || rule.when.reports_overdue()
-}
-
-/// The findings and events that a review has collected for one incident.
+/// The findings and events that a review has collected for one subject.
 #[derive(Clone, Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(super) struct Observation {
     pub(super) label: String,
     /// Whether `label` is from the task's definition, and so replaces the stored one.
@@ -173,9 +47,16 @@ pub(super) struct Observation {
     pub(super) event: Option<AlertEvent>,
     /// A new event in words, if no sample of it is known.
     event_summary: Option<String>,
+    /// Why work is unfinished, such as `http_502`. A cause that the chat does not know is news.
     pub(super) causes: BTreeSet<String>,
-    /// Whether an affected task sets `overdue_after`.
-    pub(super) affects_task_with_deadline: bool,
+    /// The scheme, host and port of a task's callback.
+    target: Option<String>,
+    /// When a run of the task, or any run at the target, last succeeded. 0 if that is unknown.
+    pub(super) last_success_ms: u64,
+    /// When a run of the task last failed. 0 if that is unknown.
+    pub(super) last_failure_ms: u64,
+    /// For a task that raises no events for this rule, the number of failures in a row that opens an incident.
+    failures_needed: Option<u32>,
     /// Whether the task has not recovered yet, although the health report has nothing about it.
     is_unrecovered: bool,
     /// Facts about the task that help to explain its trouble.
@@ -194,8 +75,9 @@ impl Observation {
         self.findings.iter().any(|finding| !finding.periods.is_empty())
     }
 
-    pub(super) fn has_overdue_work(&self) -> bool {
-        self.findings.iter().any(|finding| finding.kind == FindingKind::Overdue)
+    pub(super) fn named_causes(&self) -> impl Iterator<Item = &str> {
+        let causes = self.causes.iter().map(String::as_str);
+        causes.filter(|cause| !cause.starts_with(UNNAMED_CAUSE))
     }
 
     /// Fills in the addresses of absent nodes that gossip has forgotten since they were `known`.
@@ -234,7 +116,8 @@ impl Observation {
             _ if finding.severity == FindingSeverity::Critical => CRITICAL_SEVERITY,
             _ => 1,
         };
-        self.findings.iter().map(severity_of).sum()
+        let total: u64 = self.findings.iter().map(severity_of).sum();
+        total.max(self.is_ongoing().into())
     }
 
     pub(super) fn last_event(&self) -> Option<String> {
@@ -252,75 +135,156 @@ impl Observation {
         Some(headline(event, name) + &reason.unwrap_or_default())
     }
 
-    fn add_cause_and_deadline_of(&mut self, finding: &HealthFinding) {
+    fn add_runs(&mut self, finding: &HealthFinding) {
+        self.target.clone_from(&finding.target);
+        if finding.has_deadline {
+            self.causes.insert(AFFECTS_DEADLINE.to_owned());
+        }
+        if finding.kind == FindingKind::FinishedLate {
+            self.event_summary = Some(one_line(&finding.message, EVENT_CHARS_MAX));
+            return;
+        }
+
         self.causes.extend(finding.reason.clone().or(finding.cause.clone()));
-        self.affects_task_with_deadline |= finding.has_deadline;
+        if !finding.periods.is_empty() {
+            self.causes.insert(AFFECTS_PERIOD.to_owned());
+        }
+        if finding.kind == FindingKind::OpenFailures {
+            self.causes.insert(NEEDS_RETRY.to_owned());
+        }
+        self.findings.push(finding.clone());
     }
 }
 
-/// The findings and events of one review, grouped by incident.
+/// The findings and events of one review, grouped by subject.
 #[derive(Debug, Default)]
 pub struct Observations {
     by_subject: BTreeMap<Subject, Observation>,
-    /// The subjects with unfinished work that the rule does not match.
-    pub(super) subjects_with_unmatched_runs: BTreeSet<Subject>,
+    /// Stands for the subjects about which nothing was observed.
+    empty: Observation,
+    /// The subjects of the findings that the rule does not report. It may have done so before an edit, or while a
+    /// team's chat was dead, and must not call them resolved.
+    pub(super) unreported_subjects: BTreeSet<Subject>,
+    /// When a run last succeeded at each target.
+    successes: BTreeMap<Subject, u64>,
     /// Whether everything could be read, so that an absent trouble is known to be gone.
     pub(super) is_report_complete: bool,
+    pub(super) sees_all_namespaces: bool,
     pub(super) late_runs_seen_until_ms: u64,
+    /// A hash of the channel's settings.
+    pub(super) room: u64,
     pub(super) namespace: String,
     pub(super) retry_command: Option<String>,
 }
 
 impl Observations {
-    /// Collects what is currently wrong from the viewpoint of one alert rule, grouped by the task, target or health
-    /// problem concerned.
-    ///
-    /// `evidence` holds the rule and the cluster's health report. `events` are those that the rule has newly raised.
-    ///
-    /// Runs that finished late up to `late_runs_seen_until_ms` were handled earlier, and are left out.
+    /// Collects what is currently wrong from the viewpoint of one alert rule. `events` are those that the rule has newly
+    /// raised. Runs that finished late up to `late_runs_seen_until_ms` were handled earlier, and are left out.
     pub(super) fn new(evidence: &Evidence<'_>, events: &EventDigest, late_runs_seen_until_ms: u64) -> Self {
+        let Evidence { rule, directory, .. } = evidence;
+        let channel = directory.channels.get(&evidence.mailbox.channel_key());
         let mut observations = Self {
-            is_report_complete: evidence.is_report_complete(),
+            is_report_complete: true,
+            sees_all_namespaces: rule.sees_all_namespaces(evidence.rule_namespace(), directory),
             late_runs_seen_until_ms,
+            room: channel.map_or(0, settings_hash),
             namespace: evidence.rule_namespace().to_owned(),
             retry_command: evidence.retry_command(),
             ..Self::default()
         };
 
-        // `add_finding` advances `observations.late_runs_seen_until_ms`, so pass it the original value each time.
-        for finding in evidence.findings {
-            observations.add_finding(evidence, finding, late_runs_seen_until_ms);
+        for ((namespace, target), at_ms) in evidence.successes.into_iter().flatten() {
+            let subject = Subject::Target(observations.key(namespace, target));
+            observations.successes.insert(subject, *at_ms);
         }
+
+        let covers_cluster = rule.covers_cluster(evidence.rule_namespace());
+        let dead_channels = dead_channels(evidence.findings, evidence.now_ms);
+        for finding in evidence.findings {
+            let is_old = finding.kind == FindingKind::FinishedLate
+                && finished_ms(finding) <= late_runs_seen_until_ms.max(rule.created_ms);
+            if is_old || evidence.is_about_this_channel(finding) {
+                continue;
+            }
+
+            let is_fallback =
+                covers_cluster && rule.asks_for(finding.kind) && is_unwatched(finding, directory, &dead_channels);
+            if observations.sees_all_namespaces || finding.namespace.is_none() || evidence.is_in_rule_namespace(finding)
+            {
+                observations.add_finding(evidence, finding, is_fallback);
+            } else if is_fallback && finding.needs_attention() {
+                observations.add_hidden_finding(evidence, finding.kind);
+            }
+        }
+
         observations.add_events(evidence, events);
         observations
     }
 
-    /// Adds one finding of the health report, if it concerns the alert rule in `evidence`. Runs that finished late up
-    /// to `late_runs_seen_until_ms` were handled earlier, and are left out.
-    fn add_finding(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding, late_runs_seen_until_ms: u64) {
-        match finding.kind {
-            FindingKind::Overdue | FindingKind::OpenFailures => self.add_unfinished_runs(evidence, finding),
-            FindingKind::FinishedLate => self.add_late_runs(evidence, finding, late_runs_seen_until_ms),
-            FindingKind::NoAlertRule => self.add_runs_without_rule(evidence, finding),
-            // The other findings are not about runs, but about a node or a calendar, for example.
-            _ if evidence.rule_alerts_on_health_problem(finding) => self.add_health_problem(evidence, finding),
-            _ => {}
+    fn key(&self, namespace: &str, name: &str) -> String {
+        key((namespace != self.namespace).then_some(namespace), name)
+    }
+
+    /// Adds a finding if it concerns the rule. `is_fallback` means that it does because no other rule reports it.
+    fn add_finding(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding, is_fallback: bool) {
+        let is_about_runs = matches!(
+            finding.kind,
+            FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::FinishedLate
+        );
+        if is_about_runs || has_ended_task(finding) {
+            return self.add_runs(evidence, finding, is_fallback);
+        }
+
+        if finding.kind == FindingKind::Unknown {
+            self.is_report_complete = false;
+        }
+        let is_for_operator = is_fallback || (self.sees_all_namespaces && finding.kind == FindingKind::Channel);
+        if evidence.rule_alerts_on_health_problem(finding) || (is_for_operator && finding.needs_attention()) {
+            self.add_health_problem(evidence, finding);
+        } else if finding.needs_attention() {
+            self.unreported_subjects.insert(Subject::of_problem(finding));
         }
     }
 
-    /// The ids of the tasks that the caller must read, and pass to [`Self::add_task`].
+    /// Says that nobody hears of some trouble, without naming it, because the rule may be a team's.
+    fn add_hidden_finding(&mut self, evidence: &Evidence<'_>, kind: FindingKind) {
+        let message = "The cluster has trouble that no alert rule reports. A team can edit this rule, so it gets the \
+                       details only if an operator sets it with --cluster";
+        let mut finding = HealthFinding::new(FindingKind::NoAlertRule, None, message);
+        finding.command = Some("xcron check --strict --details".to_owned());
+
+        let is_added = self.by_subject.contains_key(&Subject::of_problem(&finding));
+        if !is_added && kind != FindingKind::Unknown && !has_fallback_rule(evidence.directory, kind) {
+            self.add_health_problem(evidence, &finding);
+        }
+    }
+
+    /// The ids of the tasks in the rule's namespace that the caller must read, and pass to [`Self::add_task`].
     pub fn tasks(&self) -> Vec<String> {
-        let id = |subject: &Subject| match subject {
-            Subject::Task(id) => Some(id.clone()),
-            _ => None,
-        };
-        self.by_subject.keys().filter_map(id).collect()
+        let own = self.all_tasks().filter(|(namespace, _)| *namespace == self.namespace);
+        own.map(|(_, id)| id.to_owned()).collect()
+    }
+
+    /// Like [`Self::tasks`], but has the namespace and the id of each task, in all namespaces.
+    #[doc(hidden)]
+    pub fn all_tasks(&self) -> impl Iterator<Item = (&str, &str)> {
+        let tasks = self
+            .by_subject
+            .keys()
+            .filter(|subject| matches!(subject, Subject::Task(_)));
+        tasks.map(|task| {
+            (
+                task.other_namespace(&self.namespace).unwrap_or(&self.namespace),
+                task.name(),
+            )
+        })
     }
 
     /// Completes the observation about a task from its stored definition and state: its display name, whether its
     /// schedule has ended, and whether it has recovered. Does nothing if the task has no observation.
     pub fn add_task(&mut self, TaskView { task, state }: &TaskView, rule: RuleId, now_ms: u64) {
-        let Some(observation) = self.by_subject.get_mut(&Subject::Task(task.id.id().to_owned())) else {
+        let subject = Subject::Task(self.key(task.id.namespace(), task.id.id()));
+        let Some(observation) = self.by_subject.get_mut(&subject) else {
             return;
         };
 
@@ -333,8 +297,20 @@ impl Observations {
             observation.remark = Some(format!("Its schedule ended at {} (end_at).", rfc3339_ms(end_ms)));
         }
 
+        let latest_ms = |verdict| {
+            let runs = state.outcomes.iter().filter(|run| run.fire.trigger != Trigger::Result);
+            runs.filter(|run| run.verdict == verdict).map(|run| run.at_ms).max()
+        };
+        observation.last_success_ms = latest_ms(Verdict::Delivered).unwrap_or(0);
+        observation.last_failure_ms = latest_ms(Verdict::Failed).unwrap_or(0);
+        observation.target = Some(event::target(&definition.callback.url));
+        if let Some(needed) = observation.failures_needed {
+            observation.opens_incident |= state.consecutive_failures() >= needed;
+        }
+
         // A task that has not recovered keeps its incident open, even if the health report no longer mentions it.
-        observation.is_unrecovered = is_unrecovered(state, definition, rule, now_ms);
+        observation.is_unrecovered =
+            !self.unreported_subjects.contains(&subject) && is_unrecovered(state, definition, rule, now_ms);
     }
 
     /// Records that a task could not be read.
@@ -347,15 +323,20 @@ impl Observations {
         self.get_or_create(subject.clone());
     }
 
-    /// The observation of a subject, if it shows anything.
-    pub(super) fn of(&self, subject: &Subject) -> Option<&Observation> {
-        let observation = self.by_subject.get(subject);
-        observation.filter(|observation| observation.opens_incident || observation.is_ongoing())
+    pub(super) fn of(&self, subject: &Subject) -> &Observation {
+        self.by_subject.get(subject).unwrap_or(&self.empty)
     }
 
-    /// Removes and returns the observation of a subject. It is empty if nothing was observed about the subject.
-    pub(super) fn take_or_empty(&mut self, subject: &Subject) -> Observation {
-        self.by_subject.remove(subject).unwrap_or_default()
+    pub(super) fn last_success_at(&self, target: &Subject) -> u64 {
+        self.successes.get(target).copied().unwrap_or(0)
+    }
+
+    /// The subject of the incident that `subject` belongs to: a task's target, and otherwise the subject itself.
+    pub(super) fn incident_of(&self, subject: &Subject) -> Subject {
+        match (subject, &self.of(subject).target) {
+            (Subject::Task(_), Some(target)) => Subject::Target(key(subject.other_namespace(&self.namespace), target)),
+            _ => subject.clone(),
+        }
     }
 
     /// The subjects that meet the rule's conditions. Recurring tasks without periods come last, because there can be
@@ -371,97 +352,59 @@ impl Observations {
         troubles.into_iter().map(|(subject, _)| subject.clone()).collect()
     }
 
-    /// Merges a subject's observation into that of [`Subject::Others`].
-    pub(super) fn merge_into_others(&mut self, subject: &Subject) {
-        let moved = self.take_or_empty(subject);
-        let others = self.get_or_create(Subject::Others);
-        others.opens_incident = true;
-        others.event_summary = moved.last_event().or(others.event_summary.take());
-        others.findings.extend(moved.findings);
-        others.causes.extend(moved.causes);
-        others.affects_task_with_deadline |= moved.affects_task_with_deadline;
+    /// Moves the observation of `subject` into that of a `wider` subject.
+    pub(super) fn merge(&mut self, subject: &Subject, wider: Subject) {
+        let moved = self.by_subject.remove(subject).unwrap_or_default();
+        let wider = self.get_or_create(wider);
+        wider.opens_incident = true;
+        wider.event_summary = moved.last_event().or(wider.event_summary.take());
+        wider.findings.extend(moved.findings);
+        wider.causes.extend(moved.causes);
     }
 
-    /// Returns the facts collected so far about `subject`, the task, target or problem that an incident is about. A new
-    /// entry has only a label, by which messages name the subject.
     fn get_or_create(&mut self, subject: Subject) -> &mut Observation {
         let label = match &subject {
-            Subject::Task(id) => id.clone(),
-            Subject::Target(origin) => {
-                let host = origin.split_once("://").map_or(origin.as_str(), |(_, host)| host);
-                format!("runs at {host}")
-            }
+            Subject::Task(_) => subject.name(),
+            Subject::Target(_) => "runs",
             // `add_health_problem` takes the label from the text of the first finding.
-            Subject::HealthProblem(_) => String::new(),
-            Subject::Others => "further tasks".to_owned(),
+            Subject::HealthProblem(_) => "",
+            Subject::Others => "further tasks",
         };
-
-        self.by_subject.entry(subject).or_insert_with(|| Observation {
-            label,
+        let new = Observation {
+            label: label.to_owned(),
+            last_success_ms: self.last_success_at(&subject),
             ..Observation::default()
-        })
+        };
+        self.by_subject.entry(subject).or_insert(new)
     }
 
-    /// Records a health report's `finding` about overdue or failed runs under their task or target, if the alert rule
-    /// covers those runs. `evidence` holds that rule and the whole report.
-    fn add_unfinished_runs(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
-        if !evidence.rule_matches_tasks_of(finding) {
-            // The rule may have covered these runs before an edit. Their incident must not be announced as resolved.
-            self.remember_unmatched_runs(evidence, finding);
-            return;
-        }
-
-        let is_overdue = finding.kind == FindingKind::Overdue;
-        if is_overdue && !evidence.rule.when.reports_overdue() {
+    /// Records a finding about runs under their task or target, if the rule matches them or `is_fallback` for them.
+    fn add_runs(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding, is_fallback: bool) {
+        let subject = Subject::of_runs(finding, &self.namespace);
+        let is_matched = evidence.rule_matches_tasks_of(finding);
+        if !is_matched && !is_fallback {
+            if finding.needs_attention() {
+                self.unreported_subjects.insert(subject);
+            }
             return;
         }
 
         // Failed runs may not be enough for a new incident, as when the rule waits for three failures in a row. They
         // are still recorded, because they keep an existing incident from ending.
-        let justifies_new_incident = is_overdue || evidence.alerts_on_any_open_failure();
-
-        let task_or_target = Subject::of_runs(finding);
-        let observation = self.get_or_create(task_or_target);
-        observation.opens_incident |= justifies_new_incident;
-        observation.add_cause_and_deadline_of(finding);
-        observation.findings.push(finding.clone());
-    }
-
-    /// Remembers that `finding` shows unfinished runs in the alert rule's namespace which the rule does not match.
-    ///
-    /// The rule may have matched them before it was edited. An incident from that time must not be announced as
-    /// resolved.
-    fn remember_unmatched_runs(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
-        if evidence.is_in_rule_namespace(finding) {
-            self.subjects_with_unmatched_runs.insert(Subject::of_runs(finding));
-        }
-    }
-
-    /// Adds a finding about runs that finished late, if it is newer than both `seen_until_ms` and the rule, and the
-    /// rule reports their tasks' overdue work.
-    fn add_late_runs(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding, seen_until_ms: u64) {
-        let finished_ms = finding.since.map_or(0, Timestamp::as_millis);
-        let is_new = finished_ms > seen_until_ms.max(evidence.rule.created_ms);
-        if !is_new || !evidence.rule_matches_tasks_of(finding) || !evidence.rule.when.reports_overdue() {
+        let is_failure = finding.kind == FindingKind::OpenFailures;
+        if !is_failure && !evidence.rule.asks_for(finding.kind) {
             return;
         }
-        self.late_runs_seen_until_ms = self.late_runs_seen_until_ms.max(finished_ms);
+        if finding.kind == FindingKind::FinishedLate {
+            self.late_runs_seen_until_ms = self.late_runs_seen_until_ms.max(finished_ms(finding));
+        }
 
-        let observation = self.get_or_create(Subject::of_runs(finding));
-        observation.opens_incident = true;
-        observation.add_cause_and_deadline_of(finding);
-        observation.event_summary = Some(one_line(&finding.message, EVENT_CHARS_MAX));
-    }
-
-    /// Tells the operator of overdue work that no rule of its own namespace reports.
-    fn add_runs_without_rule(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding) {
-        let rule = evidence.rule;
-        let is_operators = rule.covers_cluster(&evidence.mailbox.namespace) && rule.when.reports_overdue();
-        if is_operators && finding.cause.as_deref() == Some("overdue") {
-            // The named task changes as work finishes, but the incident must stay one.
-            let mut finding = finding.clone();
-            finding.task = None;
-            self.add_health_problem(evidence, &finding);
+        let observation = self.get_or_create(subject);
+        observation.add_runs(finding);
+        observation.opens_incident |= !is_failure || evidence.alerts_on_any_open_failure();
+        if is_failure && !is_matched && !evidence.directory.holds_firing() {
+            observation.failures_needed = evidence.rule.when.failed_after;
+            observation.opens_incident |= !finding.recurring;
         }
     }
 
@@ -500,18 +443,23 @@ impl Observations {
         }
     }
 
-    /// Records events of which only the number is known, with a summary such as "runs at example.com: 3 failed".
+    /// Records events of which only the number is known, with a summary such as "3 failed".
     fn add_event_count(&mut self, events: &EventCount) {
         let observation = self.get_or_create(Subject::Target(events.target.clone()));
         observation.opens_incident = true;
 
         let kind_in_words = word(events.kind);
-        observation.event_summary = Some(format!("{}: {} {kind_in_words}", observation.label, events.count));
+        observation.event_summary = Some(format!("{} {kind_in_words}", events.count));
     }
 
     /// Records `event` as the latest of its task or target, together with its cause.
     fn add_detailed_event(&mut self, evidence: &Evidence<'_>, event: &AlertEvent) {
+        let is_report_complete = self.is_report_complete;
         let observation = self.get_or_create(evidence.subject_of(event));
+        // The run may be in the part of the report that could not be read, so it must not count as finished.
+        observation.is_unrecovered |=
+            !is_report_complete && matches!(event.kind, EventKind::Failed | EventKind::Overdue);
+        observation.target = Some(event.target.clone());
         observation.opens_incident = true;
         observation.event = Some(event.clone());
 
@@ -522,6 +470,16 @@ impl Observations {
             observation.causes.insert(event.kind.name().to_owned());
         }
     }
+}
+
+/// Whether the finding says that a response of 410 has ended a recurring task.
+pub(super) fn has_ended_task(finding: &HealthFinding) -> bool {
+    finding.kind == FindingKind::Task && finding.task.is_some() && finding.cause.as_deref() == Some("gone")
+}
+
+/// When the latest run of a finding about late runs has finished.
+fn finished_ms(finding: &HealthFinding) -> u64 {
+    finding.since.map_or(0, Timestamp::as_millis)
 }
 
 /// Whether an alert event of this `kind` is a reason to open an incident.

@@ -1,28 +1,41 @@
-//! The cause that an incident is about.
+//! What a trouble or an incident is about.
 
 use serde::{Deserialize, Serialize};
 
 use xcron_types::health::HealthFinding;
+
+/// Follows the namespace in the key of a subject that is outside the rule's namespace. No id or origin contains it.
+const NAMESPACE_END: char = '\0';
 
 /// Variants are stored by position, so add new ones only at the end.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Subject {
     /// A recurring task, by its id.
     Task(String),
-    /// The one-shots whose callbacks have this scheme, host and port.
+    /// The one-shots whose callbacks have this scheme, host and port, and the recurring tasks there for which the log
+    /// has no room.
     Target(String),
     /// Findings of the health report that are not about runs, by a key that leaves out their changing texts.
     HealthProblem(String),
-    /// Everything for which the log has no room.
+    /// Everything else for which the log has no room.
     Others,
+}
+
+/// The key of a task or target. `other_namespace` is `None` in the rule's own namespace.
+pub(super) fn key(other_namespace: Option<&str>, name: &str) -> String {
+    match other_namespace {
+        Some(namespace) => format!("{namespace}{NAMESPACE_END}{name}"),
+        None => name.to_owned(),
+    }
 }
 
 impl Subject {
     /// The subject of a finding about runs.
-    pub(super) fn of_runs(finding: &HealthFinding) -> Self {
+    pub(super) fn of_runs(finding: &HealthFinding, rule_namespace: &str) -> Self {
+        let other_namespace = finding.namespace.as_deref().filter(|name| *name != rule_namespace);
         match (&finding.task, &finding.target) {
-            (Some(task), _) if finding.recurring => Self::Task(task.clone()),
-            (_, Some(target)) => Self::Target(target.clone()),
+            (Some(task), _) if finding.recurring => Self::Task(key(other_namespace, task)),
+            (_, Some(target)) => Self::Target(key(other_namespace, target)),
             _ => Self::Others,
         }
     }
@@ -32,5 +45,24 @@ impl Subject {
         let detail = finding.cause.as_deref().or(finding.name.as_deref());
         let parts = [finding.namespace.as_deref(), finding.task.as_deref(), detail].map(Option::unwrap_or_default);
         Self::HealthProblem(format!("{}/{}", finding.kind, parts.join("/")))
+    }
+
+    /// The subject's namespace, unless that is the rule's own or the subject has none.
+    pub(super) fn other_namespace(&self, rule_namespace: &str) -> Option<&str> {
+        let namespace = match self {
+            Self::Task(key) | Self::Target(key) => key.split_once(NAMESPACE_END)?.0,
+            Self::HealthProblem(key) => key.split('/').nth(1)?,
+            Self::Others => return None,
+        };
+        (!namespace.is_empty() && namespace != rule_namespace).then_some(namespace)
+    }
+
+    /// A task's id, or a target's host and port. Empty for other subjects.
+    pub(super) fn name(&self) -> &str {
+        let (Self::Task(key) | Self::Target(key)) = self else {
+            return "";
+        };
+        let name = key.split_once(NAMESPACE_END).map_or(key.as_str(), |(_, name)| name);
+        name.split_once("://").map_or(name, |(_scheme, host)| host)
     }
 }

@@ -1,0 +1,192 @@
+//! Combines the troubles of one namespace at one target into the incident that people read about.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::features::alerts::incidents::entry::{EntryPart, EntryState, NoticeEntry};
+use crate::features::alerts::incidents::observation::Observations;
+use crate::features::alerts::incidents::subject::Subject;
+use crate::features::alerts::incidents::trouble::{NON_URGENT_DELAY_MS, SETTLE_MS, Stage, Trouble};
+
+/// What a notice does besides reporting news.
+#[derive(Clone, Copy)]
+pub(super) struct Occasion {
+    /// The time of the previous notice, if a reminder is due.
+    pub(super) reminder_after_ms: Option<u64>,
+    /// Whether the previous notice may not have arrived, so that this one must stand in for it.
+    pub(super) is_repeat: bool,
+}
+
+/// An incident is not stored, because an edit can move a task to another target.
+pub(super) struct Incident<'log> {
+    /// The target, or the only trouble's subject if that has no target.
+    subject: Subject,
+    pub(super) troubles: Vec<&'log mut Trouble>,
+}
+
+impl<'log> Incident<'log> {
+    pub(super) fn group(troubles: &'log mut [Trouble], observations: &Observations) -> Vec<Self> {
+        let mut by_subject = BTreeMap::<Subject, Vec<&mut Trouble>>::new();
+        for trouble in troubles {
+            let subject = observations.incident_of(&trouble.subject);
+            by_subject.entry(subject).or_default().push(trouble);
+        }
+        let groups = by_subject.into_iter();
+        groups.map(|(subject, troubles)| Self { subject, troubles }).collect()
+    }
+
+    /// The troubles that the chat knows as something to fix.
+    fn reported(&self) -> impl Iterator<Item = &Trouble> {
+        let troubles = self.troubles.iter().map(|trouble| &**trouble);
+        troubles.filter(|trouble| trouble.stage == Stage::ReportedOngoing)
+    }
+
+    fn is_open(&self) -> bool {
+        self.reported().next().is_some()
+    }
+
+    /// The causes that the chat knows of, if it was told that the target is failing, and no run has succeeded there since.
+    ///
+    /// An outage counts as known only after its first minutes, so that the chat learns the names of all tasks that fail
+    /// together.
+    pub(super) fn known_outage(&self, observations: &Observations, now_ms: u64) -> Option<BTreeSet<String>> {
+        let failing: Vec<&Trouble> = self
+            .reported()
+            .filter(|trouble| trouble.is_failing(now_ms) && trouble.quiet_since_ms.is_none())
+            .collect();
+        let since_ms = failing.iter().filter_map(|trouble| trouble.failing_since_ms).min()?;
+
+        if observations.last_success_at(&self.subject) > since_ms || now_ms < since_ms + NON_URGENT_DELAY_MS {
+            return None;
+        }
+        Some(failing.iter().flat_map(|trouble| &trouble.causes).cloned().collect())
+    }
+
+    fn is_cleared(&self, observations: &Observations, now_ms: u64) -> bool {
+        let is_cleared = |trouble: &Trouble| trouble.is_cleared(observations.is_report_complete, now_ms);
+        self.is_open() && self.reported().all(is_cleared)
+    }
+
+    /// Whether some work that was failing has recovered, and nothing has failed since, although work is left.
+    fn works_again(&self, observations: &Observations, now_ms: u64) -> bool {
+        let recovered = self
+            .reported()
+            .filter(|trouble| trouble.failing_since_ms.is_some() && trouble.has_settled(now_ms));
+        let Some(since_ms) = recovered.filter_map(|trouble| trouble.quiet_since_ms).max() else {
+            return false;
+        };
+
+        // A trouble that is still settling is waited for, because one all-clear may then cover everything.
+        let is_left_over = |trouble: &Trouble| trouble.quiet_since_ms.is_none() && trouble.last_failure_ms < since_ms;
+        let is_calm = self
+            .reported()
+            .all(|trouble| trouble.has_settled(now_ms) || is_left_over(trouble));
+        let has_work_left = self
+            .reported()
+            .any(|trouble| !observations.of(&trouble.subject).findings.is_empty());
+        is_calm && has_work_left && observations.is_report_complete
+    }
+
+    /// Whether the chat's last word on the incident is no longer true.
+    pub(super) fn needs_notice(&self, observations: &Observations, now_ms: u64) -> bool {
+        self.troubles.iter().any(|trouble| trouble.is_news_due(now_ms))
+            || self.is_cleared(observations, now_ms)
+            || self.works_again(observations, now_ms)
+    }
+
+    /// Marks the incident as reported, and returns its entry for the notice. `None` if there is nothing to say about it.
+    pub(super) fn report(
+        mut self,
+        observations: &Observations,
+        occasion: Occasion,
+        now_ms: u64,
+    ) -> Option<NoticeEntry> {
+        let was_open = self.is_open();
+        let mut has_news = false;
+        let mut parts = Vec::new();
+
+        for trouble in &mut self.troubles {
+            let observation = observations.of(&trouble.subject);
+            let has_events = trouble.has_unreported_events;
+            let is_news = trouble.mark_reported(observation, now_ms);
+            let is_shown = match trouble.stage {
+                Stage::ReportedOngoing => true,
+                Stage::ReportedTransient => is_news || has_events || occasion.is_repeat,
+                Stage::New | Stage::Over => false,
+            };
+
+            has_news |= is_news;
+            if is_shown {
+                parts.push(EntryPart::new(trouble, observation));
+            }
+        }
+        if parts.is_empty() {
+            return None;
+        }
+
+        let state = match self.state(observations, occasion, now_ms) {
+            EntryState::Failing if !was_open => EntryState::New,
+            EntryState::Failing if has_news => EntryState::Worse,
+            state => state,
+        };
+        self.record_last_word(state, observations, now_ms);
+        Some(NoticeEntry::new(self.subject, state, has_news, parts))
+    }
+
+    fn state(&self, observations: &Observations, occasion: Occasion, now_ms: u64) -> EntryState {
+        if !self.is_open() {
+            return EntryState::Transient;
+        }
+        if self.is_cleared(observations, now_ms) {
+            let mut subjects = self.reported().map(|trouble| &trouble.subject);
+            if subjects.any(|subject| observations.unreported_subjects.contains(subject)) {
+                return EntryState::NoLongerFollowed;
+            }
+            return EntryState::Cleared;
+        }
+        if self.works_again(observations, now_ms) {
+            return EntryState::WorksAgain;
+        }
+
+        let failing: Vec<&Trouble> = self.reported().filter(|trouble| trouble.is_failing(now_ms)).collect();
+        if failing.iter().any(|trouble| trouble.is_unstable()) {
+            return EntryState::Unstable;
+        }
+        let is_observed = self
+            .reported()
+            .any(|trouble| observations.of(&trouble.subject).is_ongoing());
+        if !is_observed {
+            return EntryState::Unconfirmed;
+        }
+
+        // A target that gets no other runs shows neither a recovery nor an outage. So a reminder says "failing" only if
+        // more work has failed since about the previous notice.
+        let recent_ms = occasion.reminder_after_ms.map_or(0, |after_ms| after_ms + SETTLE_MS);
+        let is_failing = failing
+            .iter()
+            .any(|trouble| trouble.is_health_problem() || trouble.last_failure_ms >= recent_ms);
+        if is_failing {
+            EntryState::Failing
+        } else {
+            EntryState::Stuck
+        }
+    }
+
+    /// Once a notice has said anything but "failing now", the next failure is news.
+    fn record_last_word(&mut self, state: EntryState, observations: &Observations, now_ms: u64) {
+        for trouble in &mut self.troubles {
+            if trouble.stage != Stage::ReportedOngoing {
+                continue;
+            }
+
+            let has_settled = trouble.has_settled(now_ms);
+            if trouble.is_cleared(observations.is_report_complete, now_ms) {
+                trouble.end();
+            } else if !trouble.is_health_problem() && (has_settled || !state.says_failing()) {
+                trouble.failing_since_ms = None;
+                if trouble.is_unstable() {
+                    trouble.settle_ms = SETTLE_MS;
+                }
+            }
+        }
+    }
+}
