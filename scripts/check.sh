@@ -57,6 +57,8 @@ wait_for_all
 in_background simulation
 skipped=("${campaign_tests[@]}" "${sample_tests[@]}")
 step 'long integration tests' rust_tests 4 "${options[@]}" --test '*' -- "${long_process_tests[@]}" "${skipped[@]/#/--skip=}"
+step 'unit tests outside the core' rust_tests 4 "${options[@]}" --exclude xcron-sim "${core_crates[@]/#/--exclude=}" --lib -- \
+    "${long_unit_tests[@]/#/--skip=}"
 step 'short campaigns' rust_tests 2 "${options[@]}" --test '*' -- "${short_campaign_tests[@]}"
 
 # These often wait for elections, so they run side by side, and the other steps get the time that they leave.

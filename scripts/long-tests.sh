@@ -30,6 +30,9 @@ long_process_tests=(
 # node, and the data of every release.
 sample_tests=(killing_the_leader_of_most_groups a_killed_node_of_)
 
+# Unit tests compile their crate a second time, so scripts/test.sh runs only those of these crates.
+core_crates=(xcron-core xcron-schedule)
+
 # Property tests and exhaustive searches.
 long_unit_tests=(
     plan::tests:: jobs::tests::laws:: a_group_reaches_its_plan the_size_of_batches_changes_no_row

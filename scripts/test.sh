@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the unit tests, the tests with real processes and a seed of the simulation, except the tests in scripts/long-tests.sh. With
+# Runs the core's unit tests, the tests with real processes and a seed of the simulation, except those in scripts/long-tests.sh. With
 # scripts/check.sh, it is the gate that a change must pass. It never changes the working tree; scripts/fix.sh does. Runs from any directory.
 # It reuses the build of scripts/demo.sh. With XCRON_TEST_OPTIMIZE=1, it uses the optimised build of scripts/check.sh instead,
 # which saves time if you run both.
@@ -20,9 +20,10 @@ source scripts/steps.sh
 source scripts/long-tests.sh
 
 sim=${CARGO_TARGET_DIR:-target}/debug/xcron-sim
-options=(--locked --workspace)
-if [ "${XCRON_TEST_OPTIMIZE:-}" = 1 ]; then options+=(--config scripts/fast-engine.toml); fi
-tests() { rust_tests 4 "${options[@]}" "$@"; }
+build=(--locked)
+if [ "${XCRON_TEST_OPTIMIZE:-}" = 1 ]; then build+=(--config scripts/fast-engine.toml); fi
+options=("${build[@]}" --workspace)
+unit_options=("${build[@]}" --package xcron-features "${core_crates[@]/#/--package=}" --lib)
 
 # The steps that only keep the processor busy, and never wait for a clock.
 compute() {
@@ -30,7 +31,7 @@ compute() {
     renice -n 5 -p $BASHPID >/dev/null
     # The simulation goes first. Otherwise the build may take cargo's lock, and the integration tests could not start until it ends.
     step 'simulation: one seed' "$sim" --seeds 7..7
-    step 'unit tests: build' cargo test "${options[@]}" --exclude xcron-sim --lib --no-run
+    step 'unit tests: build' cargo test "${unit_options[@]}" --no-run
 }
 
 if [ "$mode" = quick ]; then
@@ -50,7 +51,7 @@ required_step 'build' cargo build "${options[@]}" --bin xcron-sim --test '*'
 in_background compute
 in_background step 'a cluster with kills, and past releases' rust_tests 1 "${options[@]}" --test it -- "${sample_tests[@]}"
 skipped=("${campaign_tests[@]}" "${long_process_tests[@]}")
-step 'integration tests' tests --test '*' -- "${skipped[@]/#/--skip=}"
+step 'integration tests' rust_tests 4 "${options[@]}" --test '*' -- "${skipped[@]/#/--skip=}"
 wait_for_all
-step 'unit tests' tests --exclude xcron-sim --lib -- "${long_unit_tests[@]/#/--skip=}"
+step 'unit tests' rust_tests 4 "${unit_options[@]}" -- "${long_unit_tests[@]/#/--skip=}"
 finish
