@@ -22,6 +22,7 @@ mod problems;
 mod publish;
 mod readiness;
 mod relay;
+mod roster;
 mod stand_down;
 pub mod status;
 mod suspects;
@@ -184,6 +185,12 @@ pub trait ClusterCalls: Send + Sync + 'static {
         Box::pin(std::future::ready(BTreeMap::new()))
     }
 
+    /// The findings about nodes that are down, are refused, or keep crashing.
+    #[doc(hidden)]
+    fn roster_findings(&self, _status: &ClusterStatus) -> Vec<HealthFinding> {
+        Vec::new()
+    }
+
     /// The settings of the nodes that have responded, by their ids.
     fn node_settings(&self) -> BoxFuture<'_, BTreeMap<String, NodeSettings>> {
         Box::pin(std::future::ready(BTreeMap::new()))
@@ -252,6 +259,10 @@ impl ClusterCalls for Cluster {
 
     fn node_settings(&self) -> BoxFuture<'_, BTreeMap<String, NodeSettings>> {
         Box::pin(self.settings_of_all())
+    }
+
+    fn roster_findings(&self, status: &ClusterStatus) -> Vec<HealthFinding> {
+        self.check_roster(status)
     }
 
     fn accept_clock(&self) -> Option<i64> {
@@ -340,7 +351,8 @@ impl Cluster {
         {
             return Err(RemoveError::Alive(id));
         }
-        if !status.node_ids().contains(&id) && !directory.removed_nodes.contains(&node) {
+        let is_remembered = directory.removed_nodes.contains(&node) || self.roster(&directory).lists(node);
+        if !status.node_ids().contains(&id) && !is_remembered {
             return Err(RemoveError::NotFound(text));
         }
         let warning = status::removal_warning(&status, &id);

@@ -23,6 +23,7 @@ mod tests;
 mod transport;
 mod view;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +51,7 @@ use transport::SealedTransport;
 use view::ViewBuilder;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
-use xcron_types::id::GroupCount;
+use xcron_types::id::{GroupCount, NodeId};
 
 /// Time between two rounds of gossip. A change reaches all nodes in two or three rounds. Each round sends only a few
 /// datagrams, so the cost for an idle node is very low.
@@ -133,6 +134,7 @@ pub enum MembershipError {
 pub struct Membership {
     shared: Arc<Shared>,
     sealer: Arc<Sealer>,
+    reporter: Arc<Reporter>,
     tasks: Arc<Tasks>,
 }
 
@@ -176,14 +178,16 @@ impl Membership {
             changed: Notify::new(),
             stop: watch::Sender::new(Stop::No),
             view: watch::Sender::new(Arc::new(view)),
+            vanished: Mutex::default(),
         });
+        let reporter = Arc::new(Reporter::new(parts.metrics, clock.clone()));
         let gossip = Gossip {
             shared: shared.clone(),
             transport: SealedTransport {
                 network: parts.network.clone(),
                 sealer: sealer.clone(),
                 retired: Arc::default(),
-                reporter: Arc::new(Reporter::new(parts.metrics, clock.clone())),
+                reporter: reporter.clone(),
             },
             clock,
             listen: parts.listen,
@@ -204,6 +208,7 @@ impl Membership {
         Ok(Self {
             shared,
             sealer,
+            reporter,
             tasks: Arc::new(tasks),
         })
     }
@@ -216,6 +221,17 @@ impl Membership {
     /// The current view of the cluster, which is updated when it changes.
     pub fn view(&self) -> watch::Receiver<Arc<ClusterView>> {
         self.shared.view.subscribe()
+    }
+
+    /// The addresses whose gossip was just refused, each with the reason in words. Anybody can send such datagrams, so
+    /// they may explain a finding, but must not raise one.
+    pub(crate) fn refusals(&self) -> BTreeMap<SocketAddr, &'static str> {
+        self.reporter.refusals()
+    }
+
+    /// The node and incarnation of each process that has recently gone silent without announcing its stop.
+    pub(crate) fn vanished(&self) -> BTreeSet<(NodeId, u64)> {
+        self.shared.vanished.lock().clone()
     }
 
     /// Changes the facts that this node sends. This is cheap: all changes before the next round are sent together. Id,

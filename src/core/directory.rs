@@ -20,11 +20,13 @@ mod alerting;
 mod marks;
 mod order;
 pub mod resource;
+mod revoked;
 mod team;
 
 pub use alerting::Conflict;
 pub use marks::{Followed, Lineage, Restored};
 pub use order::EditLog;
+pub use revoked::RevokedToken;
 pub use team::Denied;
 
 /// Most removed nodes that are remembered. A further one replaces the oldest.

@@ -2,7 +2,8 @@
 //! certificate that expires soon. `foresight/clients.rs` watches the clients' tokens and creates.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -33,6 +34,7 @@ const BLOCKED_MAX: usize = 256;
 const BLOCKED_PER_NAMESPACE_MAX: usize = 8;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const DAY_SECS: u64 = 86_400;
+const RENEW_FILE: &str = "Renew the one in tls_cert_file";
 
 #[derive(Debug, Default)]
 pub struct Foresight {
@@ -42,6 +44,14 @@ pub struct Foresight {
     /// For each blocked callback target (scheme, host and port), one task that uses it and the target's host name.
     blocked: Mutex<BTreeMap<Target, (TaskId, String)>>,
     pub(crate) clients: clients::ClientTroubles,
+    /// Not set on a node without TLS.
+    pub(crate) certificate: OnceLock<Arc<dyn Validity>>,
+}
+
+/// A certificate that may be replaced while the node runs.
+pub(crate) trait Validity: std::fmt::Debug + Send + Sync {
+    /// When the current certificate is valid, in seconds since the Unix epoch.
+    fn valid_secs(&self) -> Option<Range<u64>>;
 }
 
 /// The positions at which the scan for blocked callback hosts continues in one Raft group.
@@ -90,7 +100,7 @@ pub(crate) fn certificate_warning(expiry_secs: u64, now_ms: u64, is_from_setup: 
     let (notice_days, remedy) = if is_from_setup {
         (90, "Run 'xcron setup --renew' on each machine")
     } else {
-        (7, "Renew the one in tls_cert_file")
+        (7, RENEW_FILE)
     };
 
     let has_certificate = expiry_secs != 0;
@@ -99,8 +109,21 @@ pub(crate) fn certificate_warning(expiry_secs: u64, now_ms: u64, is_from_setup: 
         return None;
     }
 
+    Some(expiry_text(expiry_secs, remedy))
+}
+
+fn expiry_text(expiry_secs: u64, remedy: &str) -> String {
     let expires_at = rfc3339_ms(expiry_secs * 1_000);
-    Some(format!("This node's certificate expires at {expires_at}. {remedy}"))
+    format!("This node's certificate expires at {expires_at}. {remedy}")
+}
+
+/// How long before its end a certificate with this lifetime is reported.
+///
+/// The notice must begin after its tools would have renewed it. cert-manager and ACME clients do so with a third of the
+/// lifetime left, or are commonly set to 15 or 30 days.
+fn certificate_notice_secs(lifetime_secs: u64) -> u64 {
+    let long_notice_secs = (lifetime_secs / 25).clamp(7 * DAY_SECS, 29 * DAY_SECS);
+    long_notice_secs.min(lifetime_secs / 10)
 }
 
 pub(crate) fn blocked_text(host: &str, language: Language) -> String {
@@ -117,6 +140,7 @@ impl Foresight {
             is_set_up,
             blocked: Mutex::default(),
             clients: clients::ClientTroubles::default(),
+            certificate: OnceLock::new(),
         }
     }
 
@@ -128,6 +152,13 @@ impl Foresight {
             return None;
         }
         certificate_warning(expiry_secs, now_ms, true)
+    }
+
+    /// Returns a warning if a certificate that `xcron setup` has not made should have been renewed by now.
+    pub(crate) fn unrenewed_certificate(&self, now_ms: u64) -> Option<String> {
+        let Range { start, end } = self.certificate.get()?.valid_secs()?;
+        let is_ending = end < now_ms / 1_000 + certificate_notice_secs(end.saturating_sub(start));
+        (is_ending && !self.is_set_up).then(|| expiry_text(end, RENEW_FILE))
     }
 
     /// Returns the host of the task's callback URL if this node's target rules block it.
@@ -342,6 +373,12 @@ fn scan_recurring_tasks(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_notice_for_another_certificate_scales_with_its_lifetime() {
+        let notice_hours = [1, 6, 90, 365, 730, 3_650].map(|days| certificate_notice_secs(days * DAY_SECS) / 3_600);
+        assert_eq!(notice_hours, [2, 14, 7 * 24, 350, 29 * 24, 29 * 24]);
+    }
 
     #[test]
     fn a_certificate_of_setup_is_announced_three_months_ahead() {

@@ -115,7 +115,8 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
     let mut shutdown = pin!(shutdown);
     let mut renewing = JoinSet::new();
     let certificate = certificate(&config, &basics, &mut renewing)?;
-    let front = ApiServer::start(&config, &basics, certificate, shown, listeners);
+    let served = certificate.clone().map(|files| files as crate::Certificate);
+    let front = ApiServer::start(&config, &basics, served, shown, listeners);
     let world = tokio::select! {
         biased;
         () = &mut shutdown => {
@@ -133,6 +134,9 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
     node.check_downgrade()?;
     let verdicts = Verdicts::new(Readiness::Starting);
     let api = Arc::new(node.api(&verdicts, &basics, secret));
+    if let Some(files) = certificate {
+        node.foresight.certificate.get_or_init(|| files);
+    }
     front.note_tokens_in(node.foresight.clone());
     front.show(
         crate::shared_app(api.clone()),
@@ -150,6 +154,7 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
         error = newcomer::delay_readiness(&node, &awaited) => Err(error.into()),
         never = watchdog::run(&node, &api, &verdicts, monitor) => match never {},
         never = Box::pin(crate::incidents::run(&api, node.groups.node(), node.directory.watch())) => match never {},
+        never = node.cluster.keep_roster(node.directory.as_ref()) => match never {},
         () = node.cluster.drained() => {
             tracing::info!("this node is drained; shutting down");
             mark_drained(node.identity_store.as_ref()).map(|()| Reason::Drained)
@@ -221,7 +226,7 @@ fn certificate(
     config: &Config,
     basics: &Basics,
     renewing: &mut JoinSet<()>,
-) -> Result<Option<crate::Certificate>, NodeError> {
+) -> Result<Option<Arc<CertificateFiles>>, NodeError> {
     if config.tls_cert_file == Path::new("") {
         return Ok(None);
     }

@@ -19,6 +19,7 @@ pub mod kv;
 pub mod overlay;
 mod prepared;
 mod receiving;
+mod recent_work;
 mod runs;
 pub mod snapshot;
 pub mod spool;

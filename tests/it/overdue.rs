@@ -11,6 +11,7 @@ use crate::harness::command::ends;
 use crate::harness::eventually;
 use crate::harness::sink::Sink;
 
+mod risks;
 mod sdk_timers;
 
 impl Setup {

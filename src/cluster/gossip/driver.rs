@@ -21,6 +21,7 @@ use crate::gossip::transport::SealedTransport;
 use crate::gossip::view::{ClusterView, ViewBuilder};
 use crate::gossip::{DEAD_GRACE, HEARTBEAT_IGNORED, HEARTBEAT_PRIOR, PHI, SAMPLES};
 use xcron_runtime::clock::Clock;
+use xcron_types::id::NodeId;
 
 /// The cluster name for chitchat. It is the same for all clusters, because the seal separates them.
 /// The number keeps out nodes of the former consensus engine: they would become members that no replica can talk to.
@@ -54,6 +55,8 @@ pub(super) struct Shared {
     pub(super) changed: Notify,
     pub(super) stop: watch::Sender<Stop>,
     pub(super) view: watch::Sender<Arc<ClusterView>>,
+    /// The node and incarnation of each process that has gone silent without announcing its stop.
+    pub(super) vanished: Mutex<BTreeSet<(NodeId, u64)>>,
 }
 
 /// The state of the task.
@@ -182,6 +185,11 @@ impl Gossip {
             .with_chitchat(|chitchat| (readings.sightings(chitchat, reporter), Retired::of(chitchat)))
             .await;
         *self.transport.retired.lock() = retired;
+        let vanished = heard.iter().filter(|process| !process.is_alive && !process.has_left);
+        *self.shared.vanished.lock() = vanished
+            .map(|process| (process.facts.node, process.incarnation))
+            .collect();
+
         let me = self.shared.facts.lock().clone();
         let view = self
             .view_builder

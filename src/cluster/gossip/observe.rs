@@ -1,12 +1,20 @@
 //! Counts and logs every dropped datagram with its reason. Owns the reasons and the limit on log lines.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::gossip::metrics::Metrics;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::log_limit::LogLimit;
+
+/// How long the reason for refusing a sender is remembered. A refused node tries again several times within this time.
+const REFUSAL_KEPT: Duration = Duration::from_mins(1);
+const REFUSED_SENDERS_MAX: usize = 256;
 
 /// Why a datagram was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -80,6 +88,18 @@ impl Dropped {
         }
     }
 
+    /// Why a running node is kept out of the cluster, and the remedy. `None` if this reason concerns only one datagram.
+    fn refusal(self) -> Option<&'static str> {
+        match self {
+            Self::Future => Some("its clock is over 30 s ahead. Synchronise the clocks"),
+            Self::Stale => Some("its clock is over 30 s behind. Synchronise the clocks"),
+            Self::UnknownKey => Some("it has a different secret. Compare the secret files"),
+            Self::OtherCluster => Some("it belongs to another cluster. Check its data directory and --join"),
+            Self::Version => Some("it runs an incompatible release. Upgrade one release at a time"),
+            _ => None,
+        }
+    }
+
     /// Advice for the operator of this node.
     fn advice(self) -> &'static str {
         match self {
@@ -107,6 +127,8 @@ pub(super) struct Reporter {
     clock: Arc<dyn Clock>,
     /// Limits the log lines, so that a sender of bad datagrams cannot fill the disk.
     log: LogLimit<Dropped>,
+    /// Why and when each sender was last refused.
+    refusals: Mutex<BTreeMap<SocketAddr, (&'static str, Duration)>>,
 }
 
 impl Reporter {
@@ -120,6 +142,7 @@ impl Reporter {
             metrics,
             clock,
             log: LogLimit::default(),
+            refusals: Mutex::default(),
         }
     }
 
@@ -135,9 +158,24 @@ impl Reporter {
         tracing::error!(%error, "gossip failed; restarting it");
     }
 
+    pub(super) fn refusals(&self) -> BTreeMap<SocketAddr, &'static str> {
+        let now = self.clock.monotonic();
+        let mut refusals = self.refusals.lock();
+        refusals.retain(|_, (_, at)| now < *at + REFUSAL_KEPT);
+        refusals.iter().map(|(from, (why, _))| (*from, *why)).collect()
+    }
+
     /// Counts a dropped datagram. Returns whether it was logged too.
     pub(super) fn dropped(&self, why: Dropped, peer: Option<SocketAddr>, error: Option<&dyn Display>) -> bool {
         self.metrics.dropped.inc(why.label());
+        if let Some((from, refusal)) = peer.zip(why.refusal()) {
+            let mut refusals = self.refusals.lock();
+            if refusals.len() >= REFUSED_SENDERS_MAX {
+                refusals.pop_first();
+            }
+            refusals.insert(from, (refusal, self.clock.monotonic()));
+        }
+
         let Some(unlogged) = self.log.line(why, self.clock.monotonic()) else {
             return false;
         };

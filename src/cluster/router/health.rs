@@ -1,5 +1,7 @@
 //! The requests behind the health report: each group's leader says what work is unfinished there.
 
+mod namespaces;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +13,7 @@ use crate::peer::BoxFuture;
 use crate::raft::Group;
 use crate::router::alerts::alert_rows;
 use crate::router::call::Router;
+use crate::router::health::namespaces::{NamespaceSizes, namespaces_with_pending_tasks};
 use crate::router::refusal::Refusal;
 use crate::router::replica::{Replicas, fail_if_frozen};
 use crate::router::rpc::{Route, requests};
@@ -26,13 +29,11 @@ use xcron_core::secondary_index::{Facet, WITH_PERIOD};
 use xcron_core::task::{Life, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::{FindingKind, HealthFinding};
-use xcron_types::id::{DEFAULT, GroupId, Namespace, TaskId, TaskKey};
+use xcron_types::id::{GroupId, Namespace, TaskId, TaskKey};
 
 /// A health report reads an index of tasks with unfinished work (a `WorkIndex`) directly if it has up to about this
 /// many tasks in the whole cluster. For a larger index it uses the latest background scan.
 const DIRECT_READ_TASKS_MAX: usize = 2_048;
-/// Maximum number of namespaces per group that are checked for a missing alert rule.
-const NAMESPACES_MAX: usize = 128;
 const INDEX_OF_TASKS_WITH_PERIOD: WorkIndex = WorkIndex::Facet(Facet::Label(WITH_PERIOD));
 const PARENTS_AT_ONCE: usize = 16;
 /// How long the health report waits for the groups. Groups that have not responded are reported as unknown.
@@ -67,6 +68,9 @@ pub struct WorkReport {
     /// group, because the parent may be in another.
     #[serde(default)]
     parents: Vec<(String, HealthFinding)>,
+    /// If a group is unknown only for some namespaces, their names. Only in the report of one group.
+    #[serde(default)]
+    unknown_namespaces: BTreeSet<String>,
 }
 
 requests! { |replicas, group|
@@ -106,8 +110,15 @@ impl Router {
         // A timeout is no error: every group without a complete, readable report counts as unknown.
         drop(tokio::time::timeout(DEADLINE, gathering).await);
 
+        let mut findings = merged.summary.findings(only_namespace);
+        for namespace in &merged.unknown_namespaces {
+            let message = "Could not read all unfinished work: a new leader is still scanning it";
+            findings.push(HealthFinding::new(FindingKind::Unknown, Some(namespace), message));
+        }
+
         WorkReport {
-            findings: merged.summary.findings(only_namespace),
+            findings,
+            unknown_namespaces: BTreeSet::new(),
             namespaces: merged.namespaces,
             unknown_groups: group_count - merged.complete_reports,
             // These are the tasks that other tasks wait for. The caller checks whether they still exist.
@@ -163,18 +174,21 @@ struct MergedReports {
     summary: WorkSummary,
     namespaces: BTreeSet<String>,
     parents: Vec<(String, HealthFinding)>,
+    unknown_namespaces: BTreeSet<String>,
+    /// The number of groups that have read everything, except perhaps in `unknown_namespaces`.
     complete_reports: usize,
 }
 
 impl MergedReports {
     fn add(&mut self, group_report: WorkReport) {
         // A group reports itself as unknown until it has finished its first background scan.
-        let is_complete = group_report.unknown_groups == 0;
+        let is_complete = group_report.unknown_groups == 0 || !group_report.unknown_namespaces.is_empty();
         if is_complete {
             self.complete_reports += 1;
         }
 
         self.namespaces.extend(group_report.namespaces);
+        self.unknown_namespaces.extend(group_report.unknown_namespaces);
         self.parents.extend(group_report.parents);
         for finding in group_report.findings {
             self.summary.add(finding);
@@ -212,15 +226,18 @@ impl HealthCalls for Router {
 /// Builds the report on one group's overdue and failed work.
 ///
 /// The group has several indexes of tasks with unfinished work. A short index is read directly. For a long one, the
-/// report uses the results of the leader's background scans.
+/// report uses the results of the leader's background scans. Those lag, and a neighbour's backlog must not delay a
+/// team's findings. So the report then reads all tasks of each small namespace, and the newest troubles of the others.
 struct GroupReportBuilder<'a> {
     group: &'a Group,
     /// The only namespace to report, if any.
     only_namespace: Option<&'a str>,
     background_scans: &'a Surveys,
     context: &'a OverdueContext,
-    /// Maximum number of tasks to read from one index, or to reread for one list of findings.
+    /// Maximum number of tasks to read from one index, or to reread for one namespace's findings.
     tasks_max: usize,
+    /// Empty unless an index is long.
+    sizes: NamespaceSizes,
     gathered: GatheredFindings,
 }
 
@@ -242,8 +259,24 @@ impl GroupReportBuilder<'_> {
     /// Gathers the group's findings, such as overdue or failed runs, and returns its report.
     async fn build(mut self) -> Result<WorkReport, StoreError> {
         // Read each index of unfinished work, up to `self.tasks_max` tasks.
-        for index in WorkIndex::ALL {
-            self.add_index(index).await?;
+        // Only the index of due times uses this bound. The `+ 1` includes the work that is due right now.
+        let due_before_ms = self.context.now_ms + 1;
+        let mut pages = Vec::new();
+        for index in WorkIndex::scanned() {
+            let (entries, next_page) = index.read(
+                self.group.store(),
+                &IndexPosition::default(),
+                due_before_ms,
+                self.tasks_max,
+            )?;
+            pages.push((index, entries, next_page.is_some()));
+        }
+
+        if pages.iter().any(|(.., is_long)| *is_long) {
+            self.add_tasks_by_namespace().await?;
+        }
+        for (index, entries, is_long) in pages {
+            self.add_index(index, entries, is_long).await?;
         }
         // Add what the leader has recently found by checking single tasks.
         self.add_spot_check_findings();
@@ -263,26 +296,54 @@ impl GroupReportBuilder<'_> {
 
     fn into_report(self) -> Result<WorkReport, StoreError> {
         let gathered = self.gathered;
+        let is_unknown = gathered.awaits_first_scan && self.sizes.large.as_ref().is_none_or(|large| !large.is_empty());
         Ok(WorkReport {
             findings: gathered.summary.findings(self.only_namespace),
             namespaces: namespaces_with_pending_tasks(self.group.store(), self.only_namespace)?,
             // This group counts as unknown until the background scan that it needs has finished once.
-            unknown_groups: usize::from(gathered.awaits_first_scan),
+            unknown_groups: usize::from(is_unknown),
+            unknown_namespaces: self.sizes.large.filter(|_| is_unknown).unwrap_or_default(),
             parents: gathered.parents_to_check,
         })
     }
 
-    /// Reads up to `self.tasks_max` tasks from one of the group's indexes of unfinished work, and adds their findings.
+    /// Adds the exact findings of the small namespaces, and those of the other namespaces' newest unfinished tasks.
+    async fn add_tasks_by_namespace(&mut self) -> Result<(), StoreError> {
+        let store = self.group.store();
+        let sizes = NamespaceSizes::read(store, self.only_namespace, self.tasks_max).await?;
+        for key in sizes.small.values().flatten() {
+            if let Some(task) = SurveyedTask::read(store, *key, self.context.now_ms).await? {
+                let assessment = task.assess(self.context);
+                self.note_parents_to_check(&assessment);
+                for finding in assessment.findings() {
+                    self.gathered.summary.add(finding);
+                }
+            }
+        }
+        self.sizes = sizes;
+
+        for key in store.recently_unfinished(self.only_namespace) {
+            if let Some(task) = SurveyedTask::read(store, key, self.context.now_ms).await? {
+                self.gathered
+                    .possible_duplicates
+                    .extend(task.assess(self.context).findings());
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the findings of `entries`, the first page of one of the group's indexes of unfinished work.
     /// If the index is longer, also fetches the findings of the leader's background scan of the whole index, which
     /// `build` merges later.
-    async fn add_index(&mut self, index: WorkIndex) -> Result<(), StoreError> {
+    async fn add_index(
+        &mut self,
+        index: WorkIndex,
+        entries: Vec<WorkCandidate>,
+        needs_background_scan: bool,
+    ) -> Result<(), StoreError> {
         let store = self.group.store();
         let now_ms = self.context.now_ms;
 
-        // Only the index of due times uses this bound. The `+ 1` includes the work that is due right now.
-        let due_before_ms = now_ms + 1;
-        let (entries, next_page) = index.read(store, &IndexPosition::default(), due_before_ms, self.tasks_max)?;
-        let needs_background_scan = next_page.is_some();
         if needs_background_scan {
             self.fetch_background_findings(index);
         }
@@ -320,7 +381,8 @@ impl GroupReportBuilder<'_> {
     /// `may_be_duplicate` means that the task may also be counted elsewhere. Its findings are then set aside, to be
     /// merged later without counting them twice.
     fn add_task(&mut self, task: &SurveyedTask, index: WorkIndex, may_be_duplicate: bool) {
-        if self.only_namespace.is_some() && task.namespace() != self.only_namespace {
+        let is_unwanted = self.only_namespace.is_some() && task.namespace() != self.only_namespace;
+        if is_unwanted || self.sizes.is_small(task.namespace()) {
             return;
         }
 
@@ -379,10 +441,21 @@ impl GroupReportBuilder<'_> {
         Ok(())
     }
 
-    /// Updates findings that may be out of date by rereading up to `self.tasks_max` of their tasks. The findings of the
-    /// other tasks are returned as they are.
+    /// Updates findings that may be out of date by rereading up to `self.tasks_max` tasks of each namespace. Drops the
+    /// findings of small namespaces, which the summary already has in full.
     async fn refresh(&self, findings: Vec<HealthFinding>) -> Result<Vec<HealthFinding>, StoreError> {
-        recheck_findings(self.group.store(), self.context, findings, self.tasks_max).await
+        let mut by_namespace = BTreeMap::<_, Vec<_>>::new();
+        for finding in findings {
+            if !self.sizes.is_small(finding.namespace.as_deref()) {
+                by_namespace.entry(finding.namespace.clone()).or_default().push(finding);
+            }
+        }
+
+        let mut current = Vec::new();
+        for findings in by_namespace.into_values() {
+            current.extend(recheck_findings(self.group.store(), self.context, findings, self.tasks_max).await?);
+        }
+        Ok(current)
     }
 }
 
@@ -422,6 +495,7 @@ impl Replicas {
             background_scans,
             context: &context,
             tasks_max: self.direct_read_limit_per_group(),
+            sizes: NamespaceSizes::default(),
             gathered: GatheredFindings::default(),
         };
         Ok(builder.build().await?)
@@ -498,54 +572,4 @@ fn parse_id_in_namespace_of(finding: &HealthFinding, id: &str) -> Option<TaskId>
     let namespace = Namespace::parse(finding.namespace.as_deref()?).ok()?;
     let id = TaskId::parse(id).ok()?;
     Some(id.within(&namespace))
-}
-
-/// Returns the first entry of the index of ids at or after `from`, or `None` at its end. If the scan gives up after
-/// skipping many deleted entries, returns the one at which it has stopped.
-fn seek_id(store: &GroupStore, from: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-    let any_prefix = "";
-    let rows = store.with_ids_bounded(any_prefix, from, 1)?;
-    let first_id = rows.found.into_iter().next().map(|(id, _)| id);
-    Ok(first_id.or(rows.stopped_at))
-}
-
-/// Returns the namespaces that have pending tasks in the group. With `only_namespace`, considers only that one.
-fn namespaces_with_pending_tasks(
-    store: &GroupStore,
-    only_namespace: Option<&str>,
-) -> Result<BTreeSet<String>, StoreError> {
-    let names = match only_namespace {
-        Some(name) => vec![name.to_owned()],
-        None => list_namespaces(store)?,
-    };
-
-    let mut with_tasks = BTreeSet::new();
-    for name in names {
-        if store.facet_count(Facet::pending(&name))?.tasks > 0 {
-            with_tasks.insert(name);
-        }
-    }
-    Ok(with_tasks)
-}
-
-/// Lists the default namespace and the namespaces in the group's index of task ids, up to `NAMESPACES_MAX` names.
-///
-/// The index has sorted entries of the form `namespace/id`, so reading one entry per namespace is enough.
-fn list_namespaces(store: &GroupStore) -> Result<Vec<String>, StoreError> {
-    // The index omits the default namespace's name, as in `/id`, so add that name here.
-    let mut names = vec![DEFAULT.to_owned()];
-    let mut from = Vec::new();
-
-    while names.len() < NAMESPACES_MAX {
-        let Some(entry) = seek_id(store, &from)? else {
-            break;
-        };
-        // For `/id`, this gives "". Listing that is harmless, because no task is counted under it.
-        let name = entry.split(|byte| *byte == b'/').next().unwrap_or_default();
-        names.push(String::from_utf8_lossy(name).into_owned());
-
-        // Skip the rest of this namespace. In ASCII, "0" follows "/", so "shop0" sorts after every "shop/...".
-        from = [name, b"0"].concat();
-    }
-    Ok(names)
 }

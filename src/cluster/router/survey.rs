@@ -16,9 +16,10 @@ use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::directory::Directory;
 use xcron_core::features::overdue::assess::{Assessment, OverdueContext, may_owe};
 use xcron_core::features::overdue::findings::WorkSummary;
-use xcron_core::secondary_index::{Facet, WITH_PERIOD, WITH_UNFINISHED_PERIOD, facets_of};
+use xcron_core::features::overdue::gone;
+use xcron_core::secondary_index::{Facet, WITH_PERIOD, WITH_UNFINISHED_PERIOD, facets_of, periodic};
 use xcron_core::target::Target;
-use xcron_core::task::{Task, TaskState};
+use xcron_core::task::{Outcome, Task, TaskState};
 use xcron_runtime::fair_queue::FairQueue;
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::HealthFinding;
@@ -82,7 +83,7 @@ impl WorkCandidate {
 }
 
 impl WorkIndex {
-    /// All indexes to scan. A task that is in several is counted only in the first. Every task with `period` is read,
+    /// The indexes of unfinished work. A task that is in several is counted only in the first. Every task with `period` is read,
     /// because a skipped due time leaves a period unfinished without changing the task.
     pub const ALL: [Self; 7] = [
         Self::Facet(Facet::Label(WITH_UNFINISHED_PERIOD)),
@@ -93,6 +94,16 @@ impl WorkIndex {
         Self::Facet(Facet::Paused),
         Self::Due,
     ];
+
+    /// All indexes to scan: [`Self::ALL`], and the recurring tasks, among which are those that a 410 has ended.
+    #[doc(hidden)]
+    pub fn scanned() -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().chain([Self::recurring()])
+    }
+
+    fn recurring() -> Self {
+        Self::Facet(Facet::Label(periodic()))
+    }
 
     /// Reads up to `limit` candidates, and returns them with the next cursor (`None` at the end). The due index is read
     /// only up to `before_ms`.
@@ -127,10 +138,14 @@ impl WorkIndex {
     }
 }
 
-/// Returns the first of [`WorkIndex::ALL`] that lists the task: one of its secondary indexes, or else the due index.
+/// Returns the first of [`WorkIndex::scanned`] that lists the task.
 fn first_index_listing(task: &SurveyedTask) -> WorkIndex {
     let lists_task = |index: &WorkIndex| facets_of(&task.state).any(|facet| WorkIndex::Facet(facet) == *index);
-    WorkIndex::ALL.into_iter().find(lists_task).unwrap_or(WorkIndex::Due)
+    match WorkIndex::ALL.into_iter().find(lists_task) {
+        Some(index) => index,
+        None if task.ending_run.is_some() => WorkIndex::recurring(),
+        None => WorkIndex::Due,
+    }
 }
 
 /// Candidates from one index, and the position of the next page, if there is one.
@@ -204,11 +219,13 @@ fn starts_run(kind: TimerKind) -> bool {
 pub struct SurveyedTask {
     task: Option<Task>,
     state: TaskState,
+    /// The run whose 410 response has ended this recurring task.
+    ending_run: Option<Outcome>,
 }
 
 impl SurveyedTask {
     /// Loads a task, so that its overdue and failed runs can be assessed. Returns `None` if the task does not exist, or
-    /// if its state shows that it has neither.
+    /// if its state shows that it has nothing to report.
     pub async fn read(store: &GroupStore, key: TaskKey, now_ms: u64) -> Result<Option<Self>, StoreError> {
         // Callers load many tasks in a row, and store reads are synchronous. Yield now and then, so that the other
         // work on this thread is not delayed.
@@ -225,11 +242,16 @@ impl SurveyedTask {
 
         let may_be_overdue = may_owe(&state, now_ms);
         let has_unresolved_failures = !state.failed.is_empty();
-        if !may_be_overdue && !has_unresolved_failures {
+        let ending_run = gone::ending_run(store, key, &state)?;
+        if !may_be_overdue && !has_unresolved_failures && ending_run.is_none() {
             return Ok(None);
         }
         let task = store.task(key)?;
-        Ok(Some(Self { task, state }))
+        Ok(Some(Self {
+            task,
+            state,
+            ending_run,
+        }))
     }
 
     pub(super) fn namespace(&self) -> Option<&str> {
@@ -237,7 +259,7 @@ impl SurveyedTask {
     }
 
     pub fn assess<'a>(&'a self, context: &'a OverdueContext) -> Assessment<'a> {
-        Assessment::new(self.task.as_ref(), &self.state, context)
+        Assessment::new(self.task.as_ref(), &self.state, context).ended_by(self.ending_run)
     }
 }
 

@@ -1,4 +1,5 @@
-//! The *marks* with which the directory (the replicated cluster settings) records backups, restores and freezes.
+//! The *marks* with which the directory (the replicated cluster settings) records backups, restores, freezes, its nodes
+//! and revoked tokens.
 //!
 //! Each mark is encoded as the pause of a flow in a namespace that cannot exist. A new directory section would be
 //! refused by older releases, and a backup or restore must not prevent a downgrade. Times are in milliseconds since the
@@ -23,6 +24,8 @@ const FROZEN: &str = "xcron.internal/frozen";
 const LINEAGE: &str = "xcron.internal/lineage";
 const REHEARSAL: &str = "xcron.internal/rehearsal";
 const FOLLOWER_PROBLEM: &str = "xcron.internal/follower-problem";
+const ROSTER: &str = "xcron.internal/roster";
+pub(super) const REVOKED_TOKENS: &str = "xcron.internal/revoked-tokens";
 
 /// Maximum length of each list in a [`Lineage`], because every node keeps the directory in memory.
 const LINEAGE_MAX: usize = 64;
@@ -200,7 +203,13 @@ impl Edit {
         Self::mark(FROZEN, request)
     }
 
-    fn mark(key: &str, value: Option<impl Serialize>) -> Self {
+    /// Stores the list of the cluster's nodes, whose form `cluster/admin/roster.rs` owns.
+    #[doc(hidden)]
+    pub fn roster(roster: &impl Serialize) -> Self {
+        Self::mark(ROSTER, Some(roster))
+    }
+
+    pub(super) fn mark(key: &str, value: Option<impl Serialize>) -> Self {
         let note = value.map(|value| serde_json::to_string(&value).expect("plain structs always encode"));
         Self::PauseFlow(key.to_owned(), note.map(|note| FlowPause { at_ms: 0, note }))
     }
@@ -259,7 +268,13 @@ impl Directory {
         self.firing_held_ms.is_some() || self.is_frozen() || self.is_rehearsal()
     }
 
-    fn read_mark<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
+    /// Reads what [`Edit::roster`] has stored.
+    #[doc(hidden)]
+    pub fn roster<T: DeserializeOwned>(&self) -> Option<T> {
+        self.read_mark(ROSTER)
+    }
+
+    pub(super) fn read_mark<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
         serde_json::from_str(&self.flows.get(key)?.pause.as_ref()?.note).ok()
     }
 

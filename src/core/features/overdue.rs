@@ -16,6 +16,8 @@ mod apply;
 pub mod assess;
 pub mod expired;
 pub mod findings;
+#[doc(hidden)]
+pub mod gone;
 pub mod item;
 pub mod late;
 pub mod notice;

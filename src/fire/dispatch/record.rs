@@ -13,11 +13,12 @@ use xcron_core::apply::View;
 use xcron_core::batch;
 use xcron_core::due::DueAttempt;
 use xcron_core::features::jobs::ACCEPTED;
+use xcron_core::features::overdue::gone;
 use xcron_core::intent::passed;
 use xcron_core::op::calendar::Terms;
 use xcron_core::op::{AttemptResult, Claim, EncodedOps, FireRef, Op, Reply, Resume, Settle, Stamp};
 use xcron_core::reason::Reason;
-use xcron_core::retry::{TargetAnswer, Tried};
+use xcron_core::retry::{TargetAnswer, Tried, Wish};
 use xcron_core::secondary_index::Facet;
 use xcron_core::task::{FireKey, GONE, LiveFire, Outcome, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, traceparent};
@@ -77,7 +78,16 @@ impl Dispatcher {
             AttemptResult::DeliveredLast if attempt.fire.trigger == Trigger::Result => AttemptResult::Delivered,
             decided => decided,
         };
+        let is_stop_requested = matches!(
+            answer,
+            TargetAnswer::Status {
+                wish: Wish::EndTask,
+                ..
+            }
+        );
         let reason = match answer.reason() {
+            // The header `xcron-stop` shows that the end is intended, so the health report must not ask for a restart.
+            Reason::Gone if is_stop_requested && task.state.is_recurring() => Reason::Http(GONE),
             // The task counts this status as a success, or it concerns a whole batch or only one period.
             Reason::Gone if is_delivered || task.batch_max.is_some() || task.state.ledger.is_some() => {
                 Reason::Http(GONE)
@@ -91,7 +101,15 @@ impl Dispatcher {
             ..report_of(fire, task, attempt, reason, at_ms)
         };
         let has_failed = matches!(result, AttemptResult::Failed | AttemptResult::Stop) || !task.state.failed.is_empty();
-        if has_failed && keeps_failed(group) {
+        // A task that a 410 has ended waits for a person, even after its failed run was retried.
+        let awaits_resume = || {
+            (reason == Reason::Gone && task.state.is_recurring())
+                || matches!(
+                    gone::ending_run(&**group.store(), settle.of.key, &task.state),
+                    Ok(Some(_))
+                )
+        };
+        if (has_failed && keeps_failed(group)) || awaits_resume() {
             let expire_ms = at_ms.saturating_add(parts.failed_retention_ms);
             settle.expire_ms = settle.expire_ms.max(expire_ms);
         }

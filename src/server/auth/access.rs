@@ -12,10 +12,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::extract::Request;
-use hyper::Uri;
 use hyper::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName};
 use hyper::http::Extensions;
 use hyper::http::uri::PathAndQuery;
+use hyper::{Method, Uri};
 use parking_lot::Mutex;
 
 use crate::foresight::Foresight;
@@ -25,6 +25,7 @@ use crate::http::rate::{RequestClient, RequestRate};
 use crate::http::signature::Endpoint;
 use xcron_cluster::router::DirectoryCalls;
 use xcron_core::access::{Scope, TOKEN_PREFIX, TokenDigest};
+use xcron_core::directory::RevokedToken;
 use xcron_dashboard::{TOKEN_COOKIE, cookie};
 use xcron_fire::features::jobs::ReportUrls;
 use xcron_runtime::clock::Clock;
@@ -86,6 +87,7 @@ struct Inner {
 struct Tokens {
     revision: u64,
     callers: Callers,
+    revoked: Vec<RevokedToken>,
     /// One of them is confined to a namespace.
     has_teams: bool,
 }
@@ -227,6 +229,25 @@ impl Access {
         Identified(caller)
     }
 
+    /// Counts a refused create for the health report if its token was revoked. A token that never existed counts for
+    /// nothing, so that strangers cannot raise a finding.
+    pub(crate) fn note_if_revoked<B>(&self, identity: &Identified, request: &Request<B>) {
+        if !matches!(identity.0, Err(Unidentified::Unknown)) || !may_create(request.method(), request.uri().path()) {
+            return;
+        }
+        let Some((token, foresight)) = bearer(request.headers()).zip(self.0.foresight.get()) else {
+            return;
+        };
+
+        let digest = TokenDigest::of(token);
+        let tokens = self.0.tokens.lock();
+        if let Some(revoked) = tokens.revoked.iter().find(|revoked| revoked.digest == digest)
+            && self.0.clock.real_ms() < revoked.forget_ms
+        {
+            foresight.clients.note_revoked_create(revoked, self.0.clock.wall_ms());
+        }
+    }
+
     /// Completes when the token of a running request is not valid any more. Never for a request without a token.
     pub(crate) fn revoked(&self, headers: &HeaderMap) -> impl Future<Output = ()> + Send + 'static {
         let watched = self.token(headers).map(|token| (self.clone(), token.to_owned()));
@@ -333,6 +354,7 @@ impl Access {
             };
             tokens.callers = Arc::new(known.tokens.iter().filter_map(owner).collect());
             tokens.has_teams = known.tokens.values().any(|token| token.namespace.is_some());
+            tokens.revoked = known.revoked_tokens();
             tokens.revision = known.revision;
         }
         Some(tokens.callers.clone())
@@ -359,6 +381,15 @@ impl Caller {
             scope: Scope::Admin,
             namespace: None,
         }
+    }
+}
+
+/// Whether the route can create a task.
+fn may_create(method: &Method, path: &str) -> bool {
+    match *method {
+        Method::PUT => path.starts_with("/v1/tasks/"),
+        Method::POST => matches!(path, "/v1/tasks" | "/v1/tasks:batch" | "/xcron/createTask"),
+        _ => false,
     }
 }
 

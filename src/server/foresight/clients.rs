@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use xcron_core::directory::Directory;
+use xcron_core::directory::{Directory, RevokedToken};
 use xcron_core::features::overdue::item::command;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::DEFAULT;
@@ -28,6 +28,8 @@ pub(crate) struct ClientTroubles {
     refusals: Mutex<BTreeMap<String, Refusals>>,
     /// When each token that is near or past its end was last used, by its name. The directory bounds their number.
     token_uses: Mutex<BTreeMap<String, u64>>,
+    /// Held while a token is added to the list of revoked ones, which is read and then written as a whole.
+    pub(crate) revoking: tokio::sync::Mutex<()>,
 }
 
 /// The refused creates of one namespace, without a long gap between them.
@@ -37,6 +39,8 @@ struct Refusals {
     first_ms: u64,
     last_ms: u64,
     last_code: Code,
+    /// The name of the revoked token that the last request had.
+    revoked_token: Option<String>,
 }
 
 impl Refusals {
@@ -58,10 +62,17 @@ impl ClientTroubles {
             code,
             Code::QuotaExceeded | Code::DiskReserve | Code::TooManyRequests | Code::Unavailable | Code::UnknownCalendar
         );
-        if !may_affect_later_creates {
-            return;
+        if may_affect_later_creates {
+            self.count_refusal(namespace, code, None, now_ms);
         }
+    }
 
+    /// Counts a request to create a task with a token that was revoked.
+    pub(crate) fn note_revoked_create(&self, token: &RevokedToken, now_ms: u64) {
+        self.count_refusal(&token.namespace, &Code::Unauthorised, Some(token.name.clone()), now_ms);
+    }
+
+    fn count_refusal(&self, namespace: &str, code: &Code, revoked_token: Option<String>, now_ms: u64) {
         let mut by_namespace = self.refusals.lock();
         if by_namespace.len() >= NAMESPACES_MAX {
             by_namespace.retain(|_, refusals| refusals.is_recent(now_ms));
@@ -77,6 +88,7 @@ impl ClientTroubles {
             first_ms,
             last_ms: now_ms,
             last_code: code.clone(),
+            revoked_token,
         };
 
         // If the map is still full, a new namespace is not tracked.
@@ -110,15 +122,24 @@ impl ClientTroubles {
                 continue;
             }
 
+            let (reason, command) = match &refusals.revoked_token {
+                Some(name) => (
+                    format!("because a program still uses the revoked token {name}"),
+                    command(namespace, "token list", "", ""),
+                ),
+                None => (
+                    format!("with {}", refusals.last_code),
+                    show_namespace_command(namespace),
+                ),
+            };
             let message = format!(
-                "Creates keep being refused with {}. Their work will not be done: {} since {}",
-                refusals.last_code,
+                "Creates keep being refused {reason}. Their work will not be done: {} since {}",
                 refusals.count,
                 rfc3339_ms(refusals.first_ms)
             );
             let mut finding = HealthFinding::new(FindingKind::RefusedCreates, Some(namespace), message);
             finding.cause = Some(refusals.last_code.to_string());
-            finding.command = Some(show_namespace_command(namespace));
+            finding.command = Some(command);
             findings.push(finding);
         }
         findings

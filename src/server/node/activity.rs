@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-use crate::foresight::{Foresight, certificate_warning};
+use crate::foresight::Foresight;
 use crate::node::metrics::AllMetrics;
 use crate::node::shared::OwnSettings;
 use xcron_cluster::admin::{OwnActivity, SuspectTargets};
@@ -54,16 +54,6 @@ impl ActivitySources {
         let message = format!("The disk is filling. Creates are refused after {spare_mib} MiB more");
         Some(risk("disk_space", message))
     }
-
-    /// Warns in the last hour of a certificate that `xcron setup` has not made. Its own tools may renew it until then.
-    fn ending_certificate(&self, expiry_secs: u64) -> Option<HealthFinding> {
-        let now_ms = self.trusted_clock.real_ms();
-        let is_ending = expiry_secs > 0 && expiry_secs < now_ms / 1_000 + 3_600;
-        if !is_ending || self.foresight.certificate_problem(expiry_secs, now_ms).is_some() {
-            return None;
-        }
-        Some(risk("certificate", certificate_warning(expiry_secs, now_ms, false)?))
-    }
 }
 
 /// A finding about this node that puts work at risk. Its severity keeps the exit code of a plain `xcron check`.
@@ -94,7 +84,8 @@ impl OwnActivity for ActivitySources {
         let mut findings: Vec<_> = own.chain(blocked).collect();
 
         findings.extend(self.filling_disk());
-        findings.extend(self.ending_certificate(expiry_secs));
+        let certificate = self.foresight.unrenewed_certificate(self.trusted_clock.real_ms());
+        findings.extend(certificate.map(|message| risk("certificate", message)));
         findings.extend(self.dispatcher.late_work());
 
         let clients = &self.foresight.clients;

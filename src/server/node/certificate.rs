@@ -3,6 +3,7 @@
 //! `node.rs` reads it before the API starts, so that a wrong file is an error of the start. `server/http/tls.rs` uses it.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore, crypto};
 
+use crate::foresight::Validity;
 use xcron_runtime::trust::certificates_in;
 
 /// The files cannot be used as a certificate and its key.
@@ -54,13 +56,21 @@ impl CertificateFiles {
 
     /// When the certificate expires, in seconds since the Unix epoch.
     pub fn expiry_secs(&self) -> Option<u64> {
+        self.violated_bound_secs(Duration::MAX)
+    }
+
+    /// Returns the start or the end of the certificate's validity, whichever excludes the time `since_epoch`.
+    fn violated_bound_secs(&self, since_epoch: Duration) -> Option<u64> {
         let current = self.current.read().clone();
         let parsed = ParsedCertificate::try_from(current.cert.first()?).ok()?;
-        // rustls tells the date only in the error for a time after it. That saves a second parser of certificates.
-        let never = UnixTime::since_unix_epoch(Duration::MAX);
-        match verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], never, &[]) {
+        // rustls tells the date only in the error for a time beyond it. That saves a second parser of certificates.
+        let time = UnixTime::since_unix_epoch(since_epoch);
+        match verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], time, &[]) {
             Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
                 Some(not_after.as_secs())
+            }
+            Err(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. })) => {
+                Some(not_before.as_secs())
             }
             _ => None,
         }
@@ -76,6 +86,12 @@ impl CertificateFiles {
             *current = Arc::new(found);
         }
         Ok(())
+    }
+}
+
+impl Validity for CertificateFiles {
+    fn valid_secs(&self) -> Option<Range<u64>> {
+        Some(self.violated_bound_secs(Duration::ZERO).unwrap_or(0)..self.expiry_secs()?)
     }
 }
 

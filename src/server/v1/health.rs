@@ -143,6 +143,9 @@ impl ReportInputs {
         let problems = self.cluster.visible_problems(directory);
         let mut findings = check_cluster(api, directory, status, problems, sees_cluster);
         findings.extend(merge_node_findings(status, self.findings_by_node, sees_cluster));
+        if sees_cluster {
+            findings.extend(api.cluster.roster_findings(status));
+        }
 
         // Settings that differ between nodes are expected while the nodes are restarted one by one.
         let is_rolling_restart = has_recently_started_node(status);

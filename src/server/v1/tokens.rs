@@ -7,11 +7,12 @@ use axum::extract::State;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use crate::Shared;
 use crate::auth::access::{ANYBODY, Caller, OPERATOR};
 use crate::auth::audit::Change;
 use crate::http::{ApiError, Context, Created, Json, Operation, Path, PathParameter, Routes, WithExtension};
 use crate::v1::directory::{edit_for, known};
+use crate::{ApiState, Shared};
+use xcron_cluster::router::CallResult;
 use xcron_core::access::{self, TOKEN_PREFIX, TokenDigest};
 use xcron_core::directory::{Directory, Edit};
 use xcron_types::id::Namespace;
@@ -23,6 +24,7 @@ use xcron_types::tokens::{CreatedToken, Identity, IdentityInCluster, NewToken, S
 const LIFETIME_MIN: Duration = Duration::from_secs(1);
 /// Ten years.
 const LIFETIME_MAX: Duration = Duration::from_secs(10 * 366 * 24 * 60 * 60);
+const REMEMBER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 #[inline]
 pub(crate) fn routes() -> Routes {
@@ -184,7 +186,7 @@ async fn revoke(
     let full = (only.as_ref()).map_or_else(|| name.clone(), |only| full_name(&name, only, &directory));
     // Another node may have created it a moment ago, so it is removed even if unknown here. For a namespace, the leader checks.
     let exists = only.is_some() || directory.tokens.contains_key(&full);
-    let remove = Edit::RemoveToken(full);
+    let remove = Edit::RemoveToken(full.clone());
     match edit_for(
         &api,
         only.as_ref(),
@@ -194,10 +196,27 @@ async fn revoke(
     )
     .await
     {
-        Ok(()) if exists => Ok(Json(TokenRevoked { revoked: true })),
+        Ok(()) if exists => {
+            if let Some(token) = directory.tokens.get(&full)
+                && token.scope >= Scope::Write
+            {
+                // The token is revoked even if this fails.
+                let _ = tokio::time::timeout(REMEMBER_TIMEOUT, remember_revoked(&api, &full, token)).await;
+            }
+            Ok(Json(TokenRevoked { revoked: true }))
+        }
         Err(error) if error.code != Code::TokenNotFound => Err(error),
         _ => Err(not_found()),
     }
+}
+
+/// Records a revoked token, so that the health report can name it if a program goes on using it.
+async fn remember_revoked(api: &ApiState, name: &str, token: &access::Token) -> CallResult<()> {
+    let _turn = api.foresight.clients.revoking.lock().await;
+    let directory = api.directory.newest().await?;
+    api.directory
+        .edit(directory.remember_revoked(name, token, api.clock.real_ms()))
+        .await
 }
 
 static WHOAMI: Operation = Operation {

@@ -17,6 +17,7 @@ use crate::store::fjall_kv::write_batch::WriteBatch;
 use crate::store::key::{self, Fact, Table};
 use crate::store::kv::{Kv, Row, Scanned, Write, lock_unless_stalled};
 use crate::store::prepared::Prepared;
+use crate::store::recent_work::RecentWork;
 use xcron_core::apply::{Changes, DueEntry, View, digest_of_row};
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::directory::Directory;
@@ -74,6 +75,7 @@ pub struct GroupStore {
     low_water_ms: AtomicU64,
     pub(super) found_markers: FoundMarkers,
     prepared: Prepared,
+    recent_work: RecentWork,
     /// A copy of what the row of [`Freeze`] says, because each write and each attempt asks.
     freeze: Mutex<FreezeStage>,
 }
@@ -125,6 +127,7 @@ impl GroupStore {
             low_water_ms: AtomicU64::new(at_ms),
             found_markers: FoundMarkers::default(),
             prepared: Prepared::default(),
+            recent_work: RecentWork::default(),
             freeze: Mutex::new(FreezeStage::Ended),
             mark: Mutex::new(Mark {
                 at_ms,
@@ -156,6 +159,12 @@ impl GroupStore {
         *self.freeze.lock() = row.map_or(FreezeStage::Ended, |row| row.stage);
     }
 
+    /// The last few tasks of `only_namespace`, or of each namespace, that have entered an index of unfinished work.
+    #[doc(hidden)]
+    pub fn recently_unfinished(&self, only_namespace: Option<&str>) -> Vec<TaskKey> {
+        self.recent_work.tasks(only_namespace)
+    }
+
     /// The key-value store.
     pub fn kv(&self) -> &Arc<dyn Kv> {
         &self.kv
@@ -167,6 +176,7 @@ impl GroupStore {
         let written = changes.tasks.iter().chain(&changes.states);
         let written: Vec<TaskKey> = written.map(|(key, _)| *key).collect();
         let changes_freeze = changes.auxiliary.iter().any(|(key, _)| key.kind == Freeze::KIND);
+        self.recent_work.note(changes);
         let mut batch = self.take_rows(changes);
 
         let mut mark = self.whole("an entry is applied")?;

@@ -2,7 +2,8 @@
 //!
 //! Paths: `/ok/..` 200; `/accept/..` 202; `/flaky/..` 500 to the first attempt, then 200; `/fail/..` 500; `/gone/..` 410; `/redirect/..` 302 to
 //! `/ok/redirected`; `/close/..` ends the connection without an answer; `/hang/..` answers when released;
-//! `/busy/..` says that it is busy until released; `/remark/..` 200 with a body, which it asks xcron to keep.
+//! `/busy/..` says that it is busy until released; `/remark/..` 200 with a body, which it asks xcron to keep;
+//! `/withdrawn/..` 410 until released; `/stop/..` 200 and `/stop-gone/..` 410, both with `xcron-stop`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -175,6 +176,9 @@ impl Receive for State {
             "flaky" => (if attempt <= 1 { 500 } else { 200 }, None),
             "fail" => (500, None),
             "gone" => (410, None),
+            "withdrawn" => (if *self.released.borrow() { 200 } else { 410 }, None),
+            "stop" => return Ok(flagged(200, "xcron-stop", "")),
+            "stop-gone" => return Ok(flagged(410, "xcron-stop", "")),
             "redirect" => (302, Some("/ok/redirected")),
             "close" => return Err("closed, as the path says"),
             "hang" => {

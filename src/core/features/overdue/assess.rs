@@ -8,7 +8,7 @@ use crate::features::overdue::item::{Cause, UnfinishedWork};
 use crate::features::periods::owed::unfinished_periods;
 use crate::flow::{governing_flow_keys, parts_of};
 use crate::target::Target;
-use crate::task::{FireKey, Life, LiveFire, Phase, Task, TaskState, Trigger};
+use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, Task, TaskState, Trigger};
 use xcron_schedule::steps;
 use xcron_types::id::TaskId;
 
@@ -54,6 +54,8 @@ pub struct Assessment<'a> {
     pub(super) context: &'a OverdueContext,
     /// The unfinished runs and periods, oldest first, each with the time at which it becomes overdue.
     pub(super) unfinished: Vec<(UnfinishedWork, u64)>,
+    /// The run whose 410 response has ended this recurring task.
+    pub(super) ending_run: Option<Outcome>,
 }
 
 /// The operator's setting that keeps all runs of a task from being sent, if there is one. In order of precedence: the
@@ -119,7 +121,15 @@ impl<'a> Assessment<'a> {
             state,
             context,
             unfinished,
+            ending_run: None,
         }
+    }
+
+    /// Adds the result of [`super::gone::ending_run`], which needs the task's history.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ended_by(self, ending_run: Option<Outcome>) -> Self {
+        Self { ending_run, ..self }
     }
 
     pub(super) fn overdue(&self) -> impl Iterator<Item = &UnfinishedWork> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::directory::Directory;
 use crate::features::alerts::event;
 use crate::features::overdue::assess::Assessment;
+use crate::features::overdue::gone;
 use crate::features::overdue::item::{Cause, RETRY_MANY, UnfinishedWork, command, namespace_command};
 use crate::features::periods::coarse::coarsened;
 use crate::task::{Delivery, Life, Outcome, Task};
@@ -21,7 +22,7 @@ const SUMMARIES_MAX: usize = 16;
 
 impl Assessment<'_> {
     /// The task's entries for the health report. There is at most one of each kind: overdue work, open failures, runs
-    /// that are being retried, and a schedule that is coarser than the task's period.
+    /// that are being retried, and a schedule that a 410 has ended or that is coarser than the task's period.
     pub fn findings(&self) -> Vec<HealthFinding> {
         let overdue: Vec<&UnfinishedWork> = self.overdue().collect();
 
@@ -37,6 +38,7 @@ impl Assessment<'_> {
         }
 
         findings.extend(self.schedule_rarer_than_period());
+        findings.extend(self.ended_by_receiver());
         findings
     }
 
@@ -87,6 +89,24 @@ impl Assessment<'_> {
     /// The periods that count as open failures. Other runs are no longer unfinished once they have failed.
     fn failed_periods(&self) -> Vec<&UnfinishedWork> {
         self.unfinished_because(Cause::needs_intervention)
+    }
+
+    fn ended_by_receiver(&self) -> Option<HealthFinding> {
+        let run = self.ending_run?;
+        let task = self.task?;
+        let message = format!(
+            "Task {} no longer runs, because its receiver responded 410 Gone at {}. Resume it once the receiver works, \
+             or delete it",
+            task.id.id(),
+            local_time(run.at_ms, task.definition.timezone())
+        );
+
+        let mut finding = self.task_finding(task, gone::CAUSE, message);
+        finding.command = Some(command(task.id.namespace(), "task resume", task.id.id(), ""));
+        finding.target = Some(event::target(&task.definition.callback.url));
+        finding.reason = Some(run.reason.name().into_owned());
+        finding.since = Some(Timestamp::from_millis(run.fire.due_ms));
+        Some(finding)
     }
 
     fn schedule_rarer_than_period(&self) -> Option<HealthFinding> {
@@ -278,6 +298,9 @@ impl Bucket {
         summary.has_deadline |= finding.has_deadline;
         summary.at_most_once |= finding.at_most_once;
         summary.reason = summary.reason.take().or(finding.reason);
+        if finding.cause.as_deref() == Some(gone::CAUSE) {
+            summary.cause = finding.cause;
+        }
 
         // A new summary has no rules yet, and the catch-all collects the rules of all its tasks.
         for rule in finding.alert_rules {
@@ -336,9 +359,13 @@ impl Bucket {
 
     /// The heading and the suggested `xcron` subcommand for a summary, which counts the tasks that are not listed by
     /// name.
-    fn summary_texts(&self, kind: FindingKind) -> (&'static str, &'static str) {
-        match kind {
-            // The only `Task` finding here is a schedule that runs too rarely, such as weekly for daily periods.
+    fn summary_texts(&self, summary: &HealthFinding) -> (&'static str, &'static str) {
+        match summary.kind {
+            FindingKind::Task if summary.cause.as_deref() == Some(gone::CAUSE) => (
+                "Further recurring tasks that a 410 has ended (they are named as you resume the others)",
+                "check --details",
+            ),
+            // The only other `Task` finding here is a schedule that runs too rarely, such as weekly for daily periods.
             FindingKind::Task => ("Further tasks whose schedule is coarser than their period", "task list"),
             FindingKind::Overdue => (
                 "Overdue runs and periods of further tasks",
@@ -420,15 +447,15 @@ impl WorkSummary {
         let Self(buckets) = self;
         let mut findings = Vec::new();
 
-        for ((namespace, kind), bucket) in buckets {
+        for ((namespace, _), bucket) in buckets {
             if only_namespace.is_some_and(|wanted| wanted != namespace) {
                 continue;
             }
             findings.extend_from_slice(&bucket.listed);
 
-            let (heading, subcommand) = bucket.summary_texts(*kind);
             let summaries: Vec<&HealthFinding> = bucket.summaries.iter().filter(|summary| summary.count > 0).collect();
             for &summary in &summaries {
+                let (heading, subcommand) = bucket.summary_texts(summary);
                 let mut finding = summary.clone();
                 // Name the target only if it is needed to tell several summaries apart.
                 finding.message = match &summary.target {

@@ -120,7 +120,7 @@ struct Search<'l> {
 /// bounded number of tasks.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let mut search = Search::new(leader);
-    let mut scans = WorkIndex::ALL.map(IndexScan::new);
+    let mut scans: Vec<_> = WorkIndex::scanned().map(IndexScan::new).collect();
 
     tokio::time::sleep(start_delay(leader.group.id())).await;
     loop {

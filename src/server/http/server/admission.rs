@@ -78,6 +78,7 @@ impl Admission {
         let access = &self.parts.access;
         let source = self.find_source(request.headers(), peer);
         let identity = access.identify(request.headers(), request.uri().path(), source.client.ip());
+        access.note_if_revoked(&identity, &request);
         let context = self.new_context(&source, server);
 
         // A request is unsafe if, for example, it comes from a foreign web page or names a host that this node does not

@@ -1,0 +1,95 @@
+//! Troubles that leave no overdue run behind, and the findings of a team beside a neighbour's backlog.
+
+use hyper::Method;
+use serde_json::{Value, json};
+
+use crate::failures::{Setup, daily};
+
+const ENDED: &str = "Task t no longer runs";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_that_a_410_has_ended_is_reported_until_it_is_resumed() {
+    for schedule in [daily(), json!({"fixed_delay": "1d"})] {
+        let setup = Setup::new().await;
+        setup.task("t", schedule, "/withdrawn/").await;
+        setup.advance("1d");
+        setup.types("check", 0, ENDED);
+
+        // The manual runs push the 410 out of the task's state, into the pages of its history.
+        setup.sink.release();
+        setup.types("task retry t --wait", 0, "delivered");
+        for _ in 0..6 {
+            setup.call(Method::POST, "/v1/tasks/t/run", Value::Null).await;
+            setup.advance("1d");
+        }
+        setup.advance("10d");
+        setup.types("check --strict --details", 1, "xcron task resume t");
+
+        let sent = setup.sink.count();
+        setup.types("task resume t", 0, "");
+        setup.advance("1d");
+        assert!(setup.sink.count() > sent);
+        setup.types("check --strict", 0, "no problems");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_that_was_stopped_on_purpose_is_neither_reported_nor_resumed() {
+    for path in ["/stop/", "/stop-gone/"] {
+        let setup = Setup::new().await;
+        setup.task("t", daily(), path).await;
+        setup.advance("61m");
+        assert!(!setup.get("/v1/health").await.contains(ENDED));
+
+        setup.types("task resume t", 0, "");
+        setup.advance("1d");
+        assert_eq!(setup.sink.count(), 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn creates_with_a_revoked_token_are_reported_but_not_those_of_a_stranger() {
+    let setup = Setup::new().await;
+    let token = setup.types("token create checkout --scope write --namespace shop", 0, "");
+    setup.types("token revoke checkout --namespace shop", 0, "");
+
+    for (suffix, code, text) in [("x", 0, "no problems"), ("", 1, "still uses the revoked token")] {
+        let bearer = format!("Bearer {}{suffix}", token.lines().next().expect("a token"));
+        let mut client = crate::test_clock::client_of(&setup.node).with_header("authorization", &bearer);
+        for _ in 0..3 {
+            let reply = client.request(Method::POST, "/v1/tasks", "{}").await;
+            assert_eq!(reply.expect("a response").status, 401);
+            setup.advance("1m");
+        }
+        setup.types("check --strict --namespace shop", code, text);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_neighbours_backlog_does_not_delay_the_failures_of_small_or_large_teams() {
+    let setup = Setup::new().await;
+    let task = |after: &str| json!({"schedule": {"after": after}, "callback": {"url": setup.sink.url("/fail/")}, "retry": "none"});
+    for _ in 0..6 {
+        for (namespace, after) in [("other", "1s"), ("large", "1d")] {
+            let path = format!("/v1/tasks:batch?namespace={namespace}");
+            setup.call(Method::POST, &path, vec![task(after); 500].into()).await;
+        }
+    }
+    setup.advance("1s");
+
+    for namespace in ["small", "large"] {
+        let path = format!("/v1/tasks:batch?namespace={namespace}");
+        setup.call(Method::POST, &path, vec![task("1s"); 15].into()).await;
+        setup.advance("1s");
+
+        setup.types(
+            &format!("check --strict --namespace {namespace}"),
+            1,
+            "open_failures=15",
+        );
+        let report = setup.health().await;
+        let findings = report["findings"].as_array().expect("a list").iter();
+        let own = findings.filter(|finding| finding["namespace"] == namespace && finding["kind"] == "open_failures");
+        assert_eq!(own.count(), 15);
+    }
+}
