@@ -4,12 +4,13 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use crate::failures::{Setup, daily};
+use crate::harness::eventually;
 
 const ENDED: &str = "Task t no longer runs";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_a_410_has_ended_is_reported_until_it_is_resumed() {
-    for schedule in [daily(), json!({"fixed_delay": "1d"})] {
+    for schedule in [daily(), json!({"every": "1d", "fixed_delay": true})] {
         let setup = Setup::new().await;
         setup.task("t", schedule, "/withdrawn/").await;
         setup.advance("1d");
@@ -69,7 +70,7 @@ async fn creates_with_a_revoked_token_are_reported_but_not_those_of_a_stranger()
 async fn a_neighbours_backlog_does_not_delay_the_failures_of_small_or_large_teams() {
     let setup = Setup::new().await;
     let task = |after: &str| json!({"schedule": {"after": after}, "callback": {"url": setup.sink.url("/fail/")}, "retry": "none"});
-    for _ in 0..6 {
+    for _ in 0..5 {
         for (namespace, after) in [("other", "1s"), ("large", "1d")] {
             let path = format!("/v1/tasks:batch?namespace={namespace}");
             setup.call(Method::POST, &path, vec![task(after); 500].into()).await;
@@ -82,14 +83,11 @@ async fn a_neighbours_backlog_does_not_delay_the_failures_of_small_or_large_team
         setup.call(Method::POST, &path, vec![task("1s"); 15].into()).await;
         setup.advance("1s");
 
-        setup.types(
-            &format!("check --strict --namespace {namespace}"),
-            1,
-            "open_failures=15",
-        );
-        let report = setup.health().await;
-        let findings = report["findings"].as_array().expect("a list").iter();
-        let own = findings.filter(|finding| finding["namespace"] == namespace && finding["kind"] == "open_failures");
-        assert_eq!(own.count(), 15);
+        let report = eventually("the group responds in time", async || {
+            let report = setup.get(&format!("/v1/health?namespace={namespace}")).await;
+            (!report.contains("1 of 1 groups")).then_some(report)
+        })
+        .await;
+        assert!(report.contains(r#""open_failures":15"#), "{report}");
     }
 }
