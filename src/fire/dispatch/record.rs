@@ -31,6 +31,24 @@ use xcron_types::limits::FAILED_TASKS_MAX;
 /// Delay before a proposal is repeated.
 const PROPOSE_AGAIN_DELAY: Duration = Duration::from_millis(200);
 
+/// The reason to store for a response. A 410 counts as `gone` only if the status itself ends the task.
+fn recorded_reason(task: &LoadedTask, answer: TargetAnswer, is_delivered: bool) -> Reason {
+    let is_stop_requested = matches!(
+        answer,
+        TargetAnswer::Status {
+            wish: Wish::EndTask,
+            ..
+        }
+    );
+    match answer.reason() {
+        // The header `xcron-stop` shows that the end is intended, so the health report must not ask for a restart.
+        Reason::Gone if is_stop_requested && task.state.is_recurring() => Reason::Http(GONE),
+        // The task counts this status as a success, or it concerns a whole batch or only one period.
+        Reason::Gone if is_delivered || task.batch_max.is_some() || task.state.ledger.is_some() => Reason::Http(GONE),
+        reason => reason,
+    }
+}
+
 impl Dispatcher {
     /// The report of an attempt.
     pub(super) fn decide_outcome(
@@ -78,22 +96,7 @@ impl Dispatcher {
             AttemptResult::DeliveredLast if attempt.fire.trigger == Trigger::Result => AttemptResult::Delivered,
             decided => decided,
         };
-        let is_stop_requested = matches!(
-            answer,
-            TargetAnswer::Status {
-                wish: Wish::EndTask,
-                ..
-            }
-        );
-        let reason = match answer.reason() {
-            // The header `xcron-stop` shows that the end is intended, so the health report must not ask for a restart.
-            Reason::Gone if is_stop_requested && task.state.is_recurring() => Reason::Http(GONE),
-            // The task counts this status as a success, or it concerns a whole batch or only one period.
-            Reason::Gone if is_delivered || task.batch_max.is_some() || task.state.ledger.is_some() => {
-                Reason::Http(GONE)
-            }
-            reason => reason,
-        };
+        let reason = recorded_reason(task, answer, is_delivered);
         let mut settle = Settle {
             result,
             is_sent,
