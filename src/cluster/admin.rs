@@ -22,6 +22,7 @@ mod problems;
 mod publish;
 mod readiness;
 mod relay;
+mod roster;
 mod stand_down;
 pub mod status;
 mod successes;
@@ -192,6 +193,12 @@ pub trait ClusterCalls: Send + Sync + 'static {
         Box::pin(std::future::ready(targets))
     }
 
+    /// The findings about nodes that are down, are refused, or keep crashing.
+    #[doc(hidden)]
+    fn roster_findings(&self, _status: &ClusterStatus) -> Vec<HealthFinding> {
+        Vec::new()
+    }
+
     /// The settings of the nodes that have responded, by their ids.
     fn node_settings(&self) -> BoxFuture<'_, BTreeMap<String, NodeSettings>> {
         Box::pin(std::future::ready(BTreeMap::new()))
@@ -264,6 +271,10 @@ impl ClusterCalls for Cluster {
 
     fn successes(&self, targets: Successes) -> BoxFuture<'_, Successes> {
         Box::pin(self.successes_of_all(targets))
+    }
+
+    fn roster_findings(&self, status: &ClusterStatus) -> Vec<HealthFinding> {
+        self.check_roster(status)
     }
 
     fn accept_clock(&self) -> Option<i64> {
@@ -352,7 +363,8 @@ impl Cluster {
         {
             return Err(RemoveError::Alive(id));
         }
-        if !status.node_ids().contains(&id) && !directory.removed_nodes.contains(&node) {
+        let is_remembered = directory.removed_nodes.contains(&node) || self.roster(&directory).lists(node);
+        if !status.node_ids().contains(&id) && !is_remembered {
             return Err(RemoveError::NotFound(text));
         }
         let warning = status::removal_warning(&status, &id);
