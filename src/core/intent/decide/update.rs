@@ -58,7 +58,7 @@ impl<V: View> Decider<'_, V> {
 
     /// An update that leaves no due time is refused, since its client may expect a callback. But a task with failed fires must be
     /// corrected before they are sent again, and so must one with `period`, whose periods can still be run by name.
-    fn update(&self, old: Task, definition: &Definition, state: &TaskState, is_named: bool) -> Decided<V> {
+    pub(super) fn update(&self, old: Task, definition: &Definition, state: &TaskState, is_named: bool) -> Decided<V> {
         let is_redriven = state
             .live
             .iter()

@@ -2,6 +2,7 @@
 //! definition.
 
 use crate::apply::View;
+use crate::features::overdue::gone;
 use crate::features::periods::{notes, request};
 use crate::form::invalid::malformed;
 use crate::intent::decide::{Decided, Decider, Decision, Undecided, is_past, success_response};
@@ -73,6 +74,15 @@ impl<V: View> Decider<'_, V> {
 
     fn resume(&self, state: &TaskState) -> Decided<V> {
         if state.pause.is_none() {
+            // A schedule that a 410 has ended starts again, as it does after any edit.
+            if gone::ending_run(self.view, self.key, state)
+                .map_err(Undecided::View)?
+                .is_some()
+            {
+                let task = self.read_task(state)?;
+                let definition = task.definition.clone();
+                return self.update(task, &definition, state, false);
+            }
             return Ok(Decision::Already(success_response(state.revision)));
         }
         let op = Op::Resume(Resume {
