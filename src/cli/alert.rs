@@ -9,6 +9,8 @@ use crate::exit::usage;
 use crate::online::{Api, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
+use crate::resource_write::{WriteMode, merge_patch};
+use xcron_client::Request;
 use xcron_types::alerts::{
     AlertConditions, AlertMatch, AlertRule, AlertRuleDefinition, AlertWhen, Removed, WhenFailed,
 };
@@ -23,6 +25,7 @@ Examples:
   xcron alert set failures --channel chat           # every failed run of the namespace
   xcron alert set billing --label team=billing --channel chat --failed-after 3
   xcron alert set clearing --task clearing --channel chat,mail --failed --no-success-for 26h
+  xcron alert update failures --no-success-for 26h  # keeps the other conditions
   xcron alert list
   xcron alert delete billing";
 const NAME: &str = "The rule's name";
@@ -44,6 +47,21 @@ pub(super) enum Command {
         name: String,
         #[command(flatten)]
         fields: Fields,
+        #[command(flatten)]
+        mode: WriteMode,
+    },
+    /// Change some options of an alert rule, and keep the others; --channel and --task replace their lists
+    #[command(mut_arg("channel", |flag| flag.required(false)))]
+    Update {
+        #[arg(help = NAME)]
+        name: String,
+        #[command(flatten)]
+        fields: Fields,
+        /// Remove a condition or another option; can be repeated
+        #[arg(long, value_name = "OPTION", value_parser = RESETS)]
+        reset: Vec<String>,
+        #[command(flatten)]
+        mode: WriteMode,
     },
     /// Delete an alert rule
     Delete {
@@ -98,6 +116,31 @@ pub(super) struct Fields {
     digest: Option<Duration>,
 }
 
+/// The options that `--reset` accepts.
+const RESETS: [&str; 12] = [
+    "label",
+    "task",
+    "failed",
+    "lost",
+    "overdue",
+    "skipped",
+    "late",
+    "running-longer-than",
+    "no-success-for",
+    "cluster",
+    "incidents",
+    "digest",
+];
+
+/// The path in a rule's definition of one of the [`RESETS`].
+fn path_of(option: String) -> String {
+    match option.as_str() {
+        "digest" => option,
+        "label" | "task" => format!("match.{option}s"),
+        _ => format!("when.{option}"),
+    }
+}
+
 impl Fields {
     /// Builds the alert rule that the flags describe. Fails if a label is given twice.
     fn definition(self) -> anyhow::Result<AlertRuleDefinition> {
@@ -143,16 +186,21 @@ impl Fields {
             running_longer_than: self.running_longer_than,
             no_success_for: self.no_success_for,
         };
-        let mut events = AlertConditions::new(when, self.lost);
+        AlertConditions::new(when, self.lost)
+    }
+}
 
-        // `--overdue=false` alone asks for the default events (failed, lost and overdue runs) without the overdue ones.
-        // Once the caller has set `overdue`, the server adds no default events. So set the other two here.
-        let chose_no_event = events == AlertConditions::default();
-        if chose_no_event && self.overdue == Some(false) {
-            events.failed = Some(WhenFailed::default());
-            events.lost = true;
-        }
-        events
+/// In `alert set`, `--overdue=false` alone asks for the default events (failed, lost and overdue runs) without the
+/// overdue ones. Once `overdue` is set, the server adds no default events, so this sets the other two.
+fn add_default_events(when: &mut AlertConditions) {
+    let mut without_events = AlertConditions::default();
+    without_events.overdue = Some(false);
+    without_events.cluster = when.cluster;
+    without_events.incidents = when.incidents;
+
+    if *when == without_events {
+        when.failed = Some(WhenFailed::default());
+        when.lost = true;
     }
 }
 
@@ -222,7 +270,24 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = client.get_alert_rule(checked_name(&name)?).raw().await?;
             show.one(&response.body, ID_FIELD)
         }
-        Command::Set { name, fields } => set_rule(api, show, &name, &fields.definition()?).await,
+        Command::Set { name, fields, mode } => {
+            let mut rule = fields.definition()?;
+            if let Some(when) = &mut rule.when {
+                add_default_events(when);
+            }
+            let request = client.put_alert_rule(checked_name(&name)?, &rule);
+            write_rule(api, show, &name, &rule.matches, request, mode).await
+        }
+        Command::Update {
+            name,
+            fields,
+            reset,
+            mode,
+        } => {
+            let given = fields.definition()?;
+            let request = client.update_alert_rule(checked_name(&name)?, &merge_patch(&given, &reset, path_of)?);
+            write_rule(api, show, &name, &given.matches, request, mode).await
+        }
         Command::Delete { name } => {
             let response = client.delete_alert(checked_name(&name)?).raw().await?;
             let removed: Removed = serde_json::from_slice(&response.body)?;
@@ -234,14 +299,20 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
     }
 }
 
-/// Creates or replaces an alert rule, and prints it. Warns if the rule used to cover all tasks and no longer does, or
+/// Sends the write of an alert rule, and prints it. Warns if the rule used to cover all tasks and no longer does, or
 /// if it names tasks or labels that do not exist.
-async fn set_rule(api: &Api, show: Show, name: &str, definition: &AlertRuleDefinition) -> anyhow::Result<()> {
-    let name = checked_name(name)?;
-    let has_task_filter = definition.matches != AlertMatch::default();
+async fn write_rule(
+    api: &Api,
+    show: Show,
+    name: &str,
+    matches: &AlertMatch,
+    request: Request<AlertRule>,
+    mode: WriteMode,
+) -> anyhow::Result<()> {
+    let has_task_filter = *matches != AlertMatch::default();
     let is_narrowing = has_task_filter && stored_rule_covers_all_tasks(api, name).await;
 
-    let response = api.sdk().put_alert_rule(name, definition).raw().await?;
+    let response = mode.send(request).await?;
     let alert: AlertRule = serde_json::from_slice(&response.body)?;
 
     // A Raft group that has no leader cannot confirm the change, and keeps the old rules until it has one.
@@ -250,8 +321,7 @@ async fn set_rule(api: &Api, show: Show, name: &str, definition: &AlertRuleDefin
         complain("warning: this rule covered all tasks; nobody hears of the others unless another rule covers them");
     }
     warn_of_unknown_tasks_or_labels(api, alert.definition.matches).await;
-
-    show.one(&response.body, ID_FIELD)
+    show.written(&response.body, ID_FIELD)
 }
 
 /// Whether the rule is known to exist, and to match every task of its namespace.

@@ -14,6 +14,7 @@ use planner::Plan;
 use crate::apply::manifest::{Item, RequiredDestination, RequiredValue};
 use crate::exit::{Exit, usage};
 use crate::online::{Api, Online};
+use crate::output::print_notes;
 use crate::task::selection::confirm;
 use crate::{complain, print};
 use xcron_client::Client;
@@ -183,9 +184,7 @@ impl Sources {
         let plan = target.plan_changes(&items, self.options(target.now)).await?;
 
         complain(&format!("target: {target} at {}", api.url()));
-        for note in &plan.notes {
-            complain(&format!("note: {note}"));
-        }
+        print_notes(&plan.notes);
         Ok((target.client, plan))
     }
 

@@ -5,11 +5,13 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use serde_json::Value;
 
 use crate::exit::{CliError, Exit, usage};
 use crate::online::{Api, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
+use crate::resource_write::{WriteMode, merge_patch};
 use xcron_core::task::HIDDEN;
 use xcron_types::alerts::{Channel, ChannelDefinition, ChannelKind, ChannelTest};
 use xcron_types::text_file::{self, Comments};
@@ -20,6 +22,7 @@ Examples:
   xcron channel set robot --kind dingtalk --url-file robot.url --secret-file robot.secret
   xcron channel set mail --kind email --url smtp://mail.example:587 --from xcron@example.com \\
       --to ops@example.com --username xcron --password-env SMTP_PASSWORD
+  xcron channel update mail --to ops@example.com,dev@example.com
   xcron channel test chat
   xcron channel list
 
@@ -42,8 +45,25 @@ pub(super) enum Command {
     Set {
         #[arg(help = NAME)]
         name: String,
+        /// The service: slack, dingtalk, feishu, wecom, webhook or email
+        #[arg(long)]
+        kind: ChannelKind,
         #[command(flatten)]
         fields: Box<Fields>,
+        #[command(flatten)]
+        mode: WriteMode,
+    },
+    /// Change some options of a channel, and keep the others
+    Update {
+        #[arg(help = NAME)]
+        name: String,
+        #[command(flatten)]
+        fields: Box<Fields>,
+        /// Remove an option; can be repeated
+        #[arg(long, value_name = "OPTION", value_parser = ["secret", "sign-with", "username", "password", "no-starttls"])]
+        reset: Vec<String>,
+        #[command(flatten)]
+        mode: WriteMode,
     },
     /// Send a test message and print the service's reply
     Test {
@@ -59,9 +79,6 @@ pub(super) enum Command {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Fields {
-    /// The service: slack, dingtalk, feishu, wecom, webhook or email
-    #[arg(long)]
-    kind: ChannelKind,
     #[arg(long, group = "url_source", help = URL)]
     url: Option<String>,
     /// Read the URL from this file, or from standard input with '-'
@@ -106,8 +123,18 @@ pub(super) struct Fields {
 }
 
 impl Fields {
+    /// Builds the merge patch that sets the given flags, and removes the options in `resets`.
+    fn patch(self, resets: &[String]) -> anyhow::Result<Value> {
+        // The channel keeps its kind, and the secrets that no flag gives.
+        let mut given = serde_json::to_value(self.definition(ChannelKind::Webhook)?)?;
+        if let Some(fields) = given.as_object_mut() {
+            fields.retain(|name, value| name != "kind" && value != HIDDEN);
+        }
+        merge_patch(&given, resets, |option| option.replace("no_starttls", "starttls"))
+    }
+
     /// Builds the channel that the flags describe, and reads its secrets from their files or variables.
-    fn definition(self) -> anyhow::Result<ChannelDefinition> {
+    fn definition(self, kind: ChannelKind) -> anyhow::Result<ChannelDefinition> {
         // For an omitted URL or password, send the placeholder `HIDDEN`, with which the server keeps the stored value.
         // A channel without a username has no password to keep.
         let url = secret(self.url, self.url_file, self.url_env)?.unwrap_or_else(|| HIDDEN.to_owned());
@@ -117,7 +144,7 @@ impl Fields {
         }
 
         Ok(ChannelDefinition {
-            kind: self.kind,
+            kind,
             url,
             // The signing secret is optional, so omitting it means that the channel has none.
             secret: secret(self.secret, self.secret_file, self.secret_env)?,
@@ -209,9 +236,23 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = client.get_channel(checked_name(&name)?).raw().await?;
             show.one(&response.body, "name")
         }
-        Command::Set { name, fields } => {
-            let request = client.put_channel(checked_name(&name)?, &fields.definition()?);
-            show.one(&request.raw().await?.body, "name")
+        Command::Set {
+            name,
+            kind,
+            fields,
+            mode,
+        } => {
+            let request = client.put_channel(checked_name(&name)?, &fields.definition(kind)?);
+            show.written(&mode.send(request).await?.body, "name")
+        }
+        Command::Update {
+            name,
+            fields,
+            reset,
+            mode,
+        } => {
+            let request = client.update_channel(checked_name(&name)?, &fields.patch(&reset)?);
+            show.written(&mode.send(request).await?.body, "name")
         }
         Command::Test { name } => send_test(api, show, &name).await,
         Command::Delete { name } => {

@@ -1,6 +1,7 @@
 //! `xcron flow`: shows and sets the limits of flows, and pauses them.
 
 use std::collections::BTreeSet;
+use std::convert::identity;
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -9,6 +10,7 @@ use crate::complain;
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
+use crate::resource_write::{WriteMode, merge_patch};
 use xcron_core::flow::timers_flow_of;
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, PauseFlow};
 use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
@@ -18,6 +20,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron flow set billing-api --rate 100/s --concurrency 20
   xcron flow set https://api.example --rate 10/m    # tasks with this target and no flow
+  xcron flow update billing-api --concurrency 40    # keeps the rate
   xcron flow pause billing-api --note 'receiver maintenance'
   xcron flow resume billing-api
   xcron flow list
@@ -37,12 +40,22 @@ pub(super) enum Command {
     Set {
         #[arg(help = NAME)]
         name: String,
-        /// Maximum callbacks per second, minute, hour or day: 100/s, 10/m, 5/h, 1/d
-        #[arg(long)]
-        rate: Option<String>,
-        /// Maximum concurrent callbacks
-        #[arg(long, value_name = "COUNT")]
-        concurrency: Option<u64>,
+        #[command(flatten)]
+        limits: Limits,
+        #[command(flatten)]
+        mode: WriteMode,
+    },
+    /// Change some of a flow's limits, and keep the others
+    Update {
+        #[arg(help = NAME)]
+        name: String,
+        #[command(flatten)]
+        limits: Limits,
+        /// Remove a limit; can be repeated
+        #[arg(long, value_name = "OPTION", value_parser = ["rate", "concurrency"])]
+        reset: Vec<String>,
+        #[command(flatten)]
+        mode: WriteMode,
     },
     /// Pause a flow; due runs wait until it is resumed
     Pause {
@@ -57,6 +70,25 @@ pub(super) enum Command {
         #[arg(help = NAME)]
         name: String,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Limits {
+    /// Maximum callbacks per second, minute, hour or day: 100/s, 10/m, 5/h, 1/d
+    #[arg(long)]
+    rate: Option<String>,
+    /// Maximum concurrent callbacks
+    #[arg(long, value_name = "COUNT")]
+    concurrency: Option<u64>,
+}
+
+impl From<Limits> for FlowLimits {
+    fn from(limits: Limits) -> Self {
+        Self {
+            rate: limits.rate,
+            concurrency: limits.concurrency.map(Into::into),
+        }
+    }
 }
 
 fn activity(flow: &Flow, cell: fn(&FlowActivity) -> String) -> String {
@@ -112,7 +144,7 @@ const FLOWS: Table<Flow> = Table {
 
 pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
-    if let Command::Set { name, .. } | Command::Pause { name, .. } = &command {
+    if let Command::Set { name, .. } | Command::Update { name, .. } | Command::Pause { name, .. } = &command {
         note_if_unused(api, name).await;
     }
     match command {
@@ -132,26 +164,18 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             Ok(())
         }
         Command::Show { name } => show.one(&client.get_flow(&name).raw().await?.body, "name"),
-        Command::Set {
+        Command::Set { name, limits, mode } => {
+            let response = mode.send(client.put_flow(&name, &limits.into())).await?;
+            show.written(&response.body, "name")
+        }
+        Command::Update {
             name,
-            rate,
-            concurrency,
+            limits,
+            reset,
+            mode,
         } => {
-            let previous = if api.prints_curl_commands() {
-                None
-            } else {
-                api.auxiliary_client().get_flow(&name).await.ok()
-            };
-
-            let limits = FlowLimits {
-                rate,
-                concurrency: concurrency.map(Into::into),
-            };
-            let response = client.put_flow(&name, &limits).raw().await?;
-            if let Some(previous) = previous {
-                note_removed_limits(&previous, &limits);
-            }
-            show.one(&response.body, "name")
+            let patch = merge_patch(&FlowLimits::from(limits), &reset, identity)?;
+            show.written(&mode.send(client.update_flow(&name, &patch)).await?.body, "name")
         }
         Command::Pause { name, note } => {
             let response = client.pause_flow(&name, &PauseFlow { note }).raw().await?;
@@ -166,20 +190,6 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = client.resume_flow(&name).raw().await?;
             show.done(&name, &response.body, &format!("resumed {name}"))
         }
-    }
-}
-
-/// Names the limits that `flow set` has removed, because a user who adds one limit may expect the other to stay.
-fn note_removed_limits(previous: &Flow, limits: &FlowLimits) {
-    if let (Some(rate), None) = (&previous.rate, &limits.rate) {
-        complain(&format!(
-            "note: removed the rate limit; to keep it, repeat the command with --rate {rate}"
-        ));
-    }
-    if let (Some(count), None) = (previous.concurrency, &limits.concurrency) {
-        complain(&format!(
-            "note: removed the concurrency limit; to keep it, repeat the command with --concurrency {count}"
-        ));
     }
 }
 

@@ -36,6 +36,7 @@ mod process;
 mod profile;
 mod recover;
 mod resource;
+mod resource_write;
 mod runs;
 mod secret;
 mod serve;

@@ -1,16 +1,20 @@
 //! `xcron namespace`: shows and sets the quotas of namespaces.
 
+use std::convert::identity;
+
 use clap::Subcommand;
 
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
+use crate::resource_write::{WriteMode, merge_patch};
 use xcron_types::id::Namespace;
 use xcron_types::namespaces::{NamespaceStatus, SetQuota};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron namespace set billing --pending 1000000 --creates-per-second 500
+  xcron namespace update billing --pending 2000000    # keeps the other limits
   xcron namespace show billing
   xcron namespace set billing                     # remove its quota
   xcron namespace set-default --attempts-per-second 500 --callbacks-in-flight 200
@@ -31,6 +35,20 @@ pub(super) enum Command {
         name: Namespace,
         #[command(flatten)]
         limits: Limits,
+        #[command(flatten)]
+        mode: WriteMode,
+    },
+    /// Change some limits of a namespace's quota, and keep the others
+    Update {
+        /// The namespace's name
+        name: Namespace,
+        #[command(flatten)]
+        limits: Limits,
+        /// Remove a limit; can be repeated
+        #[arg(long, value_name = "OPTION", value_parser = LIMIT_NAMES)]
+        reset: Vec<String>,
+        #[command(flatten)]
+        mode: WriteMode,
     },
     /// Show the default quota
     ShowDefault,
@@ -38,8 +56,28 @@ pub(super) enum Command {
     SetDefault {
         #[command(flatten)]
         limits: Limits,
+        #[command(flatten)]
+        mode: WriteMode,
+    },
+    /// Change some limits of the default quota, and keep the others
+    UpdateDefault {
+        #[command(flatten)]
+        limits: Limits,
+        /// Remove a limit; can be repeated
+        #[arg(long, value_name = "OPTION", value_parser = LIMIT_NAMES)]
+        reset: Vec<String>,
+        #[command(flatten)]
+        mode: WriteMode,
     },
 }
+
+const LIMIT_NAMES: [&str; 5] = [
+    "pending",
+    "creates-per-second",
+    "task-bytes",
+    "attempts-per-second",
+    "callbacks-in-flight",
+];
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Limits {
@@ -97,17 +135,33 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = api.narrowed(client.get_namespace(name.as_str())).raw().await?;
             show.one(&response.body, "name")
         }
-        Command::Set { name, limits } => {
-            let response = client.put_namespace(name.as_str(), &limits.into()).raw().await?;
-            show.one(&response.body, "name")
+        Command::Set { name, limits, mode } => {
+            let response = mode.send(client.put_namespace(name.as_str(), &limits.into())).await?;
+            show.written(&response.body, "name")
+        }
+        Command::Update {
+            name,
+            limits,
+            reset,
+            mode,
+        } => {
+            let patch = merge_patch(&SetQuota::from(limits), &reset, identity)?;
+            let response = mode.send(client.update_namespace(name.as_str(), &patch)).await?;
+            show.written(&response.body, "name")
         }
         Command::ShowDefault => {
             api.refuse_namespace_for_default()?;
             show.one(&client.get_default_quota().raw().await?.body, "quota")
         }
-        Command::SetDefault { limits } => {
+        Command::SetDefault { limits, mode } => {
             api.refuse_namespace_for_default()?;
-            show.one(&client.put_default_quota(&limits.into()).raw().await?.body, "quota")
+            let response = mode.send(client.put_default_quota(&limits.into())).await?;
+            show.written(&response.body, "quota")
+        }
+        Command::UpdateDefault { limits, reset, mode } => {
+            api.refuse_namespace_for_default()?;
+            let patch = merge_patch(&SetQuota::from(limits), &reset, identity)?;
+            show.written(&mode.send(client.update_default_quota(&patch)).await?.body, "quota")
         }
     }
 }

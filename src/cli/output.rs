@@ -94,6 +94,15 @@ impl Show {
         Ok(print(&self.one_text(body, id, &self.style(None))?)?)
     }
 
+    /// Like [`Self::one`], for the response to a write whose notes a person has already seen.
+    pub(super) fn written(self, body: &[u8], id: &str) -> anyhow::Result<()> {
+        let style = Style {
+            except: &["notes"],
+            ..self.style(None)
+        };
+        Ok(print(&self.one_text(body, id, &style)?)?)
+    }
+
     /// Prints a task as [`Self::one`] does, but with times in `zone`, without the fields in `except`, and with no array as JSON.
     pub(super) fn task(self, body: &[u8], zone: Option<&str>, except: &[&str]) -> anyhow::Result<()> {
         let between_objects = if self.is_interactive() { "\n" } else { "; " };
@@ -163,6 +172,13 @@ impl Show {
             Form::Id => id_line(body, id),
             Form::Table | Form::Wide => style.text(json),
         }
+    }
+}
+
+/// Prints a node's notes on standard error. They may quote the names of a user's fields.
+pub(super) fn print_notes<'n>(notes: impl IntoIterator<Item = &'n String>) {
+    for note in notes {
+        complain(&format!("note: {}", escaped(note)));
     }
 }
 

@@ -42,6 +42,7 @@ mod retry;
 pub(super) mod schedule;
 pub(super) mod selection;
 mod update;
+mod update_many;
 mod wait;
 mod written;
 
@@ -62,6 +63,7 @@ Examples:
   xcron task periods clearing
   xcron task update clearing --cron '0 2 * * *' --reset on-result
   xcron task update clearing --replace-body '{\"night\":1}'
+  xcron task move https://old.example https://new.example --dry-run
   xcron task pause hello clearing
   xcron task pause --label team=billing
   xcron task run clearing --wait
@@ -124,6 +126,10 @@ enum Command {
     /// Update a task; options that are not given keep their values
     #[command(mut_arg("body", |body| body.help(update::BODY_HELP)))]
     Update(Box<Update>),
+    /// Move all tasks from one URL prefix to another; they keep their due times and runs
+    Move(Box<update_many::Move>),
+    /// Apply a patch to all selected tasks; they keep their due times and runs
+    UpdateMany(Box<update_many::UpdateMany>),
     /// Delete tasks, and say whether their callbacks had been sent
     Delete {
         #[command(flatten)]
@@ -255,6 +261,8 @@ impl Command {
                 .await
             }
             Self::Update(update) => update.run(api, show).await,
+            Self::Move(tasks) => tasks.run(api, show).await,
+            Self::UpdateMany(tasks) => tasks.run(api, show).await,
             Self::Delete { tasks, .. } if tasks.is_filter() => tasks.apply(api, BulkAction::Delete, None).await,
             Self::Delete { tasks, if_unsent } => lifecycle::delete(api, show, &tasks.ids, if_unsent).await,
             Self::Pause { selection, note, until } => pause(api, show, &selection, note, until).await,
@@ -422,6 +430,7 @@ impl Create {
             complain(&message);
         }
         show.done(id, &response.body, &format!("created {id}"))?;
+        written::report_next_run(api, show, id).await;
         written::report_notes(&response.body);
         Ok(())
     }

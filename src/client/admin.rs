@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::Method;
+use serde_json::Value;
 
 use crate::client::{Client, segment};
 use crate::request::{JsonLines, Request};
@@ -38,6 +39,11 @@ impl Client {
         self.flow(Method::PUT, name, "").body(limits)
     }
 
+    /// Changes some of a flow's limits by a JSON merge patch: omitted limits stay, and `null` removes one.
+    pub fn update_flow(&self, name: &str, patch: &Value) -> Request<Flow> {
+        self.flow(Method::PATCH, name, "").body(patch)
+    }
+
     /// Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the flow is resumed.
     pub fn pause_flow(&self, name: &str, pause: &PauseFlow) -> Request<Flow> {
         self.flow(Method::POST, name, "/pause").body(pause)
@@ -72,6 +78,12 @@ impl Client {
         request.body(quota).repeat(Repeat::Always)
     }
 
+    /// Changes some limits of a namespace's quota by a JSON merge patch.
+    pub fn update_namespace(&self, name: &str, patch: &Value) -> Request<NamespaceStatus> {
+        let request = self.request(Method::PATCH, &format!("/v1/namespaces/{}", segment(name)));
+        request.body(patch).repeat(Repeat::Always)
+    }
+
     /// Reads the default quota of namespaces.
     pub fn get_default_quota(&self) -> Request<DefaultQuota> {
         self.request(Method::GET, "/v1/default-quota")
@@ -81,6 +93,12 @@ impl Client {
     pub fn put_default_quota(&self, quota: &SetQuota) -> Request<DefaultQuota> {
         let request = self.request(Method::PUT, "/v1/default-quota");
         request.body(quota).repeat(Repeat::Always)
+    }
+
+    /// Changes some limits of the default quota by a JSON merge patch.
+    pub fn update_default_quota(&self, patch: &Value) -> Request<DefaultQuota> {
+        let request = self.request(Method::PATCH, "/v1/default-quota");
+        request.body(patch).repeat(Repeat::Always)
     }
 
     /// Reads the limits on the size and rate of requests.

@@ -1,6 +1,7 @@
 //! The operations on channels and alert rules.
 
 use http::Method;
+use serde_json::Value;
 
 use crate::client::{Client, segment};
 use crate::request::Request;
@@ -25,6 +26,11 @@ impl Client {
     /// Creates or replaces an alert channel. A secret that is given as `***` keeps its stored value.
     pub fn put_channel(&self, name: &str, definition: &ChannelDefinition) -> Request<Channel> {
         self.resource(Method::PUT, "channel", Some(name)).body(definition)
+    }
+
+    /// Changes some fields of a channel by a JSON merge patch: omitted fields stay, and `null` removes one.
+    pub fn update_channel(&self, name: &str, patch: &Value) -> Request<Channel> {
+        self.resource(Method::PATCH, "channel", Some(name)).body(patch)
     }
 
     /// Validates a channel without storing it. The response's `changed` says whether [`Self::put_channel`] would change
@@ -76,6 +82,11 @@ impl Client {
     /// Like [`Self::put_alert`], but accepts the conditions added after release 0.2.0, such as `lost`.
     pub fn put_alert_rule(&self, name: &str, definition: &AlertRuleDefinition) -> Request<AlertRule> {
         self.resource(Method::PUT, "alert", Some(name)).body(definition)
+    }
+
+    /// Changes some fields of an alert rule by a JSON merge patch: omitted fields stay, and `null` removes one.
+    pub fn update_alert_rule(&self, name: &str, patch: &Value) -> Request<AlertRule> {
+        self.resource(Method::PATCH, "alert", Some(name)).body(patch)
     }
 
     /// Lists the latest messages of an alert rule, sent or not.

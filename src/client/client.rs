@@ -45,7 +45,7 @@ impl Client {
     /// Builds a request for a named resource. `kind` is `calendar`, `flow`, `channel` or `alert`. Without `name`, the
     /// request goes to the list of that kind.
     pub fn resource<T: DeserializeOwned>(&self, method: Method, kind: &str, name: Option<&str>) -> Request<T> {
-        let repeat = if method.is_safe() || method == Method::PUT {
+        let repeat = if method.is_safe() || method == Method::PUT || method == Method::PATCH {
             Repeat::Always
         } else {
             Repeat::Never

@@ -1,6 +1,9 @@
 //! The operations on the runs and periods of tasks, and bulk operations.
 
+use std::collections::BTreeMap;
+
 use http::Method;
+use serde_json::json;
 
 use crate::client::{Client, segment};
 use crate::error::Result;
@@ -14,10 +17,10 @@ use xcron_types::fires::{FailedFilter, FailedPage, FirePage, RedriveRequest, Red
 use xcron_types::forecast::Forecast;
 use xcron_types::imports::{RaisedGenerations, TaskPosition};
 use xcron_types::ledgers::{LedgerContent, LedgerPage, LedgerPreview, PurgeLedger};
-use xcron_types::operations::{BulkPreview, BulkRequest, Operation, OperationList};
+use xcron_types::operations::{BulkPreview, BulkRequest, BulkUpdate, Operation, OperationList};
 use xcron_types::periods::{BackfillRange, Backfilled, PeriodList, PeriodQuery, ResolvePeriod, RunPeriod};
-use xcron_types::tasks::{BackfillRequest, BackfillResponse, TaskDeletion, TaskRevision};
-use xcron_types::widened::Widened;
+use xcron_types::tasks::{BackfillRequest, BackfillResponse, Filter, TaskDeletion, TaskRevision};
+use xcron_types::widened::{Notes, Widened};
 
 /// Requests that act on a single task.
 impl Client {
@@ -132,6 +135,32 @@ impl Client {
     /// Starts one action on all tasks that match a filter. The operation runs on the node that accepts it.
     pub fn bulk(&self, bulk: &BulkRequest) -> Request<Operation> {
         self.scoped(Method::POST, "/v1/tasks:bulk").body(bulk)
+    }
+
+    /// Counts the tasks that an update would change, and names what it would leave out. The response has the `confirm`
+    /// value for [`bulk_update`](Self::bulk_update).
+    pub fn bulk_update_preview(
+        &self,
+        filter: &Filter,
+        update: &BulkUpdate,
+    ) -> Request<Widened<BulkPreview<String>, Notes>> {
+        self.unconfirmed_update(filter, update)
+            .with_fields(&json!({"dry_run": true}))
+            .read_only()
+            .decode_as()
+    }
+
+    /// Starts to update all tasks that match a filter, for example to move them to another URL. They keep their runs.
+    pub fn bulk_update(&self, filter: &Filter, update: &BulkUpdate, confirm: &str) -> Request<Operation<String>> {
+        self.unconfirmed_update(filter, update)
+            .with_fields(&json!({"confirm": confirm}))
+    }
+
+    fn unconfirmed_update(&self, filter: &Filter, update: &BulkUpdate) -> Request<Operation<String>> {
+        // The update does not pass through `json!`, which would reformat the numbers in its patch.
+        self.scoped(Method::POST, "/v1/tasks:bulk")
+            .body(&json!({"filter": filter, "action": BulkUpdate::ACTION}))
+            .with_fields(&BTreeMap::from([("update", update)]))
     }
 
     /// Lists the bulk operations of the current node.

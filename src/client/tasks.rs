@@ -14,8 +14,8 @@ use xcron_types::imports::{UndeleteQuery, Undeleted};
 use xcron_types::json::Duration;
 use xcron_types::v1::{
     BatchItem, BatchResponse, BatchResult, Explanation, Health, KNOWN_FIELDS_HEADER, LATER_FIELDS, PauseRequest,
-    Preview, PreviewRequest, StatusFilter, TaskCounts, TaskDeleted, TaskInfo, TaskPage, TaskPatch, TaskRevision,
-    TaskSpec, TestCallRequest, TestCallResult, TouchRequest,
+    Preview, PreviewRequest, READ_FROM_HEADER, StatusFilter, TaskCounts, TaskDeleted, TaskInfo, TaskPage, TaskPatch,
+    TaskRevision, TaskSpec, TestCallRequest, TestCallResult, TouchRequest,
 };
 
 /// The calls on the tasks of a client's namespace. Their types are in [`xcron_types::v1`].
@@ -47,12 +47,17 @@ impl Tasks<'_> {
 
     /// Creates the task with this id, or replaces its whole definition. Fields of a later release, which this
     /// SDK cannot read, keep their stored values.
+    ///
+    /// If `task` was read from this task and has the same schedule, the task keeps its due time and does not run again.
     pub fn put(self, id: &str, task: &TaskSpec) -> Request<TaskRevision> {
         let mut task = task.clone();
         // The API takes the id from the path. A conflicting id stays in the body, so that the node rejects the request.
         task.id.take_if(|own| own == id);
         let request = self.client.task(Method::PUT, id, "").body(&task);
-        let request = request.header(KNOWN_FIELDS_HEADER, &LATER_FIELDS.join(","));
+        let mut request = request.header(KNOWN_FIELDS_HEADER, &LATER_FIELDS.join(","));
+        if let Some(source) = &task.read_from.id {
+            request = request.header(READ_FROM_HEADER, source);
+        }
 
         // Release 0.4.0 does not read the header.
         request.removing_period_if(task.period.is_none() && task.schedule.is_recurring())

@@ -153,6 +153,26 @@ pub struct Arming {
     pub max_wait_ms: Option<u64>,
 }
 
+impl Arming {
+    /// The options for writing back a definition that was read. If its schedule is unchanged, a countdown continues, and
+    /// a finished task stays finished.
+    ///
+    /// This struct is frozen, so the option is encoded as a `max_wait` without a restart, which no client can request.
+    /// A leader without [`Feature::KeptRuns`] ignores it.
+    #[doc(hidden)]
+    pub fn keeping_run(revives: bool) -> Self {
+        Self {
+            revives,
+            restarts: false,
+            max_wait_ms: Some(0),
+        }
+    }
+
+    fn keeps_run(self) -> bool {
+        self == Self::keeping_run(self.revives)
+    }
+}
+
 /// The condition under which a write is done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {

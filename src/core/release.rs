@@ -109,6 +109,8 @@ features! {
     FixedDelay since FIFTH,
     /// The output of running jobs, and open failures that keep their output.
     JobOutput since FIFTH,
+    /// A `PUT` that leaves a countdown or a finished task as it is, on which bulk updates rely.
+    KeptRuns since SIXTH,
 }
 
 impl Feature {

@@ -7,6 +7,7 @@ use askama::Template;
 use crate::error::PageError;
 use crate::fields;
 use crate::format::grouped;
+use crate::saved;
 use crate::visit::{PageResult, Visit};
 use xcron_types::audit::AuditEntry;
 use xcron_types::namespaces::{NamespaceStatus, Quota};
@@ -124,11 +125,11 @@ pub(crate) async fn namespaces(visit: Arc<Visit>) -> PageResult {
 
 pub(crate) async fn set_quota(visit: Arc<Visit>) -> PageResult {
     let quota = visit.fields.parse()?;
-    match visit.fields.get("name") {
-        "*" => visit.api.put_default_quota(&quota).raw().await?,
-        name => visit.api.put_namespace(name, &quota).raw().await?,
+    let notes = match visit.fields.get("name") {
+        "*" => visit.api.put_default_quota(&quota).decode_as().await?,
+        name => visit.api.put_namespace(name, &quota).decode_as().await?,
     };
-    Ok(visit.redirect_to("/namespaces?done=edit"))
+    Ok(saved::respond(&visit, &notes, "/namespaces?done=edit"))
 }
 
 #[derive(Template)]

@@ -1,6 +1,6 @@
 //! `/tasks/{id}/edit`: a task in the form of `create.rs`, or with `as=json` as text. Changes are reviewed before they are saved.
 //!
-//! It sends only what has changed. A `PUT` would name `after` again, and so run a task once more when only its URL was corrected.
+//! It sends only what has changed, so that a value which the form cannot show stays as it is.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::task_form::kind_of;
 use crate::times::zone_of;
 use crate::visit::{PageResult, Visit};
 use xcron_types::json::merge::{canonical, merge};
-use xcron_types::v1::{TaskInfo, TaskPatch, TaskSpec};
+use xcron_types::v1::{TaskInfo, TaskPatch};
 
 #[derive(Template)]
 #[template(path = "edit.html")]
@@ -122,7 +122,7 @@ async fn save(
     // It goes as text, so that the API reports a misspelled field.
     let request = if canonical(body(&patched)) == canonical(body(after.as_str())) {
         v.api.tasks().update(&v.id, &TaskPatch::default()).json(patch)
-    } else if value_at(after.as_str(), "schedule.after").is_none() {
+    } else {
         // A merge patch cannot put a null into the body.
         differences.retain(|difference| !difference.path.starts_with("callback.body."));
         differences.push(Difference {
@@ -141,10 +141,8 @@ async fn save(
             "callback.body",
             body(after.as_str()),
         );
-        v.api.tasks().put(&v.id, &TaskSpec::default()).json(whole)
-    } else {
-        let detail = v.t("A null in the body can be saved only by replacing the task, which would restart its delay.");
-        return Err(PageError::bad_request(detail));
+        // Passing the definition that was read makes the task keep its run.
+        v.api.tasks().put(&v.id, &task.definition).json(whole)
     };
     let request = v
         .in_namespace(request)

@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use crate::saved;
 use askama::Template;
 use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
 
@@ -64,6 +65,6 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
         "resume" => visit.api.resume_flow(name),
         _ => return Err(visit.unknown_action()),
     };
-    visit.in_namespace(request).await?;
-    Ok(visit.redirect_to("/flows?done=edit"))
+    let notes = visit.in_namespace(request).decode_as().await?;
+    Ok(saved::respond(&visit, &notes, "/flows?done=edit"))
 }

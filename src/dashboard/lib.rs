@@ -41,11 +41,13 @@ mod language;
 mod list;
 mod login;
 mod month;
+mod move_tasks;
 mod overview;
 mod periods;
 mod retry;
 mod run;
 mod runs;
+mod saved;
 mod search;
 mod status;
 mod task;
@@ -98,6 +100,7 @@ fn pages(server_for: ServerForRequest) -> Router {
         .route("/failed", with_form(failed::page, failed::retry))
         .route("/retry", with_form(retry::page, retry::submit))
         .route("/flows", with_form(flows::page, flows::change))
+        .route("/flows/move", with_form(move_tasks::page, move_tasks::submit))
         .route("/cluster", with_form(cluster::page, cluster::drain))
         .route("/tokens", with_form(admin::tokens, admin::change_token))
         .route("/namespaces", with_form(admin::namespaces, admin::set_quota))

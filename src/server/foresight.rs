@@ -132,7 +132,10 @@ impl Foresight {
 
     /// Returns the host of the task's callback URL if this node's target rules block it.
     pub(crate) async fn blocked_host(&self, task: &Task) -> Option<String> {
-        let url = &task.definition.callback.url;
+        self.blocked_host_of(&task.definition.callback.url).await
+    }
+
+    pub(crate) async fn blocked_host_of(&self, url: &str) -> Option<String> {
         let lookup = self.deliver.as_ref()?.is_blocked(url);
         if tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await != Ok(true) {
             return None;

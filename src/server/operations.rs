@@ -16,7 +16,7 @@ use xcron_types::json::{RawJson, Timestamp};
 use xcron_types::limits::{
     OPERATION_FILTER_BYTES, OPERATIONS_KEPT, OPERATIONS_KEPT_IN_ALL, OPERATIONS_RUNNING_IN_ALL_MAX,
 };
-use xcron_types::operations::{BulkAction, Operation, OperationError, OperationStatus};
+use xcron_types::operations::{Operation, OperationError, OperationStatus};
 
 /// The number of errors that an operation keeps.
 const ERRORS_SHOWN: usize = 10;
@@ -33,7 +33,8 @@ pub(crate) struct Job {
     started_ms: u64,
     /// How many operations it counts as: one with a long filter takes more memory.
     weight: usize,
-    progress: Mutex<Operation>,
+    progress: Mutex<Operation<String>>,
+    notes: Mutex<Vec<String>>,
     cancel: watch::Sender<bool>,
 }
 
@@ -55,7 +56,7 @@ impl Operations {
     pub(crate) fn begin(
         &self,
         id: Uuid,
-        action: BulkAction,
+        action: &str,
         namespace: Namespace,
         filter: RawJson,
         started_ms: u64,
@@ -73,7 +74,7 @@ impl Operations {
             weight: filter.as_str().len().div_ceil(OPERATION_FILTER_BYTES).max(1),
             progress: Mutex::new(Operation {
                 id: id.to_string(),
-                action,
+                action: action.to_owned(),
                 filter,
                 status: OperationStatus::Running,
                 started_at: Timestamp::from_millis(started_ms),
@@ -83,6 +84,7 @@ impl Operations {
                 errors: Vec::new(),
                 reason: None,
             }),
+            notes: Mutex::default(),
             cancel: watch::Sender::new(false),
         });
         all.insert(id, operation.clone());
@@ -130,8 +132,17 @@ fn surplus(all: &BTreeMap<Uuid, Arc<Job>>) -> Option<Uuid> {
 }
 
 impl Job {
-    pub(crate) fn snapshot(&self) -> Operation {
+    pub(crate) fn snapshot(&self) -> Operation<String> {
         self.progress.lock().clone()
+    }
+
+    /// What a bulk update has left out or removed so far.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        self.notes.lock().clone()
+    }
+
+    pub(crate) fn set_notes(&self, notes: Vec<String>) {
+        *self.notes.lock() = notes;
     }
 
     fn is_running(&self) -> bool {
@@ -189,7 +200,7 @@ mod tests {
             .unwrap_or(0);
         operations.begin(
             Uuid::from_u128(at_ms.into()),
-            BulkAction::Pause,
+            "pause",
             name(namespace),
             "1".repeat(filter_bytes).parse().expect("a number"),
             at_ms,
@@ -245,7 +256,7 @@ mod tests {
             let at_ms = u64::try_from(number).expect("small");
             operations.begin(
                 Uuid::from_u128(number),
-                BulkAction::Pause,
+                "pause",
                 Namespace::default(),
                 "{}".parse().expect("JSON"),
                 at_ms,

@@ -32,6 +32,7 @@ mod holds;
 mod jobs;
 mod limits;
 mod list;
+mod merge_patch;
 mod namespaces;
 mod operations;
 pub(crate) mod page_tokens;

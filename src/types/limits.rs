@@ -79,6 +79,9 @@ pub const OPERATIONS_KEPT_IN_ALL: usize = 1_000;
 pub const OPERATION_FILTER_BYTES: usize = 16 << 10;
 /// How long a dry run confirms the real call, in milliseconds: one hour.
 pub const BULK_CONFIRM_MS: u64 = 3_600_000;
+
+/// Maximum size of the patch in a bulk update, which is copied into thousands of tasks at a time.
+pub const BULK_PATCH_BYTES_MAX: usize = 8 << 10;
 /// Latest instant in a task, in milliseconds since the Unix epoch: the end of the year 9999 in UTC.
 pub const INSTANT_MS_MAX: u64 = 253_402_300_799_999;
 /// Latest due time of a crontab line: 9999-12-30T22:00:00Z. It is the last one that can be shown in every time zone.

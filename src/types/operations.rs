@@ -1,4 +1,7 @@
 //! Bulk operations: one action on every task that matches a filter.
+//!
+//! [`BulkAction`] cannot gain a variant without breaking released programs, and reads the action `update` as `Unknown`.
+//! To get the name of any action, decode a response with `String` as its type parameter.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,6 +11,7 @@ use crate::limits::NOTE_CHARS_MAX;
 use crate::named_enum;
 use crate::problem::Code;
 use crate::tasks::Filter;
+use crate::v1::TaskPatch;
 
 /// Applies an action to every task that matches a filter. Send it with `dry_run` first, then with that response's `confirm`.
 // The filter's type is generic so that a node can read it as `RawJson`, and later show it exactly as it was sent.
@@ -62,11 +66,39 @@ named_enum! {
     }
 }
 
+/// What the action `update` changes in each task. It needs `from` and `to`, or `patch`, or all three.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct BulkUpdate {
+    /// The URL prefix to replace in `callback.url` and `callback.on_result.url`: a scheme, a host, and optionally a port
+    /// and whole path segments. Tasks without this prefix are not changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// The prefix that replaces `from`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    /// A merge patch for each task, without `schedule` and `period`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<TaskPatch>")]
+    pub patch: Option<RawJson>,
+    /// Allows stored secret headers to go to another scheme, host or port. Needs the scope `admin`. Defaults to `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub send_secrets: Option<bool>,
+}
+
+impl BulkUpdate {
+    /// The `action` of a request with this update.
+    pub const ACTION: &str = "update";
+}
+
 /// The tasks that a bulk operation would act on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BulkPreview {
+#[schemars(rename = "BulkPreview")]
+pub struct BulkPreview<A = BulkAction> {
     /// The requested action.
-    pub action: BulkAction,
+    #[schemars(with = "BulkAction")]
+    pub action: A,
     /// The number of matching tasks. A lower bound if `more` is `true`.
     pub count: u64,
     /// Whether counting stopped early.
@@ -79,11 +111,13 @@ pub struct BulkPreview {
 
 /// A bulk operation. It exists only on the node that accepted it, until that node stops.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Operation {
+#[schemars(rename = "Operation")]
+pub struct Operation<A = BulkAction> {
     /// The operation's id.
     pub id: String,
     /// The action that is applied to each task.
-    pub action: BulkAction,
+    #[schemars(with = "BulkAction")]
+    pub action: A,
     /// The filter, exactly as it was sent.
     pub filter: RawJson,
     /// Whether the operation is still running, or how it ended.
@@ -131,7 +165,8 @@ pub struct OperationError {
 
 /// The operations of one namespace on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct OperationList {
+#[schemars(rename = "OperationList")]
+pub struct OperationList<A = BulkAction> {
     /// The operations, newest first.
-    pub operations: Vec<Operation>,
+    pub operations: Vec<Operation<A>>,
 }

@@ -35,7 +35,8 @@ pub(crate) use declare::{records, same_schema, setters};
 pub(crate) use definition::duration_text;
 pub use definition::{
     BatchItem, DefinitionSchema, DeleteTask, Delivery, History, HistoryPatch, KNOWN_FIELDS_HEADER, LATER_FIELDS,
-    Misfire, MisfirePatch, MisfirePolicy, NeedsPatch, Overlap, PeriodPolicyPatch, Progress, TaskPatch, TaskSpec,
+    Misfire, MisfirePatch, MisfirePolicy, NeedsPatch, Overlap, PeriodPolicyPatch, Progress, READ_FROM_HEADER, ReadFrom,
+    TaskPatch, TaskSpec,
 };
 pub use explanation::{Explanation, FieldChange, Preview, RenderedRequest, ScheduledRun, TaskDiff};
 pub use info::{

@@ -79,7 +79,7 @@ pub fn widen<F: JsonSchema>(generator: &mut SchemaGenerator, schemas: &[&str], f
 /// Warnings about effects of a write that are often unintended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Notes {
-    /// Effects on runs that you may not expect, in sentences. Omitted if there are none.
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }

@@ -1,4 +1,4 @@
-"""An application restarts with another database: a copy of its own, or the wrong one."""
+"""An application moves to another URL, or restarts with another database: a copy of its own, or the wrong one."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -38,6 +38,19 @@ def test_timers_follow_a_database_that_moves(world: World) -> None:
     assert is_released(world, "pending")
     assert found_nothing(world.call_timers(**paid))
     assert callback_body(world, "new")["database"] == moved.fingerprint() != paid["database"]
+
+
+def test_a_timer_follows_a_bulk_move_without_a_new_task(world: World, name: str) -> None:
+    task = armed(world, name)
+    world.client.patch_task(task, callback={"url": "http://127.0.0.1:9/xcron/timers"}, schedule={"after": "0s"})
+    eventually(lambda: world.client.get_task(task)["health"] == "retrying")
+
+    move = {"filter": {}, "action": "update", "update": {"from": "http://127.0.0.1:9", "to": world.url}}
+    preview = world.client.request("POST", "/v1/tasks:bulk", json={**move, "dry_run": True})
+    world.client.request("POST", "/v1/tasks:bulk", json={**move, "confirm": preview["confirm"]})
+
+    assert is_released(world, name)
+    eventually(lambda: world.client.get_task(task)["counts"]["delivered"] == 1)
 
 
 def test_a_timer_is_retried_until_it_reaches_its_database(world: World, name: str) -> None:

@@ -20,6 +20,7 @@ mod ageing;
 mod fixed_delay;
 mod later_fields;
 mod periods;
+mod plans;
 
 const CLEARING: &str = "
 calendars:

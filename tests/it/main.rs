@@ -25,6 +25,7 @@ mod deletes;
 mod delivery;
 mod dev;
 mod disk;
+mod edits;
 mod failures;
 mod fields;
 mod firing;

@@ -15,6 +15,7 @@ use crate::harness::sink::Sink;
 mod api;
 mod edits;
 mod forms;
+mod targets;
 
 /// The value of the first field with this name on a page.
 fn value_of<'a>(page: &'a str, name: &str) -> &'a str {

@@ -11,8 +11,10 @@ use crate::resource::found;
 use xcron_client::{Client, Error, Request};
 use xcron_core::explain::unlimited_flow;
 use xcron_core::form::schedule::ScheduleEnd;
+use xcron_core::form::{read, show, side_effects};
+use xcron_core::task::{Definition, HIDDEN};
 use xcron_types::alerts::AlertRuleDefinition;
-use xcron_types::json::diff::{FieldChange, changes};
+use xcron_types::json::diff::FieldChange;
 use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp};
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
@@ -384,6 +386,18 @@ impl Comparer<'_> {
         Ok(Comparison::skipped(SKIPPED.to_owned()))
     }
 
+    /// Converts a task to the form in which a node would store it.
+    fn definition_of(&self, task: &TaskSpec, namespace: &str) -> Result<Definition, ComparisonError> {
+        let mut task = task.clone();
+        task.id = None;
+        omit_paused(&mut task);
+        Ok(read::whole(
+            &serde_json::to_vec(&task)?,
+            namespace,
+            self.options.now.as_millis(),
+        )?)
+    }
+
     /// Compares a task with its stored version when the task's calendar does not exist yet, so that the node rejects a
     /// normal dry run.
     async fn compare_before_calendar_exists(&self, id: &str, task: &TaskSpec) -> Result<Comparison, ComparisonError> {
@@ -396,17 +410,22 @@ impl Comparer<'_> {
             });
         };
 
-        // First compare locally, which is possible only for the schedule and the owner.
-        let mut changed_fields = changes(&schedule_and_owner(&stored.definition), &schedule_and_owner(task))?;
+        // Validate and compare both definitions here, with the node's own code.
+        let old = self.definition_of(&stored.definition, &stored.namespace)?;
+        let mut new = self.definition_of(task, &stored.namespace)?;
+        read::refuse_hidden(&mut new.callback, Some(&old.callback))?;
+        let changed_fields = show::changes(&old, &new)?;
 
-        // Then ask the node to compare everything except the calendar. If it can, its result is more complete, so keep
-        // only the calendar's changes from the local comparison.
-        if let Some(changes_from_node) = self.changes_except_calendar(id, task, &stored.definition).await? {
-            changed_fields.retain(|change| change.field.starts_with("schedule.calendar"));
-            changed_fields.extend(changes_from_node);
+        let mut notes = side_effects::of_definition(&old, &new);
+        if old.callback.headers.iter().any(|(_, value)| value == HIDDEN) {
+            notes.push("its secret headers cannot be compared before its calendar exists, so those in the file are listed as changed".to_owned());
+        }
+        if stored.next_due_at.is_none() {
+            notes.push("it has no next run now, and the new schedule may give it one".to_owned());
         }
 
         Ok(Comparison {
+            notes,
             verdict: Verdict::of_changes(changed_fields),
             revision: Some(stored.revision),
             ..Comparison::default()
@@ -494,12 +513,4 @@ fn has_year(expression: &str) -> bool {
 /// The channels that an alert rule's definition sends to. Empty for any other kind of definition.
 pub(super) fn channels_of(definition: &RawJson) -> Vec<String> {
     serde_json::from_str(definition.as_str()).map_or(Vec::new(), |rule: AlertRuleDefinition| rule.channels)
-}
-
-/// A copy of the task's schedule and owner, with defaults for all other fields.
-fn schedule_and_owner(task: &TaskSpec) -> TaskSpec {
-    let mut part = TaskSpec::default();
-    part.schedule.clone_from(&task.schedule);
-    part.owner.clone_from(&task.owner);
-    part
 }

@@ -42,7 +42,8 @@ pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], pla
         let task = client.tasks().get(id).await?;
         // Only a task with a `period` can be needed by other tasks.
         may_have_dependent_tasks |= task.definition.period.is_some();
-        plan.notes.extend(describe_losses(client, &task).await?);
+        plan.notes
+            .extend(describe_losses(client, &task, plan.node_supports_periods).await?);
     }
     if deleted_task_ids.len() > TASKS_MAX {
         plan.notes.push(format!(
@@ -86,7 +87,8 @@ fn dangling_reference_note(referrer: &KindAndName, id: &str) -> String {
 }
 
 /// Returns a note for each kind of state that deleting `task` would lose.
-async fn describe_losses(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
+/// `lists_failures` is false for a node before release 0.3.0, which cannot list the open failures of one task.
+async fn describe_losses(client: &Client, task: &TaskInfo, lists_failures: bool) -> anyhow::Result<Vec<String>> {
     let id = &task.id;
 
     // A task with a `period` processes one day, week or month in each run. Its ledger records which of these are done
@@ -97,7 +99,11 @@ async fn describe_losses(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec
 
     // A failure is "open" until its work is done, or the user resolves it.
     let mut notes = Vec::new();
-    let open_failures = count_open_failures(client, id).await?;
+    let open_failures = if lists_failures {
+        count_open_failures(client, id).await?
+    } else {
+        0
+    };
     if open_failures > 0 {
         notes.push(format!(
             "deleting task {id} discards its failed runs that are still open ({open_failures}): retry or resolve them first"
@@ -153,13 +159,7 @@ fn describe_lost_progress(id: &str, task: &TaskSpec) -> serde_json::Result<Optio
 
 async fn count_open_failures(client: &Client, id: &str) -> anyhow::Result<usize> {
     let request = client.list_open_failures(&FailedFilter::default()).param("task", id);
-    match request.await {
-        Ok(page) => Ok(page.fires.len()),
-        // Count no failures if the node rejects the request: release 0.2.0 cannot filter open failures (failed runs
-        // that still need attention) by task, and earlier releases do not track them.
-        Err(error) if error.status().is_some_and(|status| status == 400 || status == 404) => Ok(0),
-        Err(error) => Err(error.into()),
-    }
+    Ok(request.await?.fires.len())
 }
 
 /// Maps each alert rule and task to the ids of the tasks that it will refer to after the apply. An alert rule refers to

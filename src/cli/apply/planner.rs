@@ -266,7 +266,7 @@ async fn preview_runs(
     // The node previews a schedule with the stored calendar, so the preview would be wrong if this plan changes that.
     let calendar = new.and_then(|new| new.schedule.calendar.as_ref()?.name.as_ref());
     step.runs = if calendar.is_some_and(|name| changed_calendars.contains(name)) {
-        Runs::unknown()
+        Runs::unknown("this plan changes its calendar too")
     } else {
         runs::of_task(client, &step.name, old.as_ref(), new, now).await?
     };

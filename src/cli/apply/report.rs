@@ -102,15 +102,8 @@ fn describe_runs(runs: &Runs) -> Vec<String> {
     lines.extend(describe_matching_runs(runs, "appear", RunChange::is_added));
     lines.extend(describe_matching_runs(runs, "vanish", RunChange::is_removed));
 
-    // `unknown` means that the upcoming runs could not be previewed. Any cause other than a fixed delay is reported as
-    // the usual one: the plan changes the task's calendar, and the node can preview only with the stored calendar.
     if runs.unknown {
-        let reason = if runs.has_fixed_delay {
-            "a fixed delay counts from the end of each run"
-        } else {
-            "this plan changes its calendar too"
-        };
-        lines.push(format!("its runs are not listed, because {reason}"));
+        lines.push(format!("its runs are not listed, because {}", runs.why_unknown));
     }
 
     if runs.cancelled > 0 {

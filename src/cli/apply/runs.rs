@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use crate::resource::found;
 use crate::task::schedule::zone;
 use xcron_client::{Client, Error, Request};
 use xcron_schedule::LocalClock;
@@ -23,12 +24,11 @@ pub(super) struct Runs {
     pub(super) changes: Vec<RunChange>,
     /// True if there were too many runs to compare, so `changes` may be incomplete.
     pub(super) truncated: bool,
-    /// True if the runs cannot be previewed, because they depend on a calendar that the same plan changes, or because
-    /// of `has_fixed_delay`.
+    /// True if the runs cannot be previewed.
     pub(super) unknown: bool,
-    /// True if the old or the new schedule is a fixed delay, whose due times depend on how long its runs take.
+    /// Why the runs are `unknown`.
     #[serde(skip)]
-    pub(super) has_fixed_delay: bool,
+    pub(super) why_unknown: String,
     /// The number of running jobs and pending retries that the change would cancel.
     pub(super) cancelled: usize,
     /// The time zone in which the run times are displayed. `None` means UTC.
@@ -41,31 +41,26 @@ pub(super) struct Runs {
 
 impl Runs {
     /// The result for a change whose runs cannot be previewed.
-    pub(super) fn unknown() -> Self {
+    pub(super) fn unknown(why: &str) -> Self {
         Self {
             unknown: true,
+            why_unknown: why.to_owned(),
             ..Self::default()
         }
     }
 
-    fn of_fixed_delay() -> Self {
-        Self {
-            has_fixed_delay: true,
-            ..Self::unknown()
-        }
-    }
-
-    /// Fetches the time zone of each affected task. If a task cannot be read, its runs are shown in UTC.
-    pub(super) async fn add_zones(&mut self, client: &Client) {
+    /// Fetches the time zone of each affected task.
+    pub(super) async fn add_zones(&mut self, client: &Client) -> Result<(), Error> {
         for id in self.changes.iter().filter_map(|run| run.task.as_ref()) {
             if !self.zones.contains_key(id) {
-                let task = client.tasks().get(id).await.ok();
+                let task = found(client.tasks().get(id).await)?;
                 self.zones.insert(
                     id.clone(),
                     task.and_then(|task| zone(&task.definition.schedule).map(str::to_owned)),
                 );
             }
         }
+        Ok(())
     }
 }
 
@@ -160,15 +155,20 @@ pub(super) async fn of_task(
 
     // A fixed delay counts from the end of each run, so its due times cannot be predicted.
     if old_schedule.is_some_and(is_fixed_delay) || new_schedule.is_some_and(is_fixed_delay) {
-        return Ok(Runs::of_fixed_delay());
+        return Ok(Runs::unknown("a fixed delay counts from the end of each run"));
     }
 
     let created_at = old.map(|old| old.created_at);
-    let old_times = fetch_due_times(client, id, old_schedule, created_at).await?;
+    let old_times = match old {
+        // A one-shot may have been postponed, which its schedule does not show.
+        Some(old) if !old.definition.schedule.is_recurring() => Ok(Vec::from_iter(old.next_due_at)),
+        _ => fetch_due_times(client, id, old_schedule, created_at).await?,
+    };
     let new_times = fetch_due_times(client, id, new_schedule, created_at).await?;
-    let (Some(mut old_times), Some(mut new_times)) = (old_times, new_times) else {
-        // The node has refused to preview one of the schedules.
-        return Ok(Runs::unknown());
+    let (mut old_times, mut new_times) = match (old_times, new_times) {
+        (Ok(old_times), Ok(new_times)) => (old_times, new_times),
+        (Err(why), _) => return Ok(Runs::unknown(&format!("the stored schedule has no preview: {why}"))),
+        (_, Err(why)) => return Ok(Runs::unknown(&format!("the new schedule has no preview: {why}"))),
     };
 
     // A preview has a limited length, so the lists can be compared only up to the earliest cutoff. A cutoff is
@@ -212,16 +212,16 @@ fn dry_run_request(client: &Client, id: &str, task: &TaskSpec) -> Request<Explan
     client.tasks().put(id, &task).revive().dry_run()
 }
 
-/// Asks the node for the next due times of `schedule`. Returns an empty list if there is no schedule, and `None` if the
-/// node rejects the schedule as invalid. `created_at` is when the task was created, if it exists already.
+/// Asks the node for the next due times of `schedule`. Returns an empty list if there is no schedule, and the node's
+/// reason if it rejects the schedule. `created_at` is when the task was created, if it exists already.
 async fn fetch_due_times(
     client: &Client,
     id: &str,
     schedule: Option<&Schedule>,
     created_at: Option<Timestamp>,
-) -> Result<Option<Vec<Timestamp>>, Error> {
+) -> Result<Result<Vec<Timestamp>, String>, Error> {
     let Some(mut schedule) = schedule.cloned() else {
-        return Ok(Some(Vec::new()));
+        return Ok(Ok(Vec::new()));
     };
 
     // An `every` schedule without an anchor counts its intervals from the task's creation. The preview does not know
@@ -237,9 +237,11 @@ async fn fetch_due_times(
         .with_count(PREVIEWED_RUNS_MAX as u64)
         .with_id(id);
     match client.tasks().preview_schedule(&request).await {
-        Ok(preview) => Ok(Some(preview.next.iter().map(|run| run.at).collect())),
-        Err(error) if error.problem().is_some_and(|problem| problem.status == 422) => Ok(None),
-        Err(error) => Err(error),
+        Ok(preview) => Ok(Ok(preview.next.iter().map(|run| run.at).collect())),
+        Err(error) => match error.problem() {
+            Some(problem) if problem.status == 422 => Ok(Err(problem.detail.clone())),
+            _ => Err(error),
+        },
     }
 }
 

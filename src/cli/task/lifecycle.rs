@@ -52,12 +52,14 @@ impl ArmingFlags {
         // Even `if_absent` succeeds for an existing task if this request is a repeat of the one that created it.
         let existed = response.status != StatusCode::CREATED;
         if !existed {
-            print_written(show, "created", id, &response.body)
+            print_written(show, "created", id, &response.body)?;
         } else if self.restart {
-            print_written(show, "restarted", id, &response.body)
+            print_written(show, "restarted", id, &response.body)?;
         } else {
-            print_already_exists(show, id, &response.body)
+            return print_already_exists(show, id, &response.body);
         }
+        written::report_next_run(api, show, id).await;
+        Ok(())
     }
 }
 

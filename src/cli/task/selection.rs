@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use clap::ArgGroup;
 
 use crate::online::Api;
+use crate::output::print_notes;
 use crate::{complain, print, terminal};
 use xcron_types::common::Label;
 use xcron_types::operations::{BulkAction, BulkPreview, BulkRequest, Operation, OperationStatus};
@@ -15,7 +16,7 @@ use xcron_types::text::escaped;
 use xcron_types::text::{counted, thousands};
 use xcron_types::widened::{Notes, Widened};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("tasks").required(true).multiple(true).args(["ids", "labels", "prefix", "status", "health"])))]
@@ -23,6 +24,16 @@ pub(super) struct Selection {
     /// Task ids; or select tasks with --label, --prefix, --status and --health
     #[arg(value_name = "ID", conflicts_with_all = ["labels", "prefix", "status", "health"])]
     pub(super) ids: Vec<String>,
+    #[command(flatten)]
+    selectors: Selectors,
+    /// Do not ask for confirmation
+    #[arg(long, conflicts_with = "ids")]
+    yes: bool,
+}
+
+/// The flags that select the tasks of every bulk command.
+#[derive(Debug, clap::Args)]
+pub(super) struct Selectors {
     /// All tasks with this label, such as team=billing; can be repeated
     #[arg(long = "label", value_name = "NAME=VALUE")]
     labels: Vec<Label>,
@@ -35,10 +46,22 @@ pub(super) struct Selection {
     /// All tasks with this health, such as `failing` or `retrying`
     #[arg(long)]
     health: Option<Health>,
-    /// Do not ask for confirmation
-    #[arg(long, conflicts_with = "ids")]
-    yes: bool,
 }
+
+impl Selectors {
+    pub(super) fn filter(&self) -> Filter {
+        Filter {
+            status: self.status,
+            health: self.health,
+            id_prefix: self.prefix.clone(),
+            label: self.labels.clone(),
+            ..Filter::default()
+        }
+    }
+}
+
+/// An operation with the name of its action, and its notes.
+pub(super) type NotedOperation = Widened<Operation<String>, Notes>;
 
 impl Selection {
     pub(super) fn is_filter(&self) -> bool {
@@ -48,17 +71,14 @@ impl Selection {
     /// Builds the API filter that selects the tasks for a bulk `action`.
     fn filter(&self, action: BulkAction) -> Filter {
         // By default, select only the tasks that the action can change: pending ones to pause, paused ones to resume.
-        let status = self.status.or(match action {
+        let status = self.selectors.status.or(match action {
             BulkAction::Pause => Some(StatusFilter::Pending),
             BulkAction::Resume => Some(StatusFilter::Paused),
             _ => None,
         });
         Filter {
             status,
-            health: self.health,
-            id_prefix: self.prefix.clone(),
-            label: self.labels.clone(),
-            ..Filter::default()
+            ..self.selectors.filter()
         }
     }
 
@@ -83,24 +103,23 @@ impl Selection {
         // The node starts the operation only with the token from its preview.
         request.confirm = Some(preview.confirm);
 
-        let started = api.sdk().bulk(&request).await?;
+        let started = api.sdk().bulk(&request).decode_as().await?;
         let ended = wait_until_ended(api, started).await?;
-        print_result(action, ended)
+        print_result(&ended)?;
+        fail_if_unfinished(&ended)
     }
 }
 
 /// Asks the node which tasks `request` would affect, and prints any notes that the node adds.
-async fn fetch_preview(api: &Api, request: &BulkRequest) -> anyhow::Result<BulkPreview> {
+async fn fetch_preview(api: &Api, request: &BulkRequest) -> anyhow::Result<BulkPreview<String>> {
     // `Widened` decodes one JSON object into two structs: the preview (`base`) and the notes (`fields`).
-    let response: Widened<BulkPreview, Notes> = api.sdk().bulk_preview(request).decode_as().await?;
-    for note in &response.fields.notes {
-        complain(&format!("note: {note}"));
-    }
+    let response: Widened<BulkPreview<String>, Notes> = api.sdk().bulk_preview(request).decode_as().await?;
+    print_notes(&response.fields.notes);
     Ok(response.base)
 }
 
-/// Prints the counts of a bulk operation that has ended. Fails if it ended early.
-fn print_result(action: BulkAction, operation: Operation) -> anyhow::Result<()> {
+/// Prints the counts of a bulk operation that has ended.
+pub(super) fn print_result(operation: &NotedOperation) -> anyhow::Result<()> {
     for error in &operation.errors {
         complain(&escaped(&format!("{}: {}", error.id, error.detail)));
     }
@@ -110,16 +129,23 @@ fn print_result(action: BulkAction, operation: Operation) -> anyhow::Result<()> 
         0 => String::new(),
         refused => format!(", {} refused", thousands(refused)),
     };
-    print(&format!("{action}: {done} done{refused}\n"))?;
+    Ok(print(&format!("{}: {done} done{refused}\n", operation.action))?)
+}
 
+pub(super) fn fail_if_unfinished(operation: &NotedOperation) -> anyhow::Result<()> {
     if operation.status != OperationStatus::Done {
-        let reason = operation.reason.unwrap_or_default();
+        let reason = operation.reason.as_deref().unwrap_or_default();
         bail!("the operation ended early ({}): {reason}", operation.status);
     }
     Ok(())
 }
 
-fn question(preview: &BulkPreview) -> String {
+pub(super) fn question(preview: &BulkPreview<String>) -> String {
+    format!("{}? [y/N] ", summary(preview))
+}
+
+/// Describes an operation, as in `pause 2 tasks (a, b)`.
+pub(super) fn summary(preview: &BulkPreview<String>) -> String {
     let at_least = if preview.more { "at least " } else { "" };
     let count = counted(preview.count, "task");
 
@@ -127,7 +153,7 @@ fn question(preview: &BulkPreview) -> String {
     let has_others = preview.count > preview.samples.len() as u64;
     let others = if has_others { ", ..." } else { "" };
 
-    format!("{} {at_least}{count} ({samples}{others})? [y/N] ", preview.action)
+    format!("{} {at_least}{count} ({samples}{others})", preview.action)
 }
 
 pub(crate) fn confirm(question: &str) -> anyhow::Result<bool> {
@@ -143,10 +169,10 @@ pub(crate) fn confirm(question: &str) -> anyhow::Result<bool> {
 }
 
 /// Waits for the operation to end.
-async fn wait_until_ended(api: &Api, mut operation: Operation) -> anyhow::Result<Operation> {
+pub(super) async fn wait_until_ended(api: &Api, mut operation: NotedOperation) -> anyhow::Result<NotedOperation> {
     while operation.status == OperationStatus::Running {
         tokio::time::sleep(POLL_INTERVAL).await;
-        operation = (api.sdk().get_operation(&operation.id).await)
+        operation = (api.sdk().get_operation(&operation.id).decode_as().await)
             .context("lost track of the operation, which stops if its node does; repeat the command to continue")?;
         terminal::progress(&counted(operation.done, "task"));
     }

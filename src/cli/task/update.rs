@@ -68,6 +68,7 @@ impl Update {
 
         let response = request.raw().await?;
         show.done(id, &response.body, &format!("updated {id}"))?;
+        written::report_next_run(api, show, id).await;
         written::report_notes(&response.body);
         update.report_side_effects(api, id).await;
         Ok(())

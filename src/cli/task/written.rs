@@ -1,17 +1,42 @@
 //! Prints the extra information in the response to a task create or update: notes, and the preview of a dry run.
 
-use crate::output::Show;
+use crate::online::Api;
+use crate::output::{Show, print_notes};
+use crate::task::schedule::zone;
 use crate::{complain, print};
 use xcron_client::Request;
+use xcron_schedule::local_time;
 use xcron_types::tasks::WriteResponse;
 use xcron_types::text::escaped;
 use xcron_types::v1::{RenderedRequest, TaskRevision};
 
 pub(super) fn report_notes(body: &[u8]) {
     let notes = serde_json::from_slice(body).map(|written: WriteResponse| written.notes);
-    for note in notes.unwrap_or_default() {
-        complain(&format!("note: {note}"));
+    print_notes(&notes.unwrap_or_default());
+}
+
+/// Tells a person at a terminal when the task runs next, and in which zone. A script does not pay for this read.
+pub(super) async fn report_next_run(api: &Api, show: Show, id: &str) {
+    if !show.is_interactive() {
+        return;
     }
+
+    let next_run = match api.auxiliary_client().tasks().get(id).await {
+        Ok(task) => {
+            let zone = zone(&task.definition.schedule).filter(|_| !show.utc);
+            let pause = if task.paused.is_some() {
+                ", but the task is paused"
+            } else {
+                ""
+            };
+            match task.next_start() {
+                Some(at) => local_time(at.as_millis(), zone) + pause,
+                None => "none is scheduled".to_owned(),
+            }
+        }
+        Err(error) => format!("unknown ({error})"),
+    };
+    complain(&format!("next run: {next_run}"));
 }
 
 /// Sends `write`, a create or an update of a task, as a dry run. Prints the preview that the node returns: the task's

@@ -53,6 +53,8 @@ async fn call_all(client: &Client) {
         list_channels() get_channel("X") put_channel("X", &channel) delete_channel("X") test_channel("X")
         list_alerts() get_alert("X") put_alert("X", &any()) delete_alert("X")
         list_namespaces() get_namespace("X") put_namespace("X", &any()) get_default_quota() put_default_quota(&any()) limits()
+        update_flow("X", &any()) update_channel("X", &any()) update_alert_rule("X", &any())
+        update_namespace("X", &any()) update_default_quota(&any())
         list_tokens() create_token(&token) revoke_token("X") whoami() get_secret("X") audit()
         cluster() cluster_settings() activity() init_cluster() drain_node("X") remove_node("X") set_replicas(&xcron_types::cluster::SetReplicas { replicas: None })
         resume_firing() verify_cluster() accept_clock() export(false) export_limits() backup_group(0) complete_backup()

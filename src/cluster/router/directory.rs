@@ -7,6 +7,7 @@
 pub(super) mod requests;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -17,6 +18,7 @@ use crate::router::call::Router;
 use crate::router::turns::EditQueues;
 use crate::router::{CallResult, Failed, NotDone};
 use xcron_core::directory::{Denied, Directory, Edit};
+use xcron_core::intent::Rejection;
 use xcron_core::release::Feature;
 use xcron_runtime::clock::Clock;
 use xcron_types::id::Namespace;
@@ -56,6 +58,21 @@ pub trait DirectoryCalls: Send + Sync + 'static {
                 denied => Ok(denied),
             }
         })
+    }
+
+    /// Makes an edit that was computed from the directory `seen`, within the share of `team` if there is one. It is
+    /// rejected as outdated if its subject may have changed since, so that it cannot undo that change.
+    #[doc(hidden)]
+    fn edit_if_unchanged<'a>(
+        &'a self,
+        team: Option<&'a Namespace>,
+        edit: Edit,
+        _seen: &'a Directory,
+    ) -> BoxFuture<'a, CallResult<Result<(), Denied>>> {
+        match team {
+            Some(team) => self.edit_for(team, edit),
+            None => Box::pin(async move { self.edit(edit).await.map(Ok) }),
+        }
     }
 
     /// The directory as this node knows it, usually not older than a second.
@@ -225,6 +242,34 @@ impl DirectoryCalls for DirectoryFollower {
             // If the token is gone by then, its name may belong to another namespace.
             let is_wanted = |later: &Directory| !edit.is_revocation() || later.allows(team.as_str(), &edit).is_ok();
             self.send(&edit, known.revision, is_wanted).await.map(Ok)
+        })
+    }
+
+    fn edit_if_unchanged<'a>(
+        &'a self,
+        team: Option<&'a Namespace>,
+        edit: Edit,
+        seen: &'a Directory,
+    ) -> BoxFuture<'a, CallResult<Result<(), Denied>>> {
+        Box::pin(async move {
+            let _turn = self.turns.take(team.map(Namespace::as_str), &edit).await;
+            if let Some(team) = team
+                && let Err(denied) = self.newest().await?.allows(team.as_str(), &edit)
+            {
+                return Ok(Err(denied));
+            }
+
+            let is_outdated = AtomicBool::new(false);
+            let give_up = |_: &Directory| {
+                is_outdated.store(true, Ordering::Relaxed);
+                false
+            };
+            self.send(&edit, seen.revision, give_up).await?;
+
+            if is_outdated.into_inner() {
+                return Err(Failed::Rejected(Rejection::Outdated { revision: 0 }));
+            }
+            Ok(Ok(()))
         })
     }
 

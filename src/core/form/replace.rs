@@ -18,6 +18,16 @@ pub fn is_written_back(body: &str) -> bool {
     value_at(body, "delivery").is_some()
 }
 
+/// Whether `body` is certainly an edited response about the task `id`, because it has fields that only a node sets.
+#[doc(hidden)]
+pub fn is_response_about(id: &str, body: &str) -> bool {
+    // The search spares a fresh definition the parsing.
+    if !body.contains(r#""revision""#) || value_at(body, "revision").is_none() {
+        return false;
+    }
+    value_at(body, "id").is_none_or(|read_id| read_id.trim_matches('"') == id)
+}
+
 /// Lists the fields whose stored values must survive a request that replaces a task with `body`.
 ///
 /// For example, an old client reads a task, and writes it back without `period` because it does not know that field.

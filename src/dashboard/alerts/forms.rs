@@ -8,9 +8,11 @@ use axum::http::StatusCode;
 
 use crate::error::PageError;
 use crate::form::{Field, Form, Kind, Section};
+use crate::saved;
 use crate::visit::{PageResult, Visit};
 use xcron_types::alerts::{Alert, AlertDefinition, ChannelDefinition, ChannelKind};
 use xcron_types::language::Phrase;
+use xcron_types::widened::{Notes, Widened};
 
 #[derive(Template)]
 #[template(path = "alert_form.html")]
@@ -213,15 +215,13 @@ async fn channel_names(visit: &Visit) -> Result<Vec<String>, PageError> {
     Ok(channels.into_iter().map(|channel| channel.name).collect())
 }
 
-async fn put_channel(visit: &Visit, name: &str) -> Result<(), PageError> {
+async fn put_channel(visit: &Visit, name: &str) -> Result<Notes, PageError> {
     let json = channel_form(visit, "name").to_json(visit)?;
 
     // The form's JSON replaces this body, so that the API validates the input and words the errors.
     let placeholder = ChannelDefinition::new(ChannelKind::Webhook, "");
-    visit
-        .in_namespace(visit.api.put_channel(name, &placeholder).json(json))
-        .await?;
-    Ok(())
+    let request = visit.api.put_channel(name, &placeholder).json(json);
+    Ok(visit.in_namespace(request).decode_as().await?)
 }
 
 pub(crate) async fn save_channel(visit: Arc<Visit>) -> PageResult {
@@ -229,8 +229,8 @@ pub(crate) async fn save_channel(visit: Arc<Visit>) -> PageResult {
         Some(name) => name,
         None => require_unused_name(&visit, "name", channel_names(&visit).await?.into_iter())?,
     };
-    put_channel(&visit, name).await?;
-    Ok(visit.redirect_to("/alerts?done=edit"))
+    let notes = put_channel(&visit, name).await?;
+    Ok(saved::respond(&visit, &notes, "/alerts?done=edit"))
 }
 
 /// Shows the alert rule form. If the namespace has no channel yet, the form also has the fields to create one.
@@ -304,7 +304,7 @@ pub(crate) async fn save_rule(visit: Arc<Visit>) -> PageResult {
 
     let saved_rule = put_rule(&visit, name, &form).await?;
     let next_page = page_after_saving(&visit, &saved_rule).await;
-    Ok(visit.redirect_to(next_page))
+    Ok(saved::respond(&visit, &saved_rule.fields, next_page))
 }
 
 /// Whether the submitted rule form includes the fields for a new channel. One of them is `kind`, the channel's service.
@@ -321,13 +321,13 @@ async fn create_submitted_channel(visit: &Visit) -> Result<&str, PageError> {
 }
 
 /// Stores the rule in `form` under `name`, and returns it as the API has saved it.
-async fn put_rule(visit: &Visit, name: &str, form: &Form) -> Result<Alert, PageError> {
+async fn put_rule(visit: &Visit, name: &str, form: &Form) -> Result<Widened<Alert, Notes>, PageError> {
     let json = form.to_json(visit)?;
 
     // The client requires a typed body. Replace it with the form's raw JSON, so that the API validates the input.
     let placeholder = AlertDefinition::default();
     let request = visit.api.put_alert(name, &placeholder).json(json);
-    Ok(visit.in_namespace(request).await?)
+    Ok(visit.in_namespace(request).decode_as().await?)
 }
 
 /// Returns the path of the page to show after saving `rule`. Its query parameter `done` selects the page's message.

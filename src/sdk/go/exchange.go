@@ -26,7 +26,7 @@ const (
 )
 
 // unscoped matches the routes that take no namespace. A test compares it with the OpenAPI document.
-var unscoped = regexp.MustCompile(`^(PUT /v1/namespaces/|POST /v1/clock/|` +
+var unscoped = regexp.MustCompile(`^((PUT|PATCH) /v1/namespaces/|POST /v1/clock/|` +
 	`\w+ /v1/(activity|audit|backup|cluster|default-quota|limits|reports|whoami)\b)`)
 
 // call is one API call, from its first attempt to its result.

@@ -44,6 +44,18 @@ func TestPuttingATaskThatWasReadKeepsItsDefinition(t *testing.T) {
 	equal(t, must(node.Client.GetTask(t.Context(), task.ID)).TaskSpec, read.TaskSpec)
 }
 
+func TestPuttingATimerThatWasReadKeepsItsDueTime(t *testing.T) {
+	node := xcrontest.Start(t)
+	must(node.Client.CreateTask(t.Context(), taskFor(t, node, succeed)))
+	node.Advance(20 * time.Minute)
+
+	read := must(node.Client.GetTask(t.Context(), "task"))
+	read.Name = "edited"
+	must(node.Client.PutTask(t.Context(), read.TaskSpec))
+
+	equal(t, must(node.Client.GetTask(t.Context(), "task")).NextDueAt, read.NextDueAt)
+}
+
 func TestAPutSetsAndRemovesAFixedDelay(t *testing.T) {
 	node := xcrontest.Start(t)
 	task := taskFor(t, node, succeed)

@@ -28,6 +28,9 @@ type TaskSpec struct {
 	Misfire      Object    `json:"misfire,omitzero"`
 	Needs        Object    `json:"needs,omitzero"`
 	Period       Object    `json:"period,omitzero"`
+
+	// readFrom is the id of the task from which GetTask has read this definition.
+	readFrom string
 }
 
 // Callback is the request that xcron sends for each run.

@@ -17,18 +17,28 @@ func (c *Client) CreateTask(ctx context.Context, task TaskSpec, options ...Reque
 }
 
 // PutTask creates the task with this ID, or replaces its whole definition.
+// If the definition comes from GetTask and has the same schedule, the task keeps its due time and does not run again.
 func (c *Client) PutTask(ctx context.Context, task TaskSpec, options ...RequestOption) (*WriteResult, error) {
 	// The API takes the id only in the path.
 	path := taskPath(task.ID)
 	task.ID = ""
 
 	options = append([]RequestOption{withHeader("Xcron-Known-Fields", knownFields)}, options...)
+	if task.readFrom != "" {
+		options = append(options, withHeader("Xcron-Read-From", task.readFrom))
+	}
 	return fetch[WriteResult](ctx, c, &call{method: http.MethodPut, path: path, body: task}, options)
 }
 
 // GetTask reads a task. If there is none, the error matches [ErrNotFound].
 func (c *Client) GetTask(ctx context.Context, id string, options ...RequestOption) (*Task, error) {
-	return fetch[Task](ctx, c, &call{method: http.MethodGet, path: taskPath(id)}, options)
+	task, err := fetch[Task](ctx, c, &call{method: http.MethodGet, path: taskPath(id)}, options)
+	if err != nil {
+		return nil, err
+	}
+
+	task.readFrom = id
+	return task, nil
 }
 
 // DeleteTask deletes a task. No callback starts after it has returned.

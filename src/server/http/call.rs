@@ -8,7 +8,8 @@ use crate::ApiState;
 use crate::auth::audit::recurring;
 use crate::auth::audit::trail::AuditedWrite;
 use crate::http::error::{ApiError, ErrorWording, read_error};
-use xcron_cluster::router::Consistency;
+use xcron_cluster::peer::BoxFuture;
+use xcron_cluster::router::{CallResult, Consistency};
 use xcron_core::intent::{self, Intent, Written};
 use xcron_core::task::TaskView;
 use xcron_fire::throttle::ITEMS_PER_CREATE;
@@ -63,13 +64,26 @@ pub(crate) async fn slowed_down(limit: Option<Duration>, pause: impl Future<Outp
 }
 
 /// Sends a write to its group. `key` is the client's idempotency key.
-pub(crate) async fn write(
+pub(crate) fn write(
     api: &ApiState,
     limit: Option<Duration>,
     key: Option<u128>,
     id: TaskId,
     intent: Intent,
     words: &ErrorWording,
+) -> impl Future<Output = Result<Written, ApiError>> {
+    write_with(api, limit, key, id, intent, words, |request| api.tasks.write(request))
+}
+
+/// Like [`write()`], but `send` takes the request to its group.
+pub(crate) async fn write_with<'a>(
+    api: &ApiState,
+    limit: Option<Duration>,
+    key: Option<u128>,
+    id: TaskId,
+    intent: Intent,
+    words: &ErrorWording,
+    send: impl FnOnce(intent::Request) -> BoxFuture<'a, CallResult<Written>>,
 ) -> Result<Written, ApiError> {
     if recurring::is_watched() && recurring::is_about_recurring_task(api, limit, &id, &intent).await {
         recurring::note(&id);
@@ -92,7 +106,7 @@ pub(crate) async fn write(
         {
             Box::pin(slowed_down(limit, tokio::time::sleep(wait))).await;
         }
-        api.tasks.write(request).await
+        send(request).await
     };
     let written = within(limit, pin!(write)).await;
     let written = written.ok_or_else(|| {

@@ -15,6 +15,7 @@ use crate::openapi::normalize::{Normalize, without_null};
 use crate::openapi::renamed;
 use crate::openapi::webhooks::webhooks;
 use crate::routes;
+use xcron_types::operations::BulkUpdate;
 use xcron_types::periods::Backfilled;
 use xcron_types::problem::{self, Code, Problem, Retry};
 use xcron_types::v1::TaskSpec;
@@ -76,6 +77,16 @@ impl Schemas {
         }
     }
 
+    /// Adds the action `update`, which the released types of a bulk request cannot have.
+    fn add_bulk_update(&mut self) {
+        let update = self.requests.subschema_for::<BulkUpdate>();
+        let schemas = self.requests.definitions_mut();
+        schemas["BulkRequest"]["properties"]["update"] = update.to_value();
+        if let Some(actions) = schemas["BulkAction"]["enum"].as_array_mut() {
+            actions.push(BulkUpdate::ACTION.into());
+        }
+    }
+
     /// A type that is both sent and received gets its request schema, which requires fewer fields, so clients have one type for it.
     #[inline]
     fn into_components(mut self) -> Map<String, Value> {
@@ -84,7 +95,20 @@ impl Schemas {
             widen::<xcron_types::periods::OfPeriod>(generator, &["ResultNotification"], &["period"]);
             widen::<Backfilled>(generator, &["BackfillResponse"], &["periods", "notes"]);
             widen::<Notes>(generator, &["BulkPreview", "Calendar", "RunTaskResponse"], &["notes"]);
+            widen::<Notes>(
+                generator,
+                &[
+                    "Alert",
+                    "Channel",
+                    "DefaultQuota",
+                    "Flow",
+                    "NamespaceStatus",
+                    "Operation",
+                ],
+                &["notes"],
+            );
         }
+        self.add_bulk_update();
         let mut all = self.responses.take_definitions(true);
         for (name, schema) in self.requests.take_definitions(true) {
             let fields = |schema: &Value| {

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 /// Each operation's id, and its call templates for Python, TypeScript and Rust. `@` stands for the path parameter, and
 /// `$` for the body. With an empty template, Python and TypeScript use the generic `request` method.
-pub(super) const CALLS: [[&str; 4]; 61] = [
+pub(super) const CALLS: [[&str; 4]; 66] = [
     ["postTask", "create_task($)", "tasks.create($)", "tasks().create($)"],
     ["getTask", "get_task(@)", "tasks.get(@)", "tasks().get(@)"],
     ["putTask", "put_task(@, $)", "tasks.put(@, $)", "tasks().put(@, $)"],
@@ -102,6 +102,8 @@ pub(super) const CALLS: [[&str; 4]; 61] = [
     ],
     ["testChannel", "test_channel(@)", "channels.test(@)", "test_channel(@)"],
     ["putAlert", "put_alert(@, $)", "alerts.put(@, $)", "put_alert(@, $)"],
+    ["patchChannel", "patch_channel(@, $)", "channels.patch(@, $)", ""],
+    ["patchAlert", "patch_alert(@, $)", "alerts.patch(@, $)", ""],
     ["listAlertMessages", "", "", "list_alert_messages(@)"],
     ["channels", "list_channels()", "channels.list()", "list_channels()"],
     ["getChannel", "get_channel(@)", "channels.get(@)", "get_channel(@)"],
@@ -115,6 +117,7 @@ pub(super) const CALLS: [[&str; 4]; 61] = [
     ["getAlert", "get_alert(@)", "alerts.get(@)", "get_alert(@)"],
     ["deleteAlert", "delete_alert(@)", "alerts.delete(@)", "delete_alert(@)"],
     ["putFlow", "put_flow(@, $)", "flows.put(@, $)", "put_flow(@, $)"],
+    ["patchFlow", "patch_flow(@, $)", "flows.patch(@, $)", ""],
     ["pauseFlow", "pause_flow(@, $)", "flows.pause(@, $)", "pause_flow(@, $)"],
     ["resumeFlow", "resume_flow(@)", "flows.resume(@)", "resume_flow(@)"],
     ["flows", "list_flows()", "flows.list()", "list_flows()"],
@@ -124,6 +127,8 @@ pub(super) const CALLS: [[&str; 4]; 61] = [
     ["tokens", "", "", "list_tokens()"],
     ["revokeToken", "", "", "revoke_token(@)"],
     ["putNamespace", "", "", "put_namespace(@, $)"],
+    ["patchNamespace", "", "", ""],
+    ["patchDefaultQuota", "", "", ""],
     ["getNamespace", "", "", "get_namespace(@)"],
     ["namespaces", "", "", "list_namespaces()"],
     ["putDefaultQuota", "", "", "put_default_quota($)"],

@@ -51,13 +51,13 @@ pub(super) const RESOURCES: [Resource; 12] = [
     resource(
         "alerts",
         "Alerts",
-        "putChannel testChannel putAlert listAlertMessages channels getChannel deleteChannel alerts getAlert deleteAlert",
+        "putChannel patchChannel testChannel putAlert patchAlert listAlertMessages channels getChannel deleteChannel alerts getAlert deleteAlert",
     ),
-    resource("flows", "Flows", "putFlow pauseFlow resumeFlow flows getFlow"),
+    resource("flows", "Flows", "putFlow patchFlow pauseFlow resumeFlow flows getFlow"),
     resource(
         "teams",
         "Tokens and quotas",
-        "postToken whoami tokens revokeToken putNamespace getNamespace namespaces putDefaultQuota getDefaultQuota limits audit",
+        "postToken whoami tokens revokeToken putNamespace patchNamespace getNamespace namespaces putDefaultQuota patchDefaultQuota getDefaultQuota limits audit",
     ),
     resource(
         "cluster",

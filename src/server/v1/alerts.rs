@@ -10,6 +10,7 @@ use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Json, Operation, Path, READS, Routes};
 use crate::v1::directory::{ResourceCaller, ResourceRequest};
+use crate::v1::merge_patch;
 use crate::v1::resource::{self, ApiResource, Name};
 use xcron_core::directory::resource::Resource;
 use xcron_core::features::alerts::channel::{notification, without_reply};
@@ -23,7 +24,9 @@ use xcron_types::tokens::Scope;
 
 #[inline]
 pub(crate) fn routes() -> Routes {
-    resource::routes::<Rule>([&LIST, &GET, &PUT, &DELETE]).route(&MESSAGES, messages)
+    resource::routes::<Rule>([&LIST, &GET, &PUT, &DELETE])
+        .route(&PATCH, resource::patch::<Rule>)
+        .route(&MESSAGES, messages)
 }
 
 static LIST: Operation = Operation {
@@ -51,6 +54,21 @@ static PUT: Operation = Operation {
         r#"{"channels":["ops"]}"#,
     ],
     ..Operation::put("/v1/alerts/{name}")
+};
+
+static PATCH: Operation = Operation {
+    id: "patchAlert",
+    summary: "Update an alert rule",
+    description: merge_patch::DESCRIPTION,
+    scope: Some(Scope::Operate),
+    problems: &[&[
+        Code::AlertNotFound,
+        Code::UnknownChannel,
+        Code::NameTaken,
+        Code::Unknown,
+    ]],
+    examples: &[r#"{"when":{"no_success_for":"26h"}}"#],
+    ..Operation::patch("/v1/alerts/{name}")
 };
 
 static DELETE: Operation = Operation {
@@ -175,6 +193,26 @@ fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceRequest) -> Result<
     Ok(())
 }
 
+/// Keeps an update from extending the `old` rule to the cluster, whoever sends it. Only an explicit `when.cluster` does
+/// that, and not for a rule that is marked as a team's.
+fn keep_cluster_excluded(rule: &mut Rule, old: &Rule, request: &ResourceRequest) -> Result<(), Invalid> {
+    if let Some(is_of_team) = old.option(RuleOption::OfTeam) {
+        if rule.option(RuleOption::Cluster) == Some(true) {
+            return Err(malformed(
+                "`when.cluster` cannot be added to a team's rule: create a rule of your own",
+            ));
+        }
+        rule.set_option(RuleOption::OfTeam, is_of_team);
+    }
+
+    // A team's rule for only some tasks has no mark, so any rule that has not covered the cluster may be a team's.
+    let namespace = request.caller.namespace.as_str();
+    if rule.option(RuleOption::Cluster).is_none() && rule.covers_cluster(namespace) && !old.covers_cluster(namespace) {
+        rule.set_option(RuleOption::Cluster, false);
+    }
+    Ok(())
+}
+
 impl ApiResource for Rule {
     const NAME: &'static str = "The alert rule's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "billing-failures";
@@ -206,7 +244,23 @@ impl ApiResource for Rule {
         if request.caller.is_limited_to_one_namespace() {
             exclude_cluster_alerts(&mut rule, request)?;
         }
+        if request.is_patch
+            && let Ok(old) = request.stored_resource()
+        {
+            keep_cluster_excluded(&mut rule, old, request)?;
+        }
         Ok(rule)
+    }
+
+    fn own_notes(&self, request: &ResourceRequest, _: &mut AlertRule) -> Vec<String> {
+        let namespace = request.caller.namespace.as_str();
+        let covered_cluster = request
+            .stored_resource::<Self>()
+            .is_ok_and(|old| old.covers_cluster(namespace));
+        if covered_cluster && !self.covers_cluster(namespace) {
+            return vec!["After this write, the rule no longer reports the cluster's problems.".to_owned()];
+        }
+        Vec::new()
     }
 
     async fn after_write(&self, request: &ResourceRequest, response: &mut AlertRule) -> Result<(), ApiError> {

@@ -1,18 +1,21 @@
-//! `POST /v1/tasks:bulk`: pauses, resumes, deletes or runs every task that matches a filter.
+//! `POST /v1/tasks:bulk`: pauses, resumes, deletes, runs or updates every task that matches a filter.
 //!
 //! A dry run counts the tasks and returns a token. A request with that token starts an operation (`server/operations.rs`), which
 //! works through the pages of the list.
 
-use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
+use futures_util::{FutureExt, TryStreamExt, stream};
 use hyper::StatusCode;
 use hyper::header::{HeaderValue, LOCATION};
 use sha2::{Digest, Sha256};
+use update::Updater;
 
+use crate::auth::access::Caller;
 use crate::auth::audit::AuditedAction;
 use crate::auth::audit::recurring::RecurringTrail;
 use crate::auth::audit::trail::{self, Trail};
@@ -26,24 +29,30 @@ use crate::v1::actions::pause_intent;
 use crate::v1::list::Matching;
 use crate::v1::writes::{error_wording, location};
 use crate::{ApiState, Shared};
-use xcron_cluster::router::Failed;
+use xcron_cluster::router::{Consistency, Failed, NotDone};
 use xcron_core::features::undelete::bulk_delete_key;
 use xcron_core::intent::{self, Condition, Intent, Rejection};
+use xcron_core::quota::Exceeded;
 use xcron_core::task::TaskView;
-use xcron_types::id::Namespace;
-use xcron_types::json::{self, Invalid, malformed, must_be, one_of};
+use xcron_types::id::{FireId, Namespace, TaskId};
+use xcron_types::json::{self, Invalid, JsonMembers, malformed, must_be, one_of};
 use xcron_types::limits::{BULK_CONFIRM_MS, CLOCK_OFFSET_MS_MAX};
-use xcron_types::operations::{self, BulkAction, BulkPreview, BulkRequest, OperationError, OperationStatus};
+use xcron_types::operations::{
+    self, BulkAction, BulkPreview, BulkRequest, BulkUpdate, OperationError, OperationStatus,
+};
 use xcron_types::problem::Code;
 use xcron_types::tasks::PauseRequest;
 use xcron_types::widened::{Notes, Widened};
 
 mod filter;
+mod update;
 
 /// A dry run ends after this time, even if there are more tasks.
 const COUNT_TIME: Duration = Duration::from_secs(1);
 const CLOCKS_APART_MS: u64 = 2 * CLOCK_OFFSET_MS_MAX;
 const SAMPLES: usize = 10;
+/// How many pages of tasks an update writes at once. A page is from one group, and waits for that group's disks.
+const UPDATED_PAGES_AT_ONCE: usize = 16;
 /// How often an operation retries after a temporary failure, and the pause before each retry.
 const TRIES_MAX: u32 = 60;
 const TRY_PAUSE: Duration = Duration::from_secs(1);
@@ -57,11 +66,14 @@ pub(super) fn routes() -> Routes {
 
 static BULK: Operation = Operation {
     id: "bulk",
-    summary: "Pause, resume, delete or run all matching tasks",
+    summary: "Pause, resume, delete, run or update all matching tasks",
     description: "Send the request with `dry_run` first: the response (200) counts the matching tasks. Then send it again with \
                   that response's `confirm`, which starts an operation (202).",
-    problems: &[&[Code::OtherNamespace]],
-    examples: &[r#"{"filter":{"label":"team=billing"},"action":"pause","dry_run":true}"#],
+    problems: &[&[Code::OtherNamespace, Code::BadUrl, Code::NoPublicUrl]],
+    examples: &[
+        r#"{"filter":{"label":"team=billing"},"action":"pause","dry_run":true}"#,
+        r#"{"filter":{},"action":"update","update":{"from":"https://old.example","to":"https://new.example"},"dry_run":true}"#,
+    ],
     ..Operation::post("/v1/tasks:bulk")
 };
 
@@ -72,18 +84,65 @@ struct Order {
     query: String,
     /// The filter as the client wrote it.
     filter: json::RawJson,
-    action: BulkAction,
-    intent: Intent,
+    action: Action,
+}
+
+/// What an operation does to each task.
+enum Action {
+    /// Every task gets the same write.
+    Uniform(BulkAction, Box<Intent>),
+    Update(Box<Updater>),
+}
+
+impl Action {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Uniform(action, _) => action.name(),
+            Self::Update(_) => BulkUpdate::ACTION,
+        }
+    }
+
+    /// The write for one task, or `None` if the task is left out.
+    fn intent_for(&self, view: &TaskView, now_ms: u64) -> Result<Option<Intent>, Invalid> {
+        match self {
+            Self::Uniform(_, intent) => Ok(Some(Intent::clone(intent))),
+            Self::Update(updater) => updater.intent_for(view, now_ms),
+        }
+    }
+
+    fn notes(&self) -> Vec<String> {
+        match self {
+            Self::Uniform(..) => Vec::new(),
+            Self::Update(updater) => updater.notes(),
+        }
+    }
+}
+
+/// Parses the body. It has an update exactly if its action is `update`, which [`BulkRequest`] cannot express.
+fn parse(body: &[u8]) -> Result<(BulkRequest<json::RawJson>, Option<BulkUpdate>), Invalid> {
+    let mut members = JsonMembers::parse(body)?;
+    let is_update = members
+        .get("action")
+        .is_some_and(|name| name.get().trim_matches('"') == BulkUpdate::ACTION);
+    let update = match members.get("update") {
+        Some(update) if is_update => Some(json::parse(update.get().as_bytes())?),
+        None if !is_update => None,
+        _ => return Err(malformed("`update` and the action \"update\" require each other")),
+    };
+
+    members.0.retain(|(name, _)| name != "update");
+    Ok((json::from_members(members)?, update))
 }
 
 async fn bulk(
     State(api): Shared,
     context: Context,
     _: NoConditions,
+    caller: Caller,
     namespace: Namespace,
     body: JsonBytes<BulkRequest>,
-) -> Result<Either<Json<Widened<BulkPreview, Notes>>, StartedOperation>, ApiError> {
-    let mut request: BulkRequest<json::RawJson> = json::parse(&body.bytes)?;
+) -> Result<Either<Json<Widened<BulkPreview<String>, Notes>>, StartedOperation>, ApiError> {
+    let (mut request, update) = parse(&body.bytes)?;
     drop(body);
     let confirm = match (request.dry_run, request.confirm.take()) {
         (Some(true), _) => None,
@@ -94,18 +153,30 @@ async fn bulk(
             return Err(malformed(message).into());
         }
     };
-    let (query, filter) = filter::parse(&request.filter, &namespace)?;
+    let (query, mut filter) = filter::parse(&request.filter, &namespace)?;
+    let action = match update {
+        Some(update) => {
+            refuse_pause_options(&request)?;
+            Action::Update(Box::new(
+                Updater::new(&api, &caller, &namespace, &update, &mut filter).await?,
+            ))
+        }
+        None => Action::Uniform(request.action, Box::new(intent_of(&request)?)),
+    };
     let order = Order {
         namespace: namespace.clone(),
         query,
-        action: request.action,
-        intent: intent_of(&request)?,
+        action,
         filter: request.filter,
     };
     let matching = Matching::new(namespace, filter)?;
     let mut audited = AuditedAction {
         action: Some(order.action.name()),
         filter: Some(order.query.clone()),
+        what: match &order.action {
+            Action::Update(updater) => Some(updater.summary().into()),
+            Action::Uniform(..) => None,
+        },
         ..AuditedAction::default()
     };
     let (response, success) = match confirm {
@@ -127,15 +198,28 @@ async fn bulk(
 
 /// The write for each task.
 fn intent_of<F>(request: &BulkRequest<F>) -> Result<Intent, Invalid> {
+    refuse_pause_options(request)?;
+
     let (until, note) = (request.until, request.note.clone());
     match request.action {
         BulkAction::Pause => pause_intent(PauseRequest { until, note }),
-        BulkAction::Unknown => Err(must_be("action", one_of(&BulkAction::ALL.map(|(name, _)| name)))),
-        _ if until.is_some() => Err(malformed("`until` is only allowed with the action \"pause\"")),
-        _ if note.is_some() => Err(malformed("`note` is only allowed with the action \"pause\"")),
+        BulkAction::Unknown => {
+            let mut names = BulkAction::ALL.map(|(name, _)| name).to_vec();
+            names.push(BulkUpdate::ACTION);
+            Err(must_be("action", one_of(&names)))
+        }
         BulkAction::Resume => Ok(Intent::Resume),
         BulkAction::Delete => Ok(Intent::Delete(Condition::None)),
         BulkAction::Run => Ok(Intent::Run),
+    }
+}
+
+fn refuse_pause_options<F>(request: &BulkRequest<F>) -> Result<(), Invalid> {
+    match request.action {
+        BulkAction::Pause => Ok(()),
+        _ if request.until.is_some() => Err(malformed("`until` is only allowed with the action \"pause\"")),
+        _ if request.note.is_some() => Err(malformed("`note` is only allowed with the action \"pause\"")),
+        _ => Ok(()),
     }
 }
 
@@ -144,11 +228,15 @@ async fn preview(
     api: &ApiState,
     order: &Order,
     mut matching: Matching,
-) -> Result<Json<Widened<BulkPreview, Notes>>, ApiError> {
+) -> Result<Json<Widened<BulkPreview<String>, Notes>>, ApiError> {
     let began = api.clock.monotonic();
     let (mut count, mut samples, mut newest_ms) = (0, Vec::new(), 0);
     let mut has_waiting_run = false;
-    while let Some(tasks) = matching.next(api).await? {
+    while let Some(mut tasks) = matching.next(api).await? {
+        // A task that will be refused counts too, so that nobody takes an unfinished update for a finished one.
+        let now_ms = api.clock.wall_ms();
+        tasks.retain(|view| !matches!(order.action.intent_for(view, now_ms), Ok(None)));
+
         has_waiting_run |= tasks
             .iter()
             .any(|view| view.state.ledger.is_none() && view.state.retrying().next().is_some());
@@ -159,20 +247,21 @@ async fn preview(
         if api.clock.monotonic().saturating_sub(began) >= COUNT_TIME {
             break;
         }
+        tokio::task::yield_now().await;
     }
     // Every counted task is older than the dry run, even if a node with a faster clock has accepted it.
     let now_ms = api.clock.wall_ms();
     let counted_ms = newest_ms.clamp(now_ms, now_ms + CLOCKS_APART_MS);
     let preview = BulkPreview {
-        action: order.action,
+        action: order.action.name().to_owned(),
         count,
         more: !matching.is_over(),
         samples,
         confirm: order.token(api.cluster.id(), counted_ms),
     };
 
-    let mut notes = Vec::new();
-    if order.action == BulkAction::Run && (has_waiting_run || preview.more) {
+    let mut notes = order.action.notes();
+    if matches!(order.action, Action::Uniform(BulkAction::Run, _)) && (has_waiting_run || preview.more) {
         notes.push(SECOND_RUN_WARNING.to_owned());
     }
     Ok(Json(Widened::new(preview, Notes { notes })))
@@ -181,7 +270,10 @@ async fn preview(
 impl Order {
     /// The token that confirms this order. It is checked, not secret: it guards against a wrong filter, not against people.
     fn token(&self, cluster: u128, issued_ms: u64) -> String {
-        let text = format!("{cluster:x} {} {} {issued_ms}", self.action.name(), self.query);
+        let mut text = format!("{cluster:x} {} {} {issued_ms}", self.action.name(), self.query);
+        if let Action::Update(updater) = &self.action {
+            text += &updater.json;
+        }
         let digest = Sha256::digest(text.as_bytes());
         let half: [u8; 8] = digest[..8].try_into().expect("a digest has 32 bytes");
         format!("{issued_ms:x}-{:016x}", u64::from_be_bytes(half))
@@ -202,11 +294,11 @@ impl Order {
 }
 
 /// A new operation, and its path.
-struct StartedOperation(operations::Operation, String);
+struct StartedOperation(operations::Operation<String>, String);
 
 impl Output for StartedOperation {
     fn describe(signature: &mut Signature) {
-        Accepted::<operations::Operation>::describe(signature);
+        Accepted::<operations::Operation<String>>::describe(signature);
         signature.response_header("Location", "The path of the operation.");
     }
 
@@ -233,14 +325,13 @@ fn start(
     let path = location("operations", &id.to_string(), order.namespace.as_str());
     let operation = api
         .operations
-        .begin(id, order.action, order.namespace, order.filter, now_ms);
+        .begin(id, order.action.name(), order.namespace, order.filter, now_ms);
     let operation = operation
         .map_err(|too_many| ApiError::new(Code::TooManyRequests, too_many.to_string()).retry_after(RETRY_AFTER_MS))?;
     let work = Work {
         api: api.clone(),
         operation: operation.clone(),
         action: order.action,
-        intent: order.intent,
         token: token.to_owned(),
         counted_ms,
         recurring_trail: RecurringTrail::current(),
@@ -275,8 +366,7 @@ fn ended(begun: AuditedAction, operation: &Job) -> AuditedAction {
 struct Work {
     api: Arc<ApiState>,
     operation: Arc<Job>,
-    action: BulkAction,
-    intent: Intent,
+    action: Action,
     /// The client's confirmation. A write has the same key each time the same token is sent, so it is done once.
     token: String,
     /// The time of the dry run. Nobody has confirmed anything for tasks that were created later.
@@ -285,89 +375,158 @@ struct Work {
 }
 
 impl Work {
-    async fn run(&self, mut matching: Matching) -> (OperationStatus, Option<String>) {
-        let mut tries = 0;
-        loop {
-            match matching.next(&self.api).await {
-                Ok(None) => return (OperationStatus::Done, None),
-                Ok(Some(tasks)) => {
-                    tries = 0;
-                    self.act(&tasks).await;
-                }
-                Err(error) if tries == TRIES_MAX => return (OperationStatus::Failed, Some(error.message)),
-                Err(_) => {
-                    tries += 1;
-                    tokio::time::sleep(TRY_PAUSE).await;
-                }
-            }
+    async fn run(&self, matching: Matching) -> (OperationStatus, Option<String>) {
+        let pages_at_once = match self.action {
+            Action::Uniform(..) => 1,
+            Action::Update(_) => UPDATED_PAGES_AT_ONCE,
+        };
+        let pages = stream::try_unfold(matching, |matching| self.next_page(matching));
+        let result = pages.try_for_each_concurrent(pages_at_once, |tasks| self.act(tasks).map(Ok));
+
+        match result.await {
+            Ok(()) => (OperationStatus::Done, None),
+            Err(error) => (OperationStatus::Failed, Some(error.message)),
         }
     }
 
-    /// Applies the action to these tasks, and retries temporary failures.
-    async fn act(&self, tasks: &[TaskView]) {
-        let received_ms = self.api.clock.wall_ms();
-        // A task from a clock that was far ahead is not new.
-        let later_ms = self.counted_ms + 1..=received_ms + CLOCKS_APART_MS;
-        let counted = tasks.iter().filter(|view| !later_ms.contains(&view.task.created_ms));
-        let mut requests: Vec<_> = counted.map(|view| self.request(view, received_ms)).collect();
+    /// Reads the next tasks, and retries temporary failures.
+    async fn next_page(&self, mut matching: Matching) -> Result<Option<(Vec<TaskView>, Matching)>, ApiError> {
+        // A group on this node responds without yielding.
+        tokio::task::yield_now().await;
 
-        let recurring = tasks.iter().filter(|view| view.state.is_recurring());
-        let recurring: BTreeSet<_> = recurring.map(|view| view.task.id.key()).collect();
-
-        for tries in 0.. {
-            let results = self.api.tasks.write_all(&requests).await;
-            let (mut done, mut refused, mut left) = (0, Vec::new(), Vec::new());
-            for (request, result) in requests.into_iter().zip(results) {
-                match result {
-                    Ok(_) => {
-                        done += 1;
-                        if let Some(trail) = &self.recurring_trail
-                            && recurring.contains(&request.id.key())
-                        {
-                            trail.record(self.action.name(), &request.id, trail::DONE);
-                        }
-                    }
-                    // It was deleted meanwhile.
-                    Err(Failed::Rejected(Rejection::NotFound)) => {}
-                    Err(Failed::NotDone(_) | Failed::Unknown) if tries < TRIES_MAX => left.push(request),
-                    Err(failed) => refused.push(error(&request, failed)),
-                }
+        let mut tries = 0;
+        loop {
+            match matching.next(&self.api).await {
+                Ok(page) => return Ok(page.map(|tasks| (tasks, matching))),
+                Err(error) if tries == TRIES_MAX => return Err(error),
+                Err(_) => tries += 1,
             }
-            self.operation.add(done, refused);
-            if left.is_empty() {
-                return;
-            }
-            requests = left;
             tokio::time::sleep(TRY_PAUSE).await;
         }
     }
 
-    fn request(&self, view: &TaskView, received_ms: u64) -> intent::Request {
-        let key = key_of(&Sha256::digest(format!("{} {}", self.token, view.task.id)));
-        intent::Request {
-            id: view.task.id.clone(),
-            key: if matches!(self.intent, Intent::Delete(_)) {
-                bulk_delete_key(key)
-            } else {
-                key
-            },
-            received_ms,
-            intent: self.intent.clone(),
+    /// Applies the action to these tasks, and retries temporary failures.
+    async fn act(&self, tasks: Vec<TaskView>) {
+        let mut left: Vec<_> = tasks.into_iter().filter_map(|view| self.plan(view)).collect();
+        for tries in 0.. {
+            self.operation.set_notes(self.action.notes());
+            if left.is_empty() {
+                return;
+            }
+            if tries > 0 {
+                tokio::time::sleep(TRY_PAUSE).await;
+            }
+            left = self.write(left, tries < TRIES_MAX).await;
         }
+    }
+
+    /// Sends each write once, and returns those that must be sent next.
+    async fn write(
+        &self,
+        writes: Vec<(intent::Request, FollowUp)>,
+        may_retry: bool,
+    ) -> Vec<(intent::Request, FollowUp)> {
+        let (requests, follow_ups): (Vec<_>, Vec<_>) = writes.into_iter().unzip();
+        let results = self.api.tasks.write_all(&requests).await;
+
+        let mut left = Vec::new();
+        for ((request, follow_up), result) in requests.into_iter().zip(follow_ups).zip(results) {
+            match result {
+                // The task is already counted, and its run may have ended meanwhile.
+                Ok(_) | Err(Failed::Rejected(_)) if matches!(request.intent, Intent::Redrive(_)) => {}
+                Ok(_) => {
+                    self.operation.add(1, None);
+                    if follow_up.is_audited
+                        && let Some(trail) = &self.recurring_trail
+                    {
+                        trail.record(self.action.name(), &request.id, trail::DONE);
+                    }
+                    for run in follow_up.runs_to_wake {
+                        left.push((
+                            self.request(request.id.clone(), Intent::Redrive(run)),
+                            FollowUp::default(),
+                        ));
+                    }
+                }
+                // It was deleted meanwhile.
+                Err(Failed::Rejected(Rejection::NotFound | Rejection::Deleted | Rejection::Reserved { .. })) => {}
+                // An update must start from the edit that someone else has made meanwhile.
+                Err(Failed::Rejected(Rejection::Outdated { .. })) if may_retry => {
+                    match self.api.tasks.read(request.id.clone(), Consistency::Linearizable).await {
+                        Ok(view) => left.extend(self.plan(view)),
+                        Err(_) => left.push((request, follow_up)),
+                    }
+                }
+                Err(failed @ Failed::NotDone(NotDone::Quota(Exceeded::TaskBytes { .. }))) => {
+                    self.refuse(&request.id, failed)
+                }
+                Err(Failed::NotDone(_) | Failed::Unknown) if may_retry => left.push((request, follow_up)),
+                Err(failed) => self.refuse(&request.id, failed),
+            }
+        }
+        left
+    }
+
+    /// Builds the write for one task, unless the task is left out or refused.
+    fn plan(&self, view: TaskView) -> Option<(intent::Request, FollowUp)> {
+        // A task from a clock that was far ahead is not new.
+        let now_ms = self.api.clock.wall_ms();
+        if (self.counted_ms + 1..=now_ms + CLOCKS_APART_MS).contains(&view.task.created_ms) {
+            return None;
+        }
+
+        let intent = match self.action.intent_for(&view, now_ms) {
+            Ok(intent) => intent?,
+            Err(invalid) => {
+                self.refuse(&view.task.id, Failed::Rejected(Rejection::Invalid(invalid)));
+                return None;
+            }
+        };
+        let follow_up = FollowUp {
+            is_audited: view.state.is_recurring(),
+            runs_to_wake: update::runs_to_wake(&view, &intent, now_ms),
+        };
+        Some((self.request(view.task.id, intent), follow_up))
+    }
+
+    fn request(&self, id: TaskId, intent: Intent) -> intent::Request {
+        let key_for = |subject: &dyn Display| key_of(&Sha256::digest(format!("{} {subject}", self.token)));
+        let key = match &intent {
+            Intent::Delete(_) => bulk_delete_key(key_for(&id)),
+            Intent::Redrive(run) => key_for(run),
+            _ => key_for(&id),
+        };
+        intent::Request {
+            id,
+            key,
+            received_ms: self.api.clock.wall_ms(),
+            intent,
+        }
+    }
+
+    fn refuse(&self, id: &TaskId, failed: Failed) {
+        let done = match self.action {
+            Action::Uniform(BulkAction::Pause, _) => "paused",
+            Action::Uniform(BulkAction::Resume, _) => "resumed",
+            Action::Uniform(BulkAction::Delete, _) => "deleted",
+            Action::Uniform(..) => "run",
+            Action::Update(_) => "updated",
+        };
+        let error = error_wording(done).error(failed);
+        self.operation.add(
+            0,
+            Some(OperationError {
+                id: id.id().to_owned(),
+                code: error.code,
+                detail: error.message,
+            }),
+        );
     }
 }
 
-fn error(request: &intent::Request, failed: Failed) -> OperationError {
-    let done = match request.intent {
-        Intent::Pause { .. } => "paused",
-        Intent::Resume => "resumed",
-        Intent::Delete(_) => "deleted",
-        _ => "run",
-    };
-    let error = error_wording(done).error(failed);
-    OperationError {
-        id: request.id.id().to_owned(),
-        code: error.code,
-        detail: error.message,
-    }
+/// What remains to be done for a task once its write has succeeded.
+#[derive(Default)]
+struct FollowUp {
+    is_audited: bool,
+    runs_to_wake: Vec<FireId>,
 }

@@ -152,6 +152,10 @@ impl ApiResource for xcron_schedule::Calendar {
         Ok(())
     }
 
+    fn own_notes(&self, _: &ResourceRequest, response: &mut Self::Response) -> Vec<String> {
+        std::mem::take(&mut response.fields.notes)
+    }
+
     /// Sends the newly written calendar to the Raft groups. If its dates have changed, also adds notes on the affected
     /// tasks to the response, as a dry run does, and waits until the new dates take effect.
     async fn after_write(&self, request: &ResourceRequest, response: &mut Self::Response) -> Result<(), ApiError> {

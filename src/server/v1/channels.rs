@@ -11,6 +11,7 @@ use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{random_key, within};
 use crate::http::{ApiError, Json, JsonBytes, Operation, Path, Routes, WithExtension};
 use crate::v1::directory::{ResourceCaller, ResourceRequest};
+use crate::v1::merge_patch;
 use crate::v1::resource::{self, ApiResource, Name};
 use crate::{ApiState, Shared};
 use xcron_core::directory::resource::Resource;
@@ -19,6 +20,7 @@ use xcron_core::features::alerts::message::{AlertMessage, EventDigest};
 use xcron_core::features::alerts::rows::Delivery;
 use xcron_core::flow::flow_key;
 use xcron_core::form::channel::read;
+use xcron_core::form::side_effects::NEW_CHANNEL_SECRET;
 use xcron_outbound::channels::Messenger;
 use xcron_storage::header_keys::HeaderKeys;
 use xcron_types::alerts::{Channel, ChannelDefinition, ChannelFailure, ChannelTest};
@@ -42,7 +44,9 @@ pub struct ChannelParts {
 
 #[inline]
 pub(crate) fn routes() -> Routes {
-    resource::routes::<channel::Channel>([&LIST, &GET, &PUT, &DELETE]).route(&TEST, test)
+    resource::routes::<channel::Channel>([&LIST, &GET, &PUT, &DELETE])
+        .route(&PATCH, resource::patch::<channel::Channel>)
+        .route(&TEST, test)
 }
 
 static LIST: Operation = Operation {
@@ -72,6 +76,16 @@ static PUT: Operation = Operation {
         r#"{"kind":"email","url":"smtp://mail.example:587","from":"xcron@example.com","to":["ops@example.com"],"username":"xcron","password":"XXXX"}"#,
     ],
     ..Operation::put("/v1/channels/{name}")
+};
+
+static PATCH: Operation = Operation {
+    id: "patchChannel",
+    summary: "Update a channel",
+    description: merge_patch::DESCRIPTION,
+    scope: Some(Scope::Operate),
+    problems: &[&[Code::ChannelNotFound, Code::BadUrl, Code::NameTaken, Code::Unknown]],
+    examples: &[r#"{"url":"https://hooks.slack.com/services/T000/B000/YYYY"}"#],
+    ..Operation::patch("/v1/channels/{name}")
 };
 
 static DELETE: Operation = Operation {
@@ -220,6 +234,16 @@ impl ApiResource for channel::Channel {
     async fn add_dry_run_effects(&self, request: &ResourceRequest, response: &mut Channel) -> Result<(), ApiError> {
         response.changed = Some(decrypted(request, request.stored_resource().ok()) != decrypted(request, Some(self)));
         Ok(())
+    }
+
+    fn own_notes(&self, request: &ResourceRequest, _: &mut Channel) -> Vec<String> {
+        let old = decrypted(request, request.stored_resource().ok());
+        match (old, decrypted(request, Some(self))) {
+            (Some(old), Some(new)) if old.url != new.url || old.secret != new.secret => {
+                vec![NEW_CHANNEL_SECRET.to_owned()]
+            }
+            _ => Vec::new(),
+        }
     }
 
     fn audit_change(&self) -> Change {

@@ -8,9 +8,10 @@ use crate::auth::access::Caller;
 use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::within;
 use crate::http::{ApiError, Incoming, Input, Signature};
-use xcron_cluster::router::{Failed, NotDone};
+use xcron_cluster::router::{CallResult, Failed, NotDone};
 use xcron_core::directory::{Conflict, Denied, Directory, Edit};
 use xcron_core::flow::flow_key;
+use xcron_core::intent::Rejection;
 use xcron_core::release::Feature;
 use xcron_types::id::{GroupId, Namespace, TaskId};
 use xcron_types::problem::Code;
@@ -73,6 +74,7 @@ impl ResourceCaller {
             caller: self.clone(),
             directory,
             name,
+            is_patch: false,
         }
     }
 }
@@ -84,6 +86,8 @@ pub(crate) struct ResourceRequest {
     /// As it was before the request.
     pub(crate) directory: Arc<Directory>,
     pub(crate) name: String,
+    /// Whether the new definition is computed from `directory`, so that the write must fail if that is outdated.
+    pub(crate) is_patch: bool,
 }
 
 impl ResourceRequest {
@@ -97,6 +101,15 @@ impl ResourceRequest {
     pub(crate) async fn for_write(api: Arc<ApiState>, caller: ResourceCaller, name: String) -> Result<Self, ApiError> {
         let directory = newest(&api, caller.timeout).await?;
         Ok(caller.call(directory, api, name))
+    }
+
+    /// Like [`Self::for_write`], for a write that changes only some fields.
+    pub(crate) async fn for_patch(api: &Arc<ApiState>, caller: &ResourceCaller, name: &str) -> Result<Self, ApiError> {
+        let request = Self::for_write(api.clone(), caller.clone(), name.to_owned()).await?;
+        Ok(Self {
+            is_patch: true,
+            ..request
+        })
     }
 
     /// The key under which the directory stores the requested resource. It combines the namespace and the name.
@@ -167,14 +180,12 @@ impl ResourceRequest {
         let raced = "the change conflicts with another one that was made at the same time; repeat it to learn why";
         // Only the number of flows is not checked above.
         let conflict = self.directory.edited(&edit).map_or(TOO_MANY_FLOWS, |_| raced);
-        edit_for(
-            &self.api,
-            self.caller.token_namespace.as_ref(),
-            self.caller.timeout,
-            edit,
-            conflict,
-        )
-        .await
+        let team = self.caller.token_namespace.as_ref();
+        if self.is_patch {
+            let editing = self.api.directory.edit_if_unchanged(team, edit, &self.directory);
+            return edit_result(within(self.caller.timeout, editing).await, conflict);
+        }
+        edit_for(&self.api, team, self.caller.timeout, edit, conflict).await
     }
 }
 
@@ -197,10 +208,16 @@ pub(crate) async fn edit_for(
             None => api.directory.edit(wanted).await.map(Ok),
         }
     });
-    Err(match edited.await.unwrap_or(Err(Failed::Unknown)) {
+    edit_result(edited.await, conflict)
+}
+
+/// Words the result of an edit, which is `None` after a timeout.
+pub(crate) fn edit_result(edited: Option<CallResult<Result<(), Denied>>>, conflict: &str) -> Result<(), ApiError> {
+    Err(match edited.unwrap_or(Err(Failed::Unknown)) {
         Ok(Ok(())) => return Ok(()),
         Ok(Err(denied @ Denied::NotOwn)) => ApiError::new(Code::TokenNotFound, denied.to_string()),
         Ok(Err(denied)) => ApiError::new(Code::NameTaken, denied.to_string()),
+        Err(Failed::Rejected(Rejection::Outdated { .. })) => ApiError::new(Code::Outdated, "another change came first"),
         Err(Failed::Rejected(_)) => ApiError::new(Code::NameTaken, conflict),
         Err(Failed::Unknown) => ApiError::new(
             Code::Unknown,

@@ -9,11 +9,13 @@ use crate::Shared;
 use crate::auth::audit::Change;
 use crate::http::{ApiError, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes, WithExtension};
 use crate::v1::directory::{ResourceCaller, ResourceRequest, known};
+use crate::v1::merge_patch::{self, MergePatch};
 use crate::v1::resource::List;
 use xcron_core::activity::{self, FLOW_RATE_SECS};
 use xcron_core::directory::resource::Resource;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::{self, flow_key, is_timers_flow, parts_of};
+use xcron_core::form::side_effects;
 use xcron_core::release::Feature;
 use xcron_core::target::bare_target;
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, FlowPause, FlowWriteQuery, PauseFlow};
@@ -25,8 +27,10 @@ use xcron_types::problem::Code;
 use xcron_types::resources::{Owned, ResourceQuery};
 use xcron_types::tasks::EmptyRequest;
 use xcron_types::tokens::Scope;
+use xcron_types::widened::{Notes, Widened};
 
 type Shown = Owned<MeasuredFlow>;
+type WriteResult = Result<WithExtension<Json<Widened<Shown, Notes>>, Change>, ApiError>;
 
 const EDITS: &[Code] = &[Code::NameTaken, Code::Unknown];
 
@@ -36,6 +40,7 @@ pub(crate) fn routes() -> Routes {
         .route(&LIST, list)
         .route(&GET, get)
         .route(&PUT, put)
+        .route(&PATCH, patch)
         .route(&PAUSE, pause)
         .route(&RESUME, resume)
 }
@@ -129,11 +134,52 @@ async fn put(
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     QueryFirst(write): QueryFirst<ResourceQuery>,
     Json(limits): Json<FlowLimits>,
-) -> Result<WithExtension<Json<Shown>, Change>, ApiError> {
+) -> WriteResult {
+    let call = ResourceRequest::for_write(api, caller, name).await?;
+    set_limits(call, (query, write), limits).await
+}
+
+static PATCH: Operation = Operation {
+    id: "patchFlow",
+    summary: "Update some of a flow's limits",
+    description: merge_patch::DESCRIPTION,
+    scope: Some(Scope::Operate),
+    problems: &[EDITS],
+    examples: &[r#"{"concurrency":20}"#],
+    ..Operation::patch("/v1/flows/{name}")
+};
+
+async fn patch(
+    State(api): Shared,
+    Path(FlowName(name)): Path<FlowName>,
+    caller: ResourceCaller,
+    QueryFirst(write): QueryFirst<ResourceQuery>,
+    body: JsonBytes<MergePatch>,
+) -> WriteResult {
+    merge_patch::retry_if_outdated(|| async {
+        let call = ResourceRequest::for_patch(&api, &caller, &name).await?;
+        let limits = merge_patch::apply(&body, &stored_limits(&call))?;
+        set_limits(call, (FlowWriteQuery::default(), write.clone()), limits).await
+    })
+    .await
+}
+
+fn stored_limits(call: &ResourceRequest) -> FlowLimits {
+    let stored = call.directory.flows.get(&call.resource_key());
+    stored.map(Resource::show).unwrap_or_default()
+}
+
+async fn set_limits(
+    call: ResourceRequest,
+    queries: (FlowWriteQuery, ResourceQuery),
+    limits: FlowLimits,
+) -> WriteResult {
     let new = flow::FlowLimits::read(limits.clone(), 0)?;
-    let call = caller.call(known(&api)?, api, name);
-    let changed = edit(call, (query, write), |key| new.put(key, 0)).await?;
-    Ok(WithExtension(changed, Some(Change::of("limits", &limits))))
+    let notes = side_effects::of_limits(&stored_limits(&call), &limits);
+
+    let Json(changed) = edit(call, queries, |key| new.put(key, 0)).await?;
+    let body = Widened::new(changed, Notes { notes });
+    Ok(WithExtension(Json(body), Some(Change::of("limits", &limits))))
 }
 
 static PAUSE: Operation = Operation {

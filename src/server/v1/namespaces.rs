@@ -4,17 +4,22 @@ use std::collections::BTreeSet;
 
 use axum::extract::State;
 use futures_util::future::join_all;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::auth::audit::Change;
 use crate::auth::url_visibility::UrlVisibility;
-use crate::http::{ApiError, Context, Json, Operation, Path, PathParameter, Routes, WithExtension};
+use crate::http::call::within;
+use crate::http::{ApiError, Context, Json, JsonBytes, Operation, Path, PathParameter, Query, Routes, WithExtension};
 use crate::v1::channels::redacted_for;
-use crate::v1::directory::{edit_for, known};
+use crate::v1::directory::{edit_for, edit_result, known, newest};
+use crate::v1::merge_patch::{self, MergePatch};
 use crate::{ApiState, Shared};
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::features::alerts::rows::Delivery;
 use xcron_core::features::calendars::expiry_warning;
 use xcron_core::flow::parts_of;
+use xcron_core::form::side_effects;
 use xcron_core::quota::FullQuota;
 use xcron_schedule::Calendar;
 use xcron_types::id::Namespace;
@@ -23,6 +28,7 @@ use xcron_types::measured::{MeasuredNamespace, MeasuredNamespaces};
 use xcron_types::namespaces::{DefaultQuota, NamespaceStatus, Quota, SetQuota};
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
+use xcron_types::widened::{Notes, Widened};
 
 #[inline]
 pub(crate) fn routes() -> Routes {
@@ -30,8 +36,10 @@ pub(crate) fn routes() -> Routes {
         .route(&LIST, list)
         .route(&GET, get)
         .route(&PUT, put)
+        .route(&PATCH, patch)
         .route(&GET_DEFAULT, get_default)
         .route(&PUT_DEFAULT, put_default)
+        .route(&PATCH_DEFAULT, patch_default)
 }
 
 impl PathParameter for Namespace {
@@ -119,11 +127,32 @@ async fn put(
     State(api): Shared,
     context: Context,
     Path(name): Path<Namespace>,
+    Query(mode): Query<QuotaQuery>,
     Json(quota): Json<SetQuota>,
-) -> Result<WithExtension<Json<MeasuredNamespace>, Change>, ApiError> {
-    let change = set(&api, &context, Some(&name), quota).await?;
-    let status = status(&api, &*known(&api)?, name.as_str(), UrlVisibility::Whole).await;
-    Ok(WithExtension(Json(status), Some(change)))
+) -> WriteResult<MeasuredNamespace> {
+    let written = write(&api, &context, Some(&name), mode, &NewQuota::Whole(quota)).await?;
+    Ok(written.response_for_namespace(&api, &name).await)
+}
+
+static PATCH: Operation = Operation {
+    id: "patchNamespace",
+    summary: "Update some limits of a namespace's quota",
+    description: merge_patch::DESCRIPTION,
+    scope: Some(Scope::Admin),
+    problems: &[&[Code::NameTaken, Code::Unknown]],
+    examples: &[r#"{"pending":2000000}"#],
+    ..Operation::patch("/v1/namespaces/{name}")
+};
+
+async fn patch(
+    State(api): Shared,
+    context: Context,
+    Path(name): Path<Namespace>,
+    Query(mode): Query<QuotaQuery>,
+    body: JsonBytes<MergePatch>,
+) -> WriteResult<MeasuredNamespace> {
+    let written = write(&api, &context, Some(&name), mode, &NewQuota::Patch(body)).await?;
+    Ok(written.response_for_namespace(&api, &name).await)
 }
 
 static GET_DEFAULT: Operation = Operation {
@@ -150,31 +179,120 @@ static PUT_DEFAULT: Operation = Operation {
 async fn put_default(
     State(api): Shared,
     context: Context,
+    Query(mode): Query<QuotaQuery>,
     Json(quota): Json<SetQuota>,
-) -> Result<WithExtension<Json<DefaultQuota>, Change>, ApiError> {
-    let change = set(&api, &context, None, quota).await?;
-    Ok(WithExtension(get_default(State(api)).await?, Some(change)))
+) -> WriteResult<DefaultQuota> {
+    let written = write(&api, &context, None, mode, &NewQuota::Whole(quota)).await?;
+    Ok(written.response_for_default())
 }
 
-/// Sets the quota of a namespace, or the default quota.
-async fn set(
+static PATCH_DEFAULT: Operation = Operation {
+    id: "patchDefaultQuota",
+    summary: "Update some limits of the default quota",
+    description: merge_patch::DESCRIPTION,
+    scope: Some(Scope::Admin),
+    problems: &[&[Code::Unknown]],
+    examples: &[r#"{"callbacks_in_flight":400}"#],
+    ..Operation::patch("/v1/default-quota")
+};
+
+async fn patch_default(
+    State(api): Shared,
+    context: Context,
+    Query(mode): Query<QuotaQuery>,
+    body: JsonBytes<MergePatch>,
+) -> WriteResult<DefaultQuota> {
+    let written = write(&api, &context, None, mode, &NewQuota::Patch(body)).await?;
+    Ok(written.response_for_default())
+}
+
+type WriteResult<T> = Result<WriteResponse<T>, ApiError>;
+type WriteResponse<T> = WithExtension<Json<Widened<T, Notes>>, Change>;
+
+#[derive(Clone, Copy, Deserialize, JsonSchema)]
+struct QuotaQuery {
+    /// Only validate the write, and return what it would do. Defaults to `false`.
+    #[schemars(example = true)]
+    dry_run: Option<bool>,
+}
+
+enum NewQuota {
+    Whole(SetQuota),
+    Patch(JsonBytes<MergePatch>),
+}
+
+struct WrittenQuota {
+    /// The directory with the new quota, even after a dry run.
+    directory: Directory,
+    notes: Notes,
+    change: Change,
+}
+
+impl WrittenQuota {
+    async fn response_for_namespace(self, api: &ApiState, name: &Namespace) -> WriteResponse<MeasuredNamespace> {
+        let status = status(api, &self.directory, name.as_str(), UrlVisibility::Whole).await;
+        WithExtension(Json(Widened::new(status, self.notes)), Some(self.change))
+    }
+
+    fn response_for_default(self) -> WriteResponse<DefaultQuota> {
+        let quota = public(self.directory.default_quota);
+        WithExtension(
+            Json(Widened::new(DefaultQuota { quota }, self.notes)),
+            Some(self.change),
+        )
+    }
+}
+
+/// Changes the quota of a namespace, or the default quota.
+async fn write(
     api: &ApiState,
     context: &Context,
     name: Option<&Namespace>,
-    wanted: SetQuota,
-) -> Result<Change, ApiError> {
+    mode: QuotaQuery,
+    new: &NewQuota,
+) -> Result<WrittenQuota, ApiError> {
+    const FULL: &str = "too many namespaces have quotas; remove one, or use the default quota";
+
+    merge_patch::retry_if_outdated(|| async {
+        let before = newest(api, context.timeout).await?;
+        let old = public(name.map_or(before.default_quota, |name| before.own_quota(name.as_str())));
+        let wanted = match new {
+            NewQuota::Whole(quota) => *quota,
+            NewQuota::Patch(patch) => merge_patch::apply(patch, &old)?,
+        };
+
+        let edit = Edit::quota(name.map(Namespace::to_string), stored_form(wanted));
+        let directory = before
+            .edited(&edit)
+            .ok_or_else(|| ApiError::new(Code::NameTaken, FULL))?;
+        match new {
+            _ if mode.dry_run == Some(true) => {}
+            NewQuota::Whole(_) => edit_for(api, None, context.timeout, edit, FULL).await?,
+            NewQuota::Patch(_) => {
+                let editing = api.directory.edit_if_unchanged(None, edit, &before);
+                edit_result(within(context.timeout, editing).await, FULL)?;
+            }
+        }
+
+        let notes = side_effects::of_limits(&old, &wanted);
+        Ok(WrittenQuota {
+            directory,
+            notes: Notes { notes },
+            change: Change::of("quota", &wanted),
+        })
+    })
+    .await
+}
+
+fn stored_form(wanted: SetQuota) -> FullQuota {
     let narrow = |limit: u64| u32::try_from(limit).ok();
-    let quota = FullQuota {
+    FullQuota {
         pending: wanted.pending.map(|limit| limit.0),
         creates_per_second: wanted.creates_per_second.and_then(|limit| narrow(limit.0)),
         task_bytes: wanted.task_bytes.and_then(|limit| narrow(limit.0)),
         attempts_per_second: wanted.attempts_per_second.and_then(|limit| narrow(limit.0)),
         callbacks_in_flight: wanted.callbacks_in_flight.and_then(|limit| narrow(limit.0)),
-    };
-    let edit = Edit::quota(name.map(Namespace::to_string), quota);
-    let full = "too many namespaces have quotas; remove one, or use the default quota";
-    edit_for(api, None, context.timeout, edit, full).await?;
-    Ok(Change::of("quota", &wanted))
+    }
 }
 
 async fn status(api: &ApiState, directory: &Directory, name: &str, visibility: UrlVisibility) -> MeasuredNamespace {

@@ -11,6 +11,7 @@ use crate::{ApiState, Shared};
 use xcron_types::id::Namespace;
 use xcron_types::operations::{self, OperationList};
 use xcron_types::problem::Code;
+use xcron_types::widened::{Notes, Widened};
 
 #[inline]
 pub(super) fn routes() -> Routes {
@@ -27,7 +28,7 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/operations")
 };
 
-async fn list(State(api): Shared, namespace: Namespace) -> Result<Json<OperationList>, ApiError> {
+async fn list(State(api): Shared, namespace: Namespace) -> Result<Json<OperationList<String>>, ApiError> {
     let operations = api
         .operations
         .all(&namespace)
@@ -44,8 +45,13 @@ static GET: Operation = Operation {
     ..Operation::get("/v1/operations/{id}")
 };
 
-async fn get(State(api): Shared, id: IdInPath, namespace: Namespace) -> Result<Json<operations::Operation>, ApiError> {
-    Ok(Json(find(&api, id, &namespace)?.snapshot()))
+async fn get(
+    State(api): Shared,
+    id: IdInPath,
+    namespace: Namespace,
+) -> Result<Json<Widened<operations::Operation<String>, Notes>>, ApiError> {
+    let job = find(&api, id, &namespace)?;
+    Ok(Json(Widened::new(job.snapshot(), Notes { notes: job.notes() })))
 }
 
 static CANCEL: Operation = Operation {
@@ -60,7 +66,7 @@ async fn cancel(
     State(api): Shared,
     id: IdInPath,
     namespace: Namespace,
-) -> Result<Accepted<operations::Operation>, ApiError> {
+) -> Result<Accepted<operations::Operation<String>>, ApiError> {
     let job = find(&api, id, &namespace)?;
     job.cancel();
     Ok(Accepted(job.snapshot()))

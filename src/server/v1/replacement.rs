@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use axum::http::header::{IF_MATCH, USER_AGENT};
+use axum::http::header::{HeaderValue, IF_MATCH, USER_AGENT};
 
 use crate::ApiState;
 use crate::http::headers::if_match;
@@ -19,11 +19,11 @@ use crate::http::{ApiError, Incoming, Input, JsonBytes, Signature, call};
 use crate::v1::writes::error_wording;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::form::read;
-use xcron_core::form::replace::{fields_to_keep, is_written_back, keeping};
+use xcron_core::form::replace::{fields_to_keep, is_response_about, is_written_back, keeping};
 use xcron_core::intent::Condition;
 use xcron_core::task::Definition;
 use xcron_types::id::TaskId;
-use xcron_types::v1::{DefinitionSchema, KNOWN_FIELDS_HEADER, TaskDiff};
+use xcron_types::v1::{DefinitionSchema, KNOWN_FIELDS_HEADER, READ_FROM_HEADER, TaskDiff};
 
 /// The bit that marks the revision in a plan. It is far above any real revision.
 const PLAN_MARK: u32 = 1 << 31;
@@ -35,6 +35,8 @@ pub(super) struct Replacement {
     pub(super) json: Body,
     timeout: Option<Duration>,
     client: ClientKind,
+    /// The id of the task from which an SDK has read the definition.
+    read_from: Option<HeaderValue>,
 }
 
 impl Input for Replacement {
@@ -46,6 +48,7 @@ impl Input for Replacement {
         Ok(Self {
             timeout: request.context.timeout,
             client: ClientKind::of(request),
+            read_from: request.parts.headers.get(READ_FROM_HEADER).cloned(),
             json: Body::extract(request).await?,
         })
     }
@@ -165,6 +168,15 @@ impl Replacement {
         RemovalConfirmation {
             may_send_mark: true,
             field_to_confirm: needs_confirmation.then_some(known_field),
+        }
+    }
+
+    /// Whether the client writes back a definition that it has read from the task `id`. A guess is not enough here,
+    /// because a program may rely on a fresh definition to restart a countdown.
+    pub(super) fn was_read_from(&self, id: &TaskId) -> bool {
+        match &self.read_from {
+            Some(source) => source == id.id(),
+            None => is_response_about(id.id(), &self.text()),
         }
     }
 

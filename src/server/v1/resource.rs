@@ -11,16 +11,19 @@ use serde::Serialize;
 
 use crate::Shared;
 use crate::auth::audit::Change;
-use crate::http::{ApiError, Json, Operation, Path, PathParameter, QueryFirst, Routes, WithExtension};
+use crate::http::{ApiError, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes, WithExtension};
 use crate::v1::directory::{ResourceCaller, ResourceRequest};
+use crate::v1::merge_patch::{self, MergePatch};
 use xcron_core::directory::resource::Resource;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::flow_key;
+use xcron_core::form::side_effects;
 use xcron_types::alerts::Removed;
 use xcron_types::id::TaskId;
-use xcron_types::json::Invalid;
+use xcron_types::json::{Invalid, RawJson};
 use xcron_types::problem::Code;
 use xcron_types::resources::{Owned, ResourceQuery};
+use xcron_types::widened::{Notes, Widened};
 
 /// The type-specific behaviour of a [`Resource`], such as a calendar or a channel, in the generic list, get, put and
 /// delete routes.
@@ -56,6 +59,10 @@ pub(super) trait ApiResource: Resource<Definition: JsonSchema + Send> + Send + S
     fn after_write(&self, _request: &ResourceRequest, _response: &mut Self::Response) -> impl Step<()> {
         async { Ok(()) }
     }
+
+    /// Returns the notes on a write that a comparison of the visible definitions cannot give. Takes any notes out of
+    /// `response`.
+    fn own_notes(&self, request: &ResourceRequest, response: &mut Self::Response) -> Vec<String>;
 
     /// Deletes the resource, and returns the Raft groups that have not confirmed the delete.
     fn delete(request: &ResourceRequest) -> impl Step<Vec<u16>> {
@@ -171,6 +178,8 @@ async fn get<R: ApiResource>(
 /// The JSON body that describes a resource of type `R`, together with its owner.
 type ResponseBody<R> = Owned<<R as ApiResource>::Response>;
 
+type WriteResult<R> = Result<WithExtension<Json<Widened<ResponseBody<R>, Notes>>, Change>, ApiError>;
+
 /// Creates or replaces a resource, such as a calendar, in the directory (the cluster's replicated settings). A dry run
 /// only reports what the write would change.
 async fn put<R: ApiResource>(
@@ -179,12 +188,37 @@ async fn put<R: ApiResource>(
     Path(Name(name, _)): Path<Name<R>>,
     QueryFirst(query): QueryFirst<ResourceQuery>,
     Json(definition): Json<R::Definition>,
-) -> Result<WithExtension<Json<ResponseBody<R>>, Change>, ApiError> {
+) -> WriteResult<R> {
     let request = ResourceRequest::for_write(api, caller, name).await?;
+    store::<R>(request, &query, definition).await
+}
+
+/// Changes some fields of a resource that exists.
+pub(super) async fn patch<R: ApiResource>(
+    State(api): Shared,
+    caller: ResourceCaller,
+    Path(Name(name, _)): Path<Name<R>>,
+    QueryFirst(query): QueryFirst<ResourceQuery>,
+    body: JsonBytes<MergePatch>,
+) -> WriteResult<R> {
+    merge_patch::retry_if_outdated(|| async {
+        let request = ResourceRequest::for_patch(&api, &caller, &name).await?;
+        let definition = merge_patch::apply(&body, &request.stored_resource::<R>()?.show())?;
+        store::<R>(request, &query, definition).await
+    })
+    .await
+}
+
+async fn store<R: ApiResource>(
+    request: ResourceRequest,
+    query: &ResourceQuery,
+    definition: R::Definition,
+) -> WriteResult<R> {
+    let requested = RawJson::of(&definition).expect("plain structs always encode");
     let edit = edit_that_stores::<R>(&request, definition)?;
 
     // Even a dry run returns a copy of the directory that includes the edit.
-    let edited_directory = request.commit_or_dry_run(edit, &query).await?;
+    let edited_directory = request.commit_or_dry_run(edit, query).await?;
     let new_version = &R::table(&edited_directory)[&request.resource_key()];
     // The response shows the resource, and who manages it if it has an owner.
     let mut body = request.response_with_owner(&edited_directory, &request.name, new_version);
@@ -197,7 +231,12 @@ async fn put<R: ApiResource>(
         propagate_and_add_status(new_version, &request, &mut body).await?;
         Some(new_version.audit_change())
     };
-    Ok(WithExtension(Json(body), audit_change))
+
+    let mut notes = new_version.own_notes(&request, &mut body.resource);
+    if let Ok(old) = request.stored_resource::<R>() {
+        notes.extend(side_effects::of_resource(&old.show(), &new_version.show(), &requested));
+    }
+    Ok(WithExtension(Json(Widened::new(body, Notes { notes })), audit_change))
 }
 
 /// Adds the effects that storing `new_version` would have to the response's `body`.

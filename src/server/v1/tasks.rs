@@ -19,10 +19,10 @@ use crate::v1::reads::read_task;
 use crate::v1::replacement::{RemovalConfirmation, Replacement};
 use crate::v1::writes::{
     bind_key_to_request, distant_retry_note, error_wording, error_wording_with_advice, id_from_key, location,
-    notes_on_ineffective_options, reword_if_id_taken, write_notes,
+    notes_on_ineffective_options, patched_schedule_notes, reword_if_id_taken, write_notes,
 };
 use crate::{ApiState, Shared};
-use xcron_core::form::read;
+use xcron_core::form::{read, side_effects};
 use xcron_core::intent::{Condition, Intent, Written};
 use xcron_core::release::Feature;
 use xcron_core::task::{TaskState, TaskView};
@@ -36,6 +36,7 @@ use xcron_types::v1::{TaskInfo, TaskPatch, TaskSpec};
 mod arming;
 mod dry_run;
 mod inspect;
+mod previous;
 mod responses;
 mod running;
 mod sizes;
@@ -157,7 +158,8 @@ static REPLACE: Operation = Operation {
     id: "putTask",
     summary: "Create or replace a task",
     description: "After the response, no attempt starts with the old definition. A request that changes nothing succeeds and \
-                  keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. \
+                  keeps the revision. An edited `GET` response with an unchanged schedule keeps the task's due time, and \
+                  does not run a finished task again. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. \
                   An omitted field that older clients do not know, such as `period`, may keep its stored value, which \
                   `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.",
     problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Deleted, Code::Finished]],
@@ -187,6 +189,7 @@ async fn replace(
     // 1. Its dry run shows the removal, and returns the task's revision with a mark (a high bit) set.
     // 2. Its real write sends that marked revision back as its condition.
     let removal_confirmation = body.removal_confirmation();
+    let keeps_run = body.was_read_from(&id) && api.tasks.supports(Feature::Lifecycle);
 
     let (definition, kept_fields_note) = body.parse_keeping_unknown_fields(&api, &id).await?;
     api.jobs.require_public_url_for_job(&definition)?;
@@ -196,7 +199,7 @@ async fn replace(
 
     // The leader compares plain revisions, so this strips the mark from the condition.
     let condition = condition_for_leader(&api, &options, sent_condition, removal_confirmation);
-    let intent = put_mode.intent(definition, condition);
+    let intent = put_mode.intent(definition, condition, keeps_run);
     let WithEtag(revision, mut response) = apply_edit(&api, options, open_runs_policy, id, intent).await?;
 
     response.body.notes.extend(kept_fields_note);
@@ -384,23 +387,45 @@ async fn apply_edit(
     // mistakes now, because the write consumes `intent`.
     let mut notes = ResponseNotes::before_write(api, &id, &intent);
     let is_timer_restart = restarts_timer(&intent);
+    let patch = match intent.bare() {
+        Intent::Patch(patch, _) => Some(patch.clone()),
+        _ => None,
+    };
 
     // Use a key even if the client sent none: `read_notes_on_runs` finds this edit in the task's state by its key.
     let idempotency_key = idempotency_key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
-    let written = write(
+
+    // The other notes cost a read before the write and one after it. Skip those for a `PUT` with `restart=true`, which
+    // applications send very often in order to postpone a timer.
+    let mut before = None;
+    let slot = &mut before;
+    let wording = error_wording(verb_in_errors);
+    let written = call::write_with(
         api,
         timeout,
         Some(idempotency_key),
         id.clone(),
         intent,
-        &error_wording(verb_in_errors),
+        &wording,
+        move |request| {
+            if is_timer_restart {
+                api.tasks.write(request)
+            } else {
+                Box::pin(previous::read_and_write(api, request, slot))
+            }
+        },
     )
     .await?;
 
-    // The notes on runs cost an extra read. Skip it for a `PUT` with `restart=true`, which applications send very often
-    // in order to postpone a timer.
+    if let (Some(patch), Some(before)) = (&patch, &before) {
+        notes.add_missing(patched_schedule_notes(
+            &before.task.definition,
+            patch,
+            api.clock.wall_ms(),
+        ));
+    }
     if may_have_changed_existing_task(written) && !is_timer_restart {
-        let notes_on_runs = Box::pin(read_notes_on_runs(api, timeout, &id, idempotency_key)).await;
+        let notes_on_runs = Box::pin(read_notes_on_runs(api, timeout, &id, idempotency_key, before.as_ref())).await;
         notes.add_missing(notes_on_runs);
     }
 
@@ -467,6 +492,8 @@ fn restarts_timer(intent: &Intent) -> bool {
 
 const EFFECT_ON_RUNS_UNKNOWN_NOTE: &str =
     "The edit is done, but its effect on runs could not be read: check the task's open failures.";
+const NOT_COMPARED_NOTE: &str =
+    "The edit is done, but could not be compared with the revision before it: check the task's next run.";
 const EFFECT_ON_PERIODS_UNKNOWN_NOTE: &str =
     "The write is done, but its effect on periods could not be read: check the task's periods.";
 
@@ -507,11 +534,13 @@ async fn compute_notes_on_periods(
 }
 
 /// Rereads the task, and returns notes on how the edit with this `idempotency_key` has affected its runs.
+/// `before` is the task as it was read before the edit.
 async fn read_notes_on_runs(
     api: &ApiState,
     timeout: Option<Duration>,
     id: &TaskId,
     idempotency_key: u128,
+    before: Option<&TaskView>,
 ) -> Vec<String> {
     let view = match read_task(api, timeout, id.clone()).await {
         Ok(view) => view,
@@ -522,15 +551,24 @@ async fn read_notes_on_runs(
     let TaskView { task, state } = &view;
 
     // The task keeps only the notes of its latest edit, which may be another client's by now.
-    let is_latest_edit = revision_written_by(state, idempotency_key) == Some(state.revision);
-    if !is_latest_edit {
-        return Vec::new();
+    match revision_written_by(state, idempotency_key) {
+        Some(revision) if revision == state.revision => {}
+        Some(_) => return vec![NOT_COMPARED_NOTE.to_owned()],
+        None => return Vec::new(),
     }
 
     let mut notes = notes_on_ineffective_options(api, id, &task.definition, Language::English);
     let notes_stored_by_edit = &state.tracking.notes;
     notes.extend_from_slice(notes_stored_by_edit);
     notes.extend(distant_retry_note(task, state, api.clock.wall_ms()));
+    match before {
+        Some(before) if before.state.revision + 1 == state.revision => {
+            notes.extend(side_effects::of_task(before, &view))
+        }
+        // This request has changed nothing, or repeats one that was applied before.
+        Some(before) if before.state.revision == state.revision => {}
+        _ => notes.push(NOT_COMPARED_NOTE.to_owned()),
+    }
     notes.extend(notes_on_periods(api, timeout, view).await);
     notes
 }

@@ -13,7 +13,7 @@ use xcron_core::task::{Definition, LiveFire, Task, TaskState};
 use xcron_core::{explain, form};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::instant::rfc3339_ms;
-use xcron_types::json::{Invalid, JsonMembers, must_be, parse};
+use xcron_types::json::{Invalid, must_be};
 use xcron_types::language::Language;
 use xcron_types::limits::NOTE_CHARS_MAX;
 use xcron_types::problem::Code;
@@ -105,19 +105,17 @@ pub(super) fn write_notes(api: &ApiState, id: &TaskId, intent: &Intent) -> Vec<S
             notes.extend(notes_on_ineffective_options(api, id, task, Language::English));
             notes
         }
-        Intent::Patch(patch, _) => patched_schedule_notes(patch).unwrap_or_default(),
         _ => Vec::new(),
     }
 }
 
-/// Returns `None` if the patch sets no valid schedule.
-fn patched_schedule_notes(patch: &str) -> Option<Vec<String>> {
-    let members = JsonMembers::parse(patch.as_bytes()).ok()?;
-    let json = members.get("schedule")?;
-    let spec = parse(json.get().as_bytes()).ok()?;
-
-    let (schedule, bounds) = form::schedule::from_spec(spec, 0).ok()?;
-    Some(explain::notes(&schedule, &bounds, Language::English))
+/// Returns notes about likely mistakes in the schedule that `patch` sets, if any. That schedule depends on the `old`
+/// definition, whose fixed delay it may keep.
+pub(super) fn patched_schedule_notes(old: &Definition, patch: &str, now_ms: u64) -> Vec<String> {
+    match form::read::patched(old, patch, now_ms) {
+        Ok((new, has_schedule)) if has_schedule => explain::notes(&new.schedule, &new.bounds, Language::English),
+        _ => Vec::new(),
+    }
 }
 
 /// Warns, after an edit, if a run will not be retried for over a minute although its task has persistent retries.

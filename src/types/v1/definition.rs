@@ -20,6 +20,11 @@ use crate::v1::schedule::Schedule;
 
 /// The request header in which a `PUT` of a task lists the [`LATER_FIELDS`] that its client knows, or `*` for all.
 pub const KNOWN_FIELDS_HEADER: &str = "xcron-known-fields";
+
+/// The request header in which a `PUT` names the task from which its definition was read. If that is the task that it
+/// replaces, an unchanged schedule neither restarts a countdown nor runs a finished task again.
+#[doc(hidden)]
+pub const READ_FROM_HEADER: &str = "xcron-read-from";
 /// The fields that tasks have gained since release 0.2.0. A `PUT` does not remove one that its client may not know.
 pub const LATER_FIELDS: &[&str] = &[
     "period",
@@ -93,6 +98,9 @@ object! {
         [
             /// The state of an imported task's periods. Set by `xcron import`.
             ledger: Option<ExportedLedger>,
+            #[doc(hidden)]
+            #[serde(skip)]
+            read_from: ReadFrom,
         ]
     }
 
@@ -102,6 +110,20 @@ object! {
         /// If given, it must match the `namespace` query parameter.
         #[schemars(pattern(NAMESPACE_PATTERN))]
         namespace: Option<String>,
+    }
+}
+
+/// The id of the task from which a [`TaskSpec`] was read. It is no part of the definition, so comparisons ignore it.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ReadFrom {
+    pub id: Option<Box<str>>,
+}
+
+impl PartialEq for ReadFrom {
+    fn eq(&self, _: &Self) -> bool {
+        true
     }
 }
 

@@ -90,6 +90,7 @@ impl<'de> Deserialize<'de> for TaskInfo {
 
         let mut task = Self::deserialize(&*json).map_err(Error::custom)?;
         task.definition = TaskSpec::deserialize(&*json).map_err(Error::custom)?.without_state();
+        task.definition.read_from.id = Some(task.id.as_str().into());
         task.unfinished = UnfinishedWork::deserialize(&*json).map_err(Error::custom)?;
         Ok(task)
     }

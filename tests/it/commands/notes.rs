@@ -28,10 +28,10 @@ async fn setting_a_flow_names_the_limit_that_it_removes() {
     let xcron = Fixture::start().await;
     let notes = |flags: &str| xcron.user.types(&format!("flow set billing {flags}")).2;
 
-    assert!(!notes("--rate 5/s").contains("removed"));
-    assert!(notes("--concurrency 2").contains("--rate 5/s"));
-    assert!(!notes("--concurrency 3").contains("removed"));
-    assert!(notes("--rate 5/s").contains("--concurrency 3"));
+    assert!(!notes("--rate 5/s").contains("removes"));
+    assert!(notes("--concurrency 2").contains("`rate` (was 5/s)"));
+    assert!(!notes("--concurrency 3").contains("removes"));
+    assert!(notes("--rate 5/s").contains("`concurrency` (was 3)"));
 }
 
 #[test]

@@ -127,3 +127,17 @@ async fn the_next_attempt_of_a_period_is_in_the_zone_of_the_task() {
     .await;
     assert!(periods.contains(" +09:00"), "{periods}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_create_and_an_update_show_the_next_run_and_its_zone() {
+    let Some(xcron) = start().await else { return };
+
+    let created = screen(&xcron, 100, &format!("task create --id t --cron @yearly --to {TARGET}"));
+    assert!(
+        created.contains("next run: ") && created.contains("-01-01 00:00:00 UTC"),
+        "{created}"
+    );
+
+    let updated = screen(&xcron, 100, "task update t --cron @yearly --tz Asia/Tokyo");
+    assert!(updated.contains("-01-01 00:00:00 +09:00 (Asia/Tokyo)\n"), "{updated}");
+}

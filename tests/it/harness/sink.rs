@@ -2,7 +2,8 @@
 //!
 //! Paths: `/ok/..` 200; `/accept/..` 202; `/flaky/..` 500 to the first attempt, then 200; `/fail/..` 500; `/gone/..` 410; `/redirect/..` 302 to
 //! `/ok/redirected`; `/close/..` ends the connection without an answer; `/hang/..` answers when released;
-//! `/busy/..` says that it is busy until released; `/remark/..` 200 with a body, which it asks xcron to keep.
+//! `/busy/..` says that it is busy until released; `/remark/..` 200 with a body, which it asks xcron to keep;
+//! `/closed/..` 503 with a `Retry-After` of an hour.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -171,6 +172,10 @@ impl Receive for State {
                 return Ok(flagged(status, "xcron-busy", ""));
             }
             "remark" => return Ok(flagged(200, "xcron-capture", "nothing to do")),
+            "closed" => {
+                let response = Response::builder().status(503).header("retry-after", 3_600);
+                return Ok(response.body(Full::default()).expect("a valid response"));
+            }
             "accept" => (202, None),
             "flaky" => (if attempt <= 1 { 500 } else { 200 }, None),
             "fail" => (500, None),

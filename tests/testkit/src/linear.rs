@@ -71,7 +71,7 @@ impl Task {
         }
     }
 
-    /// Its next revision, paused if it was.
+    /// Its next revision when it begins anew, paused if it was.
     fn updated(self, content: Content) -> Self {
         Self {
             later: 0,

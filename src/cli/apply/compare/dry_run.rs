@@ -1,6 +1,6 @@
 //! Asks the node what writing a task would do, although the task may refer to things that the apply has yet to create.
 
-use crate::apply::compare::{Comparer, ComparisonError, changes_in, put_task_request, sets_paused};
+use crate::apply::compare::{Comparer, ComparisonError, put_task_request, sets_paused};
 use xcron_client::Error;
 use xcron_types::json::RawJson;
 use xcron_types::json::diff::FieldChange;
@@ -75,28 +75,6 @@ impl Comparer<'_> {
             return Ok(create.revive().dry_run().await?);
         }
         Ok(explanation)
-    }
-
-    /// Asks the node how `task` would differ from `stored` if it kept the stored calendar.
-    ///
-    /// Returns `None` if the request fails for any reason, or if the task no longer exists. The node may well refuse
-    /// the combination: a placeholder for business days, such as `{{due-1bd}}`, is invalid if the stored task has no
-    /// calendar.
-    pub(super) async fn changes_except_calendar(
-        &self,
-        id: &str,
-        task: &TaskSpec,
-        stored: &TaskSpec,
-    ) -> serde_json::Result<Option<Vec<FieldChange>>> {
-        let mut task = task.clone();
-        task.schedule.calendar.clone_from(&stored.schedule.calendar);
-
-        let is_new = false;
-        let request = put_task_request(self.client, id, &task, is_new, self.node_supports_periods)?;
-        let Ok(explanation) = request.dry_run().await else {
-            return Ok(None);
-        };
-        Ok(explanation.diff.map(changes_in))
     }
 }
 

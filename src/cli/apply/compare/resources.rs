@@ -4,6 +4,7 @@ use crate::apply::compare::{Comparer, Comparison, ComparisonError, Verdict, chan
 use crate::apply::runs::{self, Runs};
 use crate::resource::{self, NO_LIMITS, found};
 use xcron_core::directory::resource::ResourceKind;
+use xcron_core::form::side_effects::NEW_CHANNEL_SECRET;
 use xcron_core::task::HIDDEN;
 use xcron_types::json::RawJson;
 use xcron_types::json::diff::{FieldChange, changes};
@@ -35,7 +36,9 @@ impl WritePreview {
     fn changes_from(&self, stored: &RawJson) -> serde_json::Result<Vec<FieldChange>> {
         let mut changed_fields = changes(stored, &self.definition)?;
         // The API masks a channel's URL and secrets, so only the node can tell that one of them has changed.
-        if changed_fields.is_empty() && self.node_reports_change {
+        // Nodes before release 0.6.0 say only whether anything has changed.
+        let has_new_secret = self.notes.iter().any(|note| note == NEW_CHANNEL_SECRET);
+        if has_new_secret || (changed_fields.is_empty() && self.node_reports_change) {
             changed_fields.push(text_change("url or secret", Some(HIDDEN), Some(HIDDEN)));
         }
         Ok(changed_fields)
@@ -54,7 +57,7 @@ impl Comparer<'_> {
         // An alert rule must send only to channels that exist. Other kinds name no channels, and so always pass.
         self.check_channels(&preview.definition).await?;
         // Fetch the affected tasks' time zones, so that their runs are shown in local time.
-        preview.runs.add_zones(self.client).await;
+        preview.runs.add_zones(self.client).await?;
 
         let Some(response) = found(resource::get(self.client, kind.word, name).await)? else {
             return Ok(self.plan_create(preview));

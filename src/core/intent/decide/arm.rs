@@ -171,8 +171,10 @@ impl<V: View> Decider<'_, V> {
         match self.put(definition, condition, state)? {
             // The task already has this definition, but the request's idempotency key must still be stored. Otherwise
             // a retry of this request that arrives after a delete would create the task again.
-            Decision::Already(response) => Ok(Decision::Propose(self.op_to_store_idempotency_key(state), response)),
-            change @ Decision::Propose(..) => Ok(change),
+            Decision::Already(response) if options.revives => {
+                Ok(Decision::Propose(self.op_to_store_idempotency_key(state), response))
+            }
+            decision => Ok(decision),
         }
     }
 

@@ -6,7 +6,7 @@ use crate::form::read;
 use crate::intent::decide::{
     Decided, Decider, Decision, Undecided, check_precondition, definition_to_store, success_response,
 };
-use crate::intent::{Condition, Rejection};
+use crate::intent::{Condition, Intent, Rejection};
 use crate::op::{Amend, Op, Replace, Seen};
 use crate::stored;
 use crate::target::target_in;
@@ -22,6 +22,8 @@ impl<V: View> Decider<'_, V> {
         // again.
         let is_once = !definition.schedule.is_periodic();
         let is_done = match condition {
+            Condition::None if self.keeps_run() => true,
+            Condition::Revision(read) if self.keeps_run() && read == state.revision => true,
             Condition::None => {
                 is_once || state.life == Life::Pending || self.next_due(definition, &task, state).is_err()
             }
@@ -37,7 +39,12 @@ impl<V: View> Decider<'_, V> {
         if is_same {
             return Ok(Decision::Already(success_response(state.revision)));
         }
-        self.update(task, definition, state, true)
+        self.update(task, definition, state, !self.keeps_run())
+    }
+
+    /// Whether the request writes back a definition that was read, and so asks for no new run.
+    fn keeps_run(&self) -> bool {
+        matches!(self.request.intent.bare(), Intent::Arm(_, _, options) if options.keeps_run())
     }
 
     pub(super) fn patch(&self, patch: &str, condition: Condition, state: &TaskState) -> Decided<V> {
@@ -58,13 +65,14 @@ impl<V: View> Decider<'_, V> {
 
     /// An update that leaves no due time is refused, since its client may expect a callback. But a task with failed fires must be
     /// corrected before they are sent again, and so must one with `period`, whose periods can still be run by name.
+    /// A client that writes back what it has read expects no callback.
     fn update(&self, old: Task, definition: &Definition, state: &TaskState, is_named: bool) -> Decided<V> {
         let is_redriven = state
             .live
             .iter()
             .any(|live| matches!(live.fire.trigger, Trigger::Redrive(_)));
-        let may_amend =
-            state.next_due_ms.is_none() && (is_redriven || !state.failed.is_empty() || state.ledger.is_some());
+        let has_open_work = is_redriven || !state.failed.is_empty() || state.ledger.is_some();
+        let may_amend = state.next_due_ms.is_none() && (has_open_work || self.keeps_run());
         match self.due_after_update(definition, &old, state, is_named) {
             Err(Undecided::Rejected(Rejection::Finished)) if may_amend => Ok(self.amend(&revised(old, definition))),
             Ok((due_ms, seen)) if self.needs_decision_on_runs(&old, due_ms, seen.is_some(), state)? => {
@@ -92,7 +100,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// The next due time of a new revision, and the progress for which it was decided if that goes on. It does if the schedule stays.
-    /// But if the client names the schedule (`is_named`), a countdown begins again, and a one-shot that was moved is due at its instant.
+    /// But if the client names the schedule (`is_named`), a countdown begins again.
     fn due_after_update(
         &self,
         definition: &Definition,
@@ -101,12 +109,7 @@ impl<V: View> Decider<'_, V> {
         is_named: bool,
     ) -> Result<(u64, Option<Seen>), Undecided<V::Error>> {
         let stays = self.is_same_schedule(definition, old)?;
-        let begins_again = is_named
-            && match definition.schedule {
-                Schedule::After { .. } => true,
-                Schedule::Once { .. } => state.is_touched,
-                Schedule::Cron { .. } | Schedule::Every { .. } | Schedule::Any(_) | Schedule::Manual => false,
-            };
+        let begins_again = is_named && matches!(definition.schedule, Schedule::After { .. });
         let kept_ms = if stays && !begins_again {
             self.kept_due(old, state)?
         } else {
@@ -130,7 +133,7 @@ impl<V: View> Decider<'_, V> {
         match live.find(|live| live.fire.trigger == Trigger::Schedule) {
             Some(last) => Ok(Some(last.fire.due_ms)),
             None if state.life == Life::Pending && state.extract.stays_pending => Ok(Some(TaskState::NO_DUE)),
-            None if old.definition.schedule.is_periodic() => Ok(None),
+            None if old.definition.schedule.is_periodic() && !self.keeps_run() => Ok(None),
             None => Err(Rejection::Finished),
         }
     }

@@ -293,3 +293,23 @@ def test_sent_output_can_be_read(client: xcron.Client) -> None:
 
     assert client.send_job_output(tokens[0], output="one\n", lines=1)["kept"]
     assert [(job["output"], job["lines"]) for job in client.get_live_output("a")] == [("one\n", 1)]
+
+
+def test_a_timer_that_is_written_back_keeps_its_due_time(client, sink):
+    client.create_task(id="order", schedule={"after": "1h"}, callback={"url": sink})
+    client.touch_task("order", after="5h")
+
+    read = client.get_task("order")
+    assert client.put_task("order", **{**read, "name": "edited"})["revision"] == 2
+    assert client.get_task("order")["next_due_at"] == read["next_due_at"]
+
+
+@needs("operate")
+def test_a_patch_keeps_the_other_fields_of_a_resource(client, sink):
+    client.put_flow("bank", rate="5/s")
+    client.put_channel("chat", kind="webhook", url=sink)
+    client.put_alert("all", channels=["chat"])
+
+    assert client.patch_flow("bank", concurrency=2)["rate"] == "5/s"
+    assert client.patch_channel("chat", sign_with="shop")["kind"] == "webhook"
+    assert client.patch_alert("all", when={"lost": None})["when"] == {"failed": {"after": 1}}

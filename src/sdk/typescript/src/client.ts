@@ -1,5 +1,5 @@
 import { WriteOrder } from "./order.js";
-import { type Alerts, Calendars, Channels, Collection, Flows } from "./resources.js";
+import { type Alerts, Calendars, Channels, Flows, PatchableCollection } from "./resources.js";
 import { type ClientOptions, type Method, type RequestOptions, Sender } from "./sender.js";
 import { sharingMode } from "./sharing.js";
 import { Runs, Tasks } from "./tasks.js";
@@ -30,7 +30,7 @@ export class Xcron {
     this.calendars = new Calendars(sender, "calendars");
     this.flows = new Flows(sender, "flows");
     this.channels = new Channels(sender, "channels");
-    this.alerts = new Collection(sender, "alerts");
+    this.alerts = new PatchableCollection(sender, "alerts");
   }
 
   /** Calls any route. It adds the client's namespace if the route takes one. */

@@ -2,6 +2,9 @@
 import { type CallOptions, segment, type Sender } from "./sender.js";
 import type { QueryOf, Schemas } from "./types.js";
 
+/** A JSON Merge Patch: omitted fields stay, `null` removes a field, and a list is replaced as a whole. */
+type MergePatch<T> = T extends unknown[] ? T : { [Field in keyof T]?: MergePatch<T[Field]> | null };
+
 class Named<Item, Definition> {
   constructor(
     protected readonly sender: Sender,
@@ -33,7 +36,14 @@ export class Collection<Item, Definition> extends Named<Item, Definition> {
   }
 }
 
-export type Alerts = Collection<Schemas["Alert"], Schemas["AlertDefinition"]>;
+export class PatchableCollection<Item, Definition> extends Collection<Item, Definition> {
+  /** Changes the given fields, and keeps the others. */
+  async patch(name: string, body: MergePatch<Definition>, options?: CallOptions): Promise<Item> {
+    return this.sender.send("PATCH", this.path(name), { ...options, body, safety: "idempotent" });
+  }
+}
+
+export type Alerts = PatchableCollection<Schemas["Alert"], Schemas["AlertDefinition"]>;
 
 export class Calendars extends Collection<Schemas["Calendar"], Schemas["CalendarDefinition"]> {
   /**
@@ -48,7 +58,7 @@ export class Calendars extends Collection<Schemas["Calendar"], Schemas["Calendar
   }
 }
 
-export class Channels extends Collection<Schemas["Channel"], Schemas["ChannelDefinition"]> {
+export class Channels extends PatchableCollection<Schemas["Channel"], Schemas["ChannelDefinition"]> {
   /**
    * Sends one test message to an alert channel. If the chat, webhook or mail service refuses the message, nothing is
    * thrown: check the result's `sent`.
@@ -61,6 +71,11 @@ export class Channels extends Collection<Schemas["Channel"], Schemas["ChannelDef
 export class Flows extends Named<Schemas["Flow"], Schemas["FlowLimits"]> {
   async list(query?: QueryOf<"flows">, options?: CallOptions): Promise<Schemas["Flow"][]> {
     return (await this.sender.send<Schemas["FlowList"]>("GET", "/v1/flows", { ...options, query })).flows;
+  }
+
+  /** Changes the given limits, and keeps the others. */
+  async patch(name: string, body: Schemas["FlowLimits"], options?: CallOptions): Promise<Schemas["Flow"]> {
+    return this.sender.send("PATCH", this.path(name), { ...options, body, safety: "idempotent" });
   }
 
   /** Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the flow is resumed. */

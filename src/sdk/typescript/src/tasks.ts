@@ -75,6 +75,7 @@ export class Tasks {
   /**
    * Creates a task, or replaces its definition. Without `period`, the task keeps its `period` and `needs`; `period:
    * null` removes both. A definition with `delivery`, such as one that was read, likewise keeps `overdue_after`.
+   * An edited task that was read keeps its run, unless its schedule has changed.
    */
   put(id: string, definition: Definition, options: PutOptions & DryRun): Promise<Schemas["Explanation"]>;
   put(id: string, definition: Definition, options?: PutOptions): Promise<Written>;

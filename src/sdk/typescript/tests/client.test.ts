@@ -234,3 +234,22 @@ test("sent output can be read", async () => {
   await eventually(async () => expect(await xcron.runs.sendJobOutput(token, update)).toEqual({ kept: true }));
   expect(await xcron.tasks.getLiveOutput("a")).toMatchObject([update]);
 });
+
+test("a timer that is read, edited and written back keeps its due time", async () => {
+  const { id } = await xcron.tasks.create(later);
+  await xcron.tasks.touch(id, { after: "5h" });
+
+  const read = await xcron.tasks.get(id);
+  await xcron.tasks.put(id, { ...read, name: "edited" });
+  expect(await xcron.tasks.get(id)).toMatchObject({ name: "edited", next_due_at: read.next_due_at });
+});
+
+test("a patch keeps the other fields of a flow or an alert rule", async () => {
+  await useScope("operate");
+  await xcron.flows.put("bank", { rate: "5/s" });
+  expect(await xcron.flows.patch("bank", { concurrency: 2 })).toMatchObject({ rate: "5/s", concurrency: 2 });
+
+  await xcron.channels.put("chat", { kind: "webhook", url });
+  await xcron.alerts.put("all", { channels: ["chat"] });
+  expect((await xcron.alerts.patch("all", { when: { lost: null } })).when).toEqual({ failed: { after: 1 } });
+});

@@ -22,7 +22,13 @@ impl PutMode {
         format!("PUT {} {} {max_wait_ms}", options.revives, options.restarts)
     }
 
-    pub(super) fn intent(self, definition: Definition, condition: Condition) -> Intent {
+    /// `keeps_run` says that the definition was read from the task. An explicit `restart` overrides that.
+    pub(super) fn intent(self, definition: Definition, condition: Condition, keeps_run: bool) -> Intent {
+        let options = self.0.unwrap_or_default();
+        if keeps_run && !options.restarts {
+            return Intent::Arm(definition, condition, Arming::keeping_run(options.revives));
+        }
+
         match self.0 {
             Some(options) => Intent::Arm(definition, condition, options),
             None => Intent::Put(definition, condition),

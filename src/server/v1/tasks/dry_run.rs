@@ -110,7 +110,7 @@ pub(super) async fn simulate_write(
     verb: &'static str,
 ) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
     let simulation = prepare_simulation(api, timeout, namespace, id.as_ref(), intent, verb).await?;
-    let before = simulation.stored_task.as_ref().map(|view| view.task.clone());
+    let before = simulation.stored_task.clone();
     let directory = simulation.directory.clone();
 
     let result = offload_if_slow(api, namespace, move || simulation.run_with_step_limit(verb)).await?;
@@ -119,7 +119,7 @@ pub(super) async fn simulate_write(
 
     let has_new_definition = before
         .as_ref()
-        .is_none_or(|old| old.definition != after.task.definition);
+        .is_none_or(|old| old.task.definition != after.task.definition);
     if has_new_definition {
         check_size_quota(api, &after, verb)?;
     }
@@ -247,7 +247,7 @@ async fn build_response(
     api: &ApiState,
     view: TaskView,
     id: Option<&TaskId>,
-    old: Option<Task>,
+    old: Option<TaskView>,
 ) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
     let now_ms = api.clock.wall_ms();
 
@@ -263,19 +263,20 @@ async fn build_response(
     };
 
     // A write that changes nothing keeps the revision.
-    let is_edited = old.as_ref().is_some_and(|old| old.revision != view.state.revision);
+    let is_edited = old.as_ref().is_some_and(|old| old.task.revision != view.state.revision);
     let is_task_changed = old.is_none() || is_edited;
 
     // Add the effects on the task's unfinished runs, and on its periods: the days, weeks or months that runs process.
     let preview = effect_on_periods(api, &view, is_task_changed).await?;
     body.periods = preview.periods;
     body.notes.extend(preview.notes);
-    if is_edited {
+    if is_edited && let Some(old) = &old {
         body.notes.extend(edit_notes(api, &view));
         body.notes.extend(distant_retry_note(&view.task, &view.state, now_ms));
+        body.notes.extend(form::side_effects::of_task(old, &view));
     }
 
-    body.diff = old.and_then(|old| diff(&old, &view.task));
+    body.diff = old.and_then(|old| diff(&old.task, &view.task));
 
     // If the callback has placeholders, show the values that they would have in the next run.
     if view.task.definition.callback.is_template() {

@@ -74,8 +74,7 @@ fn on_task(task: Task, call: Call) -> (Outcome, Task) {
             (Outcome::Refused(OUTDATED), task)
         }
         Call::Patch(wanted, _) if wanted == content => done(task),
-        Call::Update(wanted, _) => done(task.updated(wanted)),
-        Call::Patch(wanted, _) => done(task.patched(wanted)),
+        Call::Update(wanted, _) | Call::Patch(wanted, _) => done(task.patched(wanted)),
         Call::Pause => done(Task {
             is_paused: true,
             ..task

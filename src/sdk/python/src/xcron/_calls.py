@@ -117,6 +117,7 @@ def put_task(
 
     - Without `period`, the task keeps its `period` and `needs`; `period=None` removes both.
     - A definition with `delivery`, such as one that was read, likewise keeps `overdue_after`.
+    - An edited task that was read, passed as `**task`, keeps its run unless its schedule has changed.
     - `if_match` is the revision that the stored task must have.
     - `revive` allows reusing the id of a deleted task.
     - `restart` counts `schedule.after` from now, up to `max_wait` from the first restart.
@@ -381,6 +382,11 @@ def put_flow(name: str, /, **limits: Unpack[t.FlowLimits]) -> Call[t.Flow]:
     return Call("PUT", _path("flows", name), IDEMPOTENT, limits)
 
 
+def patch_flow(name: str, /, **patch: Unpack[t.FlowLimits]) -> Call[t.Flow]:
+    """Changes the given limits of a flow, as a JSON Merge Patch: `None` removes one."""
+    return Call("PATCH", _path("flows", name), IDEMPOTENT, patch)
+
+
 def pause_flow(name: str, /, **pause: Unpack[t.PauseFlow]) -> Call[t.Flow]:
     """Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the flow is resumed."""
     return Call("POST", _path("flows", name, "/pause"), IDEMPOTENT, pause)
@@ -409,6 +415,11 @@ def put_channel(name: str, /, **channel: Unpack[t.ChannelDefinition]) -> Call[t.
     return Call("PUT", _path("channels", name), IDEMPOTENT, channel)
 
 
+def patch_channel(name: str, /, **patch: object) -> Call[t.Channel]:
+    """Changes the given fields of a channel, as a JSON Merge Patch: `None` removes one."""
+    return Call("PATCH", _path("channels", name), IDEMPOTENT, patch)
+
+
 def delete_channel(name: str, /) -> Call[t.Removed]:
     """Deletes a channel (a destination for alerts). Fails if an alert rule uses the channel."""
     return Call("DELETE", _path("channels", name), UNREPEATABLE)
@@ -435,6 +446,11 @@ def get_alert(name: str, /) -> Call[t.Alert]:
 def put_alert(name: str, /, **alert: Unpack[t.AlertDefinition]) -> Call[t.Alert]:
     """Creates or replaces an alert rule. Its channels must exist."""
     return Call("PUT", _path("alerts", name), IDEMPOTENT, alert)
+
+
+def patch_alert(name: str, /, **patch: object) -> Call[t.Alert]:
+    """Changes the given fields of an alert rule, as a JSON Merge Patch: `None` removes one."""
+    return Call("PATCH", _path("alerts", name), IDEMPOTENT, patch)
 
 
 def delete_alert(name: str, /) -> Call[t.Removed]:

@@ -4,7 +4,7 @@ import java.util.regex.Pattern;
 
 /** Knows which API routes take a namespace parameter. A test compares this with the OpenAPI document. */
 final class Routes {
-    private static final Pattern UNSCOPED = Pattern.compile("\\w+ /(?!v1/|xcron/)|PUT /v1/namespaces/"
+    private static final Pattern UNSCOPED = Pattern.compile("\\w+ /(?!v1/|xcron/)|(PUT|PATCH) /v1/namespaces/"
             + "|\\w+ /v1/(activity|audit|backup|clock/|cluster|default-quota|limits|reports|whoami)");
 
     private Routes() { }

@@ -1,0 +1,130 @@
+//! `xcron task move` and `xcron task update-many`: bulk updates.
+
+use anyhow::bail;
+use clap::ArgGroup;
+
+use crate::online::Api;
+use crate::output::{Show, print_notes};
+use crate::print;
+use crate::task::body;
+use crate::task::selection::{
+    Selectors, confirm, fail_if_unfinished, print_result, question, summary, wait_until_ended,
+};
+use xcron_types::operations::BulkUpdate;
+use xcron_types::tasks::Filter;
+use xcron_types::text::counted;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "It is safe to repeat the command, which then moves the tasks that are left.")]
+pub(super) struct Move {
+    #[arg(help = "The old URL prefix, such as https://old.example or https://shop.example/v1")]
+    from: String,
+    /// The prefix that replaces it
+    to: String,
+    #[command(flatten)]
+    flags: UpdateFlags,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(mut_arg("patch", |flag| flag.required(true)))]
+#[command(group(ArgGroup::new("tasks").required(true).multiple(true).args(["labels", "prefix", "status", "health", "target", "owner"])))]
+pub(super) struct UpdateMany {
+    #[command(flatten)]
+    flags: UpdateFlags,
+}
+
+#[derive(Debug, clap::Args)]
+struct UpdateFlags {
+    /// JSON merge patch for each task, such as '{"retry":"persistent"}'; @FILE reads it from a file
+    #[arg(long, value_name = "JSON|@FILE")]
+    patch: Option<String>,
+    #[command(flatten)]
+    selectors: Selectors,
+    /// All tasks whose callback has this scheme, host and port
+    #[arg(long, value_name = "URL")]
+    target: Option<String>,
+    /// All tasks of this owner; without this option, tasks that have an owner are left out
+    #[arg(long, value_name = "NAME")]
+    owner: Option<String>,
+    /// Allow stored secret headers to go to another host; needs the scope `admin`
+    #[arg(long)]
+    send_secrets: bool,
+    /// Only count the tasks, and say what would be left out
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Move {
+    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let mut update = BulkUpdate::default();
+        update.from = Some(self.from);
+        update.to = Some(self.to);
+        self.flags.run(api, show, update).await
+    }
+}
+
+impl UpdateMany {
+    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        self.flags.run(api, show, BulkUpdate::default()).await
+    }
+}
+
+impl UpdateFlags {
+    async fn run(self, api: &Api, show: Show, mut update: BulkUpdate) -> anyhow::Result<()> {
+        update.patch = self.patch.as_deref().map(body::read).transpose()?;
+        update.send_secrets = self.send_secrets.then_some(true);
+        let filter = Filter {
+            target: self.target,
+            owner: self.owner,
+            ..self.selectors.filter()
+        };
+
+        let response = api.sdk().bulk_update_preview(&filter, &update).send().await?;
+        let preview = response.value;
+        print_notes(&preview.fields.notes);
+
+        let is_empty = preview.count == 0 && !preview.more;
+        if is_empty && show.is_for_people() {
+            return Ok(print("no tasks to change\n")?);
+        }
+        if self.dry_run {
+            return show.done("", &response.body, &format!("dry run: would {}", summary(&preview)));
+        }
+        if !self.yes && !confirm(&question(&preview))? {
+            bail!("cancelled; nothing was changed");
+        }
+
+        let started = api
+            .sdk()
+            .bulk_update(&filter, &update, &preview.confirm)
+            .decode_as()
+            .await?;
+        let ended = wait_until_ended(api, started).await?;
+
+        // The preview may not have seen all tasks.
+        print_notes(
+            ended
+                .fields
+                .notes
+                .iter()
+                .filter(|note| !preview.fields.notes.contains(note)),
+        );
+        if show.is_for_people() {
+            print_result(&ended)?;
+        } else {
+            show.print_for_programs(&ended.id, &serde_json::to_vec(&ended)?)?;
+        }
+
+        fail_if_unfinished(&ended)?;
+        if ended.refused > 0 {
+            bail!(
+                "{} could not be changed; fix the cause, and repeat the command",
+                counted(ended.refused, "task")
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,53 @@
+//! `/flows/move`: moves all tasks from one URL prefix to another, after a review.
+
+use std::sync::Arc;
+
+use askama::Template;
+
+use crate::format::grouped;
+use crate::visit::{PageResult, Visit};
+use xcron_types::operations::{BulkPreview, BulkUpdate};
+use xcron_types::tasks::Filter;
+use xcron_types::tokens::Scope;
+use xcron_types::widened::{Notes, Widened};
+
+#[derive(Template)]
+#[template(path = "move_tasks.html")]
+struct MovePage<'a> {
+    v: &'a Visit,
+    review: Option<Widened<BulkPreview<String>, Notes>>,
+}
+
+pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    visit.require_identity()?;
+    Ok(visit.show(
+        visit.t("Move tasks"),
+        &MovePage {
+            v: &visit,
+            review: None,
+        },
+    ))
+}
+
+/// Shows the review, or starts the move once it is confirmed.
+pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
+    let filter = Filter::default();
+    let mut update = BulkUpdate::default();
+    update.from = Some(visit.fields.get("from").to_owned());
+    update.to = Some(visit.fields.get("to").to_owned());
+    update.send_secrets = Some(visit.fields.is("send_secrets", "true"));
+
+    if let Some(confirm) = visit.fields.given("confirm") {
+        let operation = visit
+            .in_namespace(visit.api.bulk_update(&filter, &update, confirm))
+            .await?;
+        return Ok(visit.redirect_to(format!("/operations/{}", operation.id)));
+    }
+
+    let review = Some(
+        visit
+            .in_namespace(visit.api.bulk_update_preview(&filter, &update))
+            .await?,
+    );
+    Ok(visit.show(visit.t("Move tasks"), &MovePage { v: &visit, review }))
+}

@@ -1,0 +1,32 @@
+//! The forms of the page of targets.
+
+use super::*;
+use crate::test_clock::{client_of, start};
+
+#[tokio::test]
+async fn tasks_move_after_a_review() {
+    let node = start();
+    let browser = &mut client_of(&node);
+    let task = json!({"id": "t", "schedule": {"after": "1h"}, "callback": {"url": "http://127.0.0.1:9/release"}});
+    call(browser, Method::POST, "/v1/tasks", task).await;
+    shows(browser, "/tasks?target=http://127.0.0.1:9", "/flows/move?from=http").await;
+
+    let mut fields = vec![("from", "http://127.0.0.1:9"), ("to", "http://127.0.0.2:9")];
+    let review = submit(browser, "/flows/move", &fields).await.0.text();
+    shows(browser, "/v1/tasks/t", "127.0.0.1:9/release").await;
+
+    fields.push(("confirm", value_of(&review, "confirm")));
+    let (_, progress) = submit(browser, "/flows/move", &fields).await;
+    shows(browser, &progress, "<dd>update</dd>").await;
+    shows(browser, "/v1/tasks/t", "127.0.0.2:9/release").await;
+}
+
+#[tokio::test]
+async fn saving_limits_names_the_one_that_is_removed() {
+    let node = start();
+    let browser = &mut client_of(&node);
+    submit(browser, "/flows", &[("do", "set"), ("name", "bank"), ("rate", "5/s")]).await;
+
+    let (saved, _) = submit(browser, "/flows", &[("do", "set"), ("name", "bank")]).await;
+    assert!(saved.text().contains("removes `rate`"), "{}", saved.text());
+}
