@@ -68,8 +68,11 @@ def run_trial(trial: Trial, new: str, releases: Releases) -> Figures:
     trial.found(3)
 
     # The same timers are created and moved without any fault first, to compare like with like.
+    cpu_at_start = trial.cpu_secs()
     create_secs = timed(create_orders, trial, range(count), 60 * trial.arguments.slowdown, first)
+    cpu_after_create = trial.cpu_secs()
     calm_secs = timed(trial.xcron, f"task move {first} {old} --yes")
+    cpu_ratio = (trial.cpu_secs() - cpu_after_create) / (cpu_after_create - cpu_at_start)
 
     create_orders(trial, overdue, 0, old)
     until(lambda: b'"health":"retrying"' in call(trial.apis[0], f"/v1/tasks/order-{overdue[-1]}"))
@@ -97,6 +100,7 @@ def run_trial(trial: Trial, new: str, releases: Releases) -> Figures:
         "create s": create_secs,
         "calm move s": calm_secs,
         "calm move / create": calm_secs / create_secs,
+        "calm move / create, in CPU": cpu_ratio,
         "move with faults s": move_secs,
         "move with faults / create": move_secs / create_secs,
         "moved before the kill": killing.result(),

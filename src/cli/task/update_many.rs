@@ -82,11 +82,22 @@ impl UpdateFlags {
             ..self.selectors.filter()
         };
 
-        let response = api.sdk().bulk_update_preview(&filter, &update).send().await?;
+        let mut request = api.sdk().bulk_update_preview(&filter, &update);
+        let is_reviewed = self.dry_run || !self.yes;
+        if !is_reviewed {
+            // Nobody reviews the count, so do not read all tasks twice.
+            request = request.param("count_up_to", 1);
+        }
+        let response = request.send().await?;
         let preview = response.value;
-        print_notes(&preview.fields.notes);
 
         let is_empty = preview.count == 0 && !preview.more;
+        let shown_notes = if is_reviewed || is_empty {
+            &preview.fields.notes[..]
+        } else {
+            &[]
+        };
+        print_notes(shown_notes);
         if is_empty && show.is_for_people() {
             return Ok(print("no tasks to change\n")?);
         }
@@ -105,13 +116,7 @@ impl UpdateFlags {
         let ended = wait_until_ended(api, started).await?;
 
         // The preview may not have seen all tasks.
-        print_notes(
-            ended
-                .fields
-                .notes
-                .iter()
-                .filter(|note| !preview.fields.notes.contains(note)),
-        );
+        print_notes(ended.fields.notes.iter().filter(|note| !shown_notes.contains(note)));
         if show.is_for_people() {
             print_result(&ended)?;
         } else {

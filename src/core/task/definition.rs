@@ -78,6 +78,11 @@ impl Definition {
         if self == other {
             return true;
         }
+        // A bulk move compares every task, and need not parse their bodies.
+        if self.callback.url != other.callback.url {
+            return false;
+        }
+
         let meaning = |definition: &Self| {
             let mut definition = definition.clone();
             if definition.callback.form == BodyForm::Json {

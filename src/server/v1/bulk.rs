@@ -12,6 +12,8 @@ use axum::response::Response;
 use futures_util::{FutureExt, TryStreamExt, stream};
 use hyper::StatusCode;
 use hyper::header::{HeaderValue, LOCATION};
+use schemars::JsonSchema;
+use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use update::Updater;
 
@@ -22,7 +24,7 @@ use crate::auth::audit::trail::{self, Trail};
 use crate::http::context::new_id;
 use crate::http::headers::key_of;
 use crate::http::{
-    Accepted, ApiError, Context, Either, Json, JsonBytes, NoConditions, Operation, Output, Routes, Signature,
+    Accepted, ApiError, Context, Either, Json, JsonBytes, NoConditions, Operation, Output, Query, Routes, Signature,
 };
 use crate::operations::Job;
 use crate::v1::actions::pause_intent;
@@ -76,6 +78,14 @@ static BULK: Operation = Operation {
     ],
     ..Operation::post("/v1/tasks:bulk")
 };
+
+#[derive(Deserialize, JsonSchema)]
+struct PreviewQuery {
+    /// A dry run stops counting at about this many tasks, and after a second at the latest. The operation itself still
+    /// reaches all tasks.
+    #[schemars(example = 1000)]
+    count_up_to: Option<u64>,
+}
 
 /// A checked request.
 struct Order {
@@ -139,6 +149,7 @@ async fn bulk(
     context: Context,
     _: NoConditions,
     caller: Caller,
+    Query(PreviewQuery { count_up_to }): Query<PreviewQuery>,
     namespace: Namespace,
     body: JsonBytes<BulkRequest>,
 ) -> Result<Either<Json<Widened<BulkPreview<String>, Notes>>, StartedOperation>, ApiError> {
@@ -180,7 +191,10 @@ async fn bulk(
         ..AuditedAction::default()
     };
     let (response, success) = match confirm {
-        None => (preview(&api, &order, matching).await.map(Either::Left), trail::DRY_RUN),
+        None => (
+            preview(&api, &order, matching, count_up_to).await.map(Either::Left),
+            trail::DRY_RUN,
+        ),
         Some(token) => (
             start(&api, context, order, matching, &token, &mut audited).map(Either::Right),
             trail::BEGUN,
@@ -228,6 +242,7 @@ async fn preview(
     api: &ApiState,
     order: &Order,
     mut matching: Matching,
+    count_up_to: Option<u64>,
 ) -> Result<Json<Widened<BulkPreview<String>, Notes>>, ApiError> {
     let began = api.clock.monotonic();
     let (mut count, mut samples, mut newest_ms) = (0, Vec::new(), 0);
@@ -244,7 +259,9 @@ async fn preview(
         newest_ms = tasks.iter().map(|view| view.task.created_ms).fold(newest_ms, u64::max);
         let ids = tasks.iter().take(SAMPLES - samples.len());
         samples.extend(ids.map(|view| view.task.id.id().to_owned()));
-        if api.clock.monotonic().saturating_sub(began) >= COUNT_TIME {
+        if api.clock.monotonic().saturating_sub(began) >= COUNT_TIME
+            || count_up_to.is_some_and(|enough| count >= enough)
+        {
             break;
         }
         tokio::task::yield_now().await;

@@ -51,7 +51,8 @@ async fn secret_headers_move_only_with_the_consent_of_an_admin() {
     shop.types_with_token(
         &team.operate,
         &format!("{command} --send-secrets"),
-        6, "scope \"admin\"",
+        6,
+        "scope \"admin\"",
     );
     shop.types_with_token(&team.write, &format!("{command} {renewal}"), 0, "1 task done");
     shop.types(&format!("{command} --send-secrets"), 0, "1 task done");

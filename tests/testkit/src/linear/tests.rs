@@ -97,7 +97,12 @@ fn the_model_is_the_api_s() {
             DONE,
             State::Present(Task { later: 3, ..task(2, 5) }),
         ),
-        (touched, Call::Update(2, None), DONE, State::Present(Task { later: 3, ..task(2, 5) })),
+        (
+            touched,
+            Call::Update(2, None),
+            DONE,
+            State::Present(Task { later: 3, ..task(2, 5) }),
+        ),
         (absent, Call::Pause, ABSENT, absent),
         (deleted, Call::Patch(1, None), ABSENT, deleted),
         (deleted, Call::Touch(3), ABSENT, deleted),
