@@ -43,6 +43,7 @@ pub(super) enum Command {
         name: String,
     },
     /// Create or replace an alert rule; without a condition, it reports failed, overdue and lost runs
+    #[command(mut_arg("channel", |flag| flag.required_unless_present("ignore")))]
     Set {
         #[arg(help = NAME)]
         name: String,
@@ -52,7 +53,6 @@ pub(super) enum Command {
         mode: WriteMode,
     },
     /// Change some options of an alert rule, and keep the others; --channel and --task replace their lists
-    #[command(mut_arg("channel", |flag| flag.required(false)))]
     Update {
         #[arg(help = NAME)]
         name: String,
@@ -74,7 +74,7 @@ pub(super) enum Command {
 #[derive(Debug, clap::Args)]
 pub(super) struct Fields {
     /// Send to this channel; repeat it or separate names with commas
-    #[arg(long, value_name = "NAME", required_unless_present = "ignore", value_delimiter = ',')]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
     channel: Vec<String>,
     /// Watch only tasks with this label; repeat it to require several [default: all tasks of the namespace]
     #[arg(long, value_name = "NAME=VALUE")]
@@ -121,7 +121,7 @@ pub(super) struct Fields {
 }
 
 /// The options that `--reset` accepts.
-const RESETS: [&str; 12] = [
+const RESETS: [&str; 13] = [
     "label",
     "task",
     "failed",
@@ -133,6 +133,7 @@ const RESETS: [&str; 12] = [
     "no-success-for",
     "cluster",
     "incidents",
+    "ignore",
     "digest",
 ];
 

@@ -15,6 +15,7 @@ use crate::auth::url_visibility::UrlVisibility;
 use crate::v1::health::build_health_report;
 use xcron_cluster::router::{Consistency, Failed, KnownDirectory};
 use xcron_core::directory::Directory;
+use xcron_core::features::alerts::channel::{ChannelKind, render};
 use xcron_core::features::alerts::event::excerpt;
 use xcron_core::features::alerts::incidents::{Evidence, IncidentLog, IncidentUpdate, Notice, Observations};
 use xcron_core::features::alerts::rows::MailboxId;
@@ -262,6 +263,7 @@ impl<'a> Review<'a> {
         let mut notice = new_incidents.review(observations, &mailbox, rule.digest_ms, api.clock.wall_ms());
         if let Some(notice) = &mut notice {
             self.add_receiver_responses(notice).await;
+            self.add_unsent_titles(mailbox_id, notice).await;
         }
 
         // A failed write needs no handling, because the next review comes to the same conclusions.
@@ -369,6 +371,22 @@ impl<'a> Review<'a> {
             });
         }
         join_all(reads).await;
+    }
+
+    /// Quotes to the operator what a team's failing channel has missed, because that work may have left the health report
+    /// before the operator's rule took over.
+    async fn add_unsent_titles(&self, mailbox: &MailboxId, notice: &mut Notice) {
+        for entry in notice.detailed_entries() {
+            if let Some((namespace, rule)) = entry.newly_unheard_rule()
+                && namespace != mailbox.namespace
+                && let Ok(Ok(messages)) = timeout(READ_TIMEOUT, self.api.alerts.messages(namespace, rule)).await
+                && let Some(unsent) = messages.iter().find(|kept| kept.sent_ms.is_none())
+            {
+                // Mail has no escapes. The notice gets those of its own channel later.
+                let title = render(&unsent.message, ChannelKind::Email, None).title;
+                entry.set_response(format!("Not delivered: {title}"));
+            }
+        }
     }
 
     /// The response to the latest attempt of a task that has not succeeded.

@@ -7,7 +7,7 @@ use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::tokens::Scope;
 
 /// A channel that has failed for this long no longer counts as reaching anybody.
-const DEAD_CHANNEL_MS: u64 = 5 * 60_000;
+const DEAD_CHANNEL_MS: u64 = 60_000;
 
 impl Rule {
     /// Whether the rule's conditions ask for findings of this kind.

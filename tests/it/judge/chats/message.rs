@@ -93,8 +93,14 @@ impl Entry {
             text.contains(&hosts[*target as usize]) || text.contains(id_prefix)
         };
         let mut words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '-');
+        // The quote of an undelivered message tells what has happened, but not how things stand now.
+        let status = if text.contains("| Not delivered: ") {
+            Status::NotFollowed
+        } else {
+            status_of(text).unwrap_or(Status::Failing)
+        };
         Self {
-            status: status_of(text).unwrap_or(Status::Failing),
+            status,
             target: Target::ALL.into_iter().find(is_about),
             namespace: words
                 .find(|word| word.starts_with("team-"))

@@ -169,6 +169,15 @@ impl NoticeEntry {
             .find(|finding| finding.reason.is_some() && finding.task.is_some())
     }
 
+    /// The namespace and the rule of a failing channel, if the chat is hearing of that channel for the first time.
+    #[doc(hidden)]
+    pub fn newly_unheard_rule(&self) -> Option<(&str, &str)> {
+        let channel = self
+            .findings()
+            .find(|finding| self.is_news && finding.kind == FindingKind::Channel)?;
+        Some((channel.namespace.as_ref()?, channel.alert_rules.first()?))
+    }
+
     pub fn set_response(&mut self, excerpt: String) {
         self.response = excerpt;
     }

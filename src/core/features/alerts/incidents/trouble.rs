@@ -308,6 +308,9 @@ impl Trouble {
 
     /// Starts the quiet time when the last unfinished work has gone, or when a run succeeds beside the unfinished ones.
     fn observe_recovery(&mut self, observation: &Observation, context: &ReviewContext<'_>) {
+        if observation.last_success_ms > self.last_failure_ms {
+            self.quiet_since_ms.get_or_insert(context.now_ms);
+        }
         // The part of the report that could not be read may have more.
         if !context.is_report_complete {
             self.severity = self.severity.max(observation.severity());
@@ -317,7 +320,7 @@ impl Trouble {
         let has_just_gone = self.severity > 0 && !observation.is_ongoing();
         if has_just_gone && !self.is_unstable() {
             self.quiet_since_ms = Some(context.now_ms);
-        } else if !observation.is_ongoing() || observation.last_success_ms > self.last_failure_ms {
+        } else if !observation.is_ongoing() {
             self.quiet_since_ms.get_or_insert(context.now_ms);
         }
         self.severity = observation.severity();

@@ -177,7 +177,7 @@ fn the_operator_follows_a_teams_work_only_while_its_chat_is_dead() {
     dead.name = Some("chat".to_owned());
     dead.since = Some(Timestamp::from_millis(chat.now_ms()));
     chat.pass(6, &[teams_orders(), dead]);
-    assert_eq!(chat.minutes(), [HOUR + 5]);
+    assert_eq!(chat.minutes(), [HOUR + 1]);
     assert!(chat.last().ends_with("xcron task retry --all --namespace=team"));
 
     chat.pass(6, &[teams_orders()]);
