@@ -38,7 +38,9 @@ class Drill:
         self.machine_count = 0
         self.nodes = [self.new_machine() for _ in range(3)]
         first, hosts = self.nodes[0], " ".join(node.host for node in self.nodes)
-        first.install(f"setup {hosts} --allow-targets {self.network}.2.0/24 --backup ../backup")
+        first.install(
+            f"setup {hosts} --allow-targets {self.network}.2.0/24 --backup ../backup"
+        )
         self.join_file = first.read("join.json")
         for node in self.nodes[1:]:
             node.install("join -", self.join_file)
@@ -46,7 +48,9 @@ class Drill:
         first.start_follower()
         self.shop = Shop(first.read("ca.pem"))
         self.settle()
-        self.shop.token = first.xcron("token create shop --scope write --namespace shop")
+        self.shop.token = first.xcron(
+            "token create shop --scope write --namespace shop"
+        )
         self.shop.secret = first.xcron("secret shop --namespace shop").split()[0]
         self.shop.listen(f"{self.network}.2.1", cleanup)
         self.wait_for_token(self.shop.token)
@@ -59,7 +63,12 @@ class Drill:
 
     def new_machine(self) -> Machine:
         self.machine_count += 1
-        return Machine(self.binary, self.folder, f"{self.network}.1.{self.machine_count}", self.cleanup)
+        return Machine(
+            self.binary,
+            self.folder,
+            f"{self.network}.1.{self.machine_count}",
+            self.cleanup,
+        )
 
     def settle(self) -> None:
         """Waits until the cluster is healthy, and points the shop at its nodes."""
@@ -76,7 +85,12 @@ class Drill:
         self.settle()
 
     def wait_for_token(self, token: str) -> None:
-        eventually(lambda: [node.xcron("task list --limit 1", XCRON_TOKEN=token) for node in self.nodes])
+        eventually(
+            lambda: [
+                node.xcron("task list --limit 1", XCRON_TOKEN=token)
+                for node in self.nodes
+            ]
+        )
 
     def wait_for_backup(self) -> None:
         """Waits until the backup has everything that was written so far."""
@@ -86,7 +100,10 @@ class Drill:
             time.sleep(4)
             said = self.admin.xcron(f"backup verify {self.admin.backup()}")
             found = re.search(r"as of (\S+Z)", said)
-            require(found and datetime.fromisoformat(found[1]) > wanted, f"the backup does not reach {wanted}: {said}")
+            require(
+                found and datetime.fromisoformat(found[1]) > wanted,
+                f"the backup does not reach {wanted}: {said}",
+            )
 
         eventually(verify)
 
@@ -95,14 +112,25 @@ class Drill:
             node.write(name, "".join(f"{key}\n" for key in keys))
 
     def save_join_file(self) -> None:
-        self.join_file = self.nodes[-1].wait_for("setup --print-join-file --directory etc")
+        self.join_file = self.nodes[-1].wait_for(
+            "setup --print-join-file --directory etc"
+        )
 
     def run_job(self, name: str) -> None:
         """Checks that a long job gets the address of a current machine for its report."""
-        self.admin.xcron(f"task create --id {name} --after 0s --job-timeout 5m --to {self.shop.url}")
-        eventually(lambda: require(name in self.shop.report_urls, f"{name} was not sent"))
+        self.admin.xcron(
+            f"task create --id {name} --after 0s --job-timeout 5m --to {self.shop.url}"
+        )
+        eventually(
+            lambda: require(name in self.shop.report_urls, f"{name} was not sent")
+        )
         url, report = self.shop.report_urls[name], {"status": "succeeded"}
-        eventually(lambda: require(self.shop.send("POST", url, report, {}) == HTTPStatus.OK, f"cannot report to {url}"))
+        eventually(
+            lambda: require(
+                self.shop.send("POST", url, report, {}) == HTTPStatus.OK,
+                f"cannot report to {url}",
+            )
+        )
 
     def change_settings(self) -> None:
         """Moves the receiver to a network that the first day's settings block."""
@@ -141,7 +169,9 @@ class Drill:
             self.write_keys("secret", *keys)
             time.sleep(RELOAD_SECS)
         signing_secret = self.admin.xcron("secret shop --namespace shop").split()[0]
-        require(signing_secret != self.shop.secret, "the signing secret has not changed")
+        require(
+            signing_secret != self.shop.secret, "the signing secret has not changed"
+        )
         self.shop.secret = signing_secret
         self.write_keys("secret", new)
         time.sleep(RELOAD_SECS)
@@ -151,17 +181,29 @@ class Drill:
         """Turns encryption on first. The old key stays in the file, because tasks still use it."""
         old, new = self.admin.xcron("key generate"), self.admin.xcron("key generate")
         for node in self.nodes:
-            node.write("node.toml", f'header_key_file = "{node.etc}/header-keys"\n' + node.read("node.toml"))
+            node.write(
+                "node.toml",
+                f'header_key_file = "{node.etc}/header-keys"\n'
+                + node.read("node.toml"),
+            )
         for keys in ((old,), (old, new), (new, old)):
             self.write_keys("header-keys", *keys)
             self.restart_in_turn()
             self.shop.headers = {"x-api-key": API_KEY}
 
     def rotate_the_backup_key(self) -> None:
-        old, new = self.admin.read("backup.key").strip(), self.admin.xcron("key generate")
+        old, new = (
+            self.admin.read("backup.key").strip(),
+            self.admin.xcron("key generate"),
+        )
         logged = len(self.admin.log("follower"))
         self.write_keys("backup.key", new, old)
-        eventually(lambda: require("saved a base" in self.admin.log("follower")[logged:], "no base has the new key"))
+        eventually(
+            lambda: require(
+                "saved a base" in self.admin.log("follower")[logged:],
+                "no base has the new key",
+            )
+        )
         self.write_keys("backup.key", new)
         self.wait_for_backup()
 
@@ -181,13 +223,20 @@ class Drill:
         admin, address = self.admin, f"{self.network}.4.1:{PORT}"
         api = f"--api http://{address}"
         admin.xcron(f"backup restore {admin.backup()} --rehearsal --data rehearsal")
-        admin.start("rehearsal", f"serve --data rehearsal --listen {address} --header-key-file etc/header-keys")
+        admin.start(
+            "rehearsal",
+            f"serve --data rehearsal --listen {address} --header-key-file etc/header-keys",
+        )
         require(
-            admin.wait_for(f"task list --namespace shop --status pending -o id {api}"), "the rehearsal has no orders"
+            admin.wait_for(f"task list --namespace shop --status pending -o id {api}"),
+            "the rehearsal has no orders",
         )
         for line in ("cluster resume-runs", f"backup follow {admin.backup()}"):
             done = admin.run(f"{line} {api}")
-            require(done.returncode != 0 and "rehearsal" in done.stderr, f"a rehearsal allows {line}: {done}")
+            require(
+                done.returncode != 0 and "rehearsal" in done.stderr,
+                f"a rehearsal allows {line}: {done}",
+            )
         time.sleep(PAYMENT_SECS)
         admin.stop("rehearsal")
 
@@ -200,8 +249,14 @@ class Drill:
         deleted = admin.xcron(
             f"export --backup {admin.backup()} --header-key-file etc/header-keys --deleted-since {since}"
         )
-        require("to revive" in admin.xcron(f"{revive} --dry-run", deleted), "the dry run lists nothing")
-        print("   ", admin.xcron(revive, deleted, XCRON_TOKEN=self.shop.token).splitlines()[-1])
+        require(
+            "to revive" in admin.xcron(f"{revive} --dry-run", deleted),
+            "the dry run lists nothing",
+        )
+        print(
+            "   ",
+            admin.xcron(revive, deleted, XCRON_TOKEN=self.shop.token).splitlines()[-1],
+        )
         # The receiver ignores a repeated webhook-id, so the runs in doubt are safe to retry.
         admin.xcron("task retry --namespace shop --since 1h --in-doubt")
         # Otherwise a loss by this step could be blamed on the next one.
@@ -218,12 +273,19 @@ class Drill:
         """Needs only the backup and the saved join file."""
         self.nodes = [self.new_machine() for _ in range(3)]
         for node in self.nodes:
-            node.install(f"join - --hosts {','.join(node.host for node in self.nodes)}", self.join_file)
+            node.install(
+                f"join - --hosts {','.join(node.host for node in self.nodes)}",
+                self.join_file,
+            )
         admin = self.admin
         variables = admin.follow_env() | {
-            "XCRON_TOKEN": admin.xcron("token operator --secret-file etc/secret").split()[0]
+            "XCRON_TOKEN": admin.xcron(
+                "token operator --secret-file etc/secret"
+            ).split()[0]
         }
-        admin.xcron(f"cluster init --from-backup {admin.backup()} --until latest", **variables)
+        admin.xcron(
+            f"cluster init --from-backup {admin.backup()} --until latest", **variables
+        )
         admin.wait_for("cluster resume-runs --dry-run")
         admin.xcron("cluster resume-runs")
         admin.start_follower()
@@ -232,7 +294,9 @@ class Drill:
         self.wait_for_backup()
 
     def run(self) -> None:
-        trade = self.cleanup.enter_context(ThreadPoolExecutor(1)).submit(self.shop.trade)
+        trade = self.cleanup.enter_context(ThreadPoolExecutor(1)).submit(
+            self.shop.trade
+        )
         self.cleanup.callback(self.shop.closed.set)
         for step in (
             self.change_settings,
@@ -258,7 +322,9 @@ class Drill:
         trade.result()
         time.sleep(TIMEOUT_SECS)
         pending = "task list --namespace shop --status pending -o id"
-        eventually(lambda: require(not self.admin.xcron(pending), "timers are still pending"))
+        eventually(
+            lambda: require(not self.admin.xcron(pending), "timers are still pending")
+        )
         judge(self.shop, self.lost_at)
 
 
@@ -266,12 +332,21 @@ def judge(shop: Shop, lost_at: float) -> None:
     """A lost create leaves an unpaid order unreleased, and a lost delete releases a paid one."""
     orders = shop.placed()
     unreleased = {
-        order.id: order.placed_at for order in orders if order.placed_at and not order.paid_at and not order.callbacks
+        order.id: order.placed_at
+        for order in orders
+        if order.placed_at and not order.paid_at and not order.callbacks
     }
-    released_paid = {order.id: order.paid_at for order in orders if order.paid_at and order.callbacks}
-    ages = {name: lost_at - written_at for name, written_at in (unreleased | released_paid).items()}
+    released_paid = {
+        order.id: order.paid_at for order in orders if order.paid_at and order.callbacks
+    }
+    ages = {
+        name: lost_at - written_at
+        for name, written_at in (unreleased | released_paid).items()
+    }
     repeated = [order.id for order in orders if len(set(order.callbacks)) > 1]
-    print(f"orders: {len(orders)}, paid: {sum(bool(order.paid_at) for order in orders)}")
+    print(
+        f"orders: {len(orders)}, paid: {sum(bool(order.paid_at) for order in orders)}"
+    )
     print(
         f"lost: {len(unreleased)} timers and {len(released_paid)} payments, in the last {max(ages.values(), default=0):.1f} s"
     )
@@ -281,12 +356,22 @@ def judge(shop: Shop, lost_at: float) -> None:
     )
     print(f"callbacks with a wrong signature or key: {shop.refused_callbacks}")
     # The machines are switched off one after another, so a write can be acknowledged just after `lost_at`.
-    unexcused = {name: round(age, 1) for name, age in ages.items() if not -1 <= age <= LOST_SECS_MAX}
-    require(not unexcused, f"lost writes, with their seconds before the total loss: {unexcused}")
+    unexcused = {
+        name: round(age, 1)
+        for name, age in ages.items()
+        if not -1 <= age <= LOST_SECS_MAX
+    }
+    require(
+        not unexcused,
+        f"lost writes, with their seconds before the total loss: {unexcused}",
+    )
     require(not repeated, f"released twice: {repeated}")
     require(not shop.refused_callbacks, "the receiver has refused callbacks")
     require(
-        any(order.callbacks and (order.placed_at or 0) > lost_at + 1 for order in orders), "no order after the restore"
+        any(
+            order.callbacks and (order.placed_at or 0) > lost_at + 1 for order in orders
+        ),
+        "no order after the restore",
     )
 
 

@@ -43,16 +43,26 @@ def eventually(attempt: Callable[[], T]) -> T:
 
 
 class Machine:
-    def __init__(self, binary: Path, folder: Path, host: str, cleanup: ExitStack) -> None:
+    def __init__(
+        self, binary: Path, folder: Path, host: str, cleanup: ExitStack
+    ) -> None:
         self.binary, self.host, self.folder = binary, host, folder
         self.home = folder / host
         self.etc, self.data = self.home / "etc", self.home / "data"
         self.home.mkdir()
-        self.environment = {"PATH": os.environ["PATH"], "HOME": str(self.home), "TMPDIR": str(self.home)}
+        self.environment = {
+            "PATH": os.environ["PATH"],
+            "HOME": str(self.home),
+            "TMPDIR": str(self.home),
+        }
         self.services: dict[str, Process] = {}
+        # The words before the command of each service.
+        self.wrapper: list[str] = []
         cleanup.callback(self.power_off)
 
-    def run(self, line: str, stdin: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
+    def run(
+        self, line: str, stdin: str = "", **variables: str
+    ) -> subprocess.CompletedProcess[str]:
         """Runs `xcron LINE` in the machine's home, where the settings are in `etc`."""
         return subprocess.run(
             [self.binary, *shlex.split(line)],
@@ -68,7 +78,10 @@ class Machine:
     def xcron(self, line: str, stdin: str = "", **variables: str) -> str:
         """Like `run`, but requires success and returns the output."""
         done = self.run(line, stdin, **variables)
-        require(done.returncode == 0, f"{self.host}: xcron {line}: exit {done.returncode}\n{done.stdout}{done.stderr}")
+        require(
+            done.returncode == 0,
+            f"{self.host}: xcron {line}: exit {done.returncode}\n{done.stdout}{done.stderr}",
+        )
         return done.stdout.strip()
 
     def wait_for(self, line: str) -> str:
@@ -80,9 +93,11 @@ class Machine:
         self.start_node()
 
     def start(self, service: str, line: str, **variables: str) -> None:
-        command = [str(self.binary), *shlex.split(line)]
+        command = [*self.wrapper, str(self.binary), *shlex.split(line)]
         log = self.folder / f"{self.host}-{service}.log"
-        self.services[service] = Process(command, log, cwd=self.home, env=self.environment | variables)
+        self.services[service] = Process(
+            command, log, cwd=self.home, env=self.environment | variables
+        )
 
     def log(self, service: str) -> str:
         return self.services[service].log.read_text()
@@ -93,6 +108,10 @@ class Machine:
 
     def start_node(self) -> None:
         self.start("node", "serve --config etc/node.toml")
+
+    def restart_node(self) -> None:
+        self.stop("node")
+        self.start_node()
 
     def start_follower(self) -> None:
         self.start("follower", f"backup follow {self.backup()}", **self.follow_env())

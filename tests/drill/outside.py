@@ -1,10 +1,14 @@
-"""The servers outside xcron at which a mishap is judged: a receiver, a Slack-like chat and a watchdog."""
+"""The servers outside xcron at which a mishap is judged: a receiver, a Slack-like chat, a watchdog and DNS."""
 
 import json
+import socket
+import socketserver
 import ssl
+import struct
 import threading
 import time
 from collections import defaultdict
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from email.message import Message
@@ -32,6 +36,10 @@ class Server:
 
     def __init__(self, reply: Reply, cleanup: ExitStack) -> None:
         self.reply = reply
+        # Returns another reply for some requests, by their body.
+        self.exception: Callable[[str], Reply | None] = lambda _: None
+        self.address = "127.0.0.1"
+        self.name: str | None = None
         self.port = 0
         self.tls: ssl.SSLContext | None = None
         self.listener: Listener | None = None
@@ -40,7 +48,7 @@ class Server:
 
     @property
     def origin(self) -> str:
-        return f"{'https' if self.tls else 'http'}://127.0.0.1:{self.port}"
+        return f"{'https' if self.tls else 'http'}://{self.name or self.address}:{self.port}"
 
     def record(self, reply: Reply, headers: Message, body: str) -> None:
         raise NotImplementedError
@@ -50,15 +58,20 @@ class Server:
 
         class Handler(BaseHTTPRequestHandler):
             def respond(self) -> None:
-                body = self.rfile.read(int(self.headers.get("content-length", 0))).decode()
-                reply = server.reply
+                body = self.rfile.read(
+                    int(self.headers.get("content-length", 0))
+                ).decode()
+                reply = server.exception(body) or server.reply
                 server.record(reply, self.headers, body)
                 time.sleep(reply.delay_secs)
 
                 # xcron has closed the connection if the reply is too slow.
                 with suppress(OSError):
                     self.send_response(reply.status)
-                    for name, value in {"content-length": str(len(reply.body)), **reply.headers}.items():
+                    for name, value in {
+                        "content-length": str(len(reply.body)),
+                        **reply.headers,
+                    }.items():
                         self.send_header(name, value)
                     self.end_headers()
                     self.wfile.write(reply.body.encode())
@@ -68,10 +81,12 @@ class Server:
             def log_message(self, *_: object) -> None:
                 pass
 
-        self.listener = Listener(("127.0.0.1", self.port), Handler)
+        self.listener = Listener((self.address, self.port), Handler)
         self.port = self.listener.server_port
         if self.tls:
-            self.listener.socket = self.tls.wrap_socket(self.listener.socket, server_side=True)
+            self.listener.socket = self.tls.wrap_socket(
+                self.listener.socket, server_side=True
+            )
         threading.Thread(target=self.listener.serve_forever, daemon=True).start()
 
     def stop(self) -> None:
@@ -122,3 +137,36 @@ class Watchdog(Server):
     def is_silent(self) -> bool:
         """Whether the calls have begun, and two in a row are missing."""
         return self.last_call is not None and time.monotonic() > self.last_call + 130
+
+
+class NameServer:
+    """Resolves every name to `address`, or to nothing. Needs root, for port 53."""
+
+    def __init__(self, host: str, cleanup: ExitStack) -> None:
+        self.address: str | None = "127.0.0.1"
+        respond = self.respond
+
+        class Handler(socketserver.DatagramRequestHandler):
+            def handle(self) -> None:
+                self.wfile.write(respond(self.rfile.read()))
+
+        server = cleanup.enter_context(socketserver.UDPServer((host, 53), Handler))
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        cleanup.callback(server.shutdown)
+
+    def respond(self, query: bytes) -> bytes:
+        """See RFC 1035, section 4.1. An answer is valid for a second."""
+        found, no_such_name, type_a = 0x8180, 0x8183, b"\0\1\0\1"
+        question = query[12 : query.index(0, 12) + 5]
+        answer = b""
+        if self.address and question.endswith(type_a):
+            answer = (
+                b"\xc0\x0c"
+                + type_a
+                + struct.pack("!IH", 1, 4)
+                + socket.inet_aton(self.address)
+            )
+        header = struct.pack(
+            "!5H", found if self.address else no_such_name, 1, bool(answer), 0, 0
+        )
+        return query[:2] + header + question + answer

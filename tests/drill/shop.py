@@ -77,21 +77,34 @@ class Shop:
             self.report_urls[task] = report_url
             return HTTPStatus.ACCEPTED
         key = base64.b64decode(self.secret.removeprefix("whsec_"))
-        digest = hmac.digest(key, f"{run}.{headers['webhook-timestamp']}.".encode() + body, "sha256")
-        is_signed = f"v1,{base64.b64encode(digest).decode()}" in headers.get("webhook-signature", "").split()
-        if not is_signed or headers["x-api-key"] != (API_KEY if json.loads(body)["has_key"] else None):
+        digest = hmac.digest(
+            key, f"{run}.{headers['webhook-timestamp']}.".encode() + body, "sha256"
+        )
+        is_signed = (
+            f"v1,{base64.b64encode(digest).decode()}"
+            in headers.get("webhook-signature", "").split()
+        )
+        if not is_signed or headers["x-api-key"] != (
+            API_KEY if json.loads(body)["has_key"] else None
+        ):
             self.refused_callbacks += 1
             return HTTPStatus.UNAUTHORIZED
         self.orders[task].callbacks.append(run)
         return HTTPStatus.OK
 
-    def send(self, method: str, url: str, body: object, headers: dict[str, str]) -> int | None:
+    def send(
+        self, method: str, url: str, body: object, headers: dict[str, str]
+    ) -> int | None:
         """Returns the status, or None if the request must be repeated."""
         parts = urlsplit(url)
-        connection = http.client.HTTPSConnection(parts.netloc, timeout=10, context=self.tls)
+        connection = http.client.HTTPSConnection(
+            parts.netloc, timeout=10, context=self.tls
+        )
         try:
             target = parts._replace(scheme="", netloc="").geturl()
-            connection.request(method, target, json.dumps(body) if body else None, headers)
+            connection.request(
+                method, target, json.dumps(body) if body else None, headers
+            )
             status = connection.getresponse().status
         except (OSError, http.client.HTTPException):
             return None
@@ -102,8 +115,16 @@ class Shop:
     def call(self, method: str, path: str, body: object = None) -> int | None:
         hosts = self.hosts
         self.requests += 1
-        headers = {"authorization": f"Bearer {self.token}", "content-type": "application/json"}
-        return self.send(method, f"https://{hosts[self.requests % len(hosts)]}:{PORT}{path}", body, headers)
+        headers = {
+            "authorization": f"Bearer {self.token}",
+            "content-type": "application/json",
+        }
+        return self.send(
+            method,
+            f"https://{hosts[self.requests % len(hosts)]}:{PORT}{path}",
+            body,
+            headers,
+        )
 
     def trade(self) -> None:
         """Places and pays orders until the shop closes. An order or a payment without a response is repeated."""
@@ -115,14 +136,25 @@ class Shop:
             if order.placed_at:
                 order = self.new_order()
                 for old in self.orders.values():
-                    if old.will_pay and old.placed_at and old.placed_at + PAYMENT_SECS < time.time():
+                    if (
+                        old.will_pay
+                        and old.placed_at
+                        and old.placed_at + PAYMENT_SECS < time.time()
+                    ):
                         self.pay(old)
 
     def new_order(self) -> Order:
         number, headers = len(self.orders), self.headers
-        callback = {"url": self.url, "sign_with": "shop", "headers": headers, "body": {"has_key": bool(headers)}}
+        callback = {
+            "url": self.url,
+            "sign_with": "shop",
+            "headers": headers,
+            "body": {"has_key": bool(headers)},
+        }
         order = Order(
-            f"order-{number}", {"schedule": {"after": f"{TIMEOUT_SECS}s"}, "callback": callback}, number % 3 == 0
+            f"order-{number}",
+            {"schedule": {"after": f"{TIMEOUT_SECS}s"}, "callback": callback},
+            number % 3 == 0,
         )
         self.orders[order.id] = order
         return order
@@ -130,14 +162,18 @@ class Shop:
     def place(self, order: Order) -> None:
         if status := self.call("POST", "/v1/tasks", order.task | {"id": order.id}):
             # A conflict means that the bulk delete came between a lost response and this repetition.
-            require(status in (HTTPStatus.OK, HTTPStatus.CREATED, HTTPStatus.CONFLICT), f"{order.id}: status {status}")
+            require(
+                status in (HTTPStatus.OK, HTTPStatus.CREATED, HTTPStatus.CONFLICT),
+                f"{order.id}: status {status}",
+            )
             order.placed_at = time.time()
 
     def pay(self, order: Order) -> None:
         if status := self.call("DELETE", f"/v1/tasks/{order.id}?if_unsent=true"):
             # If the timer has won or is missing, the order stays unpaid, and counts as lost unless it is released.
             require(
-                status in (HTTPStatus.OK, HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND), f"{order.id}: status {status}"
+                status in (HTTPStatus.OK, HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND),
+                f"{order.id}: status {status}",
             )
             order.will_pay = False
             order.paid_at = time.time() if status == HTTPStatus.OK else None

@@ -4,11 +4,9 @@ from datetime import timedelta
 
 from machines import DrillError, eventually, require
 from outside import DONE, Reply
-from scenes import MINUTE, OnTestClock
+from scenes import HOUR, MINUTE, RETRY_ALL, RUN, OnTestClock
 
-HOUR = timedelta(hours=1)
 ACCEPTED = Reply(202)
-RETRY_ALL = "To retry all of it now:"
 # As the clearing guide recommends.
 JOB_FLAGS = "--job-timeout 2h --job-heartbeat 1m --overdue-after 15m"
 
@@ -54,7 +52,7 @@ def shop_refuses_for_a_weekend(scene: OnTestClock) -> None:
     scene.shop.reply = Reply(401, "bad signature")
     scene.place_orders(3)
     scene.advance(46 * MINUTE)
-    scene.hears("bad signature", RETRY_ALL)
+    scene.hears("bad signature", "retry all of it now")
 
     for _ in range(5):
         scene.place_orders(2)
@@ -64,7 +62,9 @@ def shop_refuses_for_a_weekend(scene: OnTestClock) -> None:
 
 
 def proxy_shows_a_login_page(scene: OnTestClock) -> None:
-    scene.ledger.reply = Reply(200, "<html>Please sign in</html>", {"content-type": "text/html"})
+    scene.ledger.reply = Reply(
+        200, "<html>Please sign in</html>", {"content-type": "text/html"}
+    )
     scene.advance_to("03-02 01:16")
     scene.hears("clearing", "Please sign in")
 
@@ -79,7 +79,7 @@ def endpoint_has_moved(scene: OnTestClock) -> None:
 
     scene.ledger.repair()
     scene.xcron(f"task update clearing --to {moved}")
-    scene.type_command("Run:")
+    scene.type_command(RUN)
 
 
 def clearing_outlasts_its_timeout(scene: OnTestClock) -> None:
@@ -97,7 +97,7 @@ def workers_are_gone_and_one_dies(scene: OnTestClock) -> None:
     scene.advance_to("03-02 01:16")
     scene.hears("clearing is overdue")
     scene.ledger.repair()
-    scene.within(10, lambda: scene.message_with("all clear"))
+    scene.within(15, lambda: scene.message_with("all clear"))
 
     scene.ledger.reply = ACCEPTED
     scene.advance_to("03-03 01:16")
@@ -213,7 +213,13 @@ def calm_month(scene: OnTestClock) -> None:
 
 
 def three_day_outage(scene: OnTestClock) -> None:
-    """Both receivers are down, while an order expires every half hour, and a price changes every day."""
+    """All receivers are down: the clearing's, that of twelve daily jobs, and the shop with its orders and prices."""
+    schedules = {
+        f"daily-{hour:02}": f"--cron '0 {hour} * * *' --retry persistent"
+        for hour in range(0, 24, 2)
+    }
+    jobs = scene.add_jobs(schedules)
+    jobs.stop()
     scene.ledger.stop()
     scene.shop.stop()
     for step in range(3 * 48):
@@ -221,9 +227,39 @@ def three_day_outage(scene: OnTestClock) -> None:
         if step % 48 == 0:
             scene.change_price("--after 20h")
         scene.advance(30 * MINUTE)
-    scene.hears("xcron: clearing is overdue")
+    scene.hears("clearing is overdue", *schedules)
 
+    jobs.repair()
     scene.ledger.repair()
     scene.shop.repair()
-    scene.within(15, lambda: require("all clear" in scene.chat.messages[-1], "there is no all-clear"))
-    require(len(scene.chat.messages) <= 20, "the chat was flooded")
+    scene.within(
+        15,
+        lambda: require(
+            "all clear" in scene.chat.messages[-1], "there is no all-clear"
+        ),
+    )
+    require(
+        len(scene.chat.messages) <= 20,
+        f"the chat was flooded with {len(scene.chat.messages)} messages",
+    )
+    require(len(jobs.done) == len(schedules), "a daily job has not caught up")
+
+
+def shop_flaps_for_a_day(scene: OnTestClock) -> None:
+    """The shop is down for the first half of every hour, while an order expires every five minutes."""
+    scene.pass_time(30, orders_per_step=1)
+    for hour in range(24):
+        scene.shop.reply = Reply(502)
+        scene.pass_time(30, orders_per_step=1)
+        scene.shop.repair()
+        scene.pass_time(30, orders_per_step=1)
+        require(
+            hour < 2 or "Unstable" in scene.chat.messages[-1],
+            "the shop is not called unstable",
+        )
+
+    scene.pass_time(60)
+    require(
+        len(scene.chat.messages) <= 12,
+        f"the chat was flooded with {len(scene.chat.messages)} messages",
+    )

@@ -3,9 +3,10 @@
 //! A seed draws one script for each of three stories (`script.rs`). Many scripts share a node on the test clock, each in a namespace of
 //! its own (`stage.rs`). The law (`law.rs`) knows only what the operator, the receiver and the chat have seen, never the product's code.
 //!
-//! Three further laws have scripts of their own: `periods.rs`, `overdue.rs` and `deploys.rs`.
+//! Four further laws have scripts of their own: `periods.rs`, `overdue.rs`, `deploys.rs` and `chats.rs`.
 
 mod api;
+mod chats;
 mod deploys;
 mod expected;
 mod guides;

@@ -25,7 +25,7 @@ use crate::harness::client::Client;
 use crate::harness::eventually;
 use crate::judge::api::{Api, health, program, start_node};
 use crate::judge::stage::advance;
-use crate::judge::trial::{Transcript, each, judge};
+use crate::judge::trial::{Effort, Transcript, each, judge};
 use bank::{Bank, FAULTS};
 use operator::Operator;
 use script::{CALM_TICK, LAST_TICK, MOVE_TICK, Script, Step, draw, time_of};
@@ -150,5 +150,13 @@ async fn play_together(scripts: &[&Script]) -> Vec<Option<Transcript>> {
 async fn no_deploy_repeats_or_drops_a_period() {
     // The listed seeds are regression cases, in which the calendar drops a holiday just before the team moves to a new
     // cluster.
-    judge(draw, play, &FAULTS, WORTH_REACHING, &[261, 398, 423, 427]).await;
+    judge(
+        draw,
+        play,
+        &FAULTS,
+        WORTH_REACHING,
+        &[261, 398, 423, 427],
+        Effort::default(),
+    )
+    .await;
 }

@@ -29,7 +29,7 @@ use crate::harness::client::Client;
 use crate::harness::{PATIENCE, POLL};
 use crate::judge::api::{Api, health, start_node, time};
 use crate::judge::stage::advance;
-use crate::judge::trial::{Transcript, each, judge};
+use crate::judge::trial::{Effort, Transcript, each, judge};
 use law::{FAULTS, Records};
 use operator::Operator;
 use script::{START, Script, draw, ticks};
@@ -175,6 +175,7 @@ async fn overdue_work_is_reported_and_nothing_else_is() {
         &FAULTS,
         WORTH_REACHING,
         &[263, 811, 1794, 572, 1298, 760, 1623],
+        Effort::default(),
     )
     .await;
 }

@@ -11,10 +11,26 @@ use rand::{RngExt, SeedableRng};
 use crate::harness::setting;
 use crate::judge::{NODES_AT_ONCE, SEEDS};
 
-const SCRIPTS_PER_NODE: usize = 128;
 /// The maximum number of simulated operators that act on one node at the same time. It is small because they start
 /// `xcron` processes.
 const OPERATORS_AT_ONCE: usize = 8;
+
+/// How a test spreads its scripts over nodes, and how long it shrinks a fault.
+pub struct Effort {
+    pub scripts_per_node: usize,
+    pub nodes_at_once: usize,
+    pub shrink_rounds: u64,
+}
+
+impl Default for Effort {
+    fn default() -> Self {
+        Self {
+            scripts_per_node: 128,
+            nodes_at_once: NODES_AT_ONCE,
+            shrink_rounds: setting("XCRON_TEST_JUDGE_SHRINKS", 4),
+        }
+    }
+}
 
 /// A scenario generated from a seed. Any subset of its steps must be valid too, so that failures can be shrunk.
 #[derive(Clone, Debug)]
@@ -95,10 +111,11 @@ pub async fn judge<Settings: Clone + Debug, Step: Copy + Debug>(
     kinds_of_fault: &[&str],
     worth_reaching: &str,
     regression_seeds: &[u64],
+    effort: Effort,
 ) {
     let play_all = async |scripts: Vec<Script<Settings, Step>>| -> Vec<_> {
-        let nodes = stream::iter(scripts.chunks(SCRIPTS_PER_NODE)).map(|scripts| play(scripts));
-        let transcripts = nodes.buffered(NODES_AT_ONCE).concat().await;
+        let nodes = stream::iter(scripts.chunks(effort.scripts_per_node)).map(|scripts| play(scripts));
+        let transcripts = nodes.buffered(effort.nodes_at_once).concat().await;
         let played = scripts.into_iter().zip(transcripts);
         played
             .filter_map(|(script, transcript)| Some((script, transcript?)))
@@ -130,7 +147,7 @@ pub async fn judge<Settings: Clone + Debug, Step: Copy + Debug>(
     }
 
     let mut shortest = BTreeMap::new();
-    for rounds_left in (0..=setting("XCRON_TEST_JUDGE_SHRINKS", 4)).rev() {
+    for rounds_left in (0..=effort.shrink_rounds).rev() {
         played.sort_by_key(|(script, _)| script.steps.len());
         let mut candidates = Vec::new();
         for (script, transcript) in &played {
