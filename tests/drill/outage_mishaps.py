@@ -59,10 +59,12 @@ def one_of_two_backends_fails(scene: OnTestClock) -> None:
 
 def outage_beside_a_stuck_order(scene: OnTestClock) -> None:
     scene.shop.exception = lambda body: Reply(500) if body == '{"order":0}' else None
+    scene.advance_to("03-01 22:00")
     orders_become_overdue(scene, DONE, 1)
-    for _ in range(13):
+    # The outage begins just after a reminder, so that no other reminder reports it by chance.
+    for _ in range(4):
         scene.place_orders(1)
-        scene.advance(2 * HOUR)
+        scene.advance(HOUR)
 
     scene.mark_as_read()
     scene.shop.reply = Reply(500)
@@ -110,8 +112,8 @@ def pollers_receiver_is_down_for_a_day(scene: OnTestClock) -> None:
     receiver.stop()
     scene.pass_time(20)
     scene.hears("poll-5s")
-    for _ in range(48):
-        scene.advance(30 * MINUTE)
+    for _ in range(24):
+        scene.advance(HOUR)
     scene.hears(*schedules)
     require(
         len(scene.chat.messages) <= 10,

@@ -8,6 +8,7 @@ use crate::judge::trial::Transcript;
 const SILENT: &str = "new trouble without a message";
 const SILENT_BESIDE_OLD: &str = "new trouble beside old trouble without a message";
 const UNWATCHED: &str = "trouble without a working chat that the operator does not hear of";
+const UNWATCHED_BRIEFLY: &str = "brief trouble without a working chat that nobody hears of";
 const FORGOTTEN: &str = "working chats that do not know of unfinished work";
 const FALSE_ALL_CLEAR: &str = "false all-clears";
 const FLAPPING_OVER: &str = "unstable causes that were called over";
@@ -15,10 +16,11 @@ const STALE: &str = "missing all-clears";
 const NEEDLESS: &str = "alarms without trouble";
 const WRONG_CHAT: &str = "reports to the wrong chat";
 const FLOOD: &str = "too many messages";
-pub const FAULTS: [&str; 10] = [
+pub const FAULTS: [&str; 11] = [
     SILENT,
     SILENT_BESIDE_OLD,
     UNWATCHED,
+    UNWATCHED_BRIEFLY,
     FORGOTTEN,
     FALSE_ALL_CLEAR,
     FLAPPING_OVER,
@@ -250,7 +252,9 @@ impl Team {
         if words.iter().flatten().any(is_told) {
             *untold_since = None;
         } else if now - since >= DEADLINE {
-            let fault = if !has_working_chat {
+            let fault = if !has_working_chat && work.troubled(since, since + 1) == 0 {
+                UNWATCHED_BRIEFLY
+            } else if !has_working_chat {
                 UNWATCHED
             } else if work.troubled(since - 1, since) > 0 {
                 SILENT_BESIDE_OLD

@@ -3,14 +3,17 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use crate::harness::cluster::free_address;
-use crate::harness::shim;
+use crate::harness::{eventually, shim};
 use crate::judge::api::{health, program};
+
+const STATUS_CACHED_FOR: Duration = Duration::from_secs(1);
 
 pub struct Node {
     pub address: SocketAddr,
@@ -58,6 +61,11 @@ impl Node {
             .stderr(Stdio::null());
 
         self.process = Some(command.kill_on_drop(true).spawn().expect("it starts"));
-        health(self.address, "").await;
+
+        let address = self.address;
+        let has_leader = async || (health(address, "").await["status"] != "critical").then_some(());
+        eventually("a leader in the health report", has_leader).await;
+        // Teams see a cached status. One without a leader must expire before minutes pass on the test clock.
+        tokio::time::sleep(STATUS_CACHED_FOR).await;
     }
 }

@@ -10,7 +10,7 @@ use crate::judge::{api, trial};
 
 pub const HOUR: usize = 12;
 /// From this tick on everything works, so that every incident must end.
-pub const REPAIR_TICK: usize = 8 * HOUR;
+pub const REPAIR_TICK: usize = 7 * HOUR;
 pub const LAST_TICK: usize = REPAIR_TICK + ticks(105);
 
 pub const fn ticks(minutes: usize) -> usize {
@@ -49,9 +49,9 @@ pub enum Alerting {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OneShots {
-    /// Retried persistently, and overdue after 15 minutes.
+    /// Retried until they succeed, and overdue after 15 minutes.
     Orders,
-    /// Retried persistently, and overdue after ten seconds.
+    /// Retried until they succeed, and overdue after ten seconds.
     Prices,
     /// Failed after three attempts in ten minutes.
     Mails,
@@ -64,6 +64,8 @@ pub struct Settings {
     ticks_between_one_shots: usize,
     /// Twelve daily jobs, half an hour apart, instead of one job that runs every 20 minutes.
     has_daily_jobs: bool,
+    /// Otherwise runs are retried at each tick, which costs far fewer requests.
+    retries_persistently: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +86,12 @@ impl Settings {
     pub fn tasks(self, url: impl Fn(Target) -> String) -> Vec<(String, Value)> {
         let due = |tick| (time_of(tick) - SignedDuration::from_mins(1)).to_string();
         let task = |target, schedule| {
-            let retry = json!({"persistent": true, "initial_delay": "5m", "jitter": "0%"});
+            // The next run of a frequent job would end any other retries.
+            let retry = if self.retries_persistently || target == Target::Ledger && !self.has_daily_jobs {
+                json!({"persistent": true, "initial_delay": "5m", "jitter": "0%"})
+            } else {
+                json!({"max_attempts": REPAIR_TICK + 1, "initial_delay": "5m", "factor": 1, "jitter": "0%"})
+            };
             json!({"schedule": schedule, "callback": {"url": url(target), "timeout": "10m"}, "retry": retry})
         };
 
@@ -127,14 +134,19 @@ pub fn draw(seed: u64) -> Script {
     let settings = Settings {
         alerting,
         one_shots: pick(random, &[OneShots::Orders, OneShots::Prices, OneShots::Mails]),
-        ticks_between_one_shots: pick(random, &[2, 3, 6]),
+        ticks_between_one_shots: pick(random, &[2, 3, 4, 6]),
         has_daily_jobs: alerting == Alerting::WorkingChat && random.random_bool(0.3),
+        retries_persistently: random.random_bool(0.25),
     };
 
     let mut steps = Vec::new();
     let mut tick = random.random_range(1..HOUR);
     let is_calm = random.random_bool(0.1);
     let usual_target = pick(random, &[Target::Shop, Target::Shop, Target::Ledger]);
+    if settings.has_daily_jobs && random.random_bool(0.25) {
+        steps.push((tick, Step::Outage(Target::Ledger, 500, 6 * HOUR)));
+        tick += 6 * HOUR;
+    }
     while tick < REPAIR_TICK {
         let target = if random.random_bool(0.8) {
             usual_target
