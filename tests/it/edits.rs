@@ -5,7 +5,7 @@ use std::time::Duration;
 use hyper::Method;
 use serde_json::{Value, json};
 use xcron_client::TestNode;
-use xcron_types::clock::ClockAttempt;
+use xcron_types::clock::{AdvanceRequest, ClockAttempt};
 
 use crate::flows::call;
 use crate::harness::command::xcron;
@@ -47,10 +47,13 @@ impl Shop {
     }
 
     async fn advance(&self, minutes: u64) -> Vec<ClockAttempt> {
-        self.node
-            .advance(Duration::from_mins(minutes))
-            .await
-            .expect("the clock moves")
+        // The sink never reports the end of a job.
+        let advance = AdvanceRequest {
+            by: Some(Duration::from_mins(minutes).into()),
+            to: None,
+            wait: Some(Duration::ZERO.into()),
+        };
+        self.node.advance_with(&advance).await.expect("the clock moves")
     }
 
     /// Runs a command that must exit with `code`, and print `part` on either stream.

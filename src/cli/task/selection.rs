@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn the_question_says_how_many() {
         let preview = BulkPreview {
-            action: BulkAction::Pause,
+            action: "pause".to_owned(),
             count: 41_200,
             more: true,
             samples: vec!["a".to_owned(), "b".to_owned()],

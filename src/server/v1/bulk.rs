@@ -475,7 +475,7 @@ impl Work {
                     }
                 }
                 Err(failed @ Failed::NotDone(NotDone::Quota(Exceeded::TaskBytes { .. }))) => {
-                    self.refuse(&request.id, failed)
+                    self.refuse(&request.id, failed);
                 }
                 Err(Failed::NotDone(_) | Failed::Unknown) if may_retry => left.push((request, follow_up)),
                 Err(failed) => self.refuse(&request.id, failed),

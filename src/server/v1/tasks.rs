@@ -561,15 +561,16 @@ async fn read_notes_on_runs(
     let notes_stored_by_edit = &state.tracking.notes;
     notes.extend_from_slice(notes_stored_by_edit);
     notes.extend(distant_retry_note(task, state, api.clock.wall_ms()));
+    notes.extend(notes_on_periods(api, timeout, view.clone()).await);
     match before {
         Some(before) if before.state.revision + 1 == state.revision => {
-            notes.extend(side_effects::of_task(before, &view))
+            notes.extend(side_effects::of_task(before, &view));
         }
         // This request has changed nothing, or repeats one that was applied before.
         Some(before) if before.state.revision == state.revision => {}
         _ => notes.push(NOT_COMPARED_NOTE.to_owned()),
     }
-    notes.extend(notes_on_periods(api, timeout, view).await);
+
     notes
 }
 

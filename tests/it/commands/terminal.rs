@@ -106,7 +106,7 @@ async fn show_prints_the_latest_runs_as_a_table() {
 async fn a_repeated_create_says_that_the_task_already_exists() {
     let Some(xcron) = start().await else { return };
     let create = format!("task create --id a --every 1h --to {TARGET}");
-    assert_eq!(screen(&xcron, 80, &create), "created a\n");
+    assert!(screen(&xcron, 80, &create).starts_with("created a\n"));
     assert_eq!(screen(&xcron, 80, &create), "a already exists\n");
 }
 

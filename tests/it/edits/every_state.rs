@@ -28,7 +28,8 @@ fn random_task(random: &mut StdRng, sink: &Sink, schedule: &Value, receiver: &st
         json!({"schedule": schedule, "retry": "none", "callback": {"url": sink.url(&format!("/{receiver}"))}});
     match receiver {
         "fail/retried" => {
-            task["retry"] = json!({"max_attempts": 2, "initial_delay": "30m", "max_delay": "30m", "max_age": "2h", "jitter": "none"})
+            task["retry"] =
+                json!({"max_attempts": 2, "initial_delay": "30m", "max_delay": "30m", "max_age": "2h", "jitter": "0%"});
         }
         "accept" => task["callback"]["completion"] = json!({"timeout": "5h"}),
         _ => {}

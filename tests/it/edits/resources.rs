@@ -19,6 +19,13 @@ async fn shop_with_chat() -> Shop {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_changes_one_field_and_a_reset_undoes_it() {
     let shop = shop_with_chat().await;
+    let settings = async |path: &str| {
+        let mut resource = shop.get(path).await;
+        // A namespace's usage appears a moment after its quota.
+        resource["pending"].take();
+        resource
+    };
+
     for (path, set, flags, option, value) in [
         ("flows/f", "flow set f", "--rate 5/s", "concurrency", "7"),
         (
@@ -51,7 +58,7 @@ async fn an_update_changes_one_field_and_a_reset_undoes_it() {
         ),
     ] {
         shop.types(&format!("{set} {flags}"), 0, "");
-        let before = shop.get(path).await;
+        let before = settings(path).await;
 
         let update = set.replace("set", "update");
         let note = format!("{}`", option.replace('-', "_"));
@@ -59,7 +66,7 @@ async fn an_update_changes_one_field_and_a_reset_undoes_it() {
         shop.types(&format!("{set} {flags} --dry-run"), 0, &note);
         shop.types(&format!("{update} --reset {option}"), 0, &note);
 
-        assert_eq!(shop.get(path).await, before);
+        assert_eq!(settings(path).await, before);
     }
 }
 
