@@ -202,7 +202,11 @@ export interface paths {
         delete: operations["deleteAlert"];
         options?: never;
         head?: never;
-        patch?: never;
+        /**
+         * Update an alert rule
+         * @description The body is a JSON merge patch (RFC 7396) with the fields of the `PUT`: omitted fields are kept, `null` removes a field, and a list is replaced as a whole.
+         */
+        patch: operations["patchAlert"];
         trace?: never;
     };
     "/v1/alerts/{name}/messages": {
@@ -397,7 +401,11 @@ export interface paths {
         delete: operations["deleteChannel"];
         options?: never;
         head?: never;
-        patch?: never;
+        /**
+         * Update a channel
+         * @description The body is a JSON merge patch (RFC 7396) with the fields of the `PUT`: omitted fields are kept, `null` removes a field, and a list is replaced as a whole.
+         */
+        patch: operations["patchChannel"];
         trace?: never;
     };
     "/v1/channels/{name}/test": {
@@ -755,7 +763,11 @@ export interface paths {
         delete?: never;
         options?: never;
         head?: never;
-        patch?: never;
+        /**
+         * Update some limits of the default quota
+         * @description The body is a JSON merge patch (RFC 7396) with the fields of the `PUT`: omitted fields are kept, `null` removes a field, and a list is replaced as a whole.
+         */
+        patch: operations["patchDefaultQuota"];
         trace?: never;
     };
     "/v1/events": {
@@ -956,7 +968,11 @@ export interface paths {
         delete?: never;
         options?: never;
         head?: never;
-        patch?: never;
+        /**
+         * Update some of a flow's limits
+         * @description The body is a JSON merge patch (RFC 7396) with the fields of the `PUT`: omitted fields are kept, `null` removes a field, and a list is replaced as a whole.
+         */
+        patch: operations["patchFlow"];
         trace?: never;
     };
     "/v1/flows/{name}/pause": {
@@ -1117,7 +1133,11 @@ export interface paths {
         delete?: never;
         options?: never;
         head?: never;
-        patch?: never;
+        /**
+         * Update some limits of a namespace's quota
+         * @description The body is a JSON merge patch (RFC 7396) with the fields of the `PUT`: omitted fields are kept, `null` removes a field, and a list is replaced as a whole.
+         */
+        patch: operations["patchNamespace"];
         trace?: never;
     };
     "/v1/operations": {
@@ -1319,7 +1339,7 @@ export interface paths {
         get: operations["getTask"];
         /**
          * Create or replace a task
-         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. An omitted field that older clients do not know, such as `period`, may keep its stored value, which `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.
+         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. An edited `GET` response with an unchanged schedule keeps the task's due time, and does not run a finished task again. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. An omitted field that older clients do not know, such as `period`, may keep its stored value, which `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.
          */
         put: operations["putTask"];
         post?: never;
@@ -1721,7 +1741,7 @@ export interface paths {
         get?: never;
         put?: never;
         /**
-         * Pause, resume, delete or run all matching tasks
+         * Pause, resume, delete, run or update all matching tasks
          * @description Send the request with `dry_run` first: the response (200) counts the matching tasks. Then send it again with that response's `confirm`, which starts an operation (202).
          */
         post: operations["bulk"];
@@ -2031,6 +2051,8 @@ export interface components {
             match?: components["schemas"]["AlertMatch"];
             /** @description The rule's name, unique in its namespace. */
             name: string;
+            /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
             /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
             owner?: string;
             /** @description The groups that have not confirmed the rule change yet. They keep using the old rules until they have a leader. Omitted if there are none. */
@@ -2265,7 +2287,7 @@ export interface components {
              * @description The `from` of the next request; null if the whole range was queued.
              */
             next_from: string | null;
-            /** @description Effects on runs that you may not expect, in sentences. Omitted if there are none. */
+            /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
             notes?: string[];
             /** @description For a task with `period`: the labels of the periods that run. */
             periods?: string[] | null;
@@ -2361,7 +2383,7 @@ export interface components {
          * @description The action that a bulk operation applies to each task.
          * @enum {string}
          */
-        BulkAction: "pause" | "resume" | "delete" | "run";
+        BulkAction: "pause" | "resume" | "delete" | "run" | "update";
         /** @description The tasks that a bulk operation would act on. */
         BulkPreview: {
             /** @description The requested action. */
@@ -2372,7 +2394,7 @@ export interface components {
             count: number;
             /** @description Whether counting stopped early. */
             more: boolean;
-            /** @description Effects on runs that you may not expect, in sentences. Omitted if there are none. */
+            /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
             notes?: string[];
             /** @description The ids of the first matching tasks. */
             samples: string[];
@@ -2394,6 +2416,18 @@ export interface components {
              * @description For `pause`: when the tasks resume automatically. By default they stay paused until they are resumed.
              */
             until?: string | null;
+            update?: components["schemas"]["BulkUpdate"];
+        };
+        /** @description What the action `update` changes in each task. It needs `from` and `to`, or `patch`, or all three. */
+        BulkUpdate: {
+            /** @description The URL prefix to replace in `callback.url` and `callback.on_result.url`: a scheme, a host, and optionally a port and whole path segments. Tasks without this prefix are not changed. */
+            from?: string | null;
+            /** @description A merge patch for each task, without `schedule` and `period`. */
+            patch?: components["schemas"]["DefinitionPatch"] | null;
+            /** @description Allows stored secret headers to go to another scheme, host or port. Needs the scope `admin`. Defaults to `false`. */
+            send_secrets?: boolean | null;
+            /** @description The prefix that replaces `from`. */
+            to?: string | null;
         };
         /** @description Runs of one flow that are due faster than they can be sent. */
         Burst: {
@@ -2443,7 +2477,7 @@ export interface components {
             holidays: string[];
             /** @description The calendar's name, unique in its namespace. */
             name: string;
-            /** @description Effects on runs that you may not expect, in sentences. Omitted if there are none. */
+            /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
             notes?: string[];
             /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
             owner?: string;
@@ -2627,6 +2661,8 @@ export interface components {
             last_sent_at: string | null;
             /** @description The channel's name, unique in its namespace. */
             name: string;
+            /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
             /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
             owner?: string;
             /** @description For `email`: the password of `username`. */
@@ -2907,6 +2943,8 @@ export interface components {
         DataFields: components["schemas"]["OriginalTask"] | components["schemas"]["OriginalTaskId"] | components["schemas"]["OriginalDeletion"];
         /** @description The default quota. */
         DefaultQuota: {
+            /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
             /** @description Each limit applies to every namespace that does not set it. */
             quota: components["schemas"]["Quota"];
         };
@@ -3385,6 +3423,8 @@ export interface components {
             learned?: components["schemas"]["LearnedLimits"] | null;
             /** @description The flow's name: the `flow` field of its tasks, or the callback's scheme, host and port for tasks without that field. */
             name: string;
+            /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
             /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
             owner?: string;
             /** @description When and why the flow was paused. Null if it is not paused. */
@@ -3675,6 +3715,10 @@ export interface components {
             /** @description Up to 32 running jobs, oldest first. */
             jobs: components["schemas"]["LiveOutput"][];
         };
+        /** @description The body is a JSON merge patch (RFC 7396) with the fields of the `PUT`: omitted fields are kept, `null` removes a field, and a list is replaced as a whole. */
+        MergePatch: {
+            [key: string]: unknown;
+        };
         /**
          * @description The HTTP method of a callback.
          * @enum {string}
@@ -3725,6 +3769,8 @@ export interface components {
             effective?: components["schemas"]["Quota"] | null;
             /** @description The namespace's name. */
             name: string;
+            /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
             /** @description The size of the namespace's stored responses and job output. Omitted in lists, and while a group has no leader. */
             output_bytes?: number | null;
             /** @description The limit on `output_bytes`, from the setting `fire.output_bytes_max`. Beyond it, the oldest output is dropped. Omitted in lists. */
@@ -4026,6 +4072,8 @@ export interface components {
             filter: unknown;
             /** @description The operation's id. */
             id: string;
+            /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
             /** @description Why the operation gave up, if its status is `failed`. */
             reason?: string | null;
             /** @description The number of tasks for which the action failed. */
@@ -4974,7 +5022,7 @@ export interface components {
         RunTaskResponse: {
             /** @description The task's id. */
             id: string;
-            /** @description Effects on runs that you may not expect, in sentences. Omitted if there are none. */
+            /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
             notes?: string[];
             /** @description The version of the task's definition, starting at 1. */
             revision: number;
@@ -6369,6 +6417,120 @@ export interface operations {
             };
         };
     };
+    patchAlert: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Only validate the write, and return what it would do. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+                /**
+                 * @description Sets the owner, by which `xcron apply` recognises the resources that it manages. An empty string removes the owner. By default the owner is unchanged.
+                 * @example shop
+                 */
+                owner?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The alert rule's name: 1 to 64 letters, digits and `._:-`.
+                 * @example billing-failures
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["MergePatch"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Alert"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `alert_not_found`: Alert rule not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `unknown_channel`: Unknown channel */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     listAlertMessages: {
         parameters: {
             query?: {
@@ -7253,6 +7415,120 @@ export interface operations {
             405: components["responses"]["Problem405"];
             /** @description `name_taken`: Name already in use; `channel_in_use`: Channel is in use */
             409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    patchChannel: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Only validate the write, and return what it would do. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+                /**
+                 * @description Sets the owner, by which `xcron apply` recognises the resources that it manages. An empty string removes the owner. By default the owner is unchanged.
+                 * @example shop
+                 */
+                owner?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The channel's name: 1 to 64 letters, digits and `._:-`.
+                 * @example chat
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["MergePatch"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Channel"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `channel_not_found`: Channel not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `bad_url`: Invalid callback URL */
+            422: {
                 headers: {
                     [name: string]: unknown;
                 };
@@ -8242,7 +8518,13 @@ export interface operations {
     };
     putDefaultQuota: {
         parameters: {
-            query?: never;
+            query?: {
+                /**
+                 * @description Only validate the write, and return what it would do. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+            };
             header?: never;
             path?: never;
             cookie?: never;
@@ -8250,6 +8532,78 @@ export interface operations {
         requestBody: {
             content: {
                 "application/json": components["schemas"]["SetQuota"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DefaultQuota"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    patchDefaultQuota: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only validate the write, and return what it would do. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["MergePatch"];
             };
         };
         responses: {
@@ -9061,6 +9415,103 @@ export interface operations {
             };
         };
     };
+    patchFlow: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Only validate the write, and return what it would do. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+                /**
+                 * @description Sets the owner, by which `xcron apply` recognises the resources that it manages. An empty string removes the owner. By default the owner is unchanged.
+                 * @example shop
+                 */
+                owner?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`.
+                 * @example billing-api
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["MergePatch"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Flow"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     pauseFlow: {
         parameters: {
             query?: {
@@ -9520,7 +9971,13 @@ export interface operations {
     };
     putNamespace: {
         parameters: {
-            query?: never;
+            query?: {
+                /**
+                 * @description Only validate the write, and return what it would do. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+            };
             header?: never;
             path: {
                 /**
@@ -9534,6 +9991,93 @@ export interface operations {
         requestBody: {
             content: {
                 "application/json": components["schemas"]["SetQuota"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NamespaceStatus"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    patchNamespace: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only validate the write, and return what it would do. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The namespace's name.
+                 * @example billing
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["MergePatch"];
             };
         };
         responses: {
@@ -13107,6 +13651,11 @@ export interface operations {
         parameters: {
             query?: {
                 /**
+                 * @description A dry run stops counting at about this many tasks, and after a second at the latest. The operation itself still reaches all tasks.
+                 * @example 1000
+                 */
+                count_up_to?: number;
+                /**
                  * @description The namespace. Defaults to the token's namespace, or `default`.
                  * @example default
                  */
@@ -13165,7 +13714,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `other_namespace`: Namespace mismatch */
+            /** @description `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `other_namespace`: Namespace mismatch */
             422: {
                 headers: {
                     [name: string]: unknown;

@@ -166,6 +166,7 @@ Channel = TypedDict(
         "kind": ChannelKind,
         "last_sent_at": str | None,
         "name": str,
+        "notes": NotRequired[list[str]],
         "owner": NotRequired[str],
         "password": NotRequired[str | None],
         "secret": NotRequired[str | None],
@@ -214,6 +215,8 @@ class Flow(TypedDict):
     name: str
     """The flow's name: the `flow` field of its tasks, or the callback's scheme, host and port for tasks without that
     field."""
+    notes: NotRequired[list[str]]
+    """Effects of a write that you may not expect, in sentences. Omitted if there are none."""
     owner: NotRequired[str]
     """The `--owner` of the `xcron apply` that manages it. Omitted if it has none."""
     paused: FlowPause | None
@@ -242,6 +245,8 @@ class Alert(TypedDict):
     """The tasks that the rule watches. Default: all tasks of the namespace."""
     name: str
     """The rule's name, unique in its namespace."""
+    notes: NotRequired[list[str]]
+    """Effects of a write that you may not expect, in sentences. Omitted if there are none."""
     owner: NotRequired[str]
     """The `--owner` of the `xcron apply` that manages it. Omitted if it has none."""
     unconfirmed_groups: NotRequired[list[int]]
@@ -307,7 +312,7 @@ class Calendar(TypedDict):
     name: str
     """The calendar's name, unique in its namespace."""
     notes: NotRequired[list[str]]
-    """Effects on runs that you may not expect, in sentences. Omitted if there are none."""
+    """Effects of a write that you may not expect, in sentences. Omitted if there are none."""
     owner: NotRequired[str]
     """The `--owner` of the `xcron apply` that manages it. Omitted if it has none."""
     unconfirmed_groups: NotRequired[list[int]]

@@ -19,6 +19,8 @@ UNSCOPED = [
     "GET /v1/default-quota",
     "GET /v1/limits",
     "GET /v1/whoami",
+    "PATCH /v1/default-quota",
+    "PATCH /v1/namespaces/[^/]+",
     "POST /v1/backup/complete",
     "POST /v1/backup/log",
     "POST /v1/clock/accept",

@@ -31,7 +31,7 @@ class BackfillResponse(TypedDict):
     next_from: str | None
     """The `from` of the next request; null if the whole range was queued."""
     notes: NotRequired[list[str]]
-    """Effects on runs that you may not expect, in sentences. Omitted if there are none."""
+    """Effects of a write that you may not expect, in sentences. Omitted if there are none."""
     periods: NotRequired[list[str] | None]
     """For a task with `period`: the labels of the periods that run."""
     revision: int
@@ -338,7 +338,7 @@ class RunTaskResponse(TypedDict):
     id: str
     """The task's id."""
     notes: NotRequired[list[str]]
-    """Effects on runs that you may not expect, in sentences. Omitted if there are none."""
+    """Effects of a write that you may not expect, in sentences. Omitted if there are none."""
     revision: int
     """The version of the task's definition, starting at 1."""
     run: NotRequired[StartedRun | None]
