@@ -109,7 +109,9 @@ impl Accountant {
             .await
             .unwrap_or_default();
         tracing::info!(path, %body, %response, "ledger");
-        if response["notes"][0].is_string() {
+        // Every edit that moves the next run has a note too, which comes after the others.
+        let first_note = response["notes"][0].as_str();
+        if first_note.is_some_and(|note| !note.starts_with("This write")) {
             self.stage.reach("an edit that named the runs it cancelled");
         }
     }
