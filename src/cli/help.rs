@@ -19,7 +19,7 @@ const COMMANDS: &Sections = &[
 const TASK_COMMANDS: &Sections = &[
     (
         "Everyday",
-        "create list show explain history logs update pause resume delete",
+        "create list show explain history logs update update-many move pause resume delete",
     ),
     ("Run", "run retry resolve cancel-run skip-next touch backfill"),
     ("Period", "periods ledgers purge-ledger"),
