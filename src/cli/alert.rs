@@ -121,7 +121,7 @@ pub(super) struct Fields {
 }
 
 /// The options that `--reset` accepts.
-const RESETS: [&str; 13] = [
+const RESETS: [&str; 12] = [
     "label",
     "task",
     "failed",
@@ -133,7 +133,6 @@ const RESETS: [&str; 13] = [
     "no-success-for",
     "cluster",
     "incidents",
-    "ignore",
     "digest",
 ];
 

@@ -130,6 +130,9 @@ impl Alerts<'_> {
         if when.lost {
             conditions.push(visit.t("A run is lost"));
         }
+        if when.ignore {
+            conditions.push(visit.t("Never: ignore these tasks"));
+        }
         if when.skipped {
             conditions.push(visit.t("A run is skipped"));
         }

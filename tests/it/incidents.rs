@@ -197,6 +197,29 @@ async fn a_success_beside_a_stuck_run_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn failures_that_are_too_old_to_retry_get_a_command_that_closes_them() {
+    let setup = Setup::new().await;
+    setup.types(
+        &format!(
+            "task create --id t --every 1m --retry none --to {}",
+            setup.sink.url("/fail/")
+        ),
+        0,
+        "",
+    );
+    setup.advance("40m");
+
+    let finding = &findings_of_kind(&setup, "open_failures").await[0];
+    let (_, command) = finding["message"]
+        .as_str()
+        .expect("a text")
+        .split_once(": xcron ")
+        .expect("a command");
+    setup.types(&command.replace("'too old to retry'", "old"), 0, "");
+    assert_eq!(findings_of_kind(&setup, "open_failures").await[0]["count"], 32);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rule_for_the_cluster_says_what_a_webhook_lacks() {
     let setup = with_incidents().await;
     setup.types("alert set cluster --cluster --channel c", 0, "add --incidents");

@@ -19,6 +19,7 @@ use xcron_core::features::alerts::rows::KeptMessage;
 use xcron_core::features::alerts::rule::{Rule, RuleOption};
 use xcron_core::release::Feature;
 use xcron_types::alerts::{AlertMessageList, AlertRule, AlertRuleDefinition, ListedMessage};
+use xcron_types::id::DEFAULT;
 use xcron_types::json::{Invalid, Timestamp, malformed};
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
@@ -192,10 +193,9 @@ fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceRequest) -> Result<
         return Err(malformed("`when.ignore` needs a token for all namespaces"));
     }
 
-    // A rule for all failures in the namespace `default` covers the cluster implicitly. The option `OfTeam` turns that
-    // off, but can be stored only once every node supports `Feature::Incidents`.
-    let covers_cluster = rule.covers_cluster(request.caller.namespace.as_str());
-    if covers_cluster && request.api.tasks.supports(Feature::Incidents) {
+    // A rule in the namespace `default` covers the cluster implicitly, or may after an operator's edit. The option
+    // `OfTeam` turns that off, but can be stored only once every node supports `Feature::Incidents`.
+    if request.caller.namespace.as_str() == DEFAULT && request.api.tasks.supports(Feature::Incidents) {
         rule.set_option(RuleOption::OfTeam, true);
     }
     Ok(())
@@ -209,9 +209,8 @@ fn keeps_channel_of_teams_rule(rule: &Rule, request: &ResourceRequest) -> bool {
     })
 }
 
-/// Keeps an update from extending the `old` rule to the cluster, whoever sends it. Only an explicit `when.cluster` does
-/// that, and not for a rule that is marked as a team's.
-fn keep_cluster_excluded(rule: &mut Rule, old: &Rule, request: &ResourceRequest) -> Result<(), Invalid> {
+/// Keeps a team's rule from covering the cluster after an update, whoever sends it.
+fn keep_cluster_excluded(rule: &mut Rule, old: &Rule) -> Result<(), Invalid> {
     if let Some(is_of_team) = old.option(RuleOption::OfTeam) {
         if rule.option(RuleOption::Cluster) == Some(true) {
             return Err(malformed(
@@ -219,12 +218,6 @@ fn keep_cluster_excluded(rule: &mut Rule, old: &Rule, request: &ResourceRequest)
             ));
         }
         rule.set_option(RuleOption::OfTeam, is_of_team);
-    }
-
-    // A team's rule for only some tasks has no mark, so any rule that has not covered the cluster may be a team's.
-    let namespace = request.caller.namespace.as_str();
-    if rule.option(RuleOption::Cluster).is_none() && rule.covers_cluster(namespace) && !old.covers_cluster(namespace) {
-        rule.set_option(RuleOption::Cluster, false);
     }
     Ok(())
 }
@@ -265,7 +258,7 @@ impl ApiResource for Rule {
         if request.is_patch
             && let Ok(old) = request.stored_resource()
         {
-            keep_cluster_excluded(&mut rule, old, request)?;
+            keep_cluster_excluded(&mut rule, old)?;
         }
         Ok(rule)
     }

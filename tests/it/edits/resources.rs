@@ -85,7 +85,7 @@ async fn concurrent_updates_of_different_fields_all_count() {
 async fn an_operators_update_does_not_extend_a_teams_rule_to_the_cluster() {
     let shop = shop_with_chat().await;
     let team = TeamTokens::new(shop.node.url()).operate;
-    shop.types("alert set operator --channel chat", 0, "");
+    shop.types("alert set operator --channel chat --label a=b", 0, "");
     shop.types_with_token(&team, "alert set wide --channel chat", 0, "");
     shop.types_with_token(&team, "alert set narrow --channel chat --label a=b", 0, "");
     shop.types("alert update wide --cluster", 2, "a team's rule");

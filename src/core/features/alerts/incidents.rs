@@ -149,10 +149,14 @@ impl IncidentLog {
             .into_iter()
             .filter_map(|incident| incident.report(&observations, occasion, now_ms))
             .collect();
-        self.last_notice_ms = now_ms;
 
-        // The events stay in the log until the notice is stored as a message, which takes them over.
-        let event_counts = self.unreported_events.totals.clone();
+        // The events stay in the log until the notice is stored as a message, which takes them over. They can arrive
+        // after the previous notice has shown their runs from the health report.
+        let mut event_counts = self.unreported_events.totals.clone();
+        if self.unreported_events.last_ms <= self.last_notice_ms {
+            event_counts.clear();
+        }
+        self.last_notice_ms = now_ms;
         Some(Notice::new(entries, observations, event_counts, now_ms))
     }
 

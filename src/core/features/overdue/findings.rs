@@ -202,7 +202,11 @@ impl Assessment<'_> {
         let task_id = self.task_id()?;
         let count = items.len() as u64 + extra_count;
 
-        let advice = oldest.advice(task_id, self.state);
+        let mut advice = oldest.advice(task_id, self.state);
+        if self.has_failed_before_edit(oldest) {
+            // After a move, the finding has the new target, which is not to blame.
+            advice.explanation += ". That attempt was before the task's last change";
+        }
         let due = local_time(oldest.due_ms, self.task.and_then(|task| task.definition.timezone()));
         let message = format!(
             "Task {} has unfinished work since {due}. {}: {}",
@@ -227,6 +231,17 @@ impl Assessment<'_> {
         finding.cause = Some(why_still_unfinished.to_owned());
         finding.command = Some(advice.command);
         Some(finding)
+    }
+
+    /// Whether the item's last attempt has failed, and no attempt has followed the last write of an edited task.
+    fn has_failed_before_edit(&self, item: &UnfinishedWork) -> bool {
+        let attempts = self.state.attempts.iter();
+        let last_ms = attempts
+            .filter(|attempt| attempt.fire == item.fire)
+            .map(|attempt| attempt.at_ms)
+            .max();
+        let is_edited = self.state.revision > 1;
+        is_edited && item.cause.reason().is_some() && last_ms.is_some() && last_ms < self.state.last_write_ms()
     }
 
     /// Sets the fields of `finding` that describe the task itself, rather than its unfinished work.

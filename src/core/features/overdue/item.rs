@@ -181,6 +181,13 @@ impl UnfinishedWork {
                 format!("waiting for task {task}"),
                 command(namespace, "task periods", task, ""),
             ),
+            Cause::Failed(outcome) if outcome.is_count() => {
+                let resolve = command(namespace, "task resolve", id.id(), " --note 'too old to retry'");
+                let run = self.run(state).id(id.key());
+                let explanation =
+                    format!("too old to retry. Backfill those that you need, and then close them: {resolve} {run}");
+                ("failed", explanation, inspect())
+            }
             Cause::Failed(outcome) if may_be_done(outcome) => (
                 "in_doubt",
                 "the work may be done already, so check before you retry".into(),

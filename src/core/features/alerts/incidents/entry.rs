@@ -15,7 +15,7 @@ use xcron_types::text::{counted, thousands};
 const HEADLINE_TASKS_MAX: usize = 3;
 const HEADLINE_CAUSES_MAX: usize = 3;
 const FINDINGS_SHOWN_MAX: usize = 4;
-const LINE_CHARS_MAX: usize = 400;
+const LINE_CHARS_MAX: usize = 600;
 const RESPONSE_LINES_MAX: usize = 6;
 
 /// How a notice shows an incident.
@@ -84,6 +84,9 @@ impl EntryPart {
     fn description(&self) -> String {
         let Trouble { label, last_event, .. } = &self.trouble;
         let findings: Vec<&HealthFinding> = self.observation.findings.iter().collect();
+        if !self.observation.is_ongoing() && last_event.is_empty() {
+            return format!("{label}: briefly unfinished");
+        }
         if findings.is_empty() {
             return if last_event.is_empty() { label } else { last_event }.clone();
         }
