@@ -16,12 +16,12 @@ long_process_tests=(
     a_late_run_is_told_before_the_backlog no_failure_is_lost_or_counted_twice every_stuck_run_is_counted_once
     a_sampled_forecast_has_every_recurring_task the_limits_of_a_flow_hold
     # Hundreds of commands.
-    apply::ageing:: a_second_apply_plans_nothing commands_have_forms_exit_codes
+    apply::ageing:: apply::plans:: a_second_apply_plans_nothing commands_have_forms_exit_codes
     # Features whose tests each start a cluster, or run many commands.
     access:: apply::later_fields:: apply::periods:: calls:: channels:: clearing:: commands::logs:: deletes::undo:: fields::
     followers:: incidents:: jobs::fixed_delay:: jobs::output:: lists:: overdue:: periods::deploys:: periods::nodes::
     periods::retries:: persistent:: responses:: retry_many:: runs:: sdk::examples_of_ targets:: watching::
-    due_times_from_a_wrong_clock
+    due_times_from_a_wrong_clock edits::bulk:: edits::every_state::
     # A search through all source files, in tests/tidy.rs.
     files_have_no_circular_dependencies
 )

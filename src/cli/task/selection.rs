@@ -16,7 +16,7 @@ use xcron_types::text::escaped;
 use xcron_types::text::{counted, thousands};
 use xcron_types::widened::{Notes, Widened};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("tasks").required(true).multiple(true).args(["ids", "labels", "prefix", "status", "health"])))]

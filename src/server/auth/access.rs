@@ -437,7 +437,7 @@ pub(crate) fn admit(endpoint: &Endpoint, request: &mut Request) -> Result<(), Ap
 /// avoid these limits anyway, by naming another flow in its tasks. Setting limits does not end a pause.
 fn limits_own_timers(endpoint: &Endpoint, request: &Request) -> bool {
     let name = request.uri().path().strip_prefix("/v1/flows/");
-    endpoint.operation.id == "putFlow" && name.is_some_and(xcron_core::flow::is_timers_flow)
+    matches!(endpoint.operation.id, "putFlow" | "patchFlow") && name.is_some_and(xcron_core::flow::is_timers_flow)
 }
 
 /// Writes the namespace into the query string, unless it stands there already.

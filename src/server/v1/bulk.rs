@@ -56,8 +56,8 @@ const SAMPLES: usize = 10;
 /// How many pages of tasks an update writes at once. A page is from one group, and waits for that group's disks.
 const UPDATED_PAGES_AT_ONCE: usize = 16;
 /// How often an operation retries after a temporary failure, and the pause before each retry.
-const TRIES_MAX: u32 = 60;
-const TRY_PAUSE: Duration = Duration::from_secs(1);
+const TRIES_MAX: u32 = 70;
+const TRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MS: u64 = 10_000;
 const SECOND_RUN_WARNING: &str = "A task whose run is waiting for a retry gets a second run with a new webhook-id, so its work may \
                                   be done twice. To send the waiting runs instead, use `xcron task retry` or POST /v1/fires:retry.";
@@ -418,7 +418,7 @@ impl Work {
                 Err(error) if tries == TRIES_MAX => return Err(error),
                 Err(_) => tries += 1,
             }
-            tokio::time::sleep(TRY_PAUSE).await;
+            tokio::time::sleep(pause_after(tries)).await;
         }
     }
 
@@ -431,7 +431,7 @@ impl Work {
                 return;
             }
             if tries > 0 {
-                tokio::time::sleep(TRY_PAUSE).await;
+                tokio::time::sleep(pause_after(tries)).await;
             }
             left = self.write(left, tries < TRIES_MAX).await;
         }
@@ -539,6 +539,11 @@ impl Work {
             }),
         );
     }
+}
+
+/// The first pauses are short, because an election is.
+fn pause_after(tries: u32) -> Duration {
+    (Duration::from_millis(50) * tries).min(TRY_PAUSE_MAX)
 }
 
 /// What remains to be done for a task once its write has succeeded.

@@ -161,7 +161,11 @@ impl Play {
         self.definition = new;
         self.reach(&format!("{edit:?}"));
         self.reach(&format!("{via:?}"));
-        let (is_moved, is_noted) = (old.first != new.first, !items(&response["notes"]).is_empty());
+        let is_moved = old.first != new.first;
+        // The general notes on a write's side effects do not say that today has two runs, or none.
+        let is_noted = items(&response["notes"])
+            .iter()
+            .any(|note| !note.to_string().contains("his write"));
         let is_order = self.report.script.story == Story::Order;
         if via == Via::Patch("open_runs=cancel") || is_moved && (is_order || via != Via::Patch("open_runs=keep")) {
             self.expected.endings.push((self.now, "updated"));

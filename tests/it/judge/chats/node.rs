@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use crate::harness::cluster::free_address;
+use crate::harness::namespace::not_run;
 use crate::harness::{eventually, shim};
 use crate::judge::api::{health, program};
 
@@ -38,7 +39,7 @@ impl Node {
 
     pub async fn kill_and_restart(&mut self, now: Timestamp) {
         if self.shim.is_none() {
-            println!("NOT RUN: a restart on the test clock needs Linux and a C compiler");
+            not_run("a restart on the test clock", "needs Linux and a C compiler");
             return;
         }
         self.process.take().expect("it runs").kill().await.expect("it ends");
