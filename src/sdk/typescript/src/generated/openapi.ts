@@ -2034,7 +2034,7 @@ export interface components {
         };
         /** @description An alert rule. */
         Alert: {
-            /** @description The names of 1 to 8 channels of the namespace. */
+            /** @description The names of 1 to 8 channels of the namespace. Empty only with `when.ignore`. */
             channels: string[];
             /**
              * Format: date-time
@@ -2062,7 +2062,7 @@ export interface components {
         };
         /** @description Which events of which tasks are sent to which channels. */
         AlertDefinition: {
-            /** @description The names of 1 to 8 channels of the namespace. */
+            /** @description The names of 1 to 8 channels of the namespace. Empty only with `when.ignore`. */
             channels: string[];
             /**
              * @description The minimum time between two messages of this rule, from `1s` to `24h`. Events in between are combined into one digest. Default: `1m`.
@@ -2120,10 +2120,12 @@ export interface components {
         };
         /** @description The events that an alert rule reports. Set at least one. The rule also reports when a task that it alerted on recovers. */
         AlertWhen: {
-            /** @description Also report the problems of the cluster and its nodes. Needs a token for all namespaces. Default: `true` if the rule is in the namespace `default`, has `failed` but no `match`, and was not written with a team's token. */
+            /** @description Also report the problems of the cluster and its nodes, and all work that no other working rule reports. A webhook gets these only with `incidents`. Needs a token for all namespaces. Default: `true` if the rule is in the namespace `default`, has `failed` but no `match`, and was not written with a team's token. */
             cluster?: boolean | null;
             /** @description Alert when a run fails. */
             failed?: components["schemas"]["WhenFailed"] | null;
+            /** @description Report nothing, and keep the matching tasks out of the rule that covers the cluster. Needs a token for all namespaces, and no channel or other condition. */
+            ignore?: boolean;
             /** @description Send a few messages for each incident, including the health report's findings, instead of a digest of all events. Default: `true` for chats and mail, and `false` for webhooks. */
             incidents?: boolean | null;
             /**
@@ -3561,7 +3563,7 @@ export interface components {
             severity: components["schemas"]["FindingSeverity"];
             /**
              * Format: date-time
-             * @description When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC. For runs that finished late, when the latest one finished.
+             * @description When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC. For runs that finished late, when the latest one finished. For a channel, when it began to fail.
              */
             since?: string | null;
             /** @description The scheme, host and port of the affected runs' callback. */

@@ -134,10 +134,14 @@ class AlertWhen(TypedDict):
     recovers."""
 
     cluster: NotRequired[bool | None]
-    """Also report the problems of the cluster and its nodes. Needs a token for all namespaces. Default: `true` if
-    the rule is in the namespace `default`, has `failed` but no `match`, and was not written with a team's token."""
+    """Also report the problems of the cluster and its nodes, and all work that no other working rule reports. A
+    webhook gets these only with `incidents`. Needs a token for all namespaces. Default: `true` if the rule is in
+    the namespace `default`, has `failed` but no `match`, and was not written with a team's token."""
     failed: NotRequired[WhenFailed | None]
     """Alert when a run fails."""
+    ignore: NotRequired[bool]
+    """Report nothing, and keep the matching tasks out of the rule that covers the cluster. Needs a token for all
+    namespaces, and no channel or other condition."""
     incidents: NotRequired[bool | None]
     """Send a few messages for each incident, including the health report's findings, instead of a digest of all
     events. Default: `true` for chats and mail, and `false` for webhooks."""
@@ -235,7 +239,7 @@ class Alert(TypedDict):
     """An alert rule."""
 
     channels: list[str]
-    """The names of 1 to 8 channels of the namespace."""
+    """The names of 1 to 8 channels of the namespace. Empty only with `when.ignore`."""
     created_at: str
     """When the rule was created."""
     digest: NotRequired[str | None]
@@ -260,7 +264,7 @@ class AlertDefinition(TypedDict):
     """Which events of which tasks are sent to which channels."""
 
     channels: Sequence[str]
-    """The names of 1 to 8 channels of the namespace."""
+    """The names of 1 to 8 channels of the namespace. Empty only with `when.ignore`."""
     digest: NotRequired[str | timedelta | None]
     """The minimum time between two messages of this rule, from `1s` to `24h`. Events in between are combined into
     one digest. Default: `1m`."""
