@@ -55,7 +55,7 @@ const CLOCKS_APART_MS: u64 = 2 * CLOCK_OFFSET_MS_MAX;
 const SAMPLES: usize = 10;
 /// How many pages of tasks an update writes at once. A page is from one group, and waits for that group's disks.
 const UPDATED_PAGES_AT_ONCE: usize = 16;
-/// How often an operation retries after a temporary failure, and the pause before each retry.
+/// How often an operation retries after a temporary failure, and the longest pause before a retry.
 const TRIES_MAX: u32 = 70;
 const TRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MS: u64 = 10_000;

@@ -105,7 +105,7 @@ impl IncidentLog {
     /// Collects what `evidence` and the new events say about each incident.
     pub fn observe(&self, evidence: &Evidence<'_>) -> Observations {
         let mut observations = Observations::new(evidence, &self.new_events, self.late_runs_seen_until_ms);
-        for trouble in self.open() {
+        for trouble in &self.troubles {
             observations.expect(&trouble.subject);
         }
         observations
@@ -242,7 +242,8 @@ impl IncidentLog {
         }
 
         let are_many_open = self.open().filter(|trouble| trouble.stage != Stage::New).count() >= MANY_TROUBLES;
-        for incident in Incident::group(&mut self.troubles, observations) {
+        for mut incident in Incident::group(&mut self.troubles, observations) {
+            incident.share_last_recovery(observations, now_ms);
             let known_outage = incident.known_outage(observations, now_ms);
             let context = ReviewContext {
                 known_outage: known_outage.as_ref(),

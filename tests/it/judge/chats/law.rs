@@ -183,7 +183,9 @@ impl Team {
             });
 
             let is_called_over = status == Some(Status::Over) || message.is_all_clear && is_responsible;
-            let is_flapping = work.flaps >= 3 && now - work.last_new_trouble <= FLAPPING_GAP;
+            // The operator takes over from a dead chat only during or after the first episode.
+            let flaps_min = if self.alerting == Alerting::DeadChat { 4 } else { 3 };
+            let is_flapping = work.flaps >= flaps_min && now - work.last_new_trouble <= FLAPPING_GAP;
             // A review in the background may have written the message just before this tick.
             if is_called_over && work.troubled(written.saturating_sub(1), written) > 0 {
                 self.log.fail(&at, FALSE_ALL_CLEAR, format_args!("{target:?}"));

@@ -125,6 +125,10 @@ impl Work {
         if troubled > 0 {
             self.last_trouble = Some(now);
         }
+        // An outage that has lasted for an hour no longer comes and goes.
+        if self.bad_since.is_some_and(|since| now - since >= ticks(60)) {
+            self.flaps = 1;
+        }
         is_new
     }
 }

@@ -266,7 +266,7 @@ impl MessageWriter<'_> {
         for line in lines {
             match line.strip_prefix(FURTHER_TASKS_PREFIX) {
                 Some(ids) => {
-                    paragraph.further_tasks = ids.split(", ").map(|id| self.sanitized(id, NAME_BYTES)).collect()
+                    paragraph.further_tasks = ids.split(", ").map(|id| self.sanitized(id, NAME_BYTES)).collect();
                 }
                 None => paragraph.details.push(self.sanitized_line(line, NOTICE_LINE_BYTES)),
             }

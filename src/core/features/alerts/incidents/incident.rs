@@ -44,6 +44,25 @@ impl<'log> Incident<'log> {
         self.reported().next().is_some()
     }
 
+    /// Gives each subject that begins to fail the target's latest recovery. A target that comes and goes is then called
+    /// unstable even if it fails another task each time.
+    pub(super) fn share_last_recovery(&mut self, observations: &Observations, now_ms: u64) {
+        let troubles = self.troubles.iter();
+        let recovered = troubles.filter(|trouble| trouble.has_settled(now_ms) || trouble.is_unstable());
+        let latest = recovered
+            .filter_map(|trouble| Some((trouble.quiet_since_ms?, trouble.settle_ms)))
+            .max();
+        let Some((since_ms, settle_ms)) = latest else { return };
+
+        for trouble in &mut self.troubles {
+            let is_closed = matches!(trouble.stage, Stage::New | Stage::Over) && trouble.failing_since_ms.is_none();
+            if is_closed && observations.of(&trouble.subject).opens_incident {
+                trouble.quiet_since_ms = Some(since_ms);
+                trouble.settle_ms = settle_ms;
+            }
+        }
+    }
+
     /// The causes that the chat knows of, if it was told that the target is failing, and no run has succeeded there since.
     ///
     /// An outage counts as known only after its first minutes, so that the chat learns the names of all tasks that fail

@@ -318,7 +318,7 @@ impl Observations {
         self.is_report_complete = false;
     }
 
-    /// Makes [`Self::tasks`] include the task of an open incident, even if nothing else mentions it.
+    /// Makes [`Self::tasks`] include the task of a stored trouble, even if nothing else mentions it.
     pub(super) fn expect(&mut self, subject: &Subject) {
         self.get_or_create(subject.clone());
     }

@@ -54,6 +54,17 @@ fn a_flapping_target_is_called_unstable_and_not_over() {
 }
 
 #[test]
+fn a_target_that_fails_other_work_each_time_is_called_unstable() {
+    let mut chat = Chat::new();
+    for _ in 0..2 {
+        chat.pass(10, &[orders(1)]);
+        chat.pass(20, &[]);
+    }
+    chat.pass(1, &[recurring("job")]);
+    assert!(chat.title().starts_with("xcron: unstable"), "{}", chat.last());
+}
+
+#[test]
 fn an_unstable_target_that_stays_down_is_reported() {
     let mut chat = after_a_day_of_flapping();
     chat.pass(66, &[orders(1)]);
