@@ -72,6 +72,7 @@ pub(super) enum Command {
 }
 
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct Fields {
     /// Send to this channel; repeat it or separate names with commas
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
