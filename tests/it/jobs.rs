@@ -199,7 +199,7 @@ async fn the_command_line_warns_of_what_would_go_unnoticed() {
         ),
         (
             "alert set a --channel chat --label team=typo",
-            "warning: no task has these labels yet\n",
+            "note: This write removes `match.tasks`.\nwarning: no task has these labels yet\n",
         ),
         (
             "flow pause typo",
