@@ -54,6 +54,13 @@ fn forked_run(facts: &Facts<'_>) -> Option<String> {
 fn silence(run: &Run<'_>, facts: &Facts<'_>) -> Option<String> {
     let last = facts.attempts.last()?;
     let since_us = last.at_us.max(run.history.healed_us);
-    let has_stopped = wall_ms(since_us) + SILENCE_MS_MAX < wall_ms(run.history.ended_us);
+    // A manual run is no part of the chain, but the chain waits for it.
+    let manual = facts
+        .outcomes
+        .iter()
+        .filter(|outcome| outcome.fire.trigger == Trigger::Manual);
+    let since_ms = manual.map(|outcome| outcome.at_ms).fold(wall_ms(since_us), u64::max);
+
+    let has_stopped = since_ms + SILENCE_MS_MAX < wall_ms(run.history.ended_us);
     has_stopped.then(|| format!("the chain has stopped after {}", describe_attempt(last)))
 }

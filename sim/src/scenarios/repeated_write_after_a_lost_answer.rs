@@ -7,8 +7,10 @@ use crate::history::{CallResult, Task};
 use crate::net::Link;
 use crate::stage::{Stage, once};
 
-/// Number of lost answers.
-const ROUNDS: usize = 4;
+/// A node reads a task before it sends an update, and the lost answer must be the update's. So each round slows the link
+/// down [`STEP_MS`] later than the one before.
+const ROUNDS: usize = 12;
+const STEP_MS: u64 = 6;
 /// Due time of a task that never fires in this run, in seconds from now.
 const FAR_SECS: u64 = 50_000;
 /// Delay of the answers in microseconds: longer than a node waits for another one.
@@ -36,14 +38,17 @@ pub(super) async fn play(stage: Stage) {
             extra_us: LATE_US,
             ..Link::default()
         };
-        stage.net.set_link(leader, front, late);
         let slow = async {
             let mut client = stage.client(2 * round, front);
-            // The lost answer must be that of the write, and not that of a read before it.
+            // This saves one more read.
             client.knows_later_fields = true;
-            client.update(slow, None).await
+            let began_secs = stage.now_secs();
+            client.update(slow, None).await;
+            stage.now_secs() > began_secs + 1
         };
         let fast = async {
+            stage.sleep_ms(STEP_MS * (round as u64 + 1)).await;
+            stage.net.set_link(leader, front, late);
             stage.sleep_ms(APPLIED_MS).await;
             let seen = other.show(&id).await;
             let done = other.update(fast, None).await;
@@ -52,8 +57,8 @@ pub(super) async fn play(stage: Stage) {
             let is_applied = matches!(seen, CallResult::Shown(shown) if shown.revision == Some(2));
             is_applied && done == CallResult::Done
         };
-        let (_, has_raced) = join(slow, fast).await;
-        raced += usize::from(has_raced);
+        let (has_waited, has_raced) = join(slow, fast).await;
+        raced += usize::from(has_waited && has_raced);
         stage.net.heal();
         stage.fixed(3_000);
         stage.sleep_ms(3_000).await;
