@@ -180,7 +180,11 @@ async fn the_command_line_warns_of_what_would_go_unnoticed() {
     let warnings = |line: &str| {
         let (code, _, warnings) = xcron(&format!("{line} --api {}", node.address()), &[]);
         assert_eq!(code, 0, "{warnings}");
-        warnings
+        // tests/it/edits.rs checks the notes on side effects, which can contain the current time.
+        let lines = warnings.split_inclusive('\n');
+        lines
+            .filter(|line| !line.starts_with("note: This write"))
+            .collect::<String>()
     };
     call(
         &mut node.client(),
@@ -199,7 +203,7 @@ async fn the_command_line_warns_of_what_would_go_unnoticed() {
         ),
         (
             "alert set a --channel chat --label team=typo",
-            "note: This write removes `match.tasks`.\nwarning: no task has these labels yet\n",
+            "warning: no task has these labels yet\n",
         ),
         (
             "flow pause typo",
