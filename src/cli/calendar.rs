@@ -23,6 +23,7 @@ mod icalendar;
 mod import;
 mod json;
 mod kinds;
+mod ranges;
 mod regions;
 mod spreadsheet;
 mod table;
@@ -103,7 +104,7 @@ pub(super) struct EditFlags {
     /// The days of the week that are not business days, or `none` [default for a new calendar: SAT,SUN]
     #[arg(long, value_name = "DAYS", value_delimiter = ',')]
     weekend: Option<Vec<String>>,
-    /// The last date for which the calendar is complete [default of an import: the end of the file's last year]
+    /// The last date for which the calendar is complete [default of an import: the file's last date, or 31 December for a file of calendar years]
     #[arg(long, value_name = "DATE")]
     valid_until: Option<Date>,
     /// Start from an empty calendar instead of the stored one
@@ -254,7 +255,8 @@ async fn import_file(
 
     // How the file is read depends on which days are the weekend, and on `--valid-until`.
     let reading_settings = edit_flags.weekend_and_validity(&base);
-    let file_dates = read_and_report_skipped(file, import_flags, &reading_settings)?;
+    let mut file_dates = read_and_report_skipped(file, import_flags, &reading_settings)?;
+    file_dates.valid_until = edit_flags.valid_until.or(file_dates.valid_until);
 
     // Turn the file's dates into edits of `base`. These also remove the dates that the file omits within its range, and
     // may set `valid_until`.

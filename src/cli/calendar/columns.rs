@@ -9,6 +9,7 @@ use crate::calendar::entry::{ImportFlags, read_date, user_choice_for};
 use crate::calendar::words::{self, Column, DayType};
 
 /// One row of a table.
+#[derive(Clone)]
 pub(super) struct Row {
     /// The row's position in the file, for messages, such as `line 5`.
     pub(super) file_position: String,
@@ -17,7 +18,7 @@ pub(super) struct Row {
 }
 
 /// The characters between several dates in one cell.
-pub(super) const SEPARATORS: [char; 6] = [',', ';', '|', '、', '，', '；'];
+const SEPARATORS: [char; 6] = [',', ';', '|', '、', '，', '；'];
 const COLUMNS_MAX: usize = 200;
 /// Values of `--date-format` to try. Only the first two are chosen automatically, as the others have a two-digit year.
 const FORMATS: [&str; 8] = [
@@ -44,6 +45,16 @@ pub(super) fn is_meant_as_date(cell: &str) -> bool {
         // A date with three or more numbers, such as 24.12.2027.
         _ => starts_with_digit,
     }
+}
+
+/// Parses a cell as one date, or as a list of dates. `None` if any part is not a date.
+pub(super) fn dates_in(cell: &str, date_format: Option<&str>) -> Option<Vec<Date>> {
+    if let Some(date) = read_date(cell, date_format) {
+        return Some(vec![date]);
+    }
+    cell.split(SEPARATORS)
+        .map(|text| read_date(text.trim(), date_format))
+        .collect()
 }
 
 fn has_month_name(cell: &str) -> bool {
@@ -228,8 +239,8 @@ pub(super) fn assign_roles<'r>(
 /// The role that a column's heading suggests, or `Unknown` if the heading is not recognised.
 fn role_from_heading(heading: &str, cells: &[Cell<'_>], date_format: Option<&str>) -> Column {
     match words::column(heading) {
-        // An id column is normally ignored, but some tables use the date as the row's id.
-        Column::Ignored if is_id_heading(heading) && has_dates(cells, date_format) => Column::Unknown,
+        // These columns are normally ignored, but some tables have the row's dates in them.
+        Column::Ignored if may_hold_own_dates(heading) && has_dates(cells, date_format) => Column::Unknown,
         role => role,
     }
 }
@@ -311,8 +322,8 @@ fn check_yes_or_no_column(table: &TableContext<'_>) -> ContentCheck {
     }
 }
 
-fn is_id_heading(heading: &str) -> bool {
-    words::is_in("id index", heading)
+fn may_hold_own_dates(heading: &str) -> bool {
+    words::is_in("id index starttime endtime", heading)
 }
 
 /// Returns the heading of the column that has each row's date, or its start date if the row spans several days.

@@ -12,6 +12,12 @@ use xcron_types::text::escaped;
 
 /// The first year that a calendar can hold.
 pub(super) const CALENDAR_YEAR_MIN: i16 = 1970;
+/// The last holiday of a calendar year is in this month or later. China's is in early October.
+const LAST_HOLIDAY_MONTH_MIN: i8 = 10;
+/// From this day of December on, a holiday belongs to the New Year.
+const NEW_YEAR_DAY_MIN: i8 = 28;
+/// A longer time between the end of a calendar and the start of a file may have holidays that neither lists.
+const GAP_DAYS_MAX: i32 = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -103,8 +109,35 @@ impl Dates {
         } else {
             stored.valid_until
         };
+        if can_extend_calendar {
+            self.warn_about_validity(stored, inferred_end, first, last);
+        }
         self.valid_until = self.valid_until.or(inferred_end);
         self
+    }
+
+    /// Warns if the file, which reaches from `first` to `last`, ends the calendar within a year, or leaves a gap.
+    fn warn_about_validity(
+        &mut self,
+        stored: &CalendarDefinition,
+        inferred_end: Option<Date>,
+        first: Date,
+        last: Date,
+    ) {
+        let is_end_stated = self.valid_until.is_some() || self.fully_listed_range.is_some();
+        if !is_end_stated && inferred_end == Some(last) && last.0 != last.0.last_of_year() {
+            self.warnings.push(format!(
+                "the calendar is valid only until the file's last date, {last}; if the file is complete beyond that, pass --valid-until"
+            ));
+        }
+
+        if let Some(stored_end) = stored.valid_until
+            && stored_end.0.saturating_add(GAP_DAYS_MAX.days()) < first.0
+        {
+            self.warnings.push(format!(
+                "the calendar ended on {stored_end} and the file begins on {first}, but the days between count as valid"
+            ));
+        }
     }
 
     /// Whether the file says which dates are of this kind: it lists some of them, or it classifies every day.
@@ -131,13 +164,10 @@ impl Dates {
     /// Chooses the calendar's `valid_until` after the import of a file whose last date is `last`. An import never
     /// shortens the validity of the `stored` calendar.
     fn infer_valid_until(&self, last: Date, stored: &CalendarDefinition) -> Date {
-        // A file that classifies every day ends exactly on `last`. A list of holidays normally covers the rest of that
-        // year too.
-        let lists_every_day = self.fully_listed_range.is_some();
-        let file_end = if lists_every_day {
-            last
+        let file_end = if self.lists_rest_of_year(last) {
+            Date(last.0.last_of_year())
         } else {
-            assumed_end_of_holiday_list(last)
+            last
         };
 
         if let Some(stored_end) = stored.valid_until {
@@ -147,6 +177,32 @@ impl Dates {
         // Without `valid_until`, all stored dates are in effect, so the new `valid_until` must not cut any of them off.
         let stored_dates = stored.holidays.iter().chain(&stored.workdays);
         stored_dates.copied().fold(file_end, Date::max)
+    }
+
+    /// Whether the file evidently has no holiday between its `last` date and the end of that year. A file for a fiscal
+    /// year or for half a year says nothing about the later months.
+    fn lists_rest_of_year(&self, last: Date) -> bool {
+        // A file that classifies every day ends exactly on `last`.
+        if self.fully_listed_range.is_some() {
+            return false;
+        }
+        let is_christmas_or_later = last.0.month() == 12 && last.0.day() >= 24;
+        if is_christmas_or_later {
+            return true;
+        }
+
+        let is_new_year = |date: &Date| date.0.month() == 12 && date.0.day() >= NEW_YEAR_DAY_MIN;
+        let first = self.days.keys().next();
+        let starts_with_year = first.is_some_and(|first| first.0.month() == 1 || is_new_year(first));
+
+        // A file of several years is cut off if the year before has holidays over a month later than the last year.
+        let month_later_last_year = last.0.saturating_sub(11.months());
+        let later_dates = self.days.range(Date(month_later_last_year)..).map(|(date, _)| date);
+        let is_cut_off = later_dates
+            .take_while(|date| date.0.year() < last.0.year())
+            .any(|date| !is_new_year(date));
+
+        starts_with_year && last.0.month() >= LAST_HOLIDAY_MONTH_MIN && !is_cut_off
     }
 
     pub(super) fn applied_to(&self, stored: &CalendarDefinition) -> CalendarDefinition {
@@ -232,15 +288,6 @@ fn days_of(calendar: &CalendarDefinition) -> BTreeMap<Date, (Kind, String)> {
     // This fails only for a date that is both a holiday and a workday, which a valid calendar does not have.
     let dates = Dates::of_lists(&calendar.holidays, &calendar.workdays);
     dates.unwrap_or_default().days
-}
-
-/// The date up to which a list of holidays is assumed to be complete: normally the end of the year of its `last` date.
-///
-/// A list that ends in January is complete only up to `last`, because files often include the next New Year's Day.
-fn assumed_end_of_holiday_list(last: Date) -> Date {
-    // Going back one month changes the year only for a date in January.
-    let month_before = last.0.saturating_sub(1.month());
-    last.max(Date(month_before.last_of_year()))
 }
 
 /// Describes how many business days the year that begins on `start` has, as in `250 in 2027`. If the calendar expires

@@ -27,7 +27,7 @@ pub(crate) struct ImportFlags {
     /// Content of a column: `holiday` or `workday` (dates, or yes and no), `end`, `days`, `observed`, `region`, `kind`, `name`, or `ignore`; can be repeated
     #[arg(long = "column", value_name = "HEADING=ROLE", value_parser = |text: &str| assignment(text, &ROLES), allow_hyphen_values = true)]
     pub(super) columns: Vec<(String, Column)>,
-    /// Whether an end date is the last day off (inclusive) or the day after it (exclusive)
+    /// Whether an end date, or the later of two dates in one entry, is the last day off (inclusive) or the day after it (exclusive)
     #[arg(long)]
     pub(super) end: Option<End>,
 }

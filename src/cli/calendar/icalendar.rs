@@ -312,6 +312,11 @@ impl Event {
             return Err("it changes one date of a series (RECURRENCE-ID): list the dates as single events".to_owned());
         }
 
+        let mut extra_dates = self.properties.get("RDATE").into_iter().flatten();
+        if extra_dates.any(|list| list.contains('/')) {
+            return Err("its RDATE has a period with its own length: list each period as an event".to_owned());
+        }
+
         let mut starts = match self.get("RRULE") {
             None | Some("") => vec![start],
             Some(rule) => YearlyRule::parse(rule)?.expand(start, until)?,

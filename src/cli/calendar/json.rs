@@ -3,9 +3,9 @@
 
 use serde_json::Value;
 
-use crate::calendar::columns::{Row, is_meant_as_date};
+use crate::calendar::columns::{Row, dates_in, is_meant_as_date};
 use crate::calendar::dates::Dates;
-use crate::calendar::words;
+use crate::calendar::words::{self, Column};
 
 /// Converts a JSON calendar file into a table. Each item of a list becomes one row, and so does each field such as
 /// `"2027-01-01": "New Year"`.
@@ -66,12 +66,27 @@ fn rows_tagged_with_field_name(name: &str, value: &Value) -> Vec<Row> {
         return Vec::new();
     }
 
-    let mut rows = rows_in_value(name, value);
+    let mut rows = if may_be_range(name, value) {
+        vec![Row {
+            file_position: format!("the field {name:?}"),
+            cells: cells_with_default_heading(value, "date"),
+        }]
+    } else {
+        rows_in_value(name, value)
+    };
     let (heading, text) = cell_for_field_name(name, value);
     for row in &mut rows {
         row.cells.push((heading.to_owned(), text.to_owned()));
     }
     rows
+}
+
+/// Whether a field such as `"Easter": [A, B]` is one entry with two dates. Under a name for a kind of day, such as
+/// `workdays`, they are two entries.
+fn may_be_range(name: &str, value: &Value) -> bool {
+    let names_kind = words::day_type(name).is_some() || matches!(words::column(name), Column::MarksDaysAs(_));
+    let is_pair = value.as_array().is_some_and(|items| items.len() == 2);
+    !names_kind && is_pair && dates_in(&text(value), None).is_some_and(|dates| dates.len() == 2)
 }
 
 /// Returns one row for each item of a list, or the rows in all fields of an object. `field_name` is the field that
@@ -89,7 +104,9 @@ fn rows_in_value(field_name: &str, value: &Value) -> Vec<Row> {
 
 /// Converts a field such as `"2027-01-01": "New Year"` into a row.
 fn row_keyed_by_date(date: &str, value: &Value) -> Row {
-    let mut cells = cells_with_default_heading(value, "name");
+    // A further date may be the holiday's last day. Under an unknown heading, it makes the import ask.
+    let has_dates = dates_in(&text(value), None).is_some();
+    let mut cells = cells_with_default_heading(value, if has_dates { "value" } else { "name" });
     // The value may repeat the date, which must not count as a second date of the row.
     cells.retain(|(_, cell)| cell != date);
     cells.insert(0, ("date".to_owned(), date.to_owned()));

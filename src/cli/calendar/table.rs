@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use jiff::ToSpan;
 use xcron_types::json::Date;
 
-use crate::calendar::columns::{self, Row, is_meant_as_date};
-use crate::calendar::entry::{End, Entry, Field, ImportFlags, end_question, read_date};
+use crate::calendar::columns::{self, Row, dates_in, is_meant_as_date};
+use crate::calendar::entry::{End, Entry, Field, ImportFlags, end_question};
+use crate::calendar::ranges;
 use crate::calendar::words::{self, Column, DayType};
 
 /// Longest cell that can be a category label. A longer one is treated as free text, whatever its heading.
@@ -18,8 +19,9 @@ const DATES_PER_ROW_MAX: usize = 31;
 /// inclusive come from `flags`, or are inferred from the table.
 pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, String> {
     let date_format = columns::detect_date_format(rows, flags)?;
-    let roles = columns::assign_roles(rows, flags, date_format)?;
-    let parsed_rows = parse_rows(rows, &roles, date_format)?;
+    let mut roles = columns::assign_roles(rows, flags, date_format)?;
+    let rows = ranges::split(rows, &mut roles, flags, date_format)?;
+    let parsed_rows = parse_rows(&rows, &roles, date_format)?;
 
     // End dates are inclusive by default. Unless a flag or a heading settles that, check that the rows agree with it.
     let end_mode = flags.end.unwrap_or(End::Inclusive);
@@ -29,7 +31,7 @@ pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, Stri
     }
 
     let mut entries = Vec::new();
-    for (parsed_row, row) in parsed_rows.into_iter().zip(rows) {
+    for (parsed_row, row) in parsed_rows.into_iter().zip(&rows) {
         let row_entries = parsed_row
             .into_entries(end_mode)
             .map_err(|reason| format!("{}: {reason}", row.file_position))?;
@@ -141,16 +143,6 @@ fn has_last_day_heading(roles: &BTreeMap<&str, Column>) -> bool {
 
 fn is_country(heading: &str) -> bool {
     words::normalised(heading).starts_with("country")
-}
-
-/// Parses a cell as one date, or as a list of dates. `None` if any part is not a date.
-fn dates_in(cell: &str, date_format: Option<&str>) -> Option<Vec<Date>> {
-    if let Some(date) = read_date(cell, date_format) {
-        return Some(vec![date]);
-    }
-    cell.split(columns::SEPARATORS)
-        .map(|text| read_date(text.trim(), date_format))
-        .collect()
 }
 
 /// One non-empty cell of a row.
@@ -543,8 +535,11 @@ impl ParsedRow {
         let type_from_other_cells = self.combined_day_type()?;
 
         // Several dates in a row are told apart by their headings, such as "Holidays" and "Workdays".
-        if self.dates.len() != 1 {
+        if self.dates.iter().any(|(_, other)| *other != heading_type) {
             return Ok(heading_type.or(type_from_other_cells));
+        }
+        if self.dates.len() > 1 {
+            return Ok(type_from_other_cells.or(heading_type));
         }
 
         // A plain list under "Holidays" often includes other kinds of days, so that heading does not prove a day off.

@@ -5,6 +5,7 @@ use crate::calendar::dates::{Dates, between};
 use crate::calendar::entry::{FileContent, ImportFlags};
 use crate::calendar::import;
 
+mod ranges;
 mod regions;
 mod warnings;
 
