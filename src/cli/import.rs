@@ -37,6 +37,7 @@ mod ledgers;
 mod limits;
 mod lines;
 mod named;
+mod origins;
 mod parts;
 mod plan;
 mod policies;

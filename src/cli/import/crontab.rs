@@ -10,8 +10,10 @@ use serde_json::{Map, Value, json};
 use crate::import::found::{Command, Job, LineIdentity, ParsedJobs, SIGNED_WITH, Setting};
 
 mod columns;
+pub(super) mod exit_code;
 mod log_file;
 pub(super) mod name;
+mod script;
 pub(super) mod words;
 
 pub(super) use columns::Columns;
@@ -27,7 +29,8 @@ const LOGGED: &str =
 const REDIRECTED: &str =
     "errors are redirected, so xcron cannot show why a run failed; to see that, remove the redirection";
 /// What cron sets unless the crontab does.
-const CRON_VARIABLES: [(&str, &str); 2] = [("PATH", "/usr/bin:/bin"), ("SHELL", "/bin/sh")];
+const CRON_VARIABLES: [(&str, &str); 2] = [("PATH", "/usr/bin:/bin"), ("SHELL", CRON_SHELL)];
+const CRON_SHELL: &str = "/bin/sh";
 
 pub(super) fn read(text: &str, columns: Columns, setting: &Setting<'_>) -> ParsedJobs {
     read_lines(text, columns, setting, false)
@@ -108,11 +111,16 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
             if line.command.contains(r"\\") {
                 found.note(&place, BACKSLASHES);
             }
-            if is_for_worker {
-                worker_job(&mut found, &place, &line, &variables, own_zone, setting)
+
+            let job = if is_for_worker {
+                worker_job(&mut found, &place, &line, &variables, own_zone, setting)?
             } else {
-                job(&place, &line, &variables, own_zone, setting)
+                job(&place, &line, &variables, own_zone, setting)?
+            };
+            if let Some(note) = exit_code_note(&line, variables.get("SHELL").unwrap_or(&CRON_SHELL)) {
+                found.note(&place, note);
             }
+            Ok(job)
         });
         match job {
             Ok(job) if found.jobs.iter().any(|other| other.id == job.id) => {
@@ -125,10 +133,34 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
     found
 }
 
+/// Says why the exit code of a line is not that of its work, and gives the corrected line. `None` if it is.
+fn exit_code_note(line: &Line<'_>, shell: &str) -> Option<String> {
+    let (command, input) = command_and_input(line.command, true);
+    let finding = exit_code::examine(&command, shell)?;
+    let description = finding.description;
+    let Some(correction) = finding.correction else {
+        return Some(format!(
+            "{description}; move it into a script that exits with the code of its work"
+        ));
+    };
+
+    let mut text = correction.replace('%', r"\%");
+    if let Some(input) = input {
+        text = format!("{text}%{}", input.replace('%', r"\%").replace('\n', "%"));
+    }
+    let columns: Vec<&str> = [Some(&*line.schedule), line.user, Some(&*text)]
+        .into_iter()
+        .flatten()
+        .collect();
+    Some(format!("{description}; corrected line: {}", columns.join(" ")))
+}
+
 /// Names a variable that cron has acted on, or that people think it has.
 fn report_variable(found: &mut ParsedJobs, place: &str, name: &str, timezone: &str) {
     let why = match name {
-        "MAILTO" | "MAILFROM" => "xcron does not send mail with each output; 'xcron alert' notifies you of failures",
+        "MAILTO" | "MAILFROM" => {
+            "xcron does not send mail with each output; 'xcron alert' notifies you of runs whose exit code is not 0"
+        }
         "RANDOM_DELAY" => "for a delay, use 'xcron task update --jitter'",
         "CRON_TZ" => return found.note(place, CRON_TZ),
         "TZ" => {
@@ -229,7 +261,7 @@ fn worker_job(
     }
     let environment = CRON_VARIABLES.into_iter().chain(variables.clone());
     let home = variables.get("HOME").copied().unwrap_or("~");
-    let command = Command {
+    let mut command = Command {
         log_file: log_file::find_error_log(&shell, home),
         shell,
         stdin,
@@ -245,6 +277,10 @@ fn worker_job(
         after_zone: format!("\",{},{}]", json!(setting.to), json!(command)),
         has_cron_tz: own_zone.is_some(),
     };
+    // This is no part of the identity, because earlier releases did not find the log of a corrected line.
+    if command.log_file.is_none() {
+        command.log_file = log_file::find_error_log(exit_code::without_wrapping(&command.shell), home);
+    }
     let name = name::of(&command.shell);
     let id = format!("{}-{}", name::id_prefix(&name), identity.digest(timezone));
 
@@ -432,7 +468,7 @@ mod tests {
 
     #[test]
     fn lines_that_hide_their_errors_from_the_worker_are_named() {
-        let text = "@daily a >>log 2>&1\n@daily b 2>&1\n@daily c >dump\n@daily d &>/dev/null\n";
+        let text = "@daily a >>log 2>&1\n@daily b 2>&1\n@daily c >dump\n@daily d 2>/dev/null\n";
         let found = read_for_worker(text, PLAIN, &SETTING);
         assert_eq!(
             found.notes,
@@ -441,6 +477,21 @@ mod tests {
                 ("line 4".to_owned(), REDIRECTED.to_owned())
             ]
         );
+    }
+
+    #[test]
+    fn a_corrected_line_keeps_its_columns_percent_signs_and_input() {
+        let found = read_for_worker("0 1 * * * root dump +\\%F | gzip%one%two", USERS, &SETTING);
+        let (place, note) = found.notes.last().expect("a note");
+        let corrected = r"corrected line: 0 1 * * * root bash -o pipefail -c 'dump +\%F | gzip'%one%two";
+        assert!(place == "line 1" && note.ends_with(corrected), "{note}");
+    }
+
+    #[test]
+    fn a_corrected_line_keeps_its_log_file() {
+        let line = "@daily bash -o pipefail -c 'dump || rc=$?; a | b >> /var/log/b 2>&1 && exit ${rc:-0}'";
+        let found = read_for_worker(line, PLAIN, &SETTING);
+        assert_eq!(found.commands[&found.jobs[0].id].log_file, Some("/var/log/b".into()));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::exit::{Exit, explain, usage};
 use crate::import::crontab::Columns;
 use crate::import::found::{Job, ParsedJobs, SHOWN_DUES, Setting};
-use crate::import::policies::{Policies, read_overdue_after, read_overlap};
+use crate::import::policies::{Policies, read_misfire, read_overdue_after, read_overlap};
 use crate::import::reimport::{ImportedTask, Reimport, Updates, reconcile};
 use crate::import::worker::{self, WorkerFile};
 use crate::import::{crontab, dkron, plan, zone};
@@ -25,7 +25,7 @@ use xcron_types::json::Duration;
 use xcron_types::limits::LABEL_CHARS_MAX;
 use xcron_types::tasks::{Filter, KindFilter};
 use xcron_types::text_file::{self, Comments};
-use xcron_types::v1::{Overlap, Preview, PreviewRequest, TaskSpec};
+use xcron_types::v1::{MisfirePolicy, Overlap, Preview, PreviewRequest, TaskSpec};
 
 /// The flags for the jobs of another scheduler.
 #[derive(Debug, clap::Args)]
@@ -63,6 +63,9 @@ pub(super) struct Foreign {
     /// For a crontab's new tasks: what to do when a run is due while the previous one is in progress: `queue_one` [default], `skip`, or `allow` as in cron
     #[arg(long, value_name = "POLICY", value_parser = read_overlap, requires = "from")]
     overlap: Option<Overlap>,
+    /// For a crontab's new tasks: which runs to make up after downtime: `latest` [default], `all`, or `skip` (none) as in cron
+    #[arg(long, value_name = "POLICY", value_parser = read_misfire, requires = "from")]
+    misfire: Option<MisfirePolicy>,
     /// For a crontab's new tasks: report a run that is unfinished this long after its due time [default: 1h, or 15m if due several times an hour]
     #[arg(long, value_name = "DURATION", value_parser = read_overdue_after, requires = "from")]
     overdue_after: Option<Duration>,
@@ -131,7 +134,9 @@ impl Foreign {
 
         let previews = preview(api, &mut found).await?;
         let worker_file = match self.worker.as_ref().zip(to.as_ref()) {
-            Some((path, to)) if !found.jobs.is_empty() => Some(WorkerFile::prepare(path, to, &found, api).await?),
+            Some((path, to)) if !found.jobs.is_empty() => {
+                Some(WorkerFile::prepare(path, to, self.to.is_none(), &found, api).await?)
+            }
             _ => None,
         };
         print(&plan::text(&found, &previews, &updates))?;
@@ -179,6 +184,7 @@ impl Foreign {
             ("--worker", self.worker.is_some()),
             ("--edited", self.edited),
             ("--overlap", self.overlap.is_some()),
+            ("--misfire", self.misfire.is_some()),
             ("--overdue-after", self.overdue_after.is_some()),
         ];
         for (flag, is_given) in crontab_flags {
@@ -243,6 +249,7 @@ impl Foreign {
 
         let policies = Policies {
             overlap: self.overlap,
+            misfire: self.misfire,
             overdue_after: self.overdue_after,
         };
         policies.apply(found, &updates, setting.now_ms);

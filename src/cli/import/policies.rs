@@ -7,7 +7,7 @@ use crate::import::reimport::Updates;
 use xcron_schedule::Cron;
 use xcron_types::json::Duration;
 use xcron_types::limits::RETENTION_MS_MAX;
-use xcron_types::v1::Overlap;
+use xcron_types::v1::{MisfirePolicy, Overlap};
 
 const HOUR_MS: u64 = 3_600_000;
 /// Without `overdue_after`, a nightly job that hangs would be reported only when the next night's run is due.
@@ -17,16 +17,20 @@ const FREQUENT_OVERDUE_AFTER: Duration = Duration::from_secs(15 * 60);
 /// Laravel's scheduler starts only the work of the current minute, so it relies on overlapping runs.
 const LARAVEL_SCHEDULER: &str = "artisan schedule:run";
 
+const RETRIES: &str =
+    "unlike under cron, a run that finds its machine down is retried for about 10 minutes, and then fails";
+
 /// The policies that the user has asked for. `None` selects the default.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Policies {
     pub(super) overlap: Option<Overlap>,
+    pub(super) misfire: Option<MisfirePolicy>,
     pub(super) overdue_after: Option<Duration>,
 }
 
 impl Policies {
-    /// Sets `overlap` and `overdue_after` for each crontab job that will become a new task, and adds notes about these
-    /// settings to the import's preview.
+    /// Sets `overlap`, `misfire` and `overdue_after` for each crontab job that will become a new task, and adds notes
+    /// about these settings to the import's preview.
     ///
     /// `overlap` decides what happens if a run is due before the previous one has ended. `overdue_after` is how long
     /// after its due time an unfinished run is reported.
@@ -42,6 +46,9 @@ impl Policies {
             };
             job.task.insert("overlap".to_owned(), json!(overlap));
             job.task.insert("overdue_after".to_owned(), json!(overdue_after));
+            if let Some(policy) = self.misfire {
+                job.task.insert("misfire".to_owned(), json!({ "policy": policy }));
+            }
 
             // Laravel's scheduler starts only the work of the current minute, so a delayed or skipped run loses work.
             if job.task["name"] == LARAVEL_SCHEDULER && overlap != Overlap::Allow {
@@ -56,12 +63,14 @@ impl Policies {
         let has_new_jobs = crontab.jobs.len() > updates.len();
         if has_new_jobs {
             crontab.note("new tasks", describe_overlap(overlap));
+            crontab.note("new tasks", describe_misfire(self.misfire.unwrap_or_default()));
+            crontab.note("new tasks", RETRIES);
             crontab.note("new tasks", self.describe_overdue_after());
         }
         if !updates.is_empty() {
             crontab.note(
                 "existing tasks",
-                "they keep their overlap, overdue_after and pause; 'xcron task' changes those",
+                "they keep their overlap, misfire, overdue_after and pause; 'xcron task' changes those",
             );
         }
     }
@@ -84,6 +93,15 @@ fn describe_overlap(overlap: Overlap) -> String {
     format!("overlap is {overlap}: {effect} (--overlap)")
 }
 
+fn describe_misfire(policy: MisfirePolicy) -> String {
+    let effect = match policy {
+        MisfirePolicy::Skip => "as under cron, runs that are missed while xcron is down are skipped",
+        MisfirePolicy::All => "unlike under cron, all runs that are missed while xcron is down start when it is back",
+        _ => "unlike under cron, the last run that is missed while xcron is down starts when it is back",
+    };
+    format!("misfire is {policy}: {effect} (--misfire)")
+}
+
 /// Whether the job is due several times within an hour.
 fn is_frequent(job: &Job, now_ms: u64) -> bool {
     // In UTC, no change of the clocks shortens an interval.
@@ -100,6 +118,10 @@ fn is_frequent(job: &Job, now_ms: u64) -> bool {
 pub(super) fn read_overlap(text: &str) -> Result<Overlap, &'static str> {
     let name = text.replace('-', "_");
     name.parse().map_err(|_| "must be queue_one, skip or allow")
+}
+
+pub(super) fn read_misfire(text: &str) -> Result<MisfirePolicy, &'static str> {
+    text.parse().map_err(|_| "must be latest, skip or all")
 }
 
 /// Checks the range here, because the worker's file is written before a node sees the value.

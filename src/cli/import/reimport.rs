@@ -443,6 +443,13 @@ mod tests {
     }
 
     #[test]
+    fn a_corrected_line_updates_its_task() {
+        let corrected = "0 4 * * * bash -o pipefail -c 'dump | gzip'";
+        let (ids, _, updates) = again("0 4 * * * dump | gzip", corrected, "main");
+        assert_eq!(updates[&ids[0]].changes, [r#"the command was "dump | gzip""#]);
+    }
+
+    #[test]
     fn the_task_of_a_removed_line_is_named() {
         let (ids, found, _) = again("0 4 * * * a\n0 5 * * * b", "0 4 * * * a", "main");
         assert!(

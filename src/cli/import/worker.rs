@@ -14,6 +14,7 @@ use url::{Host, Url};
 
 use crate::exit::{CliError, Exit, usage};
 use crate::import::found::{Command, ParsedJobs, SIGNED_WITH};
+use crate::import::origins::Nodes;
 use crate::online::Api;
 use xcron_types::limits::{LIVE_FIRES_MAX, WORKER_RUNS_MAX};
 use xcron_types::text::shell_word;
@@ -21,6 +22,8 @@ use xcron_types::text_file::{self, Comments};
 use xcron_worker::{DEFAULT_CONCURRENCY, DEFAULT_LISTEN, WorkerConfig};
 
 const HEADING: &str = "# The jobs of 'xcron worker', imported from a crontab.\n";
+const TO_IS_REQUIRED: &str =
+    "--to is required: the URL at which the nodes reach the worker, such as http://10.0.0.7:8700/";
 
 /// A worker configuration file that has been prepared but not written yet.
 pub(super) struct WorkerFile {
@@ -35,7 +38,7 @@ pub(super) struct WorkerFile {
 #[derive(Serialize)]
 struct Settings<'a> {
     listen: SocketAddr,
-    origins: [String; 1],
+    origins: Vec<String>,
     ca_file: Option<PathBuf>,
     secret: Option<String>,
     secret_file: Option<PathBuf>,
@@ -67,7 +70,7 @@ impl<'a> Settings<'a> {
 
         Ok(Self {
             listen: listen_address(worker_url)?,
-            origins: [Url::parse(api.url())?.origin().ascii_serialization()],
+            origins: vec![Url::parse(api.url())?.origin().ascii_serialization()],
             ca_file: api.ca_file().map(std::path::absolute).transpose()?,
             secret: Some("whsec_AAAA".to_owned()),
             secret_file: None,
@@ -101,9 +104,7 @@ pub(super) fn url(to: Option<&str>, api: &Api) -> anyhow::Result<String> {
         None => false,
     };
     if !is_node_local {
-        return Err(usage(
-            "--to is required: the URL at which the nodes reach the worker, such as http://10.0.0.7:8700/",
-        ));
+        return Err(usage(TO_IS_REQUIRED));
     }
 
     Ok(format!("http://{DEFAULT_LISTEN}/"))
@@ -188,15 +189,19 @@ fn check_same_user(previous: &str, settings: &Settings<'_>) -> anyhow::Result<()
     Err(error.into())
 }
 
-/// Returns the worker file `text` with these jobs added or updated. All other settings and jobs are kept.
-fn merge_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<String> {
+/// Returns the worker file `text` with the jobs of `settings` added or updated, and with any further nodes in its
+/// `origins`. All other settings and jobs are kept.
+fn merge_jobs(text: &str, settings: &Settings<'_>) -> anyhow::Result<String> {
     // Use only the error's message: its full text quotes the line, which may hold the signing secret.
     let old: toml::Table = text
         .parse()
         .map_err(|error: toml::de::Error| anyhow::anyhow!("{}", error.message()))?;
 
     let mut new = old.clone();
-    for (id, command) in commands {
+    if let Some(origins) = new.get_mut("origins").and_then(toml::Value::as_array_mut) {
+        add_origins(origins, &settings.origins);
+    }
+    for (id, command) in &settings.jobs {
         let jobs = subtable(&mut new, "jobs")?;
         let job = subtable(jobs, id)?;
         update_job(job, command)?;
@@ -207,6 +212,32 @@ fn merge_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result
         return Ok(text.to_owned());
     }
     Ok(format!("{HEADING}{}", toml::to_string(&new)?))
+}
+
+/// Completes the `origins` of a worker file, unless the user has chosen others than the cluster's, such as a proxy.
+fn add_origins(listed: &mut Vec<toml::Value>, of_cluster: &[String]) {
+    let mut all: Vec<toml::Value> = of_cluster.iter().map(|origin| origin.as_str().into()).collect();
+    if listed.iter().all(|origin| all.contains(origin)) {
+        all.retain(|origin| !listed.contains(origin));
+        listed.append(&mut all);
+    }
+}
+
+/// Refuses the default URL of the worker in a cluster of several machines, where each node would call its own.
+/// The tasks of an earlier import have that URL already, so `has_tasks` only gets a warning.
+fn check_default_url(nodes: &Nodes, has_tasks: bool) -> anyhow::Result<()> {
+    if !nodes.are_on_several_machines() {
+        return Ok(());
+    }
+    if !has_tasks {
+        return Err(usage(TO_IS_REQUIRED));
+    }
+
+    crate::complain(
+        "warning: nodes on other machines cannot reach this worker at its loopback address; \
+         delete these tasks, and import them with --to and a new file for --worker",
+    );
+    Ok(())
 }
 
 /// Writes the settings of an imported `command` into `job`, its table in the worker file. `job` is empty if it is new.
@@ -297,7 +328,7 @@ fn concurrency_warning(text: &str, crontab: &ParsedJobs) -> Option<String> {
 /// Returns the text of the worker file at `path`, which is now `previous`, with the jobs of `settings` merged into it.
 fn add_jobs_to_file(path: &Path, previous: &str, settings: &Settings<'_>) -> anyhow::Result<String> {
     check_same_user(previous, settings).with_context(|| format!("cannot add these lines to {}", path.display()))?;
-    merge_jobs(previous, &settings.jobs).with_context(|| format!("cannot update {}", path.display()))
+    merge_jobs(previous, settings).with_context(|| format!("cannot update {}", path.display()))
 }
 
 impl WorkerFile {
@@ -305,14 +336,30 @@ impl WorkerFile {
     /// If an earlier import has written `path`, the jobs are merged into that file.
     ///
     /// Fails if the worker would reject the settings, or if `path` is an existing file that no import wrote.
+    /// `is_default_url` says that `worker_url` is the loopback URL that applies without `--to`.
     pub(super) async fn prepare(
         path: &Path,
         worker_url: &str,
+        is_default_url: bool,
         crontab: &ParsedJobs,
         api: &Api,
     ) -> anyhow::Result<Self> {
         let secret = read_signing_secret(api).await?;
         let mut settings = Settings::without_secret(path, worker_url, crontab, api)?;
+        let previous = read_previous(path)?;
+
+        let nodes = Nodes::fetch(api).await?;
+        if is_default_url {
+            check_default_url(&nodes, previous.is_some())?;
+        }
+        match nodes.origins() {
+            Some(origins) => settings.origins = origins,
+            None => crate::complain(&format!(
+                "warning: the other nodes' URLs are unknown here, so the worker cannot report while {} is down; \
+                 list all nodes in the worker's `origins`, unless that is a load balancer",
+                nodes.own_origin()
+            )),
+        }
 
         let secret_command = if secret.is_some() {
             settings.secret = secret;
@@ -326,8 +373,7 @@ impl WorkerFile {
             Some(fetch_secret_command(api, &secret_file).await)
         };
 
-        // An existing file keeps its own settings, including its secret. It only gets the new jobs.
-        let previous = read_previous(path)?;
+        // An existing file keeps its own settings, including its secret. It only gets the new jobs and nodes.
         let text = match &previous {
             Some(previous) => add_jobs_to_file(path, previous, &settings)?,
             None => format!("{HEADING}{}", toml::to_string(&settings)?),
@@ -398,7 +444,6 @@ impl WorkerFile {
         if let Some(command) = &self.secret_command {
             steps.push(format!("get the secret with an admin token: {command}"));
         }
-        steps.push(format!("add the other nodes, if any, to `origins` in {path}"));
         steps.push(format!(
             "start the worker as the crontab's user: xcron worker --config {}",
             shell_word(&path)
@@ -431,11 +476,20 @@ mod tests {
     }
 
     #[test]
+    fn a_file_gains_the_other_nodes_unless_it_has_origins_of_its_own() {
+        for (own, count) in [("http://b", 2), ("http://proxy", 1)] {
+            let mut listed = vec![toml::Value::from(own)];
+            add_origins(&mut listed, &["http://a".to_owned(), "http://b".to_owned()]);
+            assert_eq!((listed[0].as_str(), listed.len()), (Some(own), count));
+        }
+    }
+
+    #[test]
     fn the_lines_of_another_or_an_unknown_user_do_not_join_a_file() {
         let joins = |previous, user| {
             let new = Settings {
                 listen: DEFAULT_LISTEN,
-                origins: [String::new()],
+                origins: Vec::new(),
                 ca_file: None,
                 secret: None,
                 secret_file: None,

@@ -90,7 +90,12 @@ fn policies(task: &Value) -> Value {
 async fn new_tasks_get_names_and_the_printed_policies() {
     let machine = Machine::start().await;
     let output = machine.import(&format!("{PAYOUT}*/5 9-17 * * * nice poll\n"), &machine.worker_flag());
-    for part in [" payout-", "overlap is queue_one", "overdue_after is 1h"] {
+    for part in [
+        " payout-",
+        "overlap is queue_one",
+        "misfire is latest",
+        "overdue_after is 1h",
+    ] {
         assert!(output.contains(part), "{output}");
     }
 
@@ -108,10 +113,11 @@ async fn new_tasks_get_names_and_the_printed_policies() {
 #[tokio::test(flavor = "multi_thread")]
 async fn chosen_policies_survive_a_later_import() {
     let machine = Machine::start().await;
-    let output = machine.import(PAYOUT, "--paused --overlap allow --overdue-after 3h");
+    let output = machine.import(PAYOUT, "--paused --overlap allow --misfire skip --overdue-after 3h");
     assert!(output.contains("xcron task resume payout-"), "{output}");
 
-    machine.import(&PAYOUT.replace("0 1", "0 2"), "--overlap skip");
+    machine.import(&PAYOUT.replace("0 1", "0 2"), "--overlap skip --misfire all");
+    assert_eq!(machine.only_task()["misfire"]["policy"], "skip");
     assert_eq!(
         policies(&machine.only_task()),
         json!(["payout", "allow", "3h", "paused"])

@@ -2,6 +2,7 @@
 
 use std::iter::Peekable;
 use std::mem::take;
+use std::ops::Range;
 use std::str::Chars;
 
 type Letters<'a> = Peekable<Chars<'a>>;
@@ -18,7 +19,7 @@ pub(in crate::import) struct SimpleCommand {
 }
 
 /// The smallest unit of a line of shell.
-enum Token {
+pub(super) enum Token {
     Word(String),
     /// A redirection such as `2>> errors.log`, with its target.
     Redirection(String),
@@ -49,6 +50,22 @@ pub(in crate::import) fn split(line: &str) -> Vec<SimpleCommand> {
 
     commands.push(current);
     commands
+}
+
+/// Returns the tokens of a line, each with its position. The time grows with the square of the line's length.
+pub(super) fn tokens(line: &str) -> Vec<(Token, Range<usize>)> {
+    let position = |rest: &Letters<'_>| line.len() - rest.clone().map(char::len_utf8).sum::<usize>();
+    let mut letters = line.chars().peekable();
+    let mut tokens = Vec::new();
+
+    loop {
+        skip_any_of(" \t", &mut letters);
+        let start = position(&letters);
+        let Some(token) = read_token(&mut letters) else {
+            return tokens;
+        };
+        tokens.push((token, start..position(&letters)));
+    }
 }
 
 /// Moves `current` into `commands`, and leaves an empty command in its place. Does nothing if it has no words yet.
