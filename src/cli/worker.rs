@@ -37,7 +37,7 @@ pub(super) struct Args {
     /// TOML file with the jobs and the worker's settings
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Check the file, warn about missing programs and variables, and exit
+    /// Check the file, warn about what this machine or image lacks, and exit
     #[arg(long)]
     check: bool,
 }
@@ -66,8 +66,9 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
     }
 
     // A wrong user or a missing environment variable does not fail `--check`, which may run on another machine.
-    config.check_user()?;
-    config.check_variables()?;
+    for warning in config.check_at_start()? {
+        complain(&format!("warning: {}", escaped(&warning)));
+    }
 
     logging::start(&Log::default())?;
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -25,6 +25,8 @@ use crate::run_store::private_file;
 use xcron_types::job_output::OutputUpdate;
 use xcron_types::jobs::{ClaimedReport, ReportRequest, ReportStatus};
 
+/// The running binary, even after an upgrade has replaced the file on disk.
+pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SURVIVING_PROCESSES_TEXT: &str = "some of its processes cannot be killed";
 
@@ -171,8 +173,7 @@ fn spawn_guard(directory: &Path, lock: &Path) -> io::Result<Child> {
     let lock = private_file(lock)?;
     lock.try_lock()?;
 
-    // `/proc/self/exe` refers to the running binary even after an upgrade has replaced the file on disk.
-    Command::new("/proc/self/exe")
+    Command::new(OWN_PROGRAM)
         .arg0(guard::NAME)
         .current_dir(directory)
         .stdin(Stdio::piped())

@@ -424,7 +424,7 @@ impl Parser<'_> {
         Ok(codes.iter().map(|code| *code.get_ref()).collect())
     }
 
-    /// Requires a valid shell variable name, because every command starts through a shell, which drops other names.
+    /// Requires a valid shell variable name, because commands usually start through a shell, which drops other names.
     fn check_variable_name(&self, name: &Spanned<String>, field: &str) -> anyhow::Result<()> {
         let reason = "must be a name of letters, digits and _ that does not start with a digit";
         anyhow::ensure!(is_variable_name(name.get_ref()), self.error(name.span(), field, reason));

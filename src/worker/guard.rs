@@ -11,8 +11,12 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
 use std::process::{Command, ExitCode, ExitStatus};
 use std::time::Duration;
 
@@ -26,7 +30,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::config::DEFAULT_SHELL;
-use crate::log_follower::LogFollower;
+use crate::log_follower::{FollowedLog, LogFollower};
 use crate::logs::LogFile;
 use crate::processes::{KILL_INTERVAL, KILLS_MAX, signal_descendants, write_pid_file};
 use crate::relay::{Relay, write_line};
@@ -123,7 +127,13 @@ async fn follow_redirected_output(launch: &Launch, output: &io::PipeWriter) -> i
     let Some(path) = &launch.followed_log else {
         return Ok(None);
     };
-    let follower = LogFollower::start(path.into(), output.try_clone()?).await?;
+    // The worker has just created the lock file, which is this process's standard error.
+    let started_secs = File::from(io::stderr().as_fd().try_clone_to_owned()?)
+        .metadata()?
+        .mtime();
+    let log = FollowedLog::new(path.into(), &launch.argv, started_secs);
+
+    let follower = LogFollower::start(log, output.try_clone()?).await?;
     Ok(Some(follower))
 }
 
@@ -250,6 +260,21 @@ async fn read_all(mut pipe: impl AsyncRead + Unpin, mut capture: impl FnMut(&[u8
     }
 }
 
+/// Prepares to run a program and its arguments, through the shell if the machine has one.
+fn command_for(argv: &[String]) -> Command {
+    if !Path::new(DEFAULT_SHELL).exists() {
+        let mut command = Command::new(&argv[0]);
+        command.args(&argv[1..]);
+        return command;
+    }
+
+    // The shell gives the usual exit code for a missing program, sets `PWD`, and runs scripts without `#!`. `"$@"`
+    // passes the arguments on without interpreting them, and "xcron" is the shell's `$0` in error messages.
+    let mut command = Command::new(DEFAULT_SHELL);
+    command.args(["-c", r#"exec "$@""#, "xcron"]).args(argv);
+    command
+}
+
 /// The command's process and all its descendants.
 struct ProcessTree {
     command: Pid,
@@ -270,18 +295,15 @@ impl ProcessTree {
         // Write the input on a separate thread, because the write can block if the command never reads it.
         std::thread::Builder::new().spawn(move || stdin_writer.write_all(&launch.input))?;
 
-        // Going through the shell gives a clear error for a missing program, and runs scripts without `#!`. `"$@"`
-        // passes the arguments on without interpreting them, and "xcron" is the shell's `$0` in error messages.
-        let child = Command::new(DEFAULT_SHELL)
-            .args(["-c", r#"exec "$@""#, "xcron"])
-            .args(launch.argv)
+        let child = command_for(&launch.argv)
             .env_clear()
             .envs(launch.environment)
             .process_group(0)
             .stdin(stdin)
             .stderr(output.try_clone()?)
             .stdout(output)
-            .spawn()?;
+            .spawn()
+            .map_err(|cause| io::Error::other(format!("{}: {cause}", launch.argv[0])))?;
 
         // The file lets the worker find and kill the command if this supervising process dies.
         let pid_file = launch.identity;

@@ -4,6 +4,7 @@
 //! itself would take the exit statuses of the worker's own children. The kernel kills every other process when
 //! process 1 exits, so they first get time to end cleanly.
 
+use std::io::{self, IsTerminal};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitCode, ExitStatus};
 use std::time::Duration;
@@ -53,6 +54,8 @@ async fn supervise_worker(child_exits: &mut unix::Signal) -> anyhow::Result<Exit
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut quit = signal(SignalKind::quit())?;
     let mut hangup = signal(SignalKind::hangup())?;
+    let mut window_change = signal(SignalKind::window_change())?;
+    let has_terminal = io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal();
 
     let program = std::env::current_exe().context("the worker needs /proc to be mounted")?;
     let child = Command::new(program).args(std::env::args_os().skip(1)).spawn();
@@ -72,6 +75,8 @@ async fn supervise_worker(child_exits: &mut unix::Signal) -> anyhow::Result<Exit
             _ = interrupt.recv() => Signal::INT,
             // Treat SIGQUIT as a normal stop, because base images such as nginx's make it their stop signal.
             _ = quit.recv() => Signal::TERM,
+            // SIGWINCH is the stop signal of Apache's images. With a terminal, it may only mean that the window changed.
+            _ = window_change.recv(), if !has_terminal => Signal::TERM,
             _ = hangup.recv() => Signal::HUP,
         };
         // Ignore errors: if the worker has just exited, the next iteration reaps it.

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io::Read;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -21,6 +22,8 @@ const WRAPPERS: [&str; 7] = ["env", "exec", "flock", "ionice", "nice", "nohup", 
 const SHELLS: [&str; 5] = ["ash", "bash", "dash", "sh", "zsh"];
 /// Linux reads no more than this of a script's `#!` line.
 const INTERPRETER_LINE_BYTES_MAX: u64 = 256;
+/// Where glibc looks for a program if the job has no `PATH`.
+const DEFAULT_PATH: &str = "/bin:/usr/bin";
 
 /// Describes each of the job's programs that cannot be started.
 pub(crate) fn problems(job: &Job) -> Vec<String> {
@@ -128,6 +131,11 @@ impl ProgramChecker<'_> {
             return NextStep::Continue;
         }
 
+        if !is_builtin && let Some(problem) = self.missing_interpreter_problem(&file) {
+            self.problems.push(format!("{program} {problem}"));
+            return NextStep::Continue;
+        }
+
         let next_step = self.check_nested_command(program, file, arguments);
         // The program may create directories, so a later `cd` to a missing one is no longer a certain problem.
         self.may_have_new_files |= !is_builtin;
@@ -161,6 +169,9 @@ impl ProgramChecker<'_> {
         if program.contains('/') {
             return Some(program.to_owned());
         }
+        if !self.shell.exists() {
+            return self.search_path(program);
+        }
 
         // The two arguments after the script become its `$0` and `$1`.
         let output = Command::new(&self.shell)
@@ -176,6 +187,42 @@ impl ProgramChecker<'_> {
             .lines()
             .next_back()
             .map(str::to_owned)
+    }
+
+    /// Finds `program` in the job's `PATH` without a shell.
+    fn search_path(&self, program: &str) -> Option<String> {
+        let path = self.job.environment.get("PATH").map_or(DEFAULT_PATH, String::as_str);
+        let mut candidates = path.split(':').map(|entry| self.directory.join(entry).join(program));
+        let file = candidates.find(|file| why_not_executable(file).is_none())?;
+        Some(file.display().to_string())
+    }
+
+    /// Describes the problem if the program that would run the file is missing: the interpreter of a script, or the
+    /// loader of a binary. `None` otherwise, and also if the file cannot be read.
+    fn missing_interpreter_problem(&self, path: &Path) -> Option<String> {
+        let file = File::open(path).ok()?;
+        let mut start = Vec::new();
+        (&file).take(INTERPRETER_LINE_BYTES_MAX).read_to_end(&mut start).ok()?;
+
+        if start.starts_with(b"\x7fELF") {
+            let loader = elf_loader(&file)?;
+            let is_missing = !Path::new(&loader).exists();
+            return is_missing.then(|| format!("needs the loader {loader}, which does not exist"));
+        }
+
+        let start = String::from_utf8_lossy(&start);
+        // The shell runs a script without `#!` itself.
+        let line = start.strip_prefix("#!").unwrap_or(DEFAULT_SHELL).split('\n').next()?;
+        let mut words = line.split([' ', '\t']).filter(|word| !word.is_empty());
+        let interpreter = words.next()?;
+        if !Path::new(interpreter).exists() {
+            return Some(format!("needs the interpreter {interpreter:?}, which does not exist"));
+        }
+
+        // In `#!/usr/bin/env bash`, the real interpreter is the second word.
+        let real = words.next().filter(|_| interpreter.ends_with("/env"))?;
+        let is_missing = !real.starts_with('-') && self.look_up(real).is_none();
+        is_missing.then(|| format!("needs the interpreter {real:?}, which is not in the job's PATH"))
     }
 
     fn resolve_path(&self, path: &str) -> PathBuf {
@@ -264,24 +311,32 @@ fn why_not_executable(path: &Path) -> Option<String> {
     if !path.is_file() || access(path, Access::EXEC_OK).is_err() {
         return Some("is not an executable file".to_owned());
     }
-
-    missing_interpreter_problem(path)
+    None
 }
 
-/// Describes the problem if the file is a script whose `#!` line names an interpreter that does not exist. `None`
-/// otherwise, and also if the file cannot be read.
-fn missing_interpreter_problem(path: &Path) -> Option<String> {
-    let mut start = Vec::new();
-    File::open(path)
-        .ok()?
-        .take(INTERPRETER_LINE_BYTES_MAX)
-        .read_to_end(&mut start)
-        .ok()?;
+/// The dynamic loader that a 64-bit little-endian ELF file names. `None` for a static program or another format.
+fn elf_loader(file: &File) -> Option<String> {
+    // The offsets are those of `Elf64_Ehdr` and `Elf64_Phdr` in elf(5).
+    const ELF64_LITTLE_ENDIAN: u64 = 0x0102;
+    const PT_INTERP: u64 = 3;
+    const PROGRAM_HEADER_BYTES: u64 = 56;
 
-    let start = String::from_utf8_lossy(&start);
-    let interpreter = start.strip_prefix("#!")?.trim_start().split([' ', '\t', '\n']).next()?;
-    if Path::new(interpreter).exists() {
+    let number_at = |offset: u64, width: usize| {
+        let mut bytes = [0; 8];
+        file.read_exact_at(&mut bytes[..width], offset).ok()?;
+        Some(u64::from_le_bytes(bytes))
+    };
+    if number_at(4, 2)? != ELF64_LITTLE_ENDIAN {
         return None;
     }
-    Some(format!("needs the interpreter {interpreter:?}, which does not exist"))
+
+    let first_header = number_at(32, 8)?;
+    let header_count = number_at(56, 2)?;
+    let mut headers = (0..header_count).map(|index| first_header.saturating_add(index * PROGRAM_HEADER_BYTES));
+    let header = headers.find(|header| number_at(*header, 4) == Some(PT_INTERP))?;
+
+    let mut name = [0; 256];
+    file.read_at(&mut name, number_at(header + 8, 8)?).ok()?;
+    let name = name.split(|byte| *byte == 0).next()?;
+    Some(String::from_utf8_lossy(name).into_owned())
 }

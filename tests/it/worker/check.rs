@@ -17,8 +17,17 @@ fn worker_with(place: &Place, job: &str) -> String {
 #[test]
 fn a_missing_program_is_a_warning() {
     let place = Place::new();
-    fs::write(place.path("windows"), "#!/bin/sh\r\n").expect("writable");
-    fs::set_permissions(place.path("windows"), Permissions::from_mode(0o755)).expect("ours");
+    let mut foreign = fs::read("/bin/sh").expect("readable");
+    let loader = foreign.windows(4).position(|bytes| bytes == b"/lib").expect("a loader");
+    foreign[loader + 1] = b'x';
+    for (name, content) in [
+        ("windows", b"#!/bin/sh\r\n".as_slice()),
+        ("script", b"#!/usr/bin/env absent\n"),
+        ("foreign", &foreign),
+    ] {
+        fs::write(place.path(name), content).expect("writable");
+        fs::set_permissions(place.path(name), Permissions::from_mode(0o755)).expect("ours");
+    }
 
     for (job, warning) in [
         ("command = ['absent']", "absent is not in the job's PATH"),
@@ -28,6 +37,8 @@ fn a_missing_program_is_a_warning() {
             "command = ['./windows']",
             r#"./windows needs the interpreter "/bin/sh\r""#,
         ),
+        ("command = ['./script']", r#"./script needs the interpreter "absent""#),
+        ("command = ['./foreign']", "./foreign needs the loader /xib"),
         ("shell = 'ls'\nenvironment.SHELL = '/absent'", "/absent cannot be found"),
         ("shell = 'cd / && A=b ./windows \"$A\"'", "./windows cannot be found"),
         (

@@ -6,7 +6,7 @@ use std::process::Command;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::harness::namespace::not_run;
-use crate::worker::fixture::{AS_PROCESS_1, FIRST, Setup, parse_pid, written};
+use crate::worker::fixture::{AS_PROCESS_1, Callback, FIRST, Setup, parse_pid, written};
 
 /// Whether this machine lets a test start a process 1. If not, reports that `test` did not run.
 pub fn has_pid_namespaces(test: &str) -> bool {
@@ -35,7 +35,9 @@ async fn start(script: &str) -> Option<(Setup, Pid)> {
     }
 
     let mut setup = Setup::start("", script).await;
-    setup.restart_with(&format!("exec {AS_PROCESS_1}")).await;
+    setup
+        .restart_with(&format!("exec < /dev/null; exec {AS_PROCESS_1}"))
+        .await;
     setup.send(FIRST).await;
     let init = only_child(setup.worker.pid());
     Some((setup, init))
@@ -64,7 +66,7 @@ async fn process_1_reaps_orphans() {
 
 #[tokio::test]
 async fn process_1_reloads_and_stops_gracefully_on_signals() {
-    for signal in [Signal::TERM, Signal::INT, Signal::QUIT] {
+    for signal in [Signal::TERM, Signal::INT, Signal::QUIT, Signal::WINCH] {
         let Some((mut setup, init)) = start("await go").await else {
             return;
         };
@@ -103,4 +105,25 @@ async fn after_a_crash_process_1_waits_for_the_commands_and_exits_with_the_cause
     kill_process(only_child(init), Signal::KILL).expect("it runs");
     assert_eq!(setup.worker.exit_code().await, Some(137));
     assert!(setup.place.path("clean").exists());
+}
+
+/// Hides the shell from the command that follows, as in an image without one.
+const WITHOUT_SHELL: &str = "unshare --map-root-user --mount sh -c \
+    'mount -t tmpfs none \"$(dirname \"$(realpath /bin/sh)\")\" && exec \"$@\"' sh";
+
+#[tokio::test]
+async fn a_command_runs_without_a_shell() {
+    if !has_pid_namespaces("worker::container") {
+        return;
+    }
+    let settings = format!("jobs.b.command = ['{}', '--version']", env!("CARGO_BIN_EXE_xcron"));
+    let mut setup = Setup::start(&settings, "").await;
+    setup.restart_with(&format!("exec {WITHOUT_SHELL}")).await;
+    setup
+        .worker
+        .logs("job a cannot run, because /bin/sh does not exist")
+        .await;
+
+    setup.send(Callback { job: "b", ..FIRST }).await;
+    assert_eq!(setup.result(FIRST).await["status"], "succeeded");
 }
