@@ -1,7 +1,7 @@
 //! The output on a run's page: the live text while the job runs, and then the text that the history keeps.
 
 use crate::visit::Visit;
-use xcron_types::fires::Attempt;
+use xcron_types::fires::{Attempt, ReportedStatus};
 use xcron_types::json::Timestamp;
 use xcron_types::language::Phrase;
 use xcron_types::tokens::Scope;
@@ -37,6 +37,10 @@ impl JobOutput {
 
         if is_running {
             output.add_live_text(visit, attempt).await;
+        } else if lacks_final_report(attempt) {
+            // The job may be stopping, or may have resumed after a lost heartbeat. If not, nothing is missing.
+            output.add_live_text(visit, attempt).await;
+            output.notice = None;
         }
         output
     }
@@ -53,5 +57,13 @@ impl JobOutput {
             Some(_) => self.notice = Some(visit.t("No output has arrived yet.")),
             None => self.notice = Some(visit.t("The live output is unavailable at the moment.")),
         }
+    }
+}
+
+/// Whether the attempt has started a job that has not reported its end.
+fn lacks_final_report(attempt: &Attempt) -> bool {
+    match attempt.late_report.as_ref().or(attempt.report.as_ref()) {
+        Some(report) => report.status == ReportedStatus::Running,
+        None => attempt.response.as_ref().is_some_and(|response| response.status == 202),
     }
 }

@@ -95,7 +95,7 @@ impl Logs {
         Ok(())
     }
 
-    /// Reads the run to print, and the output of its job so far. That output is `None` unless the job is running.
+    /// Reads the run to print, and the output of its job so far. That output is `None` once the job has ended.
     async fn read_run_and_live_output(&self, client: &Client) -> anyhow::Result<(Run, Option<LiveOutput>)> {
         let mut run = Run::get(client, &self.id, self.fire_id.as_deref()).await?;
         let live = run.live_output(client, &self.id).await?;

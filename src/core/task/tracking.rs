@@ -231,6 +231,12 @@ impl Tracked {
 }
 
 impl Execution {
+    /// The number of the job's last attempt once the job has ended, and 0 until then.
+    #[doc(hidden)]
+    pub fn last_attempt(&self) -> u16 {
+        self.attempt
+    }
+
     pub fn holds_until_ms(&self) -> Option<u64> {
         match self.status {
             ExecutionStatus::Resumed { until_ms } | ExecutionStatus::Stopping { until_ms, .. } => Some(until_ms),

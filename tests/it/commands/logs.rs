@@ -175,6 +175,58 @@ async fn following_a_cancelled_job_ends_with_its_late_report() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_job_shows_its_new_lines_in_the_command_and_the_dashboard() {
+    let job = Job::start("").await;
+    job.print("start\n").await;
+    job.run("task cancel-run t");
+    job.print("start\nrolling back\n").await;
+    assert_eq!(job.run("task logs t"), "start\nrolling back\n");
+
+    let path = format!("/tasks/t/runs/{}", job.header("webhook-id"));
+    let page = client_of(&job.node)
+        .with_cookies("")
+        .request(Method::GET, &path, "")
+        .await;
+    assert!(page.expect("a page").text().contains("rolling back"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_its_claimant_writes_the_output_of_a_stopping_job() {
+    let job = Job::start("").await;
+    job.post("", json!({"status": "running", "claimant": "a"})).await;
+    job.run("task cancel-run t");
+
+    job.post("/output", json!({"output": "mine\n", "claimant": "a"})).await;
+    job.post("/output", json!({"output": "other\n", "claimant": "b"})).await;
+    assert_eq!(job.run("task logs t"), "mine\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_has_resumed_is_followed_to_its_end() {
+    let job = Job::start("--job-heartbeat 1m").await;
+    job.print("start\n").await;
+    job.run("clock advance --by 5m --wait 0s");
+    eventually("the heartbeat is lost", async || {
+        job.node
+            .client()
+            .tasks()
+            .get("t")
+            .await
+            .ok()?
+            .running
+            .is_empty()
+            .then_some(())
+    })
+    .await;
+    job.post("", json!({"status": "running"})).await;
+    job.print("start\nback\n").await;
+
+    let follower = Follower::after(&job, "back").await;
+    job.end("succeeded", "start\nback\ndone\n").await;
+    assert_eq!(follower.finish().await, "start\nback\ndone\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_open_failure_shows_its_output_after_it_has_left_the_history() {
     let job = Job::start("").await;
     job.end("failed", "the trace\n").await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::task::logs::lines::NewLines;
-use crate::task::logs::run::{Run, kept_output, not_found};
+use crate::task::logs::run::{Run, has_late_result, kept_output, not_found};
 use crate::task::logs::write_output;
 use crate::task::wait::through_outage;
 use crate::{complain, print_status};
@@ -14,6 +14,7 @@ use xcron_client::Client;
 use xcron_types::fires::Attempt;
 use xcron_types::job_output::LiveOutput;
 use xcron_types::json::Timestamp;
+use xcron_types::runs::RunStatus;
 use xcron_types::task::Trigger;
 use xcron_types::v1::TaskInfo;
 
@@ -27,7 +28,7 @@ const QUIET_POLLS: u32 = 5;
 /// if the user gave one.
 ///
 /// A cancelled run can end while its job is still stopping and printing. So after the run has ended, this waits a
-/// limited time for the job to stop.
+/// limited time for the job to stop. A job that has resumed after a lost heartbeat is followed until it ends.
 pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<()> {
     let mut run = wait_for_run_to_start(client, id, fire_id).await?;
     // `run.log` lists the run's attempts. Printing starts at the latest one, so earlier output is not shown.
@@ -35,15 +36,30 @@ pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> 
     let mut printer = AttemptPrinter::new(latest_attempt);
     let mut status_line = Notice::default();
     let mut stop_wait = StopWait::default();
+    // Whether the job works on, although its run no longer waits for it. Only the list of live output shows that.
+    let mut has_resumed = false;
 
     loop {
-        let expects_more_output = run.is_job_running_or_stopping() && !stop_wait.has_timed_out();
+        let live = run.live_output(client, id).await;
+        if let Ok(listed) = &live {
+            let had_resumed = has_resumed;
+            has_resumed = listed.is_some() && !run.is_job_running_or_stopping();
+            if had_resumed && listed.is_none() {
+                // The job may have ended since `run` was read.
+                run = through_outage(async || Run::get(client, id, Some(&run.fire_id)).await).await?;
+            }
+        }
+
+        let expects_more_output = has_resumed || (run.is_job_running_or_stopping() && !stop_wait.has_timed_out());
         printer.print_ended_attempts(&run, expects_more_output)?;
-        printer.print_live(run.live_output(client, id).await)?;
+        if expects_more_output {
+            let is_late = run.status != RunStatus::Running;
+            printer.print_live(live, is_late)?;
+        }
         status_line.show(run.summary());
 
         let has_run_ended = run.outcome.is_some();
-        if has_run_ended {
+        if has_run_ended && !has_resumed {
             if !expects_more_output {
                 // The job has stopped, or the wait for that has timed out.
                 break;
@@ -176,6 +192,8 @@ impl Notice {
 struct AttemptPrinter {
     current_attempt: u16,
     is_fully_printed: bool,
+    /// Whether live output has arrived after xcron had ended the attempt.
+    has_printed_late_output: bool,
     lines: NewLines,
     quiet_polls: u32,
     notice: Notice,
@@ -221,15 +239,18 @@ impl AttemptPrinter {
             return Ok(());
         }
 
-        let final_output = kept_output(attempt);
+        // Without a final report, the history has only what was saved when xcron ended the attempt. The job may have
+        // printed more since then, and the saved lines must not be printed after those.
+        let is_outdated = self.has_printed_late_output && !has_late_result(attempt);
+        let final_output = if is_outdated { None } else { kept_output(attempt) };
         write_output(&self.lines.take_unprinted(final_output))?;
         self.is_fully_printed = true;
         Ok(())
     }
 
     /// Prints the complete lines that a running job has written since the last poll. `live` is the result of reading
-    /// the job's output.
-    fn print_live(&mut self, live: anyhow::Result<Option<LiveOutput>>) -> io::Result<()> {
+    /// the job's output, and `is_late` says that xcron has already ended the job's attempt.
+    fn print_live(&mut self, live: anyhow::Result<Option<LiveOutput>>, is_late: bool) -> io::Result<()> {
         let live = match live {
             Ok(live) => live.unwrap_or_default(),
             // Keep following after an error, because the job's final output can still be read when it ends.
@@ -242,6 +263,11 @@ impl AttemptPrinter {
         let Some(output) = &live.output else {
             return Ok(());
         };
+
+        if is_late {
+            self.has_printed_late_output = true;
+            self.is_fully_printed = false;
+        }
 
         // `output` is only the end of the job's output, so the total count tells which of its lines are new.
         let total_line_count = live.lines;

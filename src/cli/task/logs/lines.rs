@@ -142,6 +142,8 @@ impl NewLines {
             let final_tail = Tail::parse(output);
             unprinted = final_tail.lines_after(&self.last_tail);
             self.last_tail = final_tail;
+            // The job may yet resume. Its live output must then be aligned by its text too.
+            self.line_count = None;
         }
 
         // The text after the last line feed was held back while the job could still add to it.

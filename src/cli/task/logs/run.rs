@@ -6,7 +6,7 @@ use crate::task::history::open_failure;
 use crate::task::wait::{explanation, output};
 use xcron_client::{Client, Request};
 use xcron_types::failures::TrackedOutcome;
-use xcron_types::fires::{Attempt, Fire, FireInProgress, FirePage};
+use xcron_types::fires::{Attempt, Fire, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::job_output::LiveOutput;
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
@@ -128,9 +128,13 @@ impl Run {
         self.outcome.as_ref().is_some_and(|outcome| outcome.open)
     }
 
-    /// Fetches what the run's current attempt has printed so far. Returns `None` if that attempt is not running.
+    /// Fetches what the job of the run's current attempt has printed so far. Returns `None` unless that job is running,
+    /// is stopping, or has resumed after a lost heartbeat.
     pub(super) async fn live_output(&self, client: &Client, task_id: &str) -> anyhow::Result<Option<LiveOutput>> {
-        if self.status != RunStatus::Running {
+        if let Some(outcome) = &self.outcome
+            && !outcome.stopping
+            && !outcome.in_doubt
+        {
             return Ok(None);
         }
 
@@ -138,6 +142,9 @@ impl Run {
             Ok(list) => list.jobs,
             // `NotFound` means that the node does not know this route.
             Err(error) if error.code() == Some(&Code::NotFound) => {
+                if self.status != RunStatus::Running {
+                    return Ok(None);
+                }
                 let error = CliError::new(
                     Exit::Unavailable,
                     "there is no live output while a node of the cluster is older than 0.5.0",
@@ -183,6 +190,12 @@ fn move_running_jobs_to_front(runs: &mut [FireInProgress]) {
 pub(super) fn kept_output(attempt: &Attempt) -> Option<&str> {
     let late = attempt.late_report.as_ref().and_then(|report| report.output.as_deref());
     late.or_else(|| output(attempt))
+}
+
+/// Whether the attempt's job has reported its end after xcron had ended the attempt.
+pub(super) fn has_late_result(attempt: &Attempt) -> bool {
+    let late_report = attempt.late_report.as_ref();
+    late_report.is_some_and(|report| report.status != ReportedStatus::Running)
 }
 
 pub(super) fn not_found(task_id: &str, fire_id: Option<&str>) -> anyhow::Error {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use xcron_core::op::Op;
 use xcron_core::op::tracking::TrackingOp;
+use xcron_core::task::tracking::Execution;
 use xcron_core::task::{FireKey, LongJob};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::LIVE_OUTPUT_BYTES_MAX;
@@ -30,7 +31,9 @@ pub(in crate::router) struct LiveText {
 #[derive(Default)]
 pub struct LiveOutputs(Mutex<Texts>);
 
-type RunKey = (TaskKey, FireKey);
+/// The last member is `None` for a running job. For a job that works on after its end, it is the job's last attempt,
+/// because a rerun may be running beside it.
+type RunKey = (TaskKey, FireKey, Option<u16>);
 
 #[derive(Default)]
 struct Texts {
@@ -58,6 +61,17 @@ struct NamespaceUsage {
 impl LiveOutputs {
     /// Replaces a running job's output, and evicts stored output until the node is within its memory limit.
     pub(super) fn put(&self, namespace: &str, task: TaskKey, job: &LongJob, text: LiveText) {
+        self.store(namespace, (task, job.fire, None), job.accepted_ms, text);
+    }
+
+    /// Like [`Self::put`], for a job that is stopping, or has resumed after a lost heartbeat. Only eviction frees its
+    /// text.
+    pub(super) fn put_late(&self, namespace: &str, task: TaskKey, execution: &Execution, text: LiveText) {
+        let accepted_ms = 0;
+        self.store(namespace, late_key(task, execution), accepted_ms, text);
+    }
+
+    fn store(&self, namespace: &str, run_key: RunKey, accepted_ms: u64, text: LiveText) {
         let mut texts = self.0.lock();
         // Number the writes, so that eviction can find a namespace's least recently updated output.
         texts.last_sequence_number += 1;
@@ -65,10 +79,9 @@ impl LiveOutputs {
             namespace: namespace.to_owned(),
             sequence_number: texts.last_sequence_number,
             // The job's start time tells it apart from a rerun, which has the same `run_key`.
-            accepted_ms: job.accepted_ms,
+            accepted_ms,
             text,
         };
-        let run_key = (task, job.fire);
         texts.insert(run_key, entry);
 
         while texts.bytes > LIVE_OUTPUT_BYTES_MAX
@@ -80,8 +93,13 @@ impl LiveOutputs {
 
     pub(super) fn get(&self, task: TaskKey, job: &LongJob) -> Option<LiveText> {
         let texts = self.0.lock();
-        let entry = texts.entries.get(&(task, job.fire))?;
+        let entry = texts.entries.get(&(task, job.fire, None))?;
         (entry.accepted_ms == job.accepted_ms).then(|| entry.text.clone())
+    }
+
+    pub(super) fn get_late(&self, task: TaskKey, execution: &Execution) -> Option<LiveText> {
+        let texts = self.0.lock();
+        Some(texts.entries.get(&late_key(task, execution))?.text.clone())
     }
 
     /// The operation that stores the output of a job that is about to be ended without a final report.
@@ -99,8 +117,12 @@ impl LiveOutputs {
     /// Frees the output of a job that has ended. The text of a job that ends unnoticed, for example under another
     /// leader, cannot be read any more, and is evicted when its memory is needed.
     pub fn forget(&self, task: TaskKey, fire: FireKey) {
-        self.0.lock().remove((task, fire));
+        self.0.lock().remove((task, fire, None));
     }
+}
+
+fn late_key(task: TaskKey, execution: &Execution) -> RunKey {
+    (task, execution.fire, Some(execution.last_attempt()))
 }
 
 impl Entry {

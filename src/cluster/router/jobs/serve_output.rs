@@ -8,7 +8,7 @@ use crate::router::read::look_up;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use xcron_core::apply::View;
-use xcron_core::features::jobs::ruling::job_of_sender;
+use xcron_core::features::jobs::ruling::{job_of_sender, late_execution_of_sender};
 use xcron_core::op::job::JobTicket;
 use xcron_core::op::tracking::ReportSender;
 use xcron_core::task::{FireKey, LiveFire, LongJob, TaskState, TaskView};
@@ -75,9 +75,6 @@ impl Replicas {
         let view = TaskView { task, state };
 
         let received_ms = self.0.clock.wall_ms();
-        let Some(job) = job_of_sender(&view, *ticket, sender, received_ms) else {
-            return Ok(false);
-        };
         let Some(outputs) = self.0.jobs.live_outputs() else {
             return Ok(false);
         };
@@ -88,12 +85,20 @@ impl Replicas {
             lines,
             received_ms,
         };
-        outputs.put(view.task.id.namespace(), ticket.key, job, text);
+
+        let namespace = view.task.id.namespace();
+        if let Some(job) = job_of_sender(&view, *ticket, sender, received_ms) {
+            outputs.put(namespace, ticket.key, job, text);
+        } else if let Some(execution) = late_execution_of_sender(&view, *ticket, sender, received_ms) {
+            outputs.put_late(namespace, ticket.key, execution, text);
+        } else {
+            return Ok(false);
+        }
         Ok(true)
     }
 
     /// Lists up to `LIVE_OUTPUTS_LISTED` of a task's running jobs, each with its latest output if this node has any.
-    /// Returns `None` if the task does not exist.
+    /// Jobs that are stopping or have resumed come last. Returns `None` if the task does not exist.
     pub(super) fn read_output(&self, group: &Group, id: &TaskId) -> Result<Option<Vec<RunningOutput>>, Refusal> {
         let Some(TaskView { state, .. }) = look_up(group, id)? else {
             return Ok(None);
@@ -108,13 +113,27 @@ impl Replicas {
                 text: self.live_text(task, job),
             });
         }
+
+        let outputs = self.0.jobs.live_outputs();
+        for execution in state.tracking.holders().take(LIVE_OUTPUTS_LISTED - jobs.len()) {
+            jobs.push(RunningOutput {
+                run: execution.run.id(task),
+                attempt: execution.last_attempt(),
+                text: outputs.and_then(|outputs| outputs.get_late(task, execution)),
+            });
+        }
         Ok(Some(jobs))
     }
 
     /// The output that the sender of a report has last sent for its running job.
     pub(super) fn last_output_of(&self, view: &TaskView, ticket: JobTicket, sender: ReportSender) -> Option<String> {
-        let job = job_of_sender(view, ticket, sender, self.0.clock.wall_ms())?;
-        Some(self.live_text(ticket.key, job)?.output)
+        let now_ms = self.0.clock.wall_ms();
+        if let Some(job) = job_of_sender(view, ticket, sender, now_ms) {
+            return Some(self.live_text(ticket.key, job)?.output);
+        }
+
+        let execution = late_execution_of_sender(view, ticket, sender, now_ms)?;
+        Some(self.0.jobs.live_outputs()?.get_late(ticket.key, execution)?.output)
     }
 
     /// Saves the output of runs that are about to be cancelled. A running job's output is only in memory, so it would

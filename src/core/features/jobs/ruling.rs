@@ -239,6 +239,24 @@ pub fn job_of_sender(view: &TaskView, ticket: JobTicket, sender: ReportSender, n
     }
 }
 
+/// The sender's execution, if its job has ended but the sender is still stopping, or has resumed after a lost
+/// heartbeat.
+#[doc(hidden)]
+pub fn late_execution_of_sender(
+    view: &TaskView,
+    ticket: JobTicket,
+    sender: ReportSender,
+    now_ms: u64,
+) -> Option<&Execution> {
+    let ticket = ticket_for_current_state(view, ticket, sender);
+    let Ruling::Late(Some(worker)) = classify_report(&view.state, &ticket, sender, None, now_ms) else {
+        return None;
+    };
+
+    let execution = &view.state.tracking.executions[worker.index];
+    execution.holds_until_ms().is_some().then_some(execution)
+}
+
 /// Classifies a job's report by the state of the job and by who sent it. `has_succeeded` is `None` for a heartbeat.
 ///
 /// Several workers may get the same job. One of them can *claim* it, to be the only one that runs it.
