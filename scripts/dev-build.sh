@@ -6,5 +6,8 @@
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 # Each further codegen unit repeats some work, so there is only one for each core.
 export CARGO_PROFILE_DEV_CODEGEN_UNITS=${CARGO_PROFILE_DEV_CODEGEN_UNITS:-$(getconf _NPROCESSORS_ONLN)}
-# With huge pages, the compiler's allocator (jemalloc) saves it about a tenth of its CPU time. The compiled program is unaffected.
-if [ -e /sys/kernel/mm/transparent_hugepage/enabled ]; then export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always}; fi
+# The compiler needs about an eighth less CPU time if its allocator (jemalloc) uses huge pages, and keeps freed ones.
+# The compiled program is unaffected.
+if [ -e /sys/kernel/mm/transparent_hugepage/enabled ]; then
+    export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always,dirty_decay_ms:-1,muzzy_decay_ms:-1,cache_oblivious:false}
+fi
