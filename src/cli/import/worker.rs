@@ -22,8 +22,6 @@ use xcron_types::text_file::{self, Comments};
 use xcron_worker::{DEFAULT_CONCURRENCY, DEFAULT_LISTEN, WorkerConfig};
 
 const HEADING: &str = "# The jobs of 'xcron worker', imported from a crontab.\n";
-const TO_IS_REQUIRED: &str =
-    "--to is required: the URL at which the nodes reach the worker, such as http://10.0.0.7:8700/";
 
 /// A worker configuration file that has been prepared but not written yet.
 pub(super) struct WorkerFile {
@@ -104,7 +102,9 @@ pub(super) fn url(to: Option<&str>, api: &Api) -> anyhow::Result<String> {
         None => false,
     };
     if !is_node_local {
-        return Err(usage(TO_IS_REQUIRED));
+        return Err(usage(
+            "--to is required: the URL at which the nodes reach the worker, such as http://10.0.0.7:8700/",
+        ));
     }
 
     Ok(format!("http://{DEFAULT_LISTEN}/"))
@@ -223,23 +223,6 @@ fn add_origins(listed: &mut Vec<toml::Value>, of_cluster: &[String]) {
     }
 }
 
-/// Refuses the default URL of the worker in a cluster of several machines, where each node would call its own.
-/// The tasks of an earlier import have that URL already, so `has_tasks` only gets a warning.
-fn check_default_url(nodes: &Nodes, has_tasks: bool) -> anyhow::Result<()> {
-    if !nodes.are_on_several_machines() {
-        return Ok(());
-    }
-    if !has_tasks {
-        return Err(usage(TO_IS_REQUIRED));
-    }
-
-    crate::complain(
-        "warning: nodes on other machines cannot reach this worker at its loopback address; \
-         delete these tasks, and import them with --to and a new file for --worker",
-    );
-    Ok(())
-}
-
 /// Writes the settings of an imported `command` into `job`, its table in the worker file. `job` is empty if it is new.
 fn update_job(job: &mut toml::Table, command: &Command) -> anyhow::Result<()> {
     let mut fields = toml::Table::try_from(command)?;
@@ -349,8 +332,11 @@ impl WorkerFile {
         let previous = read_previous(path)?;
 
         let nodes = Nodes::fetch(api).await?;
-        if is_default_url {
-            check_default_url(&nodes, previous.is_some())?;
+        if is_default_url && nodes.are_on_several_machines() {
+            crate::complain(
+                "warning: these tasks fail when a node on another machine calls this worker's loopback address; \
+                 delete them, and import them with --to URL and a new file for --worker",
+            );
         }
         match nodes.origins() {
             Some(origins) => settings.origins = origins,
