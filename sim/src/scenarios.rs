@@ -112,6 +112,8 @@ scenarios! {
     faults_in_a_burst(faults_in_a_burst::options): "a crash repeats no more than the bound of held outcomes, and a stop nothing";
     limited_flows_are_punctual(three): "flows below their limits are on time, although their ledgers are far away";
     busy_receiver(|seed| Options { groups: 10, ..five(seed) }): "five nodes share three slots through a crash, and no run uses up an attempt";
+    busy_run_beside_many_flows(busy_run_beside_many_flows::options):
+        "one run is always refused, a neighbour has a burst in many flows, and the other runs are in time";
     oldest_runs_go_first(three): "the slots of a limited flow go to the node with the oldest runs";
     missed_runs_follow_each_other(|seed| Options::without_faults(seed, 1)): "a task makes up for 30 due times without a pause";
     deletes_race_through_failovers(three): "the next leader deletes tasks that the old one may have fired";

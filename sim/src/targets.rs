@@ -3,7 +3,7 @@
 //!
 //! URLs are `http://NAME.test/...`. NAME begins with the name of a [`Behaviour`]; otherwise the target is `ok`. The path `/hang`
 //! hangs on every host. The requests of long jobs go to `jobs.rs`. A NAME that ends in `-pool` says that it is busy while it has
-//! three requests, and the history leaves those responses out.
+//! three requests, or always for the path `/full`. The history leaves those responses out.
 
 mod batches;
 mod jobs;
@@ -270,7 +270,7 @@ impl Deliver for Way {
         let mut slot = None;
         if attempt.url.contains("-pool.test") {
             let pool = self.targets.inner.lock().pool.clone();
-            slot = pool.try_acquire_owned().ok();
+            slot = pool.try_acquire_owned().ok().filter(|_| !attempt.url.ends_with("/full"));
             if slot.is_none() {
                 return Box::pin(decline(may_send, pacing.busy));
             }

@@ -18,6 +18,7 @@ use self::outcomes::PendingOutcome;
 use self::throttle::Throttle;
 use crate::features::jobs::{JobCounts, ReportUrls};
 use crate::flows::followers::LimitedQueue;
+use crate::lane_owners::LaneOwners;
 use crate::metrics::Metrics;
 use crate::outbox::Outbox;
 use crate::queues::{FireQuotas, PROBES, QueueLimits, Queues, TargetLoad};
@@ -204,6 +205,7 @@ struct Inner {
     recorder: Mutex<Recorder>,
     busy_responses: Counter,
     recovery: Recovery,
+    lane_owners: LaneOwners,
     late_runs: late::LateRuns,
     live_outputs: LiveOutputs,
     /// Limits the log lines about failed fires, by target, and about attempts that this node could not make.
@@ -261,6 +263,7 @@ impl Dispatcher {
             pace: Arc::default(),
             searches: Searches::new(parts.groups.blocking().clone()),
             recovery: Recovery::new(parts.groups.clone(), parts.entropy.clone()),
+            lane_owners: LaneOwners::default(),
             late_runs: late::LateRuns::default(),
             live_outputs: LiveOutputs::default(),
             parts,
@@ -306,6 +309,10 @@ impl Dispatcher {
     /// Makes creates give way to the fires.
     pub fn pace(&self) -> &Arc<CreatePace> {
         &self.0.pace
+    }
+
+    pub(crate) fn lane_owners(&self) -> &LaneOwners {
+        &self.0.lane_owners
     }
 
     /// How many fires of a target one group may have here. Few if the target does not answer.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::dispatch::{Dispatcher, Queued};
 use crate::metrics::Metrics;
-use crate::window::{Next, Refill, Ticket, Window};
+use crate::window::{Next, Refill, Ticket, Window, next_page_start};
 use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Leadership};
 use xcron_core::features::jobs::JobWatch;
@@ -211,6 +211,11 @@ impl GroupFiring {
     /// left in the index for some targets or namespaces. `false` if there was nothing to read.
     fn read(&self, now_ms: u64) -> Result<bool, StoreError> {
         let (shared, store) = (self.windows.of(self.group.id()), self.group.store());
+        if let Some(lanes) = shared.with(Window::lanes_to_shed).flatten() {
+            let by_namespace = self.dispatcher.lane_owners().sort_by_namespace(store, lanes)?;
+            shared.with(|window| window.shed_lanes(&by_namespace));
+        }
+
         let begun = shared.with(|window| {
             let is_short = window.end_ms() < now_ms + self.window_ms / 2;
             is_short.then(|| window.begin_refill(now_ms + self.window_ms)).flatten()
@@ -231,7 +236,10 @@ impl GroupFiring {
         }
         let mut dropped = shared.with(|window| window.begin_dropped(now_ms)).flatten();
         if let Some((namespace, part)) = &mut dropped {
-            let found = scan(store, part)?;
+            let mut found = scan(store, part)?;
+            // Another namespace's dropped runs would only be dropped again.
+            part.stopped_at = next_page_start(part, &found);
+            self.dispatcher.lane_owners().remove_foreign(namespace, &mut found);
             shared.with(|window| window.end_dropped(namespace, *part, &found));
         }
         Ok(refill.is_some() || lanes.is_some() || dropped.is_some())
@@ -334,11 +342,13 @@ impl GroupFiring {
     /// Waits for the next due time, the end of a full window, or a change.
     async fn sleep(&self, now_ms: u64) {
         let shared = self.windows.of(self.group.id());
-        let plan = shared.with(|window| (window.next_due_ms(), window.end_ms()));
-        let Some((next_due_ms, end_ms)) = plan else { return };
+        let plan = shared.with(|window| (window.next_due_ms(), window.end_ms(), window.next_reload_ms(now_ms)));
+        let Some((next_due_ms, end_ms, reload_ms)) = plan else {
+            return;
+        };
         // If the window ends in the past, it is full of busy tasks. Their release wakes this loop.
         let end_ms = if end_ms > now_ms { end_ms } else { u64::MAX };
-        let wake_ms = next_due_ms.unwrap_or(u64::MAX).min(end_ms);
+        let wake_ms = next_due_ms.into_iter().chain(reload_ms).fold(end_ms, u64::min);
         let sleep = Duration::from_millis(wake_ms.saturating_sub(now_ms)).min(self.until_next(SLEEP_MAX));
         let planned = self.clock.monotonic() + sleep;
         tokio::select! {

@@ -9,6 +9,7 @@ pub mod firing;
 pub mod flows;
 pub mod group;
 mod keys;
+mod lane_owners;
 mod metrics;
 mod outbox;
 pub mod queues;

@@ -123,6 +123,11 @@ impl Recovery {
         should_retry_soon
     }
 
+    pub(crate) fn is_in_succeeding_sweep(&self, route: Route, position: u128) -> bool {
+        let watched = self.watched_route(route);
+        watched.is_some_and(|watched| watched.backlog.lock().is_in_succeeding_sweep(position))
+    }
+
     /// Completes when it is time for the next waves, which is never while no route is being swept.
     pub(crate) async fn wave_is_due(&self) {
         let is_sweeping = self

@@ -26,6 +26,7 @@ mod scan;
 mod sends;
 
 pub use ahead::{ToPrepare, UpcomingFires};
+pub(crate) use lane_shares::next_page_start;
 pub use scan::Refill;
 
 /// A position in the due index: instant in milliseconds, and task.
@@ -495,7 +496,7 @@ impl Window {
     /// Whether the loop has work at `now_ms`: something is due, or there is a part of the index to read.
     pub fn has_work(&self, now_ms: u64) -> bool {
         let is_due = self.next_due_ms().is_some_and(|at_ms| at_ms <= now_ms);
-        is_due || (self.end.0 <= now_ms && self.has_room()) || self.can_read_lanes() || self.can_read_dropped()
+        is_due || (self.end.0 <= now_ms && self.has_room()) || self.can_read_lanes() || self.can_read_dropped(now_ms)
     }
 
     /// Number of entries that are due and not taken yet, without expired records.

@@ -296,11 +296,14 @@ impl TimelineQuery {
     /// The work needed is not known in advance, so this makes up to three tries with growing limits. Each try continues
     /// where the previous one has stopped.
     pub(super) async fn read(&self, store: &GroupStore) -> Result<TimelinePage, Refusal> {
-        if self.asks_for_failures_and_group_has_none(store)? {
-            return Ok(TimelinePage::default());
+        let mut entries = Vec::new();
+        if let Some(all_tasks) = namespace_keys_if_at_most(store, &self.namespace, FEW_ROWS)? {
+            let next_page = self
+                .fill_page_from_tasks(store, &mut entries, all_tasks, self.from)
+                .await?;
+            return Ok(page(entries, next_page));
         }
 
-        let mut entries = Vec::new();
         let mut from = self.from;
         for rows_max in self.growing_row_limits() {
             match self.fill_page(store, &mut entries, from, rows_max).await? {
@@ -328,8 +331,8 @@ impl TimelineQuery {
     /// Appends the namespace's entries to `entries` in order of time, reading about `rows_max` rows at most. An entry
     /// also serves as a cursor: `from` is the earliest one that may be appended.
     ///
-    /// A namespace with at most `rows_max` tasks is read whole, which is sure to finish the page. For a larger one,
-    /// this scans the index of times, which all namespaces share.
+    /// The index of times, which all namespaces share, is tried first, because it skips retries without reading their
+    /// tasks. If its first candidates do not finish the page, a namespace with at most `rows_max` tasks is read whole.
     async fn fill_page(
         &self,
         store: &GroupStore,
@@ -337,68 +340,51 @@ impl TimelineQuery {
         from: TimelineEntry,
         rows_max: usize,
     ) -> Result<Filling, StoreError> {
-        match namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
-            Some(all_tasks) => {
-                entries.extend(self.entries_of_tasks(store, all_tasks, from).await?);
-                // The entries are sorted, so the first one that does not fit is where the next page begins.
-                let next_page = entries.get(self.page_size()).copied();
-                entries.truncate(self.page_size());
-                Ok(Filling::Finished { next_page })
-            }
-            None => self.fill_page_from_shared_index(store, entries, from, rows_max).await,
-        }
-    }
+        let mut scanned = self.scan_all_namespaces(store, from, rows_max)?;
+        let first_count = scanned.rows.len().min(self.page_size() + FEW_ROWS);
+        let later_rows = scanned.rows.split_off(first_count);
 
-    /// Scans up to `rows_max` rows of the index that all namespaces share, and appends this namespace's to `entries`.
-    ///
-    /// Returns `Finished` if the page is full or the index has ended. Returns `StoppedAt` if the scan has used up
-    /// `rows_max` first, so that the caller can go on filling the same page. Cursors such as `from` are simply the
-    /// entry at which to continue.
-    async fn fill_page_from_shared_index(
-        &self,
-        store: &GroupStore,
-        entries: &mut Vec<TimelineEntry>,
-        from: TimelineEntry,
-        rows_max: usize,
-    ) -> Result<Filling, StoreError> {
-        let scanned = self.scan_all_namespaces(store, from, rows_max)?;
-        let first_left_over = self
-            .add_own_entries(store, scanned.rows, entries, self.page_size())
-            .await?;
+        let left_over = self.add_own_entries(store, scanned.rows, entries).await?;
+        let unread = later_rows.first().copied().or(scanned.next);
+        let (None, Some(unread)) = (left_over, unread) else {
+            return Ok(Filling::Finished { next_page: left_over });
+        };
 
-        let is_page_full = first_left_over.is_some();
-        if is_page_full {
-            return Ok(Filling::Finished {
-                next_page: first_left_over,
-            });
+        if let Some(all_tasks) = namespace_keys_if_at_most(store, &self.namespace, rows_max)? {
+            let next_page = self.fill_page_from_tasks(store, entries, all_tasks, unread).await?;
+            return Ok(Filling::Finished { next_page });
         }
-        Ok(match scanned.next {
-            Some(position) => Filling::StoppedAt(position),
-            // The index has ended.
-            None => Filling::Finished { next_page: None },
+
+        let left_over = self.add_own_entries(store, later_rows, entries).await?;
+        Ok(match (left_over, scanned.next) {
+            (None, Some(position)) => Filling::StoppedAt(position),
+            _ => Filling::Finished { next_page: left_over },
         })
     }
 
-    /// Whether failures are requested, and a quick look shows that the group has none in the requested range. Most
-    /// groups have none.
-    fn asks_for_failures_and_group_has_none(&self, store: &GroupStore) -> Result<bool, StoreError> {
-        // For a namespace with few tasks the look saves nothing, because reading those tasks is cheap.
-        if self.timeline != Timeline::Failures || has_few_tasks(store, &self.namespace)? {
-            return Ok(false);
-        }
+    /// Finishes the page with the entries of `all_tasks` of the namespace, and returns where the next page begins.
+    async fn fill_page_from_tasks(
+        &self,
+        store: &GroupStore,
+        entries: &mut Vec<TimelineEntry>,
+        all_tasks: Vec<TaskKey>,
+        from: TimelineEntry,
+    ) -> Result<Option<TimelineEntry>, StoreError> {
+        entries.extend(self.entries_of_tasks(store, all_tasks, from).await?);
 
-        let scanned = self.scan_all_namespaces(store, self.from, 1)?;
-        Ok(scanned.rows.is_empty() && scanned.next.is_none())
+        // The entries are sorted, so the first one that does not fit is where the next page begins.
+        let next_page = entries.get(self.page_size()).copied();
+        entries.truncate(self.page_size());
+        Ok(next_page)
     }
 
-    /// Appends the `candidates` that belong to this namespace to `entries`, until it has `limit` entries. Returns the
+    /// Appends the `candidates` that belong to this namespace to `entries`, until the page is full. Returns the
     /// first one that did not fit, if any.
     async fn add_own_entries(
         &self,
         store: &GroupStore,
         candidates: Vec<TimelineEntry>,
         entries: &mut Vec<TimelineEntry>,
-        limit: usize,
     ) -> Result<Option<TimelineEntry>, StoreError> {
         let mut reader = YieldingReader::new(store);
         for candidate in candidates {
@@ -406,7 +392,7 @@ impl TimelineQuery {
             if !state.is_some_and(|state| is_in(&state, &self.namespace)) {
                 continue;
             }
-            if entries.len() == limit {
+            if entries.len() == self.page_size() {
                 return Ok(Some(candidate));
             }
             entries.push(candidate);

@@ -12,7 +12,7 @@ use crate::dispatch::{Dispatcher, Queued, REQUEUE_MS};
 use crate::window::Window;
 use xcron_cluster::raft::Group;
 use xcron_core::due::DueAttempt;
-use xcron_core::reason::NoAnswer;
+use xcron_core::reason::{NoAnswer, Reason};
 use xcron_core::retry::TargetAnswer;
 use xcron_outbound::deliver::{Attempt, Delivered, Exchanged, Extras, Learned, LocalLimit, MaySend};
 use xcron_types::limits::LIVE_FIRES_MAX;
@@ -201,14 +201,22 @@ impl Dispatcher {
                 report_to: self.job_report_headers(fire, task, attempt, now_ms),
                 ..self.response_settings(task)
             };
-            let request = self.with_restore_header(task.request(fire, attempt, now_ms), [(task, attempt)]);
-            let ((delivered, captured), learned) = self.deliver(fire, (task, attempt), request, extras, may_send).await;
+            let mut request = self.with_restore_header(task.request(fire, attempt, now_ms), [(task, attempt)]);
+            // A retry avoids the connections that may have caused its failure, unless they are known to work again.
+            let is_recovering = self.is_recovering(fire, task, attempt);
+            if is_recovering {
+                request.needs_own_connection = task.at_most_once;
+            }
+
+            let ((delivered, captured), mut learned) =
+                self.deliver(fire, (task, attempt), request, extras, may_send).await;
             match delivered {
                 Delivered::Ended { .. } if learned.is_busy => {
                     Box::pin(self.slow_down(fire, began)).await;
                     return Err(NextStep::Busy);
                 }
                 Delivered::Ended { answer, is_sent } => {
+                    learned.is_busy = is_recovering && answer.reason() == Reason::Http(429);
                     let ended = self.measure_request(
                         fire.target,
                         (task, attempt),
@@ -217,6 +225,10 @@ impl Dispatcher {
                         1,
                     );
                     self.count_run(fire.target, (task, attempt), ended);
+                    if ended.was_full {
+                        Box::pin(self.slow_down(fire, began)).await;
+                    }
+
                     let outcome = self.decide_outcome(group, fire, task, attempt, ended);
                     let job = task.job.filter(|_| is_acceptance(&answer));
                     return Ok(AttemptOutcome {

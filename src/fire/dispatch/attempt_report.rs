@@ -43,7 +43,7 @@ pub(super) enum NextStep {
     Requeue,
     /// The task is tried again at this time, in milliseconds since the Unix epoch, or without delay for `AT_ONCE`.
     Defer(u64),
-    /// The receiver was busy, so the task keeps its place at the front of the queue.
+    /// The receiver was busy, so the task goes to the back of its queue.
     Busy,
 }
 

@@ -200,12 +200,14 @@ impl DueRunSearch {
     /// the tickets that identify them. Takes none if this node does not lead the group.
     fn take_from(&self, window: &GroupWindow, count_max: usize) -> Vec<Ticket> {
         let take_due = |timers: &mut Window| {
+            // A run that does not fit the batch waits in the queue, so its flow must be within the namespace's limit.
+            if !timers.would_admit(self.flow, &self.namespace) {
+                return Vec::new();
+            }
+
             // `count_max` limits this call, and `per_group_max` the flow's total of queued and in-flight runs.
             let tickets = timers.take_due_of(self.flow, self.now_ms, count_max, self.per_group_max);
-
-            // Count the flow towards its namespace's limit on flows. That limit only restricts runs that wait in a
-            // queue. These runs are offered straight to a batch, so ignore the result.
-            let _is_within_limit = timers.admit(self.flow, &self.namespace);
+            timers.admit(self.flow, &self.namespace);
             tickets
         };
         let tickets = window.with(take_due).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Handles a receiver that says it is busy. The run goes back to the front of its queue, and nothing is written to the
-//! log, so the response is neither an attempt nor a failure. A run that waits too long becomes overdue like any other.
+//! Handles a receiver that says it is busy. The run goes to the back of its queue, and nothing is written to the log, so
+//! the response is neither an attempt nor a failure. A run that waits too long becomes overdue like any other.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -52,25 +52,22 @@ impl Dispatcher {
         let pause = {
             let mut queues = self.0.queues.lock();
             queues.record_reaction(run.target, Reaction::Answer, began);
-            queues.note_load(run.target, LoadSignal::Busy, nodes, now)
+            queues.note_load(run.target, LoadSignal::Busy(run.key), nodes, now)
         };
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
     }
 
-    /// Puts a run that is still in flight back at the front of its queue. Returns `false` if the task has changed or
-    /// the leadership has ended.
+    /// Puts a run that is still in flight at the back of its queue, because the receiver may be busy only for this run.
+    /// Returns `false` if the task has changed or the leadership has ended.
     pub(super) fn queue_again(&self, run: Queued) -> bool {
         let window = self.0.parts.windows.of(run.group);
         let Some(due_ms) = window.with(|window| window.queue_again(&run.ticket())).flatten() else {
             return false;
         };
 
-        self.0
-            .queues
-            .lock()
-            .put_first(run.target, vec![WaitingRun::new(run, due_ms)]);
+        self.0.queues.lock().put_last(run.target, WaitingRun::new(run, due_ms));
         true
     }
 }

@@ -32,7 +32,8 @@ impl Dispatcher {
             .callback
             .observe(took.saturating_sub(learned.waited));
         let mut queues = self.0.queues.lock();
-        if let Some(reaction) = reaction(&answer, attempt.attempt) {
+        // After a busy response, `slow_down` lowers the flow's limit instead of its breaker.
+        if let Some(reaction) = reaction(&answer, attempt.attempt).filter(|_| !learned.is_busy) {
             queues.record_reaction(target, reaction, began);
         }
         if let Some(signal) = load_signal(&answer, learned) {
@@ -70,6 +71,7 @@ impl Dispatcher {
             answer,
             is_sent,
             was_stale: learned.was_stale,
+            was_full: learned.is_busy,
             at_ms,
             // Rounded to a tenth of a second, so that a timeout has one length in each test.
             elapsed_ms: millis(elapsed).saturating_add(50) / 100 * 100,

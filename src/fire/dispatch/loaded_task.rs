@@ -157,6 +157,8 @@ pub(super) struct EndedAttempt {
     pub(super) is_sent: bool,
     /// See [`xcron_outbound::deliver::Learned::was_stale`].
     pub(super) was_stale: bool,
+    /// Whether a receiver that is recovering from an outage has responded with 429.
+    pub(super) was_full: bool,
     /// When it ended, in milliseconds since the Unix epoch.
     pub(super) at_ms: u64,
     pub(super) took_ms: u64,

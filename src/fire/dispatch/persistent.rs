@@ -3,9 +3,10 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::dispatch::Dispatcher;
 use crate::dispatch::loaded_task::{EndedAttempt, LoadedTask};
+use crate::dispatch::{Dispatcher, Queued};
 use crate::recovery::{ROUND_INTERVAL_MS, ResponseKind};
+use xcron_core::due::DueAttempt;
 use xcron_core::features::recovery::{park, route_of};
 use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::task::parked::{ParkedRun, Route, is_unavailable, position_of};
@@ -15,6 +16,17 @@ use xcron_storage::store::StoreError;
 const EARLY_RETRY_MS: u64 = 10_000;
 
 impl Dispatcher {
+    /// Whether the attempt belongs to a sweep whose other runs succeed, which shows that the receiver works again.
+    pub(super) fn is_recovering(&self, run: Queued, task: &LoadedTask, attempt: DueAttempt) -> bool {
+        if !task.retry.is_persistent() || attempt.attempt == 1 {
+            return false;
+        }
+
+        let route = route_of(task.id.namespace(), &task.state, &task.url);
+        let position = position_of(run.key, attempt.fire);
+        self.0.recovery.is_in_succeeding_sweep(route, position)
+    }
+
     /// Reports how an attempt ended to the recovery logic, which retries failed runs early once their receiver works
     /// again. Does nothing unless the task has persistent retries.
     ///
@@ -35,7 +47,8 @@ impl Dispatcher {
 
         // A route groups the runs that probably recover together, because they call the same part of a receiver.
         let route = route_of(task.id.namespace(), &task.state, &task.url);
-        let should_retry_early = self.report_to_recovery(route, task, log_record);
+        let should_retry_early =
+            self.report_to_recovery(route, task, classify_response(attempt, log_record), log_record);
 
         // Even an early retry must respect the receiver's `Retry-After`, and pause after a timeout.
         let not_before_ms = earliest_allowed_retry_ms(attempt);
@@ -48,14 +61,13 @@ impl Dispatcher {
 
     /// Passes the attempt in `log_record` to the recovery logic, as evidence of whether the endpoint `route` works.
     /// Returns `true` if the attempt has failed and should be retried soon, regardless of its backoff.
-    fn report_to_recovery(&self, route: Route, task: &LoadedTask, log_record: &Settle) -> bool {
+    fn report_to_recovery(&self, route: Route, task: &LoadedTask, response: ResponseKind, log_record: &Settle) -> bool {
         let task_key = log_record.of.key;
         let run_key = log_record.of.fire;
 
         // The recovery logic identifies a run by its position in the order of due times.
         let position = position_of(task_key, run_key);
         let was_parked = task.state.tracking.parked.iter().any(|run| run.fire == run_key);
-        let response = classify_response(log_record);
         self.0.recovery.note_attempt(route, position, response, was_parked)
     }
 
@@ -183,10 +195,11 @@ fn test_clock_probe_interval_ms(last_probe_ms: u64, advance_began_ms: u64) -> u6
 }
 
 /// Classifies an attempt by what it says about the health of its receiver.
-fn classify_response(record: &Settle) -> ResponseKind {
+fn classify_response(attempt: EndedAttempt, record: &Settle) -> ResponseKind {
     match record.result {
         // `DeliveredLast` is a success with which the receiver also ends the task.
         AttemptResult::Delivered | AttemptResult::DeliveredLast => ResponseKind::Success,
+        _ if attempt.was_full => ResponseKind::Full,
         _ if is_unavailable(record.reason) => ResponseKind::Unavailable,
         _ => ResponseKind::ErrorResponse,
     }

@@ -64,7 +64,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// request that found the receiver busy.
     pub(crate) fn note_load(&mut self, flow: K, signal: LoadSignal, node_count: usize, now: Duration) -> Duration {
         // A flow that has no estimate gets one only when its receiver reports that it is busy.
-        let is_busy = matches!(signal, LoadSignal::Busy);
+        let is_busy = matches!(signal, LoadSignal::Busy(_));
         if !is_busy && self.capacity(flow).is_none() {
             return Duration::ZERO;
         }
@@ -89,6 +89,11 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             }
             _ => signal,
         }
+    }
+
+    /// Returns an item that is still in flight to the back of its flow's queue.
+    pub(crate) fn put_last(&mut self, flow: K, item: T) {
+        self.change(flow, |queue| queue.waiting.push_back(item));
     }
 
     pub(crate) fn busy_streak(&self, flow: K) -> u32 {

@@ -7,9 +7,12 @@
 //! | probing | raises the limit by one, but only now and then | lowers it by one |
 //!
 //! For example, ten processes have three slots each. The limit goes from 3 to 6, 12 and 24, and then stays near 30.
-//! A busy response does not halve the limit, because it speaks for only one process.
+//! A busy response does not halve the limit, because it speaks for only one process. A task that is refused again
+//! before any other does not lower the limit, because the receiver may be busy only for that task.
 
 use std::time::Duration;
+
+use xcron_types::id::TaskKey;
 
 /// The limit at the start of a burst, and the lowest to which delays bring the whole cluster.
 const FIRST_LIMIT: usize = 3;
@@ -30,7 +33,8 @@ const BUSY_PAUSE_MAX: Duration = Duration::from_millis(320);
 /// The result of one callback request, from which [`Capacity`] estimates the application's load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LoadSignal {
-    Busy,
+    /// The receiver has refused a run of this task.
+    Busy(TaskKey),
     /// A response, with the time that its request spent outside the handler, if that is known.
     Served {
         transit: Option<Duration>,
@@ -41,8 +45,9 @@ pub(crate) enum LoadSignal {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Capacity {
     pub(super) limit: usize,
-    /// The number of busy responses in a row at the lowest limit.
+    /// The number of busy responses in a row that could not lower the limit.
     pub(super) busy_streak: u32,
+    last_refused: Option<TaskKey>,
     quickest_transit: Option<Duration>,
     /// Limits how often the limit is raised. `None` in the state "starting".
     raise_tokens: Option<TokenBucket>,
@@ -78,6 +83,7 @@ impl Capacity {
         Self {
             limit,
             busy_streak: 0,
+            last_refused: None,
             quickest_transit: None,
             raise_tokens: None,
             responses_since_raise: 0,
@@ -104,7 +110,7 @@ impl Capacity {
     /// so share the receiver's capacity.
     pub(super) fn adjust_limit(&mut self, signal: LoadSignal, in_flight: usize, node_count: usize, now: Duration) {
         match signal {
-            LoadSignal::Busy => self.note_busy(in_flight, now),
+            LoadSignal::Busy(task) => self.note_busy(task, in_flight, now),
             LoadSignal::TimedOut => self.note_delayed(in_flight, node_count, now),
             LoadSignal::Served { transit } => {
                 // Transit is the time outside the receiver's handler. Not every receiver reports it.
@@ -137,11 +143,14 @@ impl Capacity {
         }
     }
 
-    fn note_busy(&mut self, in_flight: usize, now: Duration) {
-        if self.limit == 1 {
+    fn note_busy(&mut self, task: TaskKey, in_flight: usize, now: Duration) {
+        let is_repeat = self.last_refused.replace(task) == Some(task);
+        if is_repeat || self.limit == 1 {
             self.busy_streak = self.busy_streak.saturating_add(1);
         }
-        self.lower(in_flight, 1, now);
+        if !is_repeat {
+            self.lower(in_flight, 1, now);
+        }
     }
 
     /// Records a request's `transit`, its time outside the receiver's handler. Returns whether that is so much longer

@@ -169,7 +169,7 @@ impl Backlog {
     pub(super) fn record_wave(&mut self, cohort: Cohort, runs: &[ParkedRun], now_ms: u64) {
         let state = &mut self.cohorts[cohort as usize];
         let Some(sweep) = &mut state.sweep else { return };
-        sweep.scan.advance_past_page(runs);
+        sweep.advance_past_wave(runs);
         if runs.is_empty() {
             return;
         }
@@ -237,7 +237,7 @@ impl Backlog {
         sweep.note_result(run.position(), response);
 
         // A receiver that has just started drops some requests, so a few failures get a second chance.
-        let has_failed = response != ResponseKind::Success;
+        let has_failed = matches!(response, ResponseKind::ErrorResponse | ResponseKind::Unavailable);
         has_failed && sweep.try_grant_extra_attempt()
     }
 
@@ -260,6 +260,12 @@ impl Backlog {
 
     pub(super) fn is_sweeping(&self) -> bool {
         self.cohorts.iter().any(|state| state.sweep.is_some())
+    }
+
+    /// Whether a sweep has woken the run at `position`, and the receiver takes that sweep's runs.
+    pub(super) fn is_in_succeeding_sweep(&self, position: DueOrder) -> bool {
+        let mut awaiting = self.cohorts.iter().filter(|state| state.woken.contains_key(&position));
+        awaiting.any(|state| state.sweep.as_ref().is_some_and(Sweep::is_succeeding))
     }
 
     pub(super) fn has_early_retries_under_way(&self) -> bool {
@@ -351,7 +357,7 @@ fn shows_recovery(run: &ParkedRun, response: ResponseKind) -> bool {
         ResponseKind::Success => true,
         // Even an error response shows that a receiver which was unavailable is back.
         ResponseKind::ErrorResponse => run.was_unavailable,
-        ResponseKind::Unavailable => false,
+        ResponseKind::Full | ResponseKind::Unavailable => false,
     }
 }
 

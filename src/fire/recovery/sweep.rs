@@ -3,18 +3,25 @@
 //! Each woken run costs one credit, and each success earns four, so the failures of a sweep are bounded by its
 //! successes. A sweep starts with the oldest run. If its credit runs out, those runs may be ones that always fail, so it
 //! continues with the neighbours of the run whose success started it: first the newer ones, then the older ones.
+//!
+//! A 429 between successes costs no credit, because the receiver is only full. The sweep comes back to such runs when it
+//! has tried the others.
 
 use std::ops::Range;
 
 use crate::recovery::scan::{DueOrder, Scan};
+use xcron_core::task::parked::ParkedRun;
 
 const CREDIT_PER_SUCCESS: usize = 4;
 /// Bounds the requests to a receiver that fails again after many successes.
-const CREDIT_MAX: usize = 1_024;
+const CREDIT_MAX: usize = 4_096;
 /// The initial credit for the neighbours on each side of a successful run.
 const FALLBACK_CREDIT_MIN: usize = 8;
 /// After this many attempts in a row have found the receiver unavailable, the remaining credit is dropped.
 const UNAVAILABLE_STREAK_MAX: usize = 32;
+/// After this many waves in a row with 429s and no success, a 429 means that the receiver is unavailable. The flow's
+/// pauses after busy responses stretch these waves to about ten seconds.
+const REFUSED_WAVES_MAX: usize = 32;
 /// A sweep may always have this many runs queued or in flight, so that a steady load of new runs cannot starve it.
 const WOKEN_MIN: usize = 4;
 
@@ -24,6 +31,8 @@ pub(crate) enum ResponseKind {
     Success,
     /// The receiver handled the request, and responded with an error.
     ErrorResponse,
+    /// The receiver has responded with 429 while [`Sweep::is_succeeding`].
+    Full,
     Unavailable,
 }
 
@@ -37,6 +46,9 @@ struct RetryCounts {
     unavailable_streak: usize,
     /// How many runs the results since the last wave allow in the next one.
     next_wave_bonus: usize,
+    /// The waves since the last success that have followed a [`ResponseKind::Full`].
+    refused_waves: usize,
+    has_refusal_since_wave: bool,
 }
 
 #[derive(Debug)]
@@ -48,8 +60,10 @@ pub(super) struct Sweep {
     /// Whether `scan` is still the one that started with the oldest run.
     pub(super) is_first_scan: bool,
     credit: usize,
-    /// The position at which the first scan began.
-    start: DueOrder,
+    /// The positions of all runs that the sweep may wake.
+    positions: Range<DueOrder>,
+    /// The oldest run that has found the receiver full, and that no scan is going to wake again.
+    oldest_refused: Option<DueOrder>,
     counts: RetryCounts,
     /// Whether a parked run has shown signs of a recovery. If not, only new runs succeed, and the parked ones are at fault.
     pub(super) has_seen_recovery: bool,
@@ -67,8 +81,9 @@ impl Sweep {
         Self {
             // These ranges are tried if the oldest runs keep failing.
             fallbacks: scans_around(success_position, &positions),
-            start: positions.start,
-            scan: Scan::oldest_first(positions),
+            scan: Scan::oldest_first(positions.clone()),
+            positions,
+            oldest_refused: None,
             is_first_scan: true,
             credit,
             // The success may have been that of a new run, which proves nothing about the failed ones.
@@ -80,8 +95,8 @@ impl Sweep {
 
     /// Returns a sweep that spends this one's spare credit on the runs before its start.
     pub(super) fn follow_up_on_older_runs(&self) -> Self {
-        let older_runs = 0..self.start;
-        let nearest_to_successes = self.start;
+        let older_runs = 0..self.positions.start;
+        let nearest_to_successes = self.positions.start;
         Self::new(older_runs, nearest_to_successes, self.spare_credit())
     }
 
@@ -94,6 +109,19 @@ impl Sweep {
 
         let room = (WOKEN_MIN + std::mem::take(&mut self.counts.next_wave_bonus)).saturating_sub(queued);
         room.max(WOKEN_MIN.saturating_sub(woken)).min(self.credit)
+    }
+
+    /// Moves on after the runs of a wave have been read.
+    pub(super) fn advance_past_wave(&mut self, runs: &[ParkedRun]) {
+        self.scan.advance_past_page(runs);
+        if std::mem::take(&mut self.counts.has_refusal_since_wave) {
+            self.counts.refused_waves += 1;
+        }
+    }
+
+    /// Whether the receiver has shown that it takes parked runs, and has not refused all of them for a while since.
+    pub(super) fn is_succeeding(&self) -> bool {
+        self.has_seen_recovery && self.counts.refused_waves < REFUSED_WAVES_MAX
     }
 
     pub(super) fn spend_credit(&mut self) {
@@ -112,10 +140,10 @@ impl Sweep {
     pub(super) fn note_result(&mut self, position: DueOrder, response: ResponseKind) {
         self.stop_if_receiver_is_down_again(response);
 
-        if response == ResponseKind::Success {
-            self.note_success();
-        } else {
-            self.note_failure(position);
+        match response {
+            ResponseKind::Success => self.note_success(),
+            ResponseKind::Full => self.note_refusal(position),
+            ResponseKind::ErrorResponse | ResponseKind::Unavailable => self.note_failure(position),
         }
     }
 
@@ -139,17 +167,29 @@ impl Sweep {
         self.has_seen_recovery = true;
         self.credit = CREDIT_MAX.min(self.credit + CREDIT_PER_SUCCESS);
         self.oldest_failure_since_success = None;
+        self.counts.refused_waves = 0;
 
         // Two runs take this one's place in the next wave of retries, so that waves double while all succeed.
         self.counts.next_wave_bonus += 2;
+    }
+
+    /// Records that the run at `position` has found the receiver full.
+    fn note_refusal(&mut self, position: DueOrder) {
+        self.credit = CREDIT_MAX.min(self.credit + 1);
+        self.counts.has_refusal_since_wave = true;
+        self.oldest_refused = Some(self.oldest_refused.unwrap_or(position).min(position));
+        self.note_possible_outage(position);
     }
 
     /// Records the failed retry of the run at `position`.
     fn note_failure(&mut self, position: DueOrder) {
         // One run takes this one's place in the next wave of retries, so that failures do not make waves grow.
         self.counts.next_wave_bonus += 1;
+        self.note_possible_outage(position);
+    }
 
-        // If no success follows, these failures may be a new outage, and the next sweep starts with them.
+    /// If no success follows, the failure at `position` may belong to a new outage, and the next sweep starts there.
+    fn note_possible_outage(&mut self, position: DueOrder) {
         let oldest = self.oldest_failure_since_success.unwrap_or(position);
         self.oldest_failure_since_success = Some(oldest.min(position));
     }
@@ -183,12 +223,27 @@ impl Sweep {
         }
 
         let Some(next) = self.fallbacks.pop() else {
-            return false;
+            return self.return_to_refused_runs();
         };
         self.scan = next;
         self.is_first_scan = false;
         self.credit = self.credit.max(FALLBACK_CREDIT_MIN);
         self.counts.unavailable_streak = 0;
+        true
+    }
+
+    /// Scans again from the oldest run that has found the receiver full. Returns `false` if there is none, or if the
+    /// receiver no longer works.
+    fn return_to_refused_runs(&mut self) -> bool {
+        if self.credit == 0 || !self.is_succeeding() {
+            return false;
+        }
+        let Some(oldest) = self.oldest_refused.take() else {
+            return false;
+        };
+
+        self.scan = Scan::oldest_first(oldest..self.positions.end);
+        self.is_first_scan = false;
         true
     }
 

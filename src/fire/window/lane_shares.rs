@@ -1,8 +1,8 @@
 //! Limits each namespace's share of a window's lanes. A lane holds the timers of one flow.
 //!
-//! Lanes with waiting runs use memory, so a namespace with many hanging or paused flows could fill the window. Beyond
-//! its share, runs that cannot start at once are dropped from memory. They stay in the due index, and are reloaded
-//! from a position saved for the namespace.
+//! Each lane uses memory, so a namespace with many flows could fill the window. Beyond its share, runs that cannot
+//! start at once are dropped from memory, and so are whole lanes when the window is crowded. The runs stay in the due
+//! index, and are reloaded from a position saved for the namespace, once that position is due.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +36,8 @@ pub(super) struct LaneShares {
     /// When runs that were dropped from memory were last reloaded, for any namespace. The time is kept after a
     /// namespace's reload ends, so that runs which are dropped again also wait for `FORCED_RELOAD_MS`.
     last_reload_ms: u64,
+    /// The number of lanes after the last [`Window::shed_lanes`], or any lower number since.
+    lanes_after_shedding: usize,
 }
 
 /// Positions in the due index from which to reload the runs that were dropped from memory because their namespace had
@@ -45,6 +47,8 @@ struct DroppedRuns {
     /// Position of the earliest run that was dropped from memory. The next pass of reloading starts here.
     next_pass_from: Option<DuePosition>,
     current_pass: Option<ReloadPass>,
+    /// No run that is due after this time was dropped.
+    last_due_ms: u64,
     last_reload_ms: u64,
 }
 
@@ -65,15 +69,25 @@ struct ReloadCandidate {
 }
 
 impl DroppedRuns {
-    /// Returns the scan in progress, or starts one from the earliest dropped run to `last_ms`, inclusive. `None` if
-    /// there is nothing to reload.
-    fn continue_or_start_pass(&mut self, last_ms: u64) -> Option<ReloadPass> {
-        if self.current_pass.is_none() {
-            let from = self.next_pass_from.take()?;
+    /// The earliest position that may hold a dropped run.
+    fn first(&self) -> Option<DuePosition> {
+        let unread = self.current_pass.map(|pass| pass.from);
+        self.next_pass_from.into_iter().chain(unread).min()
+    }
+
+    fn is_due(&self, now_ms: u64) -> bool {
+        self.first().is_some_and(|(at_ms, _)| at_ms <= now_ms)
+    }
+
+    /// Returns the scan in progress if it has reached a due run, or else starts one from the earliest dropped run.
+    /// `None` if there is nothing to reload.
+    fn continue_or_start_pass(&mut self, now_ms: u64) -> Option<ReloadPass> {
+        if self.current_pass.is_none_or(|pass| pass.from.0 > now_ms) {
             self.current_pass = Some(ReloadPass {
-                from,
-                to_ms: last_ms + 1,
+                from: self.first()?,
+                to_ms: self.last_due_ms + 1,
             });
+            self.next_pass_from = None;
         }
         self.current_pass
     }
@@ -95,8 +109,7 @@ impl DroppedRuns {
 impl LaneShares {
     /// Counts a lane towards its namespace's limit on lanes. Returns `false` instead if that limit is reached.
     fn try_add(&mut self, lane: Target, namespace: &Arc<str>, entries_max: usize) -> bool {
-        let (lanes, lanes_max) = self.share(namespace, entries_max);
-        if lanes >= lanes_max {
+        if self.is_at_limit(namespace, entries_max) {
             return false;
         }
 
@@ -105,8 +118,13 @@ impl LaneShares {
         true
     }
 
-    /// Makes sure that the namespace's next pass of reloading covers the run at `position` in the due index.
-    fn schedule_reload(&mut self, namespace: &Arc<str>, position: DuePosition) {
+    fn is_at_limit(&self, namespace: &Arc<str>, entries_max: usize) -> bool {
+        let (lanes, lanes_max) = self.share(namespace, entries_max);
+        lanes >= lanes_max
+    }
+
+    /// Makes sure that the namespace's next pass of reloading covers the due index from `position` to `last_due_ms`.
+    fn schedule_reload(&mut self, namespace: &Arc<str>, position: DuePosition, last_due_ms: u64) {
         // Inherit the time of the last reload, or runs that are dropped again would be reloaded in a tight loop.
         let dropped = self.dropped.entry(namespace.clone()).or_insert(DroppedRuns {
             last_reload_ms: self.last_reload_ms,
@@ -117,6 +135,7 @@ impl LaneShares {
         if dropped.next_pass_from.is_none_or(|earliest| position < earliest) {
             dropped.next_pass_from = Some(position);
         }
+        dropped.last_due_ms = dropped.last_due_ms.max(last_due_ms);
     }
 
     /// Stops counting a lane (one flow's timer queue) towards its namespace's limit on lanes. Called once the
@@ -155,7 +174,8 @@ impl LaneShares {
     /// A namespace may reload if it has enough free lanes, and otherwise every `FORCED_RELOAD_MS`. Its lanes may all be
     /// stuck on hanging receivers, while a dropped run for a healthy receiver could start without waiting in a lane.
     fn next_to_reload(&self, now_ms: u64, entries_max: usize) -> Option<ReloadCandidate> {
-        let candidates = self.dropped.iter().filter_map(|(namespace, dropped)| {
+        let due = self.dropped.iter().filter(|(_, dropped)| dropped.is_due(now_ms));
+        let candidates = due.filter_map(|(namespace, dropped)| {
             let free_lanes = self.room(namespace, entries_max);
             let may_reload = free_lanes.is_some() || now_ms.abs_diff(dropped.last_reload_ms) >= FORCED_RELOAD_MS;
             may_reload.then(|| ReloadCandidate {
@@ -168,24 +188,18 @@ impl LaneShares {
     }
 
     /// Records that a reload of the namespace's dropped runs begins at `now_ms`, and returns the range of the due index
-    /// that it has yet to read. A new range ends with the due time `last_ms`. `None` if there is nothing to reload.
-    fn begin_reload(&mut self, namespace: &str, last_ms: u64, now_ms: u64) -> Option<ReloadPass> {
+    /// that it has yet to read. `None` if there is nothing to reload.
+    fn begin_reload(&mut self, namespace: &str, now_ms: u64) -> Option<ReloadPass> {
         let dropped = self.dropped.get_mut(namespace)?;
         dropped.last_reload_ms = now_ms;
         self.last_reload_ms = now_ms;
-        dropped.continue_or_start_pass(last_ms)
+        dropped.continue_or_start_pass(now_ms)
     }
 
     /// The earliest position in the due index that may hold a run which was dropped from memory because its namespace
     /// had too many lanes. Such a run is still stored, and a later scan reads it again.
     pub(super) fn oldest(&self) -> Option<DuePosition> {
-        let of = |dropped: &DroppedRuns| {
-            dropped
-                .next_pass_from
-                .into_iter()
-                .chain(dropped.current_pass.map(|pass| pass.from))
-        };
-        self.dropped.values().flat_map(of).min()
+        self.dropped.values().filter_map(DroppedRuns::first).min()
     }
 }
 
@@ -208,6 +222,50 @@ impl Window {
         is_admitted
     }
 
+    /// Whether [`Self::admit`] would let the lane's runs wait in the dispatcher.
+    pub(crate) fn would_admit(&self, lane: Target, namespace: &Arc<str>) -> bool {
+        self.lane_shares.admitted.contains_key(&lane) || !self.lane_shares.is_at_limit(namespace, self.entries_max)
+    }
+
+    /// Lists the lanes that are not admitted, each with its first position, if the window has too many lanes to go on
+    /// scanning. The caller must find their namespaces, and pass them to [`Self::shed_lanes`].
+    pub(crate) fn lanes_to_shed(&mut self) -> Option<Vec<(DuePosition, Target)>> {
+        let count = self.lanes.count();
+        let shares = &mut self.lane_shares;
+        shares.lanes_after_shedding = shares.lanes_after_shedding.min(count);
+
+        // If the last shedding has left many lanes, another is worth its cost only after more have come.
+        let has_grown = count >= shares.lanes_after_shedding + LANES_MIN;
+        if count <= self.entries_max / ENTRIES_PER_LANE || !has_grown {
+            return None;
+        }
+
+        let mut lanes = self.lanes.first_positions();
+        lanes.retain(|(_, lane)| !shares.admitted.contains_key(lane));
+        Some(lanes)
+    }
+
+    /// Drops from memory the lanes that exceed their namespace's share. Each namespace keeps the lanes that are due
+    /// first, so its `lanes` must be sorted.
+    pub(crate) fn shed_lanes(&mut self, lanes: &BTreeMap<Arc<str>, Vec<Target>>) {
+        let large_namespaces = lanes.values().filter(|own| own.len() > LANES_MIN).count();
+        let share = self.entries_max / (2 * ENTRIES_PER_LANE * large_namespaces.max(1));
+
+        for (namespace, own) in lanes {
+            let admitted = self.lane_shares.lanes.held_by(namespace);
+            let kept = share.max(LANES_MIN).saturating_sub(admitted);
+            for lane in own.iter().skip(kept) {
+                if let Some(first) = self.lanes.clear(*lane) {
+                    // The window's scans have passed the lane's entries up to its end.
+                    self.lane_shares.schedule_reload(namespace, first, self.end.0);
+                }
+            }
+        }
+
+        self.lane_shares.lanes_after_shedding = self.lanes.count();
+        self.scans.note_freed_room();
+    }
+
     /// Remembers the position of the queued run that `ticket` identifies, so that it can be dropped from memory now and
     /// reloaded from the due index later. The caller must still release the ticket.
     pub fn drop_waiting(&mut self, ticket: &Ticket, namespace: &Arc<str>) {
@@ -216,15 +274,23 @@ impl Window {
         };
 
         if taken.ticket == *ticket && taken.phase == Phase::Queued {
+            let position = (taken.at_ms, ticket.work.key);
             self.lane_shares
-                .schedule_reload(namespace, (taken.at_ms, ticket.work.key));
+                .schedule_reload(namespace, position, self.latest_dispatched_ms);
         }
     }
 
-    /// Whether some namespace has runs that were dropped from memory for lack of room, and now has room to reload them.
-    pub(super) fn can_read_dropped(&self) -> bool {
-        let has_room = |namespace: &Arc<str>| self.lane_shares.room(namespace, self.entries_max).is_some();
-        self.lane_shares.dropped.keys().any(has_room)
+    /// Whether some namespace has due runs that were dropped from memory, and now has room to reload them.
+    pub(super) fn can_read_dropped(&self, now_ms: u64) -> bool {
+        let shares = &self.lane_shares;
+        let mut due = shares.dropped.iter().filter(|(_, dropped)| dropped.is_due(now_ms));
+        due.any(|(namespace, _)| shares.room(namespace, self.entries_max).is_some())
+    }
+
+    /// The next time after `now_ms` at which dropped runs may become due.
+    pub(crate) fn next_reload_ms(&self, now_ms: u64) -> Option<u64> {
+        let firsts = self.lane_shares.dropped.values().filter_map(DroppedRuns::first);
+        firsts.map(|(at_ms, _)| at_ms).filter(|at_ms| *at_ms > now_ms).min()
     }
 
     /// Begins to reload one page of a namespace's dropped runs. A namespace that uses too much memory has some of its
@@ -237,9 +303,7 @@ impl Window {
             namespace, free_lanes, ..
         } = self.lane_shares.next_to_reload(now_ms, self.entries_max)?;
 
-        // Only runs that had reached the dispatcher were dropped, so the range can end at the latest dispatched run.
-        let last_due_ms = self.latest_dispatched_ms;
-        let unread_range = self.lane_shares.begin_reload(&namespace, last_due_ms, now_ms)?;
+        let unread_range = self.lane_shares.begin_reload(&namespace, now_ms)?;
 
         // Each timer may need a lane (an in-memory queue) of its own, so read about as many as there are free lanes.
         let page_size = free_lanes.clamp(RELOAD_ROWS_MIN, super::scan::ROWS_MAX);
@@ -292,7 +356,7 @@ impl Window {
 }
 
 /// Returns where to continue if a read has stopped early or filled its page, and `None` at the end of its range.
-fn next_page_start(refill: &Refill, entries: &[(u64, TaskKey, DueEntry)]) -> Option<DuePosition> {
+pub(crate) fn next_page_start(refill: &Refill, entries: &[(u64, TaskKey, DueEntry)]) -> Option<DuePosition> {
     if refill.stopped_at.is_none() && entries.len() >= refill.limit {
         return entries.last().map(|(at_ms, key, _)| after((*at_ms, *key)));
     }

@@ -241,6 +241,30 @@ impl Lanes {
         });
     }
 
+    /// The first entry or mark of each lane that has one, in order, without expired records.
+    pub(super) fn first_positions(&self) -> Vec<(DuePosition, Target)> {
+        let lanes = self.by_target.iter().filter(|(target, _)| is_of_fires(**target));
+        let mut firsts: Vec<_> = lanes
+            .filter_map(|(target, lane)| Some((lane.first.or(lane.mark)?, *target)))
+            .collect();
+        firsts.sort_unstable();
+        firsts
+    }
+
+    /// Drops a lane's entries and its mark. Returns the first of their positions.
+    pub(super) fn clear(&mut self, target: Target) -> Option<DuePosition> {
+        let lane = self.by_target.get(&target)?;
+        let first = lane.first.or(lane.mark)?;
+
+        let entries = self.due.extract_if((target, LOWEST)..=(target, HIGHEST), |_, _| true);
+        entries.for_each(drop);
+        self.change(target, |lane| {
+            lane.held = 0;
+            lane.mark = None;
+        });
+        Some(first)
+    }
+
     pub(super) fn positions(&self) -> Vec<DuePosition> {
         let mut positions: Vec<_> = self.due.keys().map(|(_, at)| *at).collect();
         positions.sort_unstable();

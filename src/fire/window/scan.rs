@@ -37,6 +37,11 @@ pub(super) struct Scans {
 }
 
 impl Scans {
+    /// Lets the next scan try again to make room, whatever the last try has freed.
+    pub(super) fn note_freed_room(&mut self) {
+        self.packed_at = None;
+    }
+
     pub(super) fn touched(&mut self, lane: Target, at: DuePosition) {
         if let Some(touched) = &mut self.touched {
             let first = touched.entry(lane).or_insert(at);
@@ -88,6 +93,7 @@ impl Window {
             self.scans.packed_at = Some(self.held_entries());
             return false;
         };
+        self.scans.note_freed_room();
         for (lane, mark) in marks {
             // A running scan may have read an older state than this.
             self.scans.touched(lane, mark);

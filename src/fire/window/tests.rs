@@ -9,6 +9,7 @@ use super::*;
 
 mod many;
 mod sends;
+mod shedding;
 
 const ENTRY: DueEntry = fire_of(1);
 const EXPIRE: DueEntry = DueEntry {

@@ -16,6 +16,7 @@ use crate::dispatch::{Dispatcher, Queued};
 use crate::keys::FlowKey;
 use xcron_core::batch::{self, Item};
 use xcron_core::due::DueAttempt;
+use xcron_core::reason::Reason;
 use xcron_core::retry::TargetAnswer;
 use xcron_core::task::Captured;
 use xcron_outbound::deliver::{Attempt, Batched, Delivered, Extras, Learned, MaySend, Reading};
@@ -185,11 +186,19 @@ impl Dispatcher {
                 // No member is left, or this node cannot send now.
                 break;
             };
-            let exchange = self.send_request(permit_holder, &batch.members, now_ms).await;
+            let mut exchange = self.send_request(permit_holder, &batch.members, now_ms).await;
 
             match exchange.result {
                 Delivered::Ended { answer, is_sent } => {
+                    let is_recovering =
+                        |member: &Member| self.is_recovering(member.active.run, &member.task, member.attempt);
+                    let is_full = answer.reason() == Reason::Http(429) && batch.members.iter().any(is_recovering);
+                    exchange.connection_info.is_busy = is_full;
+
                     self.finish_members(&mut batch, &exchange, answer, is_sent);
+                    if is_full {
+                        self.slow_down(permit_holder, exchange.began).await;
+                    }
                     break;
                 }
                 // Nothing was sent, for example because a task was deleted while the connection opened. Try again with

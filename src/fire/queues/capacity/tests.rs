@@ -26,7 +26,7 @@ fn play(mut application: impl FnMut(u64) -> (u64, LoadSignal)) -> (u64, u64) {
             capacity.adjust_limit(signal, requests.len() + 1, 1, Duration::from_millis(now_ms));
             resting_until_ms = now_ms + u64::from(capacity.busy_pause().subsec_millis());
             match signal {
-                LoadSignal::Busy => busy += 1,
+                LoadSignal::Busy(_) => busy += 1,
                 _ => served += 1,
             }
         }
@@ -37,10 +37,12 @@ fn play(mut application: impl FnMut(u64) -> (u64, LoadSignal)) -> (u64, u64) {
 /// Processes with so many slots each, behind a load balancer that takes them in turn.
 fn processes(slots: &[usize], handler_ms: u64) -> impl FnMut(u64) -> (u64, LoadSignal) {
     let mut free_at_ms: Vec<_> = slots.iter().map(|count| vec![0; *count]).collect();
+    let mut refusals = 0_u128;
     move |now_ms| {
         free_at_ms.rotate_left(1);
         let Some(slot) = free_at_ms[0].iter_mut().find(|at_ms| **at_ms <= now_ms) else {
-            return (now_ms + 1, LoadSignal::Busy);
+            refusals += 1;
+            return (now_ms + 1, LoadSignal::Busy(TaskKey(refusals.to_be_bytes())));
         };
         *slot = now_ms + handler_ms;
         (
@@ -99,4 +101,13 @@ fn the_queue_in_front_of_single_threaded_workers_stays_short() {
         served > 1_400 && longest_wait_ms <= 300,
         "{served}, {longest_wait_ms} ms"
     );
+}
+
+#[test]
+fn a_task_that_is_always_refused_lowers_the_limit_only_once() {
+    let mut capacity = Capacity::with_limit(10);
+    for _ in 0..20 {
+        capacity.adjust_limit(LoadSignal::Busy(TaskKey([1; 16])), 10, 1, Duration::ZERO);
+    }
+    assert_eq!((capacity.limit, capacity.busy_pause()), (9, BUSY_PAUSE_MAX));
 }

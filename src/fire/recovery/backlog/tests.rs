@@ -44,7 +44,10 @@ impl Model {
         for mut run in runs {
             self.parked.remove(&run.position());
             self.requests.push(run.fire.due_ms);
-            let response = receiver(run.fire.due_ms);
+            let mut response = receiver(run.fire.due_ms);
+            if response == ResponseKind::Full && !self.backlog.is_in_succeeding_sweep(run.position()) {
+                response = ResponseKind::Unavailable;
+            }
             run.was_unavailable = response == ResponseKind::Unavailable;
 
             if self.backlog.note_attempt(run.position(), response, false) {
@@ -190,6 +193,38 @@ fn a_full_queue_limits_a_sweep_to_a_few_runs() {
     let (scan, size) = model.backlog.next_wave(Cohort::Untried, 1_000).expect("a first wave");
     model.backlog.record_wave(Cohort::Untried, &model.read(&scan, size), 0);
     assert_eq!((size, model.backlog.next_wave(Cohort::Untried, 1_000)), (4, None));
+}
+
+#[test]
+fn a_receiver_that_is_mostly_full_gets_the_whole_backlog_in_one_round() {
+    let mut model = Model::with(0..500);
+    let mut responses = [ResponseKind::Success]
+        .into_iter()
+        .chain([ResponseKind::Full; 9])
+        .cycle();
+    model.play(1, |_| responses.next().expect("endless"));
+    assert_eq!(model.parked.len(), 0);
+}
+
+#[test]
+fn a_sweep_ends_if_the_receiver_stays_full() {
+    let mut model = Model::with(0..5_000);
+    model.play(1, crashing_after(10, ResponseKind::Full));
+    assert!(!model.backlog.is_sweeping());
+    assert!(model.requests.len() < 1_000, "{}", model.requests.len());
+}
+
+#[test]
+fn runs_that_are_always_refused_do_not_hold_up_the_others() {
+    let mut model = Model::with(0..2_000);
+    model.play(1, |number| {
+        if number % 2 == 0 {
+            ResponseKind::Full
+        } else {
+            ResponseKind::Success
+        }
+    });
+    assert_eq!(model.parked.len(), 1_000);
 }
 
 proptest! {
