@@ -119,6 +119,19 @@ async fn an_advance_of_the_test_clock_ends_with_one_attempt_if_the_receiver_stay
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn on_the_test_clock_each_retry_of_a_busy_run_is_one_request() {
+    let setup = Setup::new().await;
+    let task =
+        json!({"schedule": {"after": "1m"}, "retry": "persistent", "callback": {"url": setup.sink.url("/busy/")}});
+    setup.put("tasks/order", task).await;
+    setup.advance("1m");
+    let before = setup.sink.count();
+
+    setup.advance("10s");
+    assert!((1..10).contains(&(setup.sink.count() - before)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_explanation_says_that_the_application_is_busy() {
     let shop = BusyShop::with_order(json!({})).await;
     eventually("the explanation names the cause", async || {

@@ -32,8 +32,12 @@ impl Dispatcher {
         if task.batch_max.is_some() || !task.may_wait_while_busy() {
             return BusyRule::Never;
         }
-        if self.0.parts.trusted_clock.is_frozen() && self.0.queues.lock().busy_streak(flow) >= TEST_CLOCK_STREAK_MAX {
-            return BusyRule::Never;
+        if self.0.parts.trusted_clock.is_frozen() {
+            // A run waits only before its first attempt, or each of its retries would stall the advance again.
+            let is_retry = task.state.retrying().next().is_some();
+            if is_retry || self.0.queues.lock().busy_streak(flow) >= TEST_CLOCK_STREAK_MAX {
+                return BusyRule::Never;
+            }
         }
 
         match task.flow.as_deref().and_then(timers_flow_of) {

@@ -111,7 +111,7 @@ impl EntryPart {
         }
     }
 
-    /// One example of each cause, because each cause needs another command.
+    /// One example of each cause and reason, because each needs another command or another repair.
     fn distinct_findings(&self) -> Vec<&HealthFinding> {
         let mut distinct: Vec<&HealthFinding> = Vec::new();
         for finding in &self.observation.findings {
@@ -120,7 +120,7 @@ impl EntryPart {
                     other.message == finding.message
                 } else {
                     // A finding without a task only sums up the runs of further tasks.
-                    finding.task.is_none() || other.cause == finding.cause
+                    finding.task.is_none() || (other.cause == finding.cause && other.reason == finding.reason)
                 }
             });
             if !is_repeat && distinct.len() < FINDINGS_SHOWN_MAX {

@@ -79,3 +79,18 @@ fn a_shell_reads_the_original_name_from_a_command_in_any_chat() {
         }
     }
 }
+
+#[test]
+fn an_outage_beside_a_stuck_order_gets_an_example_of_its_own() {
+    let order = |id: &str, reason: &str| {
+        let mut finding = orders(1);
+        finding.task = Some(id.to_owned());
+        finding.reason = Some(reason.to_owned());
+        finding.message = format!("Task {id} is retried");
+        finding
+    };
+
+    let mut chat = Chat::new();
+    chat.pass(1, &[order("stuck", "http_500"), order("new", "http_503")]);
+    assert!(chat.last().contains("Task new is retried"), "{}", chat.last());
+}
