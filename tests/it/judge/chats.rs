@@ -280,5 +280,5 @@ async fn what_a_chat_was_last_told_is_still_true() {
         nodes_at_once: 16,
         shrink_rounds: 0,
     };
-    judge(draw, play, &FAULTS, WORTH_REACHING, &[1_267], effort).await;
+    judge(draw, play, &FAULTS, WORTH_REACHING, &[1_267, 1_480], effort).await;
 }

@@ -153,6 +153,13 @@ impl<'log> Incident<'log> {
 
     fn state(&self, observations: &Observations, occasion: Occasion, now_ms: u64) -> EntryState {
         if !self.is_open() {
+            // The work may have passed to another rule while its first notice was waiting.
+            let is_handed_over = |trouble: &&mut Trouble| {
+                trouble.last_event.is_empty() && observations.unreported_subjects.contains(&trouble.subject)
+            };
+            if self.troubles.iter().any(is_handed_over) {
+                return EntryState::NoLongerFollowed;
+            }
             return EntryState::Transient;
         }
         if self.is_cleared(observations, now_ms) {
