@@ -9,5 +9,5 @@ export CARGO_PROFILE_DEV_CODEGEN_UNITS=${CARGO_PROFILE_DEV_CODEGEN_UNITS:-$(getc
 # The compiler needs about an eighth less CPU time if its allocator (jemalloc) uses huge pages, and keeps freed ones.
 # The compiled program is unaffected.
 if [ -e /sys/kernel/mm/transparent_hugepage/enabled ]; then
-    export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always,dirty_decay_ms:-1,muzzy_decay_ms:-1,cache_oblivious:false}
+    export MALLOC_CONF=${MALLOC_CONF:-thp:always,metadata_thp:always,dirty_decay_ms:-1,muzzy_decay_ms:-1}
 fi

@@ -270,7 +270,10 @@ impl Deliver for Way {
         let mut slot = None;
         if attempt.url.contains("-pool.test") {
             let pool = self.targets.inner.lock().pool.clone();
-            slot = pool.try_acquire_owned().ok().filter(|_| !attempt.url.ends_with("/full"));
+            slot = pool
+                .try_acquire_owned()
+                .ok()
+                .filter(|_| !attempt.url.ends_with("/full"));
             if slot.is_none() {
                 return Box::pin(decline(may_send, pacing.busy));
             }
