@@ -325,29 +325,6 @@ fn narrowing_a_rule_sends_no_all_clear_for_unfinished_work() {
 }
 
 #[test]
-fn work_that_leaves_a_rule_before_its_first_notice_is_not_called_brief() {
-    let job_elsewhere = |number| {
-        let mut finding = recurring(&format!("job-{number}"));
-        finding.target = Some(format!("http://host-{number}"));
-        finding
-    };
-    let mut findings: Vec<_> = (0..MANY_TROUBLES).map(job_elsewhere).collect();
-    let mut chat = Chat::new();
-    chat.pass(1, &findings);
-
-    findings.push(orders(1));
-    chat.pass(1, &findings);
-    findings[MANY_TROUBLES].alert_rules.clear();
-    chat.rule().tasks = vec!["other".to_owned()];
-    chat.pass(10, &findings);
-    assert!(
-        chat.last().contains("No longer followed: runs at shop"),
-        "{}",
-        chat.last()
-    );
-}
-
-#[test]
 fn several_paused_tasks_get_one_command() {
     let mut paused = orders(1);
     (paused.reason, paused.cause) = (None, Some("paused".to_owned()));

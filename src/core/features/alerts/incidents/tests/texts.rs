@@ -1,4 +1,4 @@
-//! What is left of a notice after a chat's escapes and size limit.
+//! The wording of a notice, and what is left of it after a chat's escapes and size limit.
 
 use std::process::Command;
 
@@ -93,4 +93,27 @@ fn an_outage_beside_a_stuck_order_gets_an_example_of_its_own() {
     let mut chat = Chat::new();
     chat.pass(1, &[order("stuck", "http_500"), order("new", "http_503")]);
     assert!(chat.last().contains("Task new is retried"), "{}", chat.last());
+}
+
+#[test]
+fn work_that_leaves_a_rule_before_its_first_notice_is_not_called_brief() {
+    let job_elsewhere = |number| {
+        let mut finding = recurring(&format!("job-{number}"));
+        finding.target = Some(format!("http://host-{number}"));
+        finding
+    };
+    let mut findings: Vec<_> = (0..MANY_TROUBLES).map(job_elsewhere).collect();
+    let mut chat = Chat::new();
+    chat.pass(1, &findings);
+
+    findings.push(orders(1));
+    chat.pass(1, &findings);
+    findings[MANY_TROUBLES].alert_rules.clear();
+    chat.rule().tasks = vec!["other".to_owned()];
+    chat.pass(10, &findings);
+    assert!(
+        chat.last().contains("No longer followed: runs at shop"),
+        "{}",
+        chat.last()
+    );
 }
