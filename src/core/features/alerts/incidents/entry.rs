@@ -168,8 +168,15 @@ impl NoticeEntry {
     /// The finding that [`Self::failing_task`] is from, which has the task's namespace.
     #[doc(hidden)]
     pub fn failing_finding(&self) -> Option<&HealthFinding> {
-        self.findings()
-            .find(|finding| finding.reason.is_some() && finding.task.is_some())
+        let is_failing = |finding: &&HealthFinding| finding.reason.is_some() && finding.task.is_some();
+        let first = self.findings().find(is_failing)?;
+
+        // The quote stands below the last example, and an example with another reason has another response.
+        let last_example = match &self.parts[..] {
+            [only] => only.distinct_findings().into_iter().rfind(is_failing),
+            _ => None,
+        };
+        Some(last_example.filter(|last| last.reason != first.reason).unwrap_or(first))
     }
 
     /// The namespace and the rule of a failing channel, if the chat is hearing of that channel for the first time.

@@ -31,6 +31,7 @@ struct Chat {
     absent_nodes: Vec<(String, String)>,
     successes: Successes,
     minute: u64,
+    quotes_responses: bool,
     /// The minute and the text of each notice.
     notices: Vec<(u64, String)>,
 }
@@ -58,6 +59,7 @@ impl Chat {
             absent_nodes: Vec::new(),
             successes: Successes::new(),
             minute: 0,
+            quotes_responses: false,
             notices: Vec::new(),
         }
     }
@@ -77,7 +79,12 @@ impl Chat {
 
             let seen = self.log.observe(&evidence);
             let now_ms = self.now_ms();
-            let notice = self.log.review(seen, &self.mailbox, MINUTE_MS, now_ms);
+            let mut notice = self.log.review(seen, &self.mailbox, MINUTE_MS, now_ms);
+            for entry in notice.iter_mut().flat_map(Notice::detailed_entries) {
+                if let Some(task) = entry.failing_task().filter(|_| self.quotes_responses) {
+                    entry.set_response(format!("response to {task}"));
+                }
+            }
             self.notices.extend(notice.map(|notice| (self.minute, notice.text())));
             self.minute += 1;
         }

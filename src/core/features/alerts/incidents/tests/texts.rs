@@ -91,8 +91,13 @@ fn an_outage_beside_a_stuck_order_gets_an_example_of_its_own() {
     };
 
     let mut chat = Chat::new();
+    chat.quotes_responses = true;
     chat.pass(1, &[order("stuck", "http_500"), order("new", "http_503")]);
-    assert!(chat.last().contains("Task new is retried"), "{}", chat.last());
+    assert!(
+        chat.last().contains("Task new is retried\n| response to new"),
+        "{}",
+        chat.last()
+    );
 }
 
 #[test]
