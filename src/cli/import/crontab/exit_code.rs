@@ -64,7 +64,7 @@ impl Fault {
     }
 }
 
-/// What is wrong with a line's exit code.
+/// The reasons why a crontab line's exit code is not that of its work, and the line's correction.
 pub(in crate::import) struct Finding {
     /// The faults in words.
     pub(in crate::import) description: String,
