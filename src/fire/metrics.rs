@@ -30,7 +30,7 @@ declare! {
         in_flight: Gauge = "fires_in_flight";
         /// Due runs that wait for a limit of their flow, their target or this node, or for a paused flow.
         queued: Gauge = "fires_queued";
-        /// Fires that wait on this node for the limits or the pause of their flow.
+        /// Runs that wait on this node for the limits or the pause of their flow.
         flow_waiting: Gauges = "flow_waiting", "flow";
         /// Callback requests in progress on this node, of the flows with limits.
         flow_in_flight: Gauges = "flow_in_flight", "flow";

@@ -15,7 +15,7 @@ from support import PATIENCE, eventually, reserved_address
 from apps.drivers import connect
 from matrix import tool
 
-MANUAL = (Path(__file__).parents[2] / "doc/timers.md").read_text()
+MANUAL = (Path(__file__).parents[2] / "doc/reference/timers.md").read_text()
 FINGERPRINT_QUERIES = {
     "postgresql": "SELECT system_identifier, current_database(), current_schema() FROM pg_control_system()",
     "mysql": "SELECT @@hostname, @@port, DATABASE()",

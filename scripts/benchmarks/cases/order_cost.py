@@ -204,7 +204,15 @@ async def count_instructions(trial: Trial) -> Figures:
 
 
 def instructions(trial: Trial) -> Figures:
-    """Counts the instructions of --nodes for a create, a delete, a signed run and a removal after retention. Needs valgrind."""
+    """Counts the instructions of --nodes for a create, a delete, a signed run and a removal after retention. Needs valgrind.
+
+    Valgrind slows a node so much that three nodes need a lighter load: fewer groups, fewer requests in flight, and runs that
+    are not due at one instant. One of the nodes is counted, and the result is tripled.
+
+    A delete rewrites its group's counts for the current hour. That row grows with each minute, so a delete under constant load
+    costs somewhat more than here. Applying a removal takes about 16,000 instructions. This case reports several times as many,
+    because the store's periodic flush of all orders falls into that step.
+    """
     trial.wrapper = CALLGRIND
     nodes = trial.arguments.nodes
     trial.found(nodes, f"--groups {COUNTED_CLUSTER_GROUPS}" if nodes > 1 else "")

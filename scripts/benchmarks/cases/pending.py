@@ -22,7 +22,12 @@ def bytes_per_timer(trial: Trial, path: str) -> float:
 
 
 def pending(trial: Trial) -> Figures:
-    """Imports --millions of orders into one node, then measures its pages, disk, memory, restart and lateness."""
+    """Imports --millions of orders into one node, then measures its pages, disk, memory, restart and lateness.
+
+    Disk use right after the import depends on the moment, because files that a merge has replaced stay on disk while a reader
+    holds them. A large merge begins about every 13 million tasks. The script's own CPU time for each million shows how the
+    machine's speed drifts.
+    """
     trial.found(1)
     steps = [trial.fill(range(MILLION))]
     figures = reads(trial, "at 1M")

@@ -81,7 +81,10 @@ def wait_out_outage(trial: Trial, due: float) -> None:
 
 
 def recovery(trial: Trial) -> Figures:
-    """Recovers 100,000 orders, of which 5% always fail, from a five-hour outage. Needs nginx and libfaketime."""
+    """Recovers 100,000 orders, of which 5% always fail, from a five-hour outage. Needs nginx and libfaketime.
+
+    The nodes' clocks jump through most of the outage, which leaves out about 0.03 probes per order.
+    """
     url = start_shop(trial)
     start_cluster(trial)
     arrivals = trial.folder / "arrivals"

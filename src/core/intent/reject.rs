@@ -59,7 +59,7 @@ pub enum Rejection {
     #[error("the namespace has no calendar named {0:?}: create it first")]
     UnknownCalendar(String),
     /// A redrive of a task that uses `last_success`.
-    #[error("a later run has delivered the period of this one; to send it again anyway, use a backfill")]
+    #[error("a later run has delivered the time window of this one; to send it again anyway, use a backfill")]
     Covered,
     #[error("the callback was or may have been sent, so this request has not deleted the task or stopped its retries")]
     AlreadySent,

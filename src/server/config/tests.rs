@@ -80,10 +80,11 @@ fn the_page_of_settings_is_current() {
     };
     let command = Config::augment_args(Command::new("xcron"));
     let rows: String = command.get_arguments().map(row).collect();
-    let (head, _) = include_str!("../../../doc/settings.md")
+    let (head, _) = include_str!("../../../doc/reference/settings.md")
         .split_once("|---|---|---|---|\n")
         .expect("the page has a table");
-    xcron_testkit::generated::assert_current("doc/settings.md", &format!("{head}|---|---|---|---|\n{rows}"));
+    let page = format!("{head}|---|---|---|---|\n{rows}");
+    xcron_testkit::generated::assert_current("doc/reference/settings.md", &page);
 }
 
 #[test]

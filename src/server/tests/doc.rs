@@ -1,4 +1,4 @@
-//! Compares the guides in doc/api/ and doc/limits.md with the code: sends their requests, and checks their tables and numbers.
+//! Compares the pages in doc/reference/ with the code: sends their requests, and checks their tables and numbers.
 
 use super::*;
 use crate::config::Config;
@@ -10,14 +10,17 @@ use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits;
 use xcron_types::problem::Code;
 
+/// The pages whose requests and tables are checked here.
 const DOC: &str = concat!(
-    include_str!("../../../doc/api/tasks.md"),
-    include_str!("../../../doc/api/schedules.md"),
-    include_str!("../../../doc/api/callbacks.md"),
-    include_str!("../../../doc/api/original.md"),
-    include_str!("../../../doc/limits.md"),
-    include_str!("../../../doc/node-limits.md"),
-    include_str!("../../../doc/api/retries.md"),
+    include_str!("../../../doc/reference/tasks.md"),
+    include_str!("../../../doc/reference/schedules.md"),
+    include_str!("../../../doc/reference/original-api.md"),
+);
+
+/// The pages that state limits and defaults.
+const FIGURES: &str = concat!(
+    include_str!("../../../doc/reference/limits.md"),
+    include_str!("../../../doc/reference/delivery.md"),
 );
 
 /// The rows of the table whose head begins with `head`, as cells without code marks.
@@ -184,6 +187,7 @@ fn the_documented_limits_and_defaults_match_the_code() {
     let config = Config::default();
     for text in [
         format!("| Request | {} KiB,", limits::REQUEST_BYTES_MAX >> 10),
+        format!("that is kept | {} MiB;", limits::REPORT_BYTES_MAX >> 20),
         format!("| Callback body | {} KiB |", limits::BODY_BYTES_MAX >> 10),
         format!("| URL | {} bytes |", limits::URL_BYTES_MAX),
         format!(
@@ -216,7 +220,7 @@ fn the_documented_limits_and_defaults_match_the_code() {
             config.retry.jitter_percent
         ),
     ] {
-        assert!(DOC.contains(&text), "the manual does not say: {text}");
+        assert!(FIGURES.contains(&text), "the manual does not say: {text}");
     }
     assert_eq!(config.retention_secs, 24 * 60 * 60, "tasks.md says one day");
 }

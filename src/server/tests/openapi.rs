@@ -96,12 +96,12 @@ fn the_document_in_doc_is_current() {
 
 #[test]
 fn the_page_of_fields_is_current() {
-    assert_current("api/fields.md", &markdown::fields(api_document()));
+    assert_current("reference/fields.md", &markdown::fields(api_document()));
 }
 
 #[test]
 fn the_page_of_problem_codes_is_current() {
-    assert_current("api/problems.md", &markdown::problems());
+    assert_current("reference/problems.md", &markdown::problems());
 }
 
 /// The path, the method and the description of every operation.

@@ -239,7 +239,7 @@ static UPDATE: Operation = Operation {
     id: "patchTask",
     summary: "Update a task",
     description: "The body is a JSON merge patch (RFC 7396): omitted fields are kept, and `null` resets a field to its default. \
-                  `schedule` is replaced as a whole.",
+                  `schedule` is replaced as a whole, but `every` alone keeps `fixed_delay`.",
     problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Finished]],
     examples: &[r#"{"callback":{"body":{"day":null,"night":1}}}"#],
     ..Operation::patch("/v1/tasks/{id}")

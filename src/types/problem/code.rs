@@ -123,8 +123,8 @@ codes! {
         "A pending task names this calendar."
         "Change or delete those tasks first.";
     Covered: 409 "covered" "Run is covered by a later one"
-        "The task uses `last_success`, and a later run has delivered the period of this one."
-        "Nothing is missing. To send the period again anyway, use a backfill.";
+        "The task uses `last_success`, and the time window of a later, delivered run includes that of this one."
+        "Nothing is missing. To repeat the work anyway, use a backfill.";
     Deleted: 409 "deleted" "Task was deleted"
         "The task was deleted, and its id stays reserved until its retention ends."
         "Choose another id, or add `revive=true`.";
@@ -189,8 +189,8 @@ codes! {
         "The task's revision differs from the one in `If-Match`."
         "Read the task again, and reapply the change.";
     TooLarge: 413 "too_large" "Request too large"
-        "The request exceeds 256 KiB, or `callback.body` exceeds 64 KiB."
-        "Send a reference to the data instead of the data.";
+        "The request, `callback.body` or a job's `message` is too large, or the task exceeds the namespace's quota `task_bytes`."
+        "`detail` names the limit. Send a reference to the data instead of the data.";
     Past: 422 "past" "Time is in the past"
         "A timestamp in the request is in the past."
         "`detail` has the node's time. Compare it with your clock.";

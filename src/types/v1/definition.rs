@@ -60,7 +60,7 @@ object! {
         #[schemars(extend("maxProperties" = LABELS_MAX))]
         #[serde(deserialize_with = "last_key_wins")]
         labels: BTreeMap<String, String> => BTreeMap<String, Option<String>>,
-        /// When the task runs. A patch replaces the schedule as a whole.
+        /// When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`.
         schedule: Schedule => Schedule,
         /// How to handle runs that were missed, for example while the cluster was down.
         misfire: Option<Misfire> => MisfirePatch,

@@ -30,15 +30,16 @@ const RECEIVER: &str = "http://127.0.0.1:9000";
 const WRITES: [&str; 2] = ["curl", "xcron backup create"];
 
 /// Pages with a console block that this module does not run, each with the reason.
-const EXCEPTIONS: [(&str, &str); 12] = [
-    ("doc/api/original.md", "src/server/tests/doc.rs runs it"),
-    ("doc/api/schedules.md", "src/server/tests/doc.rs runs it"),
-    ("doc/api/tasks.md", "src/server/tests/doc.rs runs it"),
+const EXCEPTIONS: [(&str, &str); 13] = [
+    ("doc/guides/alerts.md", "readme.rs runs it"),
     ("doc/guides/clearing.md", "readme.rs runs it"),
-    ("doc/guides/migrate.md", "readme.rs runs it"),
+    ("doc/guides/migrate/README.md", "readme.rs runs it"),
     ("doc/guides/orders.md", "readme.rs runs it"),
     ("doc/guides/prices.md", "readme.rs runs it"),
-    ("doc/troubleshooting.md", "readme.rs runs it"),
+    ("doc/guides/troubleshooting.md", "readme.rs runs it"),
+    ("doc/reference/original-api.md", "src/server/tests/doc.rs runs it"),
+    ("doc/reference/tasks.md", "src/server/tests/doc.rs runs it"),
+    ("doc/zh/alerts.md", "readme.rs compares it with the English guide"),
     ("doc/zh/clearing.md", "readme.rs compares it with the English guide"),
     ("doc/zh/migrate.md", "readme.rs compares it with the English guide"),
     ("doc/zh/orders.md", "readme.rs compares it with the English guide"),
@@ -65,23 +66,17 @@ fn every_page_with_a_console_block_is_run() {
 #[tokio::test(flavor = "multi_thread")]
 async fn apply() {
     let node = node_on_1_march();
-    let mut example = Example::new("doc/apply.md", node.url()).await;
+    let mut example = Example::new("doc/guides/git.md", node.url()).await;
     example.replace("https://shop.example", RECEIVER);
     example.save_yaml();
     example.ignore(&["3e5982e03782a514d9d306fed22121d8"]);
     example.check().await;
 }
 
-/// Runs only the section on a single backup. The earlier examples need S3, and one of them a second cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn backup() {
     let node = node_on_1_march();
-    let mut example = Example::new("doc/backup.md", node.url()).await;
-    let section = example
-        .page
-        .find("## A single backup")
-        .expect("the page has this section");
-    example.page.replace_range(..section, "");
+    let mut example = Example::new("doc/operate/backup-options.md", node.url()).await;
     example.replace("/backups/monday", "monday");
     for id in ["order-0", "order-1"] {
         example.prepare(&format!("xcron task create --id {id} --after 30m --to {RECEIVER}/"));
@@ -97,7 +92,7 @@ async fn backup() {
 #[tokio::test(flavor = "multi_thread")]
 async fn calendars() {
     let node = node_on_1_march();
-    let example = Example::new("doc/api/calendars.md", node.url()).await;
+    let example = Example::new("doc/reference/calendar-files.md", node.url()).await;
     example.check().await;
 }
 
@@ -112,7 +107,7 @@ async fn chinese_readme() {
 #[tokio::test(flavor = "multi_thread")]
 async fn monitoring() {
     let node = node_on_1_march();
-    let mut example = Example::new("doc/monitoring.md", node.url()).await;
+    let mut example = Example::new("doc/operate/monitoring.md", node.url()).await;
     example.prepare(&format!(
         "xcron task create --id invoice --cron @daily --to {RECEIVER}/fail"
     ));
@@ -124,7 +119,8 @@ async fn monitoring() {
 #[tokio::test(flavor = "multi_thread")]
 async fn needs() {
     let node = node_on_1_march();
-    let example = Example::new("doc/api/needs.md", node.url()).await;
+    let mut example = Example::new("doc/reference/periods.md", node.url()).await;
+    example.keep_section("## Dependencies\n");
     example.prepare(example.first_block("sh"));
     example.prepare("xcron clock advance --to 2027-04-01T01:30:00Z");
     example.check().await;
@@ -136,7 +132,7 @@ async fn operations() {
     let place = Place::new();
     let node = place.node().start().await;
     let api = format!("http://{}", node.address());
-    let mut example = Example::new("doc/operations.md", &api).await;
+    let mut example = Example::new("doc/operate/cluster.md", &api).await;
     example.replace("127.0.0.1:18733", &node.address().to_string());
     example.replace("0.6.0", env!("CARGO_PKG_VERSION"));
     example.ignore(&["9b72398b797da846630cd64ca4b556b5", "3a6cff06a47741ac", "tzdata 2026f"]);
@@ -146,17 +142,20 @@ async fn operations() {
 #[tokio::test(flavor = "multi_thread")]
 async fn periods() {
     let node = node_on_1_march();
-    let example = Example::new("doc/api/periods.md", node.url()).await;
+    let mut example = Example::new("doc/reference/periods.md", node.url()).await;
+    example.keep_section("# Periods\n");
     example.save_yaml();
     example.prepare("xcron apply -f xcron.yaml --yes");
     example.prepare("xcron clock advance --by 3d");
     example.check().await;
 }
 
+/// `src/server/tests/doc.rs` sends the `curl` request of the same page.
 #[tokio::test(flavor = "multi_thread")]
 async fn placeholders() {
     let node = node_on_1_march();
-    let example = Example::new("doc/api/placeholders.md", node.url()).await;
+    let mut example = Example::new("doc/reference/schedules.md", node.url()).await;
+    example.keep_section("## Placeholders\n");
     example.prepare("xcron clock advance --by 1d");
     example.check().await;
 }
@@ -164,7 +163,7 @@ async fn placeholders() {
 #[tokio::test(flavor = "multi_thread")]
 async fn responses() {
     let node = node_on_1_march();
-    let mut example = Example::new("doc/api/responses.md", node.url()).await;
+    let mut example = Example::new("doc/reference/delivery.md", node.url()).await;
     example.prepare(&format!(
         "xcron task create --id clearing --cron '0 1 * * *' --period day --to {RECEIVER}/clear"
     ));
@@ -176,7 +175,7 @@ async fn responses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn teams() {
     let node = node_on_1_march();
-    let example = Example::new("doc/teams.md", node.url()).await;
+    let example = Example::new("doc/operate/teams.md", node.url()).await;
     example.prepare(example.first_block("sh"));
     example.check().await;
 }
@@ -235,6 +234,16 @@ impl Example {
         }
     }
 
+    /// Keeps only the text from `heading` to the next section, for a page whose examples need different states.
+    fn keep_section(&mut self, heading: &str) {
+        let start = self.page.find(heading).expect("the page has this section");
+        self.page.replace_range(..start, "");
+
+        if let Some(end) = self.page.find("\n## ") {
+            self.page.truncate(end);
+        }
+    }
+
     fn replace(&mut self, old: &str, new: &str) {
         assert!(self.page.contains(old), "the page no longer contains {old}");
         self.page = self.page.replace(old, new);
@@ -278,7 +287,7 @@ impl Example {
             .env("XCRON_API", &self.api)
             .env("TZ", "UTC")
             .env("COLUMNS", "120");
-        // The file in doc/apply.md refers to this variable.
+        // The file in doc/guides/git.md refers to this variable.
         command.env("CLEARING_TOKEN", "secret");
         command
     }

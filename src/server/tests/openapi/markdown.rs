@@ -118,7 +118,7 @@ fn kind(document: &Value, schema: &Value) -> String {
 pub(super) fn problems() -> String {
     let mut page = format!(
         "# Problem codes\n\n{GENERATED}\n\n\
-         The `code` of an [error response](../api.md#errors) under `/v1`. Codes are stable, but a later release may add some.\n\
+         The `code` of an [error response](http.md#errors) under `/v1`. Codes are stable, but a later release may add some.\n\
          Every problem means that the request had no effect, except `unknown`.\n\n\
          | Code | Status | Retry | Meaning | What to do |\n|---|---|---|---|---|\n"
     );

@@ -1352,7 +1352,7 @@ export interface paths {
         head?: never;
         /**
          * Update a task
-         * @description The body is a JSON merge patch (RFC 7396): omitted fields are kept, and `null` resets a field to its default. `schedule` is replaced as a whole.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are kept, and `null` resets a field to its default. `schedule` is replaced as a whole, but `every` alone keeps `fixed_delay`.
          */
         patch: operations["patchTask"];
         trace?: never;
@@ -2995,7 +2995,7 @@ export interface components {
             retention?: string | null;
             /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
-            /** @description When the task runs. A patch replaces the schedule as a whole. */
+            /** @description When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`. */
             schedule: components["schemas"]["Schedule"];
         };
         /** @description A JSON merge patch (RFC 7396) of a definition. An absent field keeps its value, and `null` resets it to its default. */
@@ -3040,7 +3040,7 @@ export interface components {
             retention?: string | null;
             /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["RetryPatch"] | null;
-            /** @description When the task runs. A patch replaces the schedule as a whole. */
+            /** @description When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`. */
             schedule?: components["schemas"]["Schedule"] | null;
         };
         /** @description An item of a batch that deletes a task. */
@@ -3856,7 +3856,7 @@ export interface components {
             retention?: string | null;
             /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
-            /** @description When the task runs. A patch replaces the schedule as a whole. */
+            /** @description When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`. */
             schedule: components["schemas"]["Schedule"];
         };
         /** @description A request to create a token. */
@@ -5362,7 +5362,7 @@ export interface components {
             revision: number;
             /** @description Long jobs that are running. Absent if there are none. */
             running?: components["schemas"]["RunningJob"][];
-            /** @description When the task runs. A patch replaces the schedule as a whole. */
+            /** @description When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`. */
             schedule: components["schemas"]["Schedule"];
             /** @description With the parameter `describe`: the schedule in plain language, sentence by sentence. The wording may change. */
             schedule_text?: string[];

@@ -413,7 +413,7 @@ class Definition(TypedDict):
     `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own.
     Default: the node's `retry` settings."""
     schedule: Schedule
-    """When the task runs. A patch replaces the schedule as a whole."""
+    """When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`."""
 
 
 class NewTask(TypedDict):
@@ -467,7 +467,7 @@ class NewTask(TypedDict):
     `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own.
     Default: the node's `retry` settings."""
     schedule: Schedule
-    """When the task runs. A patch replaces the schedule as a whole."""
+    """When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`."""
 
 
 class DefinitionPatch(TypedDict):
@@ -513,7 +513,7 @@ class DefinitionPatch(TypedDict):
     `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own.
     Default: the node's `retry` settings."""
     schedule: NotRequired[Schedule | None]
-    """When the task runs. A patch replaces the schedule as a whole."""
+    """When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`."""
 
 
 BatchItem: TypeAlias = NewTask | DeleteTask

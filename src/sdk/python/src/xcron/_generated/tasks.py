@@ -541,7 +541,7 @@ class Task(TypedDict):
     running: NotRequired[list[RunningJob]]
     """Long jobs that are running. Absent if there are none."""
     schedule: Schedule
-    """When the task runs. A patch replaces the schedule as a whole."""
+    """When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`."""
     schedule_text: NotRequired[list[str]]
     """With the parameter `describe`: the schedule in plain language, sentence by sentence. The wording may change."""
     status: TaskStatus
