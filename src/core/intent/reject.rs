@@ -64,7 +64,7 @@ pub enum Rejection {
     #[error("the callback was or may have been sent, so this request has not deleted the task or stopped its retries")]
     AlreadySent,
     /// A redrive of a task that uses `last_success`.
-    #[error("the run due at {} is not done either, and its period includes this one's: retry that run, or wait for it", rfc3339_ms(*due_ms))]
+    #[error("the run due at {} is not done either, and its window includes this one's: retry that run, or wait for it", rfc3339_ms(*due_ms))]
     Narrower { due_ms: u64 },
     /// A redrive, or a second resolution.
     #[error("this failure is no longer open: it was resolved by {}", .0.words())]

@@ -123,8 +123,8 @@ codes! {
         "A pending task names this calendar."
         "Change or delete those tasks first.";
     Covered: 409 "covered" "Run is covered by a later one"
-        "The task uses `last_success`, and the time window of a later, delivered run includes that of this one."
-        "Nothing is missing. To repeat the work anyway, use a backfill.";
+        "The task uses `last_success`, and the time window of a later run includes that of this one."
+        "If the later run is not done either, retry that one. To repeat work that is done, use a backfill.";
     Deleted: 409 "deleted" "Task was deleted"
         "The task was deleted, and its id stays reserved until its retention ends."
         "Choose another id, or add `revive=true`.";
