@@ -63,7 +63,7 @@ def pods(image, spawn):
 
 
 def test_the_plain_manifest(pods):
-    manual = (DEPLOY / "../../doc/kubernetes.md").read_text()
+    manual = (DEPLOY / "../../doc/operate/kubernetes.md").read_text()
     sh("""NEW='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
         $NEW -subj /CN=ca -addext keyUsage=critical,keyCertSign -keyout ca.key -out ca.crt
         $NEW -subj /CN=xcron -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE \

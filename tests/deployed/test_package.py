@@ -90,7 +90,7 @@ def test_three_commands_and_the_loss_of_all_machines(bucket, boot):
 
     for machine in boot(3):
         machine.run("xcron join -", input=kept)
-    machine.run((ROOT / "doc/backup.md").read_text().split("## Restore\n")[1].split("```sh")[1].split("```")[0])
+    machine.run((ROOT / "doc/operate/backup.md").read_text().split("## Restore\n")[1].split("```sh")[1].split("```")[0])
     machine.run("systemctl enable --now xcron-follow")
     check_restored(machine.run)
     machine.run("xcron task delete last")

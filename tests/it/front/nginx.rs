@@ -13,7 +13,7 @@ use crate::harness::namespace::not_run;
 use crate::harness::node::{Launch, Node, Place};
 use crate::harness::{PATIENCE, eventually};
 
-const MANUAL: &str = include_str!("../../../doc/deployment.md");
+const MANUAL: &str = include_str!("../../../doc/operate/cluster.md");
 const CERTIFICATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates");
 /// The address from which the tests call. nginx calls the node from 127.0.0.1.
 const CLIENT: &str = "127.0.0.2";
