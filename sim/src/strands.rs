@@ -4,6 +4,13 @@
 //! of the disk, and then waits for its next turn. Turns are given by the node's runtime, during reads and writes of the
 //! runtime at random, and by a thread that waits for a lock of a job (`os.rs` reports that). So all orders that real threads
 //! can have between two disk operations are possible, and follow from the seed. Used by `disk/` and `host.rs`.
+//!
+//! Rejected:
+//!
+//! - Running each job in one piece: hides locking bugs.
+//! - A multi-threaded runtime under our scheduler: tokio's virtual time needs the single-threaded one.
+//! - Coroutines: a lock held across a switch would deadlock its own thread.
+//! - loom, shuttle: the product would have to use their locks and atomics.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;

@@ -4,6 +4,18 @@
 //! cluster, and records in it where each existing history ended. The new cluster's history *replaces* those that have
 //! not grown since. If exactly one history is not replaced, a restore reads that one; otherwise the operator must
 //! choose.
+//!
+//! A follower and a restore follow these rules:
+//!
+//! - **Who may write.** The directory lists a cluster's ancestors, from which its data came. A follower writes only to
+//!   an empty location, or beside a history of its own cluster or of an ancestor. A failed read is an error, and never
+//!   counts as an empty location.
+//! - **Which series is the latest.** `series.json` has the sum of the groups' log positions, which orders a cluster's
+//!   series without a clock. An epoch counts the times that the logs went backwards. For a series of 0.3.0, the first
+//!   log object gives the position.
+//!
+//! A recovery, a restore of a single backup and a restore by 0.3.0 do not record where each history ended. Then both
+//! the clusters' clocks and the storage service's must show that the ancestor had stopped.
 
 use anyhow::Context;
 

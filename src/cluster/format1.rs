@@ -8,6 +8,18 @@
 //!   to the current format.
 //! - `state.rs` reads the old store, and `old_replica.rs` describes one group's replica in it.
 //! - `group.rs` migrates one group, and writes its rows through `row_writer.rs`.
+//!
+//! The entries that a node has applied become a snapshot. Later entries run through the old state machine, and
+//! `Op::Migrated` carries the resulting rows. The old library allowed several leaders per term, so a new term combines
+//! the old one with the upper 32 bits of the leader's id.
+//!
+//! Known limits: A node with an uncommitted joint consensus is refused. Two leaders of one term must not share those
+//! 32 bits (one pair in four billion).
+//!
+//! Rejected:
+//!
+//! - Translating each operation: today's operations keep different outcomes and counters, so replicas would diverge.
+//! - Applying the whole log: this would commit entries that another leader may have replaced.
 
 mod convert;
 mod error;

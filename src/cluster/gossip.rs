@@ -3,6 +3,26 @@
 //! [`Membership`] sends this node's [`Facts`] to the others, and publishes the received ones as a [`ClusterView`]. They
 //! are only used for discovery and as hints. Nothing here decides which node owns a group, so a wrong or lost message
 //! can cost time but not safety. doc/design/membership.md#gossip describes the messages.
+//!
+//! Gossip runs every 250 ms, and remembers dead nodes for ten minutes. Unknown fields are ignored. Seeds and all known
+//! addresses are retried forever, so partitions heal. The failure detector waits about four seconds, because
+//! chitchat's default takes a one-second pause for death.
+//!
+//! Our transport changes chitchat's messages in two ways:
+//!
+//! - A message that does not fit an MTU of 1,280 is split into pieces, each sealed on its own.
+//! - Dead incarnations of a restarted node are left out of the digest, so a crash loop does not grow it.
+//!
+//! One byte after each message announces that the sender supports both changes. A peer that sends no such byte gets
+//! whole messages. A node that has not been heard from yet gets both forms.
+//!
+//! Known limits:
+//!
+//! - chitchat is pinned at 0.11.2: 0.12 and 0.13 allow no custom socket. It stops on a socket error or panic, and is
+//!   restarted without its state.
+//! - chitchat itself still lists each start for five minutes, and fails beyond about 1,100 names.
+//! - A datagram can be replayed to another node for 30 s.
+//! - Anyone with the secret can publish anything, or make peers decompress hundreds of megabytes.
 mod contacts;
 mod driver;
 pub mod facts;

@@ -11,6 +11,18 @@
 //!
 //! The requests are opaque bytes: this module does not know Raft, tasks or the members of the cluster. Only this module
 //! has sockets of peers, and only it uses `snow`. See doc/design/membership.md#peer-connections.
+//!
+//! The first handshake message can be replayed, so a peer is trusted only after the third.
+//!
+//! Each direction has its own connection, so two nodes that connect to each other concurrently need no tie-break.
+//!
+//! Cost: Encryption takes about 1 ns per byte. A large frame delays later ones.
+//!
+//! Rejected:
+//!
+//! - Signed node keys: they need an authority, and a place for its key.
+//! - HTTP/2, yamux: they hide whether a failed call reached the socket, and we need no streams.
+//! - Writing each frame immediately: a fifth of the throughput of coalesced writes.
 
 use std::fmt::Debug;
 use std::net::SocketAddr;

@@ -10,6 +10,23 @@
 //! - `removal.rs` removes a replica, `promise.rs` keeps the votes that it gave.
 //! - `verifier.rs` has groups verified, `verify.rs` compares the replicas of one, `checking.rs` checks one replica.
 //! - `recover.rs` restores a cluster whose majority is lost permanently.
+//!
+//! We guard against these known faults of raft-rs, listed by upstream number:
+//!
+//! - 557: a follower's next index can fall to its match index (`correct_progress`).
+//! - 489: a new leader asserts that its log is durable (`may_stand` waits for the disk).
+//! - 530: a candidate reads all unapplied entries (they are reported as applied).
+//! - 537, 543: bounds on applying unpersisted entries (not in 0.7.0; a leader with a hung disk steps down).
+//! - 511, 512: panic with pre-vote and priorities in term 0 (no priorities; term 0 is dropped).
+//! - RUSTSEC-2024-0437: recursion in protobuf 2 (no protobuf is parsed).
+//! - RUSTSEC-2025-0057: `fxhash` is unmaintained (hashes only member ids).
+//!
+//! A library panic stops the node. On platforms without a bundled `protoc`, the build needs one installed.
+//!
+//! Rejected:
+//!
+//! - A single-threaded runtime: no faster, and it would cap large machines.
+//! - rmqtt-raft-core (untried): one company's fork, whose protobuf 3 we do not need.
 mod applier;
 mod burst;
 mod calendar;

@@ -3,6 +3,15 @@
 //!
 //! Only operations write them (`core/apply/auxiliary.rs`). They count towards the group's digest, and are part of snapshots and
 //! backups. See doc/design/storage.md#auxiliary-rows.
+//!
+//! Each auxiliary row names a *home* key, from which a restore computes its group.
+//!
+//! Applying an operation never scans auxiliary rows, because the result of a scan could depend on a replica's
+//! tombstones. Instead the leader scans, and names the keys in the operation.
+//!
+//! Replicas must write the same bytes for the same log, and 0.1.0 writes no auxiliary rows. So a group starts writing
+//! them at the first operation that 0.1.0 cannot read. A leader proposes that operation only when every node has
+//! announced a newer release; `downgrade_to` makes a node announce the older one.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

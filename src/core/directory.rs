@@ -1,6 +1,20 @@
 //! The directory: what all nodes of a cluster must agree on, besides tasks. A Raft group without tasks replicates it.
 //!
 //! Owns its content and the effect of an edit. `router/directory.rs` keeps the directory of each node up to date.
+//!
+//! The last backup's time is stored in the directory, because a backup job that never runs would report nothing. It
+//! has a reserved flow key, because a new section would prevent a downgrade to 0.1.0.
+//!
+//! A namespace's share of the directory is checked before the edit enters the log, so 0.1.0 applies edits identically.
+//! An edit based on an older revision is accepted unless a later edit touched the same item.
+//!
+//! Cost: A team's edit takes one more round trip.
+//!
+//! Rejected:
+//!
+//! - Fixed shares: ten teams would take everything, and one could not use an empty cluster.
+//! - Requiring the latest revision: a busy node would lock out the others.
+//! - Global token names: a conflict would reveal another team's token.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,6 +16,18 @@
 //!   others;
 //! - safety is never lowered (`walk/law.rs`). The number of voters falls only for nodes that drain, or when fewer replicas were
 //!   asked for. A dead voter stays a voter until another node has caught up in its place.
+//!
+//! Disk space is not an input of the plan, since it changes all the time. A leader asks a node for its free space
+//! before it adds a replica there.
+//!
+//! With two nodes, one holds every vote; otherwise losing either would stop half the tasks.
+//!
+//! A graceful stop first finishes half-done membership changes, which may need this node's vote.
+//!
+//! Rejected:
+//!
+//! - The smallest `--replicas` of any node, instead of the largest: one wrong setting would shrink every group.
+//! - The leader's own value: groups would change with their leader.
 
 mod compat;
 pub mod safety;

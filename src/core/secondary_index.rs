@@ -2,6 +2,17 @@
 //!
 //! They are derived from the state alone, as the timers of the due index are. `core/apply/changes.rs` reports what a batch changes,
 //! and `store/facets.rs` stores it. See doc/design/storage.md#secondary-indexes.
+//!
+//! Index rows sort in the same order as the states, so a page token means the same with or without an index. A list
+//! reads one index and applies its other filters to the results. Common values need no index, because a scan finds
+//! them quickly. Only the id index, which serves `id_prefix`, has a row for every task, of about 40 bytes.
+//!
+//! Known limits:
+//!
+//! - Two broad filters with a small intersection still scan, and return short pages.
+//! - A target that once exceeded 512 tasks stays unindexed.
+//! - Replicas apply the log in different batches, so their rows in the target index may differ. The lists that they
+//!   return are equal.
 
 use serde::{Deserialize, Serialize};
 

@@ -2,6 +2,17 @@
 //!
 //! `core/flow/ledger.rs` has the rules. The queues hold back the fires of a limited flow until this loop gives them permits. Started by
 //! `node/assemble.rs`.
+//!
+//! Each request to the coordinator says when the node's oldest waiting run was due. Free slots go to the node with the
+//! oldest run, and nodes whose runs were due in the same second take turns (`core/flow/seniority.rs`). A slot that
+//! moves to another node is idle until that node asks again, for up to 50 ms. Each slot therefore moves at most once a
+//! second, so the order is only approximate.
+//!
+//! After a failover, the new coordinator starts after the last slot that its predecessor could have granted. A flow
+//! with a low rate records each reservation in the log, so that its rate survives a failover. If the coordinator is
+//! silent for 0.1 s, a node bridges the election by sending at most 4% of what the rate allows in ten seconds. After 3
+//! s it continues at its own share of the rate. No node sends callbacks before it has read the directory, or paused
+//! flows would run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

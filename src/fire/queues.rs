@@ -5,6 +5,16 @@
 //! all that are free (doc/design/isolation.md#shares-of-callbacks). Tasks without a flow have that of their target.
 //!
 //! A flow permit is separate: it lets a limited flow start one more request.
+//!
+//! Each flow has a circuit breaker. A timeout counts only if no later request got a response, so a few hanging tasks
+//! do not throttle their target. A target is *silent* after several attempts in a row without a response, and
+//! *erratic* if its last attempt had none or many of its requests hang. Silent targets together get a quarter of a
+//! namespace's share. Silent and erratic ones together get half, and with the unproven ones seven eighths.
+//!
+//! Known limits:
+//!
+//! - A flow with several hosts is charged to its first task's host.
+//! - Hanging tasks can occupy all four permits of a throttled target.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hash;

@@ -3,6 +3,12 @@
 //! Every 15 seconds, a *round* finds the routes that have parked runs, and probes each. Between rounds, routes that work
 //! again get *waves* of woken runs. `recovery/backlog.rs` chooses the runs. A woken run is simply due, so the dispatcher
 //! applies every limit and pause to it. Nothing here needs to survive a restart, because the index is replicated.
+//!
+//! A route is a flow, a host and a path. Paths often contain ids, so segments with a digit are ignored, and the rest
+//! is hashed into one of 16 routes.
+//!
+//! A wave is about twice the number of successes since the last wave, minus the runs that already wait for the flow's
+//! limits. The queue stays short, so a newly due run does not wait behind the backlog.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

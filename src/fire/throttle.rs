@@ -2,6 +2,19 @@
 //!
 //! `fire/group.rs` tells how late its timers wake. That does not depend on any target. The API asks how long a create must wait.
 //! Nothing is refused here, and no other call waits. See doc/design/isolation.md#overload.
+//!
+//! When timers wake over 5 ms late, the node slows creates. It still admits 1,500 creates or 12,000 batch items per
+//! second and core, and delays none for more than a second.
+//!
+//! **Store.** `xcron_store_backlog` rises from 0 to 12 as a table goes from 36 to 48 unmerged files, or as the third
+//! memtable fills. At a backlog of 1, batches pause for 1 µs per item, and the pause doubles with each further step.
+//! From 6, catching-up replicas wait. At 12, leaders refuse creates and updates with 429 `store_backlog`.
+//!
+//! Known limits:
+//!
+//! - With `store.cache_bytes` below 16 MiB, catching up can cause refusals.
+//! - A node whose backlog stays at 6 or more does not catch up until load falls.
+//! - Only the accepting node and the leader apply backpressure. A slower follower falls behind.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;

@@ -3,6 +3,17 @@
 //! Owns the client and its settings: timeouts, redirects, proxies, idle connections, and the size of a response. It does not
 //! decide what a response means (`core::retry`), what is sent when (`queues`), or whether a target may be called.
 //! The dispatcher calls it through [`Deliver`]; the simulation has its own implementation.
+//!
+//! A self-signed certificate marked as a CA is accepted only if the trust file holds exactly its bytes, and its dates
+//! and name are valid.
+//!
+//! Failure causes are stored as statuses from 1000, which 0.1.0 can read.
+//!
+//! Rejected:
+//!
+//! - Racing all addresses (RFC 8305): fifty silent ones would exhaust open files. We race two.
+//! - Silently repeating a request after a 401 or a closed connection: the receiver may have acted, so it counts as an
+//!   attempt.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -4,6 +4,15 @@
 //! A caller first tries its search inline with [`steps::quickly`], which is enough for nearly all schedules. So the
 //! threads that serve the API, send heartbeats or start runs never search for long, and a namespace waits for at most
 //! one search of each other namespace. See doc/design/schedules.md#search-budgets.
+//!
+//! Placeholders that count business days use the same budget and the same queue. Stored schedules are never refused:
+//! they fall back to 0.1.0's day-by-day search.
+//!
+//! Known limits:
+//!
+//! - Only the first two due times of a new schedule are checked against the budget, or 51 with `jitter`. Imported
+//!   schedules count as new; restored ones do not.
+//! - Long searches can occupy one core, and a run that waits for a search keeps its permit.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,10 @@
 //!
 //! The hashes decide where data is stored, so they are frozen; golden tests check them. They are SHA-256 shortened to
 //! 128 bits, so that an attacker cannot create two ids with the same key.
+//!
+//! Internally, the task `clearing` has the id `clearing` in the namespace `default`, and `billing/clearing` in the
+//! namespace `billing`. The ids that clients choose cannot contain `/`. Key, shard, run ids and jitter derive from
+//! that string, so keys in `default` match those of releases without namespaces.
 
 use std::fmt;
 

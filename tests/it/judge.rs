@@ -4,6 +4,25 @@
 //! its own (`stage.rs`). The law (`law.rs`) knows only what the operator, the receiver and the chat have seen, never the product's code.
 //!
 //! Four further laws have scripts of their own: `periods.rs`, `overdue.rs`, `deploys.rs` and `chats.rs`.
+//!
+//! The receivers deduplicate by `webhook-id`, and at times refuse, lose responses, fail, crash or go silent. What the
+//! operator has asked to skip or repeat is excused.
+//!
+//! When a test other than `judge::periods` and `judge::chats` finds a fault, it removes every step that the fault does
+//! not need. It prints the remaining steps with what the receiver and the operator saw. In `judge::each_run`, `t9+5m`
+//! is five minutes after tick 9, and a day has eight ticks.
+//!
+//! A *script* is the sequence of actions that one seed produces. The judge skips a script if a write got no clear
+//! response, or if an alert had more events than a message shows. The output says how many scripts were judged. Many
+//! scripts share one node, so the judge plays no holds, freezes or blocked targets. It plays no backlog at a flow's
+//! rate either, because the test clock turns rates off. Faults of machines are left to the simulation.
+//!
+//! These variables change a run:
+//!
+//! - `XCRON_TEST_JUDGE_SEEDS`: the number of seeds, from `XCRON_TEST_SEED` on. The default is 64.
+//! - `XCRON_TEST_JUDGE_BIN`: the program that the judge runs, instead of this build.
+//! - `XCRON_TEST_JUDGE_SHRINKS`: the rounds in which `judge::overdue` and `judge::deploys` shrink a fault, by default
+//!   4.
 
 mod api;
 mod chats;

@@ -1,4 +1,16 @@
 //! The integration tests of the program, in one binary.
+//!
+//! `XCRON_TEST_SEED` sets the random seed. These variables make a run longer; `judge.rs` has those of the judge.
+//!
+//! - `XCRON_TEST_KILL_ROUNDS`: rounds of `kill -9` (20; 8 in the gate).
+//! - `XCRON_TEST_MACHINES`: machines replaced in turn (3; also 5 in `scripts/full.sh`).
+//! - `XCRON_TEST_DAMAGE_TRIALS`: trials per kind of damage (3; 1 in the gate).
+//! - `XCRON_TEST_LINEAR_SECS`: seconds of load and faults (20; 12 in the gate).
+//! - `XCRON_TEST_STORE_STATUSES`: kinds of error injected at each call to the object store (1; 2 in
+//!   `scripts/full.sh`).
+//! - `XCRON_TEST_FUZZ_CASES`: inputs per fuzz target (600).
+//! - `XCRON_TEST_RACING_DELETES`: deletes that race their due times (1,000).
+//! - `XCRON_TEST_DUE_AT_ONCE`: tasks due in one second (20,000).
 
 #![allow(clippy::print_stdout, reason = "what a failing test has to tell")]
 

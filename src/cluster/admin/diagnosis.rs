@@ -1,5 +1,23 @@
 //! Decides from the nodes' [`Vitals`] whether this node's disk is an outlier, what slows a node down, and which peers
 //! are free of this node's faults. Pure. See doc/design/membership.md#a-slow-disk.
+//!
+//! A peer must prove that it is free of a fault before it becomes a successor. It must:
+//!
+//! - after a slow disk, write five times faster;
+//! - after a stalled store, finish a log write within a second;
+//! - after lost leases, have lost fewer than half as many leases per group in the last minute;
+//! - after blocked targets, connect to each of them that is up.
+//!
+//! A peer that does not respond is no successor.
+//!
+//! A node measures its disk with a probe in the log's queue. The probe shares the sync of other jobs; if there is
+//! none, it rewrites and syncs the watermark file. An idle node therefore notices both a fault and its repair.
+//!
+//! Votes wait for fsyncs too. If a group has no majority without a slow disk, a candidate waits two to four times that
+//! disk's latency before it stands again.
+//!
+//! The node gossips the state `store_behind`, which older releases already understand as a disk fault. The
+//! measurements travel in requests, and only while a node shows a symptom.
 
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,8 @@
 //! shrinks, and `Healthy` after 20 s without trouble.
 //!
 //! Thresholds count samples instead of elapsed time, so that a process that was paused gets a chance to catch up.
+//!
+//! An unhealthy node still stands for election, after the others, because it may have the longest log.
 
 use std::time::Duration;
 

@@ -1,6 +1,10 @@
 //! Carries the request to found a cluster (`xcron cluster init`) from the API to a waiting node, and the result back.
 //!
 //! `node/found.rs` decides whether the node may found a cluster.
+//!
+//! To initialise, a node listens for 3 s, announces its intent on its peer port, and then queries every known address.
+//! It gives up if it finds an existing cluster. If two nodes try concurrently, the lower id wins. Each announces
+//! before it queries, so at least one sees the other.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};

@@ -1,5 +1,9 @@
 //! Keeps the *roster*, the list of nodes that should be running, in the directory. Gossip forgets a dead node after ten
 //! minutes or a restart, and its groups forget it once its replicas are rebuilt. The roster only feeds the health report.
+//!
+//! Every node adds what it sees in gossip, because a leader cannot witness its own crash. A calm cluster writes
+//! nothing. The roster is stored in a form that older releases ignore, and names its cluster, so that a restore or a
+//! recovery starts with an empty one.
 
 mod findings;
 mod list;

@@ -9,6 +9,26 @@
 //!
 //! For example, a node with packet loss loses its leases twice and stands down for 30 s. It gets a few groups back, loses a lease
 //! again, and stands down for 60 s. Durations are counted in samples, of which there are two a second.
+//!
+//! Only a limited number of nodes may stand down. Nodes that stood down first take precedence, so two targets that
+//! admit different nodes cause no flapping. The limit is agreed by gossip: a node announces its state, and waits a
+//! second before it moves a group.
+//!
+//! When a callback fails to connect, the node must find out whether the fault is its own or the receiver's. So it and
+//! a peer take turns to probe the target, eight times each. A blocked target is probed again every ten seconds, also
+//! by the voters that could take the node's groups. A probe opens a connection and sends no request. It obeys the
+//! rules for targets and uses the proxy. Each node probes one target at a time for a namespace. Probes stay below the
+//! quota `attempts_per_second`, but do not use it up.
+//!
+//! - The receiver is down for all nodes, returns an HTTP error, or is refused by the rules for targets: Nothing moves.
+//! - More nodes have the fault: For each of the two network faults, at most a third of the nodes stand down, or one
+//!   zone among three or more. The others keep their groups, and their blocked targets are reported.
+//! - Attempts fail before the node has stood down: They count, and the next leader makes the retry. A task without
+//!   retries fails.
+//! - A blocked target goes down for all nodes: The node stays down until it can connect, for an hour at most.
+//! - A target stays blocked for an hour: The node returns, and stands down again if the target is still in use.
+//! - A node cannot or may not connect to an alert channel: A peer whose own rules allow it sends the message, and
+//!   nothing moves. `xcron channel test` uses only the node that you ask.
 
 use std::collections::BTreeSet;
 

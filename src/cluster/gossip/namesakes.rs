@@ -1,4 +1,9 @@
 //! Finds the dead nodes that a new node with the same name has replaced. Pure. See doc/design/membership.md#names-and-readiness.
+//!
+//! Rejected:
+//!
+//! - The host name as a default: nodes on one machine share it.
+//! - Placing nodes on the ring by name: a replacement would move less, but releases would disagree on the plan.
 
 use std::collections::BTreeMap;
 

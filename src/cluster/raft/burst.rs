@@ -10,6 +10,11 @@
 //!
 //! For example, 200,000 callbacks are sent from 08:00:00 to 08:00:10. Raft followers write the outcomes to their logs
 //! at once, but apply them to their stores from 08:00:11 on, a few groups per heartbeat.
+//!
+//! While a node begins more than 1,000 runs a second, it postpones three things: applying the log entries of groups
+//! that it only follows, shortening its logs, and the scan for overdue work. The directory is never postponed. During
+//! a burst, a node leaves at most 64 MiB of entries unapplied. Afterwards its groups catch up in sixteen waves, so
+//! that clients' writes do not queue behind all of them.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -4,6 +4,18 @@
 //! The position is the next blank log entry. The leader appends one once it has asked the replicas to wait for it, so
 //! the log needs no new kind of entry. `verify.rs` is the leader's part. See
 //! doc/design/storage.md#replica-verification.
+//!
+//! A replica is *damaged* if it fails its check while some voter passes, or differs from a majority of voters. It
+//! stops serving and installs a snapshot, but keeps its vote and log. Any other mismatch is *disputed*, and only
+//! reported. Stopping would halt intact tasks, with no good copy to repair from.
+//!
+//! A group waits for a lost leader if only a damaged replica has its last entries.
+//!
+//! Rejected:
+//!
+//! - A running digest of all tables: every delete would read the task and its history, and data would need conversion.
+//! - A special operation instead of a blank entry: 0.1.0 could not read it, and every restart would repeat the check.
+//! - Removing and re-adding the replica: the group would lack a vote during the snapshot.
 
 use std::time::Duration;
 

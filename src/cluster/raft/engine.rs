@@ -3,6 +3,19 @@
 //! A turn collects the work of every group that has some. That becomes one batch for the log, one frame for each peer, and one
 //! call of the applier, so the number of groups costs little. A turn never waits for more work, the disk or the network.
 //! Started by `groups.rs`. See doc/design/replication.md#the-raft-engine.
+//!
+//! Each group has up to four log entries in flight. This makes entries smaller, but with only one in flight, an
+//! operation would wait for up to two fsyncs.
+//!
+//! A batch never waits to fill. Operations that arrive while one batch is written form the next, so batches grow with
+//! disk latency.
+//!
+//! - An entry holds at most 512 operations and 512 KiB. More would only delay the group's other work.
+//! - An fsync covers at most 256 jobs (four entries for each of 64 groups) or 1 MiB, which takes about as long to
+//!   write as to sync.
+//!
+//! Before changing one of these limits, watch `xcron_proposal_batch_ops` and `xcron_log_batch_jobs` under
+//! `xcron bench`.
 
 use std::pin::pin;
 use std::sync::Arc;

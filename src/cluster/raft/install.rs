@@ -3,6 +3,13 @@
 //!
 //! The sender repeats its request until the install has finished (`sending.rs`). The first request starts the install,
 //! which continues even if no request is waiting. Each request is answered after one second at the latest.
+//!
+//! An install may take any length of time: the sender restarts it only after two minutes without progress.
+//!
+//! An install resets the low-water mark of the due index. Nothing raises the mark until the install ends, because it
+//! could pass rows that are not yet written.
+//!
+//! Installs and other long work run on three dedicated threads, since other work may fill tokio's blocking pool.
 
 use std::sync::Arc;
 use std::time::Duration;

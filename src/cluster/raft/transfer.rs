@@ -1,4 +1,9 @@
 //! Transfers the leadership of a group to another replica on purpose.
+//!
+//! A transfer waits for callbacks in flight, because the next leader would repeat them. The group pauses for at most
+//! 0.8 s. If callbacks are still in flight then, a transfer for rebalancing is tried again later. A draining node
+//! hands over regardless after the callback timeout, or a minute at most. Hanging targets can postpone a rebalance
+//! indefinitely.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -3,6 +3,10 @@
 //! The due index and most secondary indexes (facets) are shared by all namespaces; only the id index keeps a
 //! namespace's tasks together. So a namespace with few tasks in the group is read from the id index and sorted in
 //! memory. A larger one is read from the shared index, where its tasks are frequent. See doc/design/isolation.md#lists.
+//!
+//! A page reserves 16 MiB of its namespace's memory share until the response is written. Page tokens are encrypted and
+//! bound to their query. The unencrypted tokens of 0.1.0 are always accepted, because a position in a list grants no
+//! access.
 
 use serde::{Deserialize, Serialize};
 

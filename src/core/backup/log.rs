@@ -3,6 +3,21 @@
 //!
 //! These types are stored, so their encoding is frozen. Times are in milliseconds since the Unix epoch. See
 //! doc/design/backups.md#continuous-backups.
+//!
+//! A restore replays the entries over the base, in a scratch store with the original groups, and then restores that
+//! store like a single backup. The replay must come first, because a restore raises the generations, and logged
+//! outcomes name the old ones.
+//!
+//! - Time: Entries have no timestamps. Reads are linearizable, so an object has every write that was acknowledged
+//!   before its read began, and none that began after the read ended. `--until` selects by the end of the read, and
+//!   the result states its beginning.
+//! - A group without a leader: The other groups are saved, but the backup's stated time does not advance.
+//! - Log retention: The follower's progress is stored in the directory, so every replica keeps unsaved entries for up
+//!   to an hour, within the log's usual size cap.
+//! - Checks: Each object has the groups' state digests, which a replay must reproduce. The digests omit definitions
+//!   and history, which the checksums cover. The follower also reads back what it writes.
+//! - Freeze: A freeze goes through each group's log, and is recorded there as settled once no callback is in flight. A
+//!   restore leaves no run in doubt only if all groups had settled in the same freeze.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

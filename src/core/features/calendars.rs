@@ -3,6 +3,14 @@
 //!
 //! Replicas never read the directory (the replicated cluster settings, which hold the originals) while they apply
 //! operations, so calendars reach them through the log. The business-day calculations are in `schedule/`.
+//!
+//! A write of a task carries the copy from which its due time was computed. If the group's copy has changed meanwhile,
+//! the leader decides the write again.
+//!
+//! **Stored due times are updated in the background.** Leaders move them in log entries of 256 tasks, one group per
+//! node at a time. Two counters show how many of a calendar's tasks are outdated, so a new leader knows whether work
+//! remains. Before each attempt, the leader checks the task against the copy, and waits for any change that it has
+//! proposed.
 
 pub(crate) mod apply;
 

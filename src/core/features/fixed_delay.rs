@@ -11,6 +11,9 @@
 //!
 //! For example, with a delay of 5 s, a job that is due at 08:00:00 sets the provisional time 08:00:05. The job ends at
 //! 08:02:00, and the same log operation moves the next due time to 08:02:05.
+//!
+//! In memory, a fixed delay is an interval with a floating anchor, because the released schedule types cannot gain a
+//! variant. A stored section of its own keeps older releases from reading it.
 
 use crate::apply::{Batch, View};
 use crate::secondary_index::WITH_FIXED_DELAY;

@@ -26,6 +26,23 @@
 //!   `needs.rs`.
 //! - `define.rs` adapts a ledger to a new definition, and `review.rs` computes the periods that this affects.
 //! - `retired.rs` keeps the ledger of a task that was deleted or has lost its `period`.
+//!
+//! Some cases need care:
+//!
+//! - **Edits.** The effect of a resume, of adding `period` again or of `end_at` depends on time zones. So the
+//!   operation only sets a timer, and the leader reviews the ledger before it sends anything (`periods/review.rs`).
+//! - **Pauses.** A period whose due time passes during a pause is listed as waiting, and can be run without `early`.
+//!   Otherwise a monthly statement would be invisible for a month.
+//! - **A 410 response** does not end the task. Otherwise a bank that has withdrawn one file would stop all later days.
+//!
+//! Two concurrent writes can create a cycle of `needs`, whose tasks then wait and raise an alert.
+//!
+//! When a period is run again, the new round is numbered by a hash that includes the generation. A counter would
+//! repeat after a restore, and the receiver would drop the run as a duplicate.
+//!
+//! Calendars often lose their past holidays when a new year is imported. A cluster recognises those dates by the
+//! calendar's earlier versions, but an export has only the current one. So each exported ledger lists its former
+//! holidays (`periods/holidays.rs`). Otherwise the importing cluster would report them as days in doubt.
 
 mod advance;
 pub(crate) mod apply;

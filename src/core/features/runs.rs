@@ -3,6 +3,18 @@
 //! A Raft group has one list for each namespace and verdict (delivered, failed, skipped or cancelled), so that frequent
 //! successes never push out a failure. `runs/apply.rs` writes the rows. These types are stored, so their encoding is
 //! frozen. See doc/design/alerts.md#the-list-of-runs.
+//!
+//! Counts are stored as one row per namespace and hour, with an entry for each minute that has outcomes. A batch of
+//! outcomes thus writes one row per namespace, and a query for a week reads 169 rows per group.
+//!
+//! A usage row holds each list's size and the end time of its oldest run. Scans stop at that time, before the
+//! tombstones of removed runs. The store scans only forwards, so to trim a list, the leader finds the oldest runs by
+//! doubling and halving a time span. It names up to 512 of them in one log entry. A restore recounts the usage,
+//! because runs may follow their task into another group.
+//!
+//! A task that is both `failing` and `retrying` counts as `failing`, so a task that fails every time stays in one
+//! filter. The index of retrying tasks depends on a flag in the state, because 0.1.0 does not write that index, and
+//! its snapshots must still verify.
 
 pub(crate) mod apply;
 mod details;

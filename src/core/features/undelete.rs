@@ -9,6 +9,28 @@
 //! | The accepting node reads the tombstone, and checks it | this one |
 //! | The leader computes the next run and the runs in doubt | `intent/decide/undelete.rs` |
 //! | Every replica restores the task, unless another delete has arrived | `apply/undelete.rs` |
+//!
+//! An undo relies on these facts:
+//!
+//! - A tombstone keeps the pause and the open failures, unless its task was a plain timer.
+//! - Bulk deletes mark their request keys, so that an undo can tell them from a payment's delete in the same second.
+//! - `xcron export --backup` replays the backup's log, and writes each task as it was just before its delete. A
+//!   restore to one point in time would lack tasks that were created or edited after that point.
+//!
+//! The revision rises by one, and runs keep their `webhook-id`.
+//!
+//! - A run that is still ahead: It runs on time.
+//! - A one-shot that came due while it was deleted: It was never sent, so it runs now, within its `misfire.grace`.
+//! - Recurring runs that came due meanwhile: They follow `misfire`. With the policy `all`, the latest runs now, and
+//!   one open failure counts the others for you to backfill.
+//! - A run that was in flight, queued or retrying at the delete: It is an open failure in doubt, and alert rules
+//!   report it. Ask the receiver, then retry or resolve it.
+//! - A running job: It is in doubt too. The delete has told it to stop.
+//! - Periods: The ledger continues. Periods that came due meanwhile run within `catch_up`, and one that the delete
+//!   cancelled waits for you.
+//!
+//! Stored response bodies and pending calls to `on_result` do not return. A countdown (`after`) returns as an instant
+//! (`at`).
 
 use crate::reason::Reason;
 use crate::task::lifecycle::{CheckedDelete, ClearedState};

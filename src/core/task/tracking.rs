@@ -17,6 +17,26 @@
 //! (`Resumed`) and reports success (`Ended`), which resolves the failure.
 //!
 //! These types are stored, so their encoding is frozen. Times are in milliseconds since the Unix epoch.
+//!
+//! Tracking follows these rules:
+//!
+//! - **Run ids survive edits.** The first edit pins the revision from which they derive.
+//! - **Only open failures can be retried.** A failure that is resolved, or covered by another run, leaves the list of
+//!   failed runs, so no client, however old, can send it again. Likewise, of several failed `last_success` windows
+//!   only the widest can be retried, even by id. Retrying them in order is not an option, because the order would not
+//!   survive paging and retries.
+//! - **A late success counts** if the run is waiting for its rerun, because the run has no final outcome yet.
+//! - **Fencing numbers come from one counter per group.** A task's own counter would start again when its id is
+//!   reused.
+//!
+//! **Compatibility.** Replicas must write the same bytes, and logs of 0.2.0 must apply as they did. So a group begins
+//! tracking at an operation that 0.2.0 cannot read. From then on `apply/tracking.rs` compares the task before and
+//! after each operation, so no operation needs a second version.
+//!
+//! Outcomes, report URLs, alert rules and events have frozen formats, so their newer fields use the upper bits of a
+//! varint. While those bits are 0, the bytes are those of 0.2.0. In Rust, a new field would break the struct literals
+//! of existing programs. So `Task`, `Fire` and `AlertDefinition` have a type parameter whose default is the type of
+//! 0.2.0, and new types are `#[non_exhaustive]`.
 
 use std::ops::Deref;
 

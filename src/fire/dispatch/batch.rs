@@ -2,6 +2,12 @@
 //!
 //! The first run holds the request's concurrency permit. The due index has no URLs, so each candidate's task must be
 //! read. A candidate that does not match returns to its queue, tagged with the kind of batch that it can join.
+//!
+//! The pre-send check covers every run. If one run fails the check, nothing is sent: that run is dropped, and the
+//! request is built and signed again.
+//!
+//! If the response has an invalid `failed` list, the whole batch is retried. Otherwise a receiver that lists task ids
+//! by mistake would lose its failures silently.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;

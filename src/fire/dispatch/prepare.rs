@@ -2,6 +2,15 @@
 //!
 //! One blocking thread serves all groups. If a burst exceeds the memory budget, prefetching continues as sent runs free
 //! up space.
+//!
+//! The prefetched rows are cached inside the group's store, and every commit drops those of the tasks that it writes.
+//! So no change of a task, credential, key or leader needs code to invalidate the cache.
+//!
+//! Rejected:
+//!
+//! - Keeping decoded tasks or rendered requests: they need several times the memory of the rows, and each thing that
+//!   shapes a request would have to discard them.
+//! - Opening every connection early: a server with a thread for each would be blocked for seconds.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -12,6 +12,15 @@
 //!
 //! For example, 1,000 orders wait, and a probe succeeds. The sweep delivers 950, and moves the frontier past the other
 //! 50. From then on those cost one probe in each round, however many new orders succeed.
+//!
+//! The failures after a sweep's last success may be a new outage, so the frontier moves back to where they began. Good
+//! runs can still end up among the suspects, so the credit that is left after a recovery pays for a sweep of the
+//! earlier suspects. Otherwise they wait for a probe, or for the end of their backoff.
+//!
+//! The frontier is in memory. A node that gains a group forgets it, which costs each suspect one more sweep.
+//!
+//! A run that fails during a sweep usually gets one more attempt after ten seconds, because a receiver that has just
+//! started drops some requests.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

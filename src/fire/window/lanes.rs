@@ -2,6 +2,15 @@
 //!
 //! A lane may hold only the first part of its entries. The rest is in the index, from the lane's mark on, and is read when the
 //! part in memory is empty. So a long backlog of one target leaves room for the others (doc/design/isolation.md#shares-of-callbacks).
+//!
+//! A lane is identified by a 128-bit digest, so nobody can craft a target that shares another's lane.
+//!
+//! Lanes themselves use memory, so each namespace has a share of them. When a window has too many, it reads each
+//! lane's namespace from one of its tasks, and a namespace beyond its share keeps only the lanes that are due first.
+//! The rest stay in the index, and are read as they become due. The window thus moves past a burst in advance, however
+//! many flows it has.
+//!
+//! A namespace with over about 200 waiting flows per group may see its other flows run late.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,16 @@
 //! The first connection shows whether the target is reachable. An idle connection blocks a single-worker server, so
 //! connections are held open only to targets known to serve several at once. For other targets, handshakes are timed to
 //! finish at the due time.
+//!
+//! A node holds idle connections only to a server that has shown keep-alive. Concurrent responses are not enough: a
+//! server with four workers gives those too, and four idle connections would block it. An HTTPS target that gets only
+//! single runs proves itself by completing a second handshake while the trial connection is open.
+//!
+//! A node that has stopped reusing connections to a target resumes later. Otherwise one restart of a receiver would
+//! cost a handshake for every later request.
+//!
+//! The slow-start limit keeps room for connections that were opened in advance. Otherwise, if their handshakes end
+//! just after the due time, later attempts would take their places and shrink the first wave.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,6 +3,16 @@
 //!
 //! The attempt that holds the connection does its I/O, with no background task. A request is therefore written in the
 //! same poll as its pre-send check, and a response wakes only that attempt.
+//!
+//! xcron writes the request's bytes itself, and httparse reads the response's head and chunk sizes. Our code decides
+//! only where a response ends, and closes the connection in any doubt. The client keeps only the headers that xcron
+//! reads (`deliver/answer.rs::READ_HEADERS`). One response may take 512 KiB on the wire.
+//!
+//! reqwest serves OAuth, chat channels, the watchdog and S3. Through a proxy, the first three use our client too,
+//! because reqwest would give the proxy a host name instead of the address that the node has checked.
+//!
+//! Proxies get `CONNECT` even for plain HTTP. The pre-send check then comes after the connection to the receiver is
+//! made, and a proxy's response cannot pass for the receiver's.
 
 use std::future::poll_fn;
 use std::io;

@@ -1,5 +1,9 @@
 //! Detects key files that contain publicly known lines. Each line of a key file is a separate key, so the `BEGIN` line
 //! of a PEM file would grant full access, however secret the other lines are.
+//!
+//! A key file has one key on each line, so that an old and a new key can coexist during a rotation. An existing
+//! cluster only warns of such a file, because it must still restart and be restorable until its operator has rotated
+//! the key.
 
 /// The error message when a new cluster or backup is given a key file for which [`has_public_key`] is true.
 pub const PEM_REFUSAL: &str = "a PEM or SSH key file cannot be used: each line counts as a key, and lines such as BEGIN are public. \

@@ -1,6 +1,15 @@
 //! Keeps a node that joined with an empty disk from passing `/readyz?scope=node` until all dead nodes have been
 //! replaced as Raft voters. A rolling replacement of machines stops the next machine as soon as this one is ready,
 //! which could otherwise cost a Raft group its majority. See doc/design/membership.md#names-and-readiness.
+//!
+//! The node waits while a voter does not respond and a live node could take its place:
+//!
+//! - Any live node counts, because a 0.2.0 leader may give the new node the vote of a live node instead of the dead
+//!   one's.
+//! - The wait survives a restart, but never starts again once it has ended. Otherwise one death would make every node
+//!   unready.
+//! - Readiness needs contact with a majority of the members only while some group has no leader, so the first of two
+//!   nodes stays ready without the second.
 
 use std::time::Duration;
 

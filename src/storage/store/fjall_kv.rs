@@ -2,6 +2,39 @@
 //!
 //! fjall keeps and merges the sorted files: one keyspace for each table. Its journal and its memtables are not used, because the Raft
 //! log has every commit already. A commit goes to a memtable of our own. See doc/design/storage.md#the-store.
+//!
+//! A memtable has one small B-tree for each group, or for each 16 shards, so that a lookup visits few nodes.
+//!
+//! **Sealing.** A memtable is sealed, and queued for a flush, when it reaches its share of the memory budget, or when
+//! a sync or a consistent view needs that. Commits wait once there are three memtables. A memtable that grows slowly
+//! is sealed at a quarter of its size, but not below 64 MiB, which keeps the replay after a crash short. A burst of
+//! runs does not count as slow growth although it mostly replaces rows, because a flush would delay its callbacks.
+//!
+//! **Flushing.** The rows of a sealed memtable go into one checksummed `checkpoint` file and, from 8 MiB, into a new
+//! sorted file for each table. fjall ingests one table at a time, so the checkpoint is what keeps the tables
+//! consistent across a crash. The checkpoint is written and freed in steps of 2 MiB, because the log's syncs wait
+//! behind each step. On Linux, flushes and merges run at a lower priority, so that callbacks and creates come first on
+//! a busy node.
+//!
+//! **Files.** All levels are compressed with LZ4. Merged files have partitioned filters and indexes, so that a cache
+//! miss reads only kilobytes. fjall fixes both options when a data directory is created. A directory from an older
+//! release has them only from the third level on, until the node is replaced. The file format is that of 0.1.0. An
+//! orderly stop flushes everything, which a downgrade needs.
+//!
+//! **Reading.** Readers hold their own list of files, and take none of fjall's locks. A verification or a snapshot
+//! holds only the files of its group, because a held file stays on disk after a merge.
+//!
+//! On an idle node, fjall keeps the tombstones of deleted rows indefinitely, and scans must step over them. So a table
+//! is rewritten once tombstones make up a sixth of its rows, and a scan on the async runtime yields after 4,096 dead
+//! rows.
+//!
+//! fjall fails permanently after one failed write, even in the background. The node checks for that every second, and
+//! stops.
+//!
+//! Rejected:
+//!
+//! - One keyspace for all tables needs an irreversible conversion of every data directory.
+//! - A small first level causes high write amplification.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;

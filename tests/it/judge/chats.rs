@@ -3,6 +3,20 @@
 //!
 //! A seed draws a working day of one team (`chats/script.rs`). The teams of a node share the operator's chat and the
 //! node's crashes. `chats/law.rs` compares the receivers' records (`chats/work.rs`) with the text of the messages.
+//!
+//! `judge::chats` compares the text of the messages with the receivers' records, every five minutes of the test clock:
+//!
+//! - The operator hears of a team without a working chat. No team hears of another.
+//! - Each all-clear was true when it was written, and none is missing. A cause that keeps coming and going is not
+//!   called over.
+//! - A team gets at most three messages for each outage, plus reminders. Flapping counts as three outages.
+//!
+//! Chats are rate-limited in real time, so even one seed takes about three minutes. Up to 1,024 seeds run
+//! concurrently. For each kind of fault, the test prints the shortest history that has it.
+//!
+//! The test clock has one node, so a kill and a restart stand in for a failover. A preloaded library keeps the node's
+//! data, which needs Linux. The 64 teams of a node share the operator's chat, so a message about one team can hide
+//! silence about another, and that chat's messages are not counted.
 
 mod law;
 mod message;

@@ -21,6 +21,20 @@
 //!
 //! For example, a shop is down for a day. Its chat hears of it with the first overdue order, after 1, 4 and 16 hours,
 //! and five minutes after the last order is released.
+//!
+//! A notice is an ordinary message, so it shares a channel's retries and rate limits. While one is undelivered, no
+//! review runs, and events wait in the mailbox.
+//!
+//! The report cannot tell an outage from a few stuck runs, because both leave unfinished work. So a review also asks
+//! the nodes when a run last succeeded at each affected target. A node records that in memory, and only for targets
+//! that it was asked about. If a target gets no other runs, the first reminder without a new failure calls the
+//! incident stuck, so that the next failure is news.
+//!
+//! The rule that covers the cluster gets no events from other namespaces. It follows their work from the report alone,
+//! so it misses skipped runs there, and failures that close between two reviews.
+//!
+//! A node reads the report at most twice for all its mailboxes: once as an operator sees it, and once as teams do. A
+//! log has at most 65 entries and two digests.
 
 use std::mem::take;
 

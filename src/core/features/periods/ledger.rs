@@ -1,6 +1,19 @@
 //! The ledger, which records the state of each period of a task. `features/periods.rs` describes the states.
 //!
 //! These types are stored, so their encoding is frozen. Times are in milliseconds since the Unix epoch.
+//!
+//! Each run rewrites the whole state, so the ledger must stay small.
+//!
+//! - Each period takes two bits. Ten years of days need 914 bytes whatever the pattern of failures, which a list of
+//!   ranges could not promise.
+//! - Only unfinished periods have full entries, up to a limit.
+//! - Waiting periods are stored as ranges (`periods/ledger/ranges.rs`). A run unpacks only the oldest, and other code
+//!   sees a map with an entry for each period.
+//! - Details of closed periods are in a ring of separate rows.
+//! - The task's open failures are not stored, but derived from the ledger when the state is read.
+//!
+//! A ledger of release 0.3.0 keeps its bytes and its behaviour, so that old logs replay exactly. Once no 0.3.0 node is
+//! left, each group writes a marker, and the next operation on the task upgrades its ledger.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

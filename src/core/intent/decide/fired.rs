@@ -2,6 +2,13 @@
 //!
 //! The result, or verdict, is `yes`, `no` or `maybe`. Clients rely on `no` meaning that nothing was sent. The verdict
 //! is therefore `maybe` whenever the stored state and the leader's memory cannot rule out a send.
+//!
+//! The latest time of an earlier leader is taken as the highest time that this process has trusted, or has seen its
+//! peers trust, plus 2 s for clock skew. At startup it is the saved trusted time plus the 10 s between two saves.
+//! Setting the clock back does not lower it.
+//!
+//! A refused delete removes its delete barrier immediately. An attempt that met the barrier is tried again within 500
+//! ms.
 
 use crate::apply::View;
 use crate::reason::Reason;

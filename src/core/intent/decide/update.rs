@@ -1,5 +1,22 @@
 //! Decides a `PUT` or a `PATCH` of a task that exists: whether anything changes, and which due time comes next
 //! (doc/design/tasks.md#edits). Called by `with_task.rs`.
+//!
+//! A finished task refuses an edit that keeps its schedule, because the client may expect a callback. If it has failed
+//! runs, it accepts the content and stays finished, so that its URL can be fixed. So does a task that is written back,
+//! whose client expects no callback. A bulk update writes each task back on the condition of its revision, so it needs
+//! no operation of its own in the log.
+//!
+//! A due time that is in both schedules is one run. An attempt in flight knows only the old schedule, so the edit
+//! stores the next due time according to the new one. A run that was claimed for at-most-once delivery is never
+//! resent, whatever the task has become since.
+//!
+//! Rejected:
+//!
+//! - Merging `schedule` in a `PATCH`: its kinds exclude each other, so switching would need explicit nulls.
+//! - Taking every body with `delivery` for one that was read: a fresh definition can have that field too, and its
+//!   countdown would silently stop restarting.
+//! - Cancelling manual runs when the schedule changes: their due times are in no schedule, so even excluding a day
+//!   next year would end them.
 
 use crate::apply::View;
 use crate::form::read;

@@ -1,4 +1,33 @@
 //! The measurements from which the limiter adjusts a target's load limit, collected in rounds.
+//!
+//! The limit changes after each *round*, which lasts until as many requests have ended as were in flight. The round's
+//! quickest response under full load shows whether there is a queue: a queue delays every request, whereas an uneven
+//! handler delays only some. It takes three such responses in a row to show one, because a single slow request proves
+//! nothing.
+//!
+//! What the round shows decides the next limit:
+//!
+//! - No queue: The number of requests that the target finishes in a third of the timeout, and at least 50% more than
+//!   before.
+//! - No queue, and all responses together within an eighth of the timeout: The number that it finishes in four fifths
+//!   of the timeout.
+//! - A queue: The number that it finishes in a quarter of the timeout, and at least a sixteenth more than before.
+//! - A queue, and no response within a third of the timeout: Half or less. If that shortens nothing, the handler
+//!   itself is slow, and the limit rises again.
+//! - Timeouts for more than an eighth of the requests: Half of those that were answered, but not below the first
+//!   limit.
+//!
+//! The first limit is 32, divided among the nodes. It grows at most eightfold in a round. A target that has queued
+//! starts its next burst from 32 at most, because the node that finished last had the target to itself. After ten idle
+//! seconds, a lower limit returns to 32.
+//!
+//! Rejected:
+//!
+//! - Limiting only new connections: a proxy accepts them all, and a lost packet looks like a full listen queue.
+//! - A first wave of 200: four workers that take 250 ms would need 12.5 s, and nothing tells them from a large service
+//!   in advance.
+//! - Raising the limit after silence: one worker with a slow handler then gets requests that time out, and runs them
+//!   twice.
 
 use std::time::Duration;
 

@@ -2,6 +2,34 @@
 //!
 //! Owns the order in which a name is tried, which is that of glibc. It has no cache. `system/conf.rs` parses the files,
 //! and `system/servers.rs` talks to the name servers.
+//!
+//! Lookups follow these rules:
+//!
+//! - A and AAAA are queried together. Servers are tried in file order, because often only the first knows internal
+//!   names.
+//! - Attempts share one lookup per name, and release their permit after waiting 0.3 s.
+//! - Namespaces share lookups and cache space evenly.
+//! - An expired address is served stale (RFC 8767), unless the name no longer exists. A failed connection triggers a
+//!   new lookup.
+//!
+//! Configuration is parsed as in glibc, including `search`, `ndots`, `no-tld-query`, `no-aaaa` and `use-vc`. The
+//! differences are deliberate:
+//!
+//! - `timeout`, `attempts`, `rotate`, `sortlist` and `gai.conf` are ignored. IPv4 comes first.
+//! - While no server responds for one search form, no other is tried: it could be another host.
+//! - `localhost` and its subdomains are this machine (RFC 6761).
+//!
+//! Cost: `nsswitch.conf`, `host.conf` and `HOSTALIASES` are not read. If a namespace has more waiting names than
+//! permits, a name slower than 0.3 s may fail with `dns`.
+//!
+//! Rejected:
+//!
+//! - `getaddrinfo`, even on a dedicated pool: each dead name blocks a thread. Only macOS uses it, because
+//!   `resolv.conf` there omits the name servers of VPNs.
+//! - `hickory-resolver`: its client waits for both address families, drops late replies, and opens up to six sockets
+//!   per name. Its cache serves no stale addresses.
+//! - The parsers of `hickory-resolver` and `resolv-conf`: they accept different lines than glibc.
+//! - A queue for runs awaiting a name: polling every 0.5 s costs one read and no new mechanism.
 
 use std::collections::HashMap;
 use std::fs::Metadata;

@@ -1,5 +1,20 @@
 // Keeps the writes to each task in the order of the calls: a write is sent only after the earlier ones have ended.
 // Concurrent requests can otherwise overtake each other, so that a delete finds nothing and the task is then created.
+//
+// Ordering is separate from batching (`order.ts`, `_order.py`), so that it does not depend on load, timeouts or a
+// custom transport.
+//
+// - Sending a write whose attempts have run out while it waited would break the order exactly when a node is slow.
+// - A handler that writes to its own task cannot deadlock with an earlier write. Only a delete waits for a callback
+//   in flight, and for at most 500 ms. If that callback's handler is waiting behind the delete, the delete's verdict
+//   is `maybe`.
+// - Ordering limits a task to one write per round trip, which a debounce can exceed. Consecutive identical touches,
+//   runs and restarts are therefore sent concurrently: their order makes no difference to the task.
+// - Edge runtimes are unordered by default. They cancel an incoming request's I/O when it ends, so a write could wait
+//   for a promise that never settles.
+// - Turning shared requests off also turns ordering off, for programs that need fully independent calls.
+// - Java and Rust need no ordering. Java's calls block, and Rust's futures do nothing until they are polled, so
+//   concurrent calls have no order to keep.
 
 /** The last write that was started for a task. */
 interface LastWrite {
