@@ -12,7 +12,7 @@ from pathlib import Path
 PROGRAM, API, DOC_FOLDER = sys.argv[1:]
 
 
-def first_block(language: str, page: str = "api/calendars.md") -> str:
+def first_block(language: str, page: str = "guides/calendars.md") -> str:
     text = Path(DOC_FOLDER, page).read_text(encoding="utf-8")
     return text.split(f"```{language}\n")[1].split("```")[0]
 

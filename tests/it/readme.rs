@@ -1,4 +1,4 @@
-//! Runs the commands of README.md, the guides and doc/troubleshooting.md against fresh nodes, and compares the output.
+//! Runs the commands of README.md and the guides against fresh nodes, and compares the output.
 
 mod pages;
 
@@ -15,6 +15,18 @@ use crate::test_clock;
 const README_API: &str = "http://127.0.0.1:8000";
 /// Matches any text, such as a request id or a time.
 const ANYTHING: &str = "...";
+/// The guides that have a page of the same name in `doc/zh`.
+const TRANSLATED_GUIDES: [&str; 9] = [
+    "alerts",
+    "calendars",
+    "clearing",
+    "failures",
+    "long-jobs",
+    "orders",
+    "prices",
+    "rate-limits",
+    "receivers",
+];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_readme_shows_the_real_output() {
@@ -38,7 +50,7 @@ async fn the_readme_shows_the_real_output() {
 /// Runs against three nodes. Lists can lag writes, so reads are repeated until they match.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_troubleshooting_page_shows_the_real_output() {
-    let steps = transcript(include_str!("../../doc/troubleshooting.md"));
+    let steps = transcript(include_str!("../../doc/guides/troubleshooting.md"));
     assert!(steps.len() >= 10, "the page has a transcript: {steps:?}");
     follow(steps).await;
 }
@@ -48,13 +60,13 @@ async fn the_guides_show_the_real_output() {
     let of = |folder: &str| {
         let read = |name| std::fs::read_to_string(format!("{}/doc/{folder}/{name}.md", env!("CARGO_MANIFEST_DIR")));
         transcript(
-            &["clearing", "prices", "orders"]
+            &["clearing", "prices", "orders", "alerts"]
                 .map(|name| read(name).expect("a guide"))
                 .concat(),
         )
     };
     assert_eq!(of("guides"), of("zh"));
-    let migration = transcript(include_str!("../../doc/guides/migrate.md"));
+    let migration = transcript(include_str!("../../doc/guides/migrate/README.md"));
     follow([of("guides"), migration].concat()).await;
 }
 
@@ -62,18 +74,43 @@ async fn the_guides_show_the_real_output() {
 fn chinese_examples_are_quoted_from_the_english_pages() {
     let read = |path: &str| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect("a page");
 
-    for (translation, original) in [
-        ("doc/zh/alerts.md", "doc/alerts.md"),
-        ("doc/zh/calendars.md", "doc/api/calendars.md"),
-        ("doc/zh/migrate.md", "doc/guides/migrate.md"),
-        ("doc/zh/spring.md", "src/sdk/java/README.md"),
-    ] {
-        let chinese = read(translation);
-        let english = read(original);
+    let assert_quoted = |name: &str, english: &str| {
+        let chinese = read(&format!("doc/zh/{name}.md"));
 
         // Every second part is between fences.
         for block in chinese.split("```").skip(1).step_by(2) {
-            assert!(english.contains(block), "not in {original}:\n{block}");
+            assert!(english.contains(block), "only in doc/zh/{name}.md:\n{block}");
+        }
+    };
+
+    for name in TRANSLATED_GUIDES {
+        assert_quoted(name, &read(&format!("doc/guides/{name}.md")));
+    }
+
+    let migration =
+        ["README", "crontab", "kubernetes", "spring"].map(|name| read(&format!("doc/guides/migrate/{name}.md")));
+    assert_quoted("migrate", &migration.concat());
+    assert_quoted("spring", &read("src/sdk/java/README.md"));
+}
+
+/// The Python SDK's tests run the tutorial's shop. The guides quote paragraphs of it, without their indentation and with
+/// `...` for a handler's body.
+#[test]
+fn the_guides_quote_the_shop_of_the_tutorial() {
+    let unindent = |code: &str| code.lines().map(str::trim_start).collect::<Vec<_>>().join("\n");
+    let tested = unindent(include_str!("../../doc/start/tutorial.md"));
+
+    for page in [
+        include_str!("../../doc/guides/long-jobs.md"),
+        include_str!("../../doc/guides/orders.md"),
+        include_str!("../../doc/guides/receivers.md"),
+    ] {
+        for block in page.split("```python\n").skip(1) {
+            let (code, _) = block.split_once("```").expect("the block ends");
+            for paragraph in unindent(code).split("\n\n") {
+                let quoted = paragraph.trim_end_matches(ANYTHING);
+                assert!(tested.contains(quoted), "not in the tutorial:\n{quoted}");
+            }
         }
     }
 }
@@ -85,8 +122,7 @@ fn python_examples_are_quoted_from_the_sdk_readme() {
     for page in [
         include_str!("../../README.md"),
         include_str!("../../doc/zh/README.md"),
-        include_str!("../../doc/timers.md"),
-        include_str!("../../doc/receivers/README.md"),
+        include_str!("../../doc/reference/timers.md"),
     ] {
         for block in page.split("```python\n").skip(1) {
             let (code, _) = block.split_once("```").expect("the block ends");

@@ -1,11 +1,12 @@
 //! Extracts an operator's commands from the pages of the manual, so that the randomised tests that run them fail if the
 //! manual's advice stops working.
 
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 5] = [
     include_str!("../../../doc/guides/clearing.md"),
     include_str!("../../../doc/guides/orders.md"),
     include_str!("../../../doc/guides/prices.md"),
-    include_str!("../../../doc/api/failures.md"),
+    include_str!("../../../doc/guides/failures.md"),
+    include_str!("../../../doc/guides/alerts.md"),
 ];
 
 /// Splits a command line into its arguments, without the leading `xcron`. Drops `--wait`, because the test clock does
@@ -45,10 +46,12 @@ fn adapt(start: &str, task: &str, period: Option<&str>) -> Vec<String> {
 }
 
 /// Returns the manual's two commands that create an alert channel for the chat at `url`, and an alert rule. The rule
-/// collects events into a digest for only a second, so that the test need not wait long for alerts.
+/// sends events instead of incidents, because the tests judge each event. It collects them into a digest for only a
+/// second, so that the test need not wait long for alerts.
 pub fn set_up_alerts(url: &str) -> [Vec<String>; 2] {
-    let (mut channel, mut rule) = (find("xcron channel set "), find("xcron alert set "));
+    let (mut channel, mut rule) = (find("xcron channel set trial "), find("xcron alert set trial "));
     url.clone_into(channel.iter_mut().find(|word| word.starts_with("http")).expect("a URL"));
+    rule.retain(|word| word != "--incidents");
     rule.push("--digest=1s".to_owned());
     [channel, rule]
 }

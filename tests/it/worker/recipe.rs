@@ -12,7 +12,7 @@ use crate::harness::node::Place;
 use crate::worker::container::has_pid_namespaces;
 use crate::worker::fixture::{AS_PROCESS_1, Worker};
 
-const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/doc/guides/migrate.md");
+const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/doc/guides/migrate/kubernetes.md");
 const DATABASE_URL: &str = "postgres://shop:hunter2@db/shop";
 /// Creates what the recipe takes for granted: host names, the chart's certificate, and the job's program.
 const SURROUNDINGS: &str = r#"
@@ -84,7 +84,7 @@ async fn the_container_recipe_runs_as_written() {
     }
 
     let guide = fs::read_to_string(GUIDE).expect("readable");
-    let recipe = between(&guide, "\n## Kubernetes CronJobs", "\n## ")[0];
+    let recipe = guide.as_str();
     run_as_operator(SURROUNDINGS);
     fs::write("/srv/jobs.toml", between(recipe, "```toml\n", "```")[0]).expect("writable");
 

@@ -1,4 +1,4 @@
-"""Runs the test of doc/tutorial.md on the files that the tutorial gives, and its shop through faults."""
+"""Runs the test of doc/start/tutorial.md on the files that the tutorial gives, and its shop through faults."""
 
 import os
 import re
@@ -15,7 +15,9 @@ import xcron
 
 HERE = Path(__file__).parent
 TUTORIAL = next(
-    path for path in [HERE.parent / "tutorial.md", *(up / "doc/tutorial.md" for up in HERE.parents)] if path.exists()
+    path
+    for path in [HERE.parent / "tutorial.md", *(up / "doc/start/tutorial.md" for up in HERE.parents)]
+    if path.exists()
 )
 FILES = dict(re.findall(r"```\w+\n# (\S+)\n(.*?)```", TUTORIAL.read_text(), re.DOTALL))
 
