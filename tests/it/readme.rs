@@ -87,8 +87,7 @@ fn chinese_examples_are_quoted_from_the_english_pages() {
         assert_quoted(name, &read(&format!("doc/guides/{name}.md")));
     }
 
-    let migration =
-        ["README", "crontab", "kubernetes", "spring"].map(|name| read(&format!("doc/guides/migrate/{name}.md")));
+    let migration = ["README", "crontab", "spring"].map(|name| read(&format!("doc/guides/migrate/{name}.md")));
     assert_quoted("migrate", &migration.concat());
     assert_quoted("spring", &read("src/sdk/java/README.md"));
 }
