@@ -31,24 +31,32 @@ timeout 600 go list -C "$apps" -deps -test "${programs[@]}" ./drivers >/dev/null
 go build -C "$apps" -o "$target/sdk-go/" "${programs[@]}"
 [ -z "${BUILD_ONLY:-}" ] || exit 0
 
-# Usage: install_shop FOLDER README CHECKOUT. Installs the README's shop in a new folder, with the SDK of that checkout.
-# The README's first shell block does that. Each of the shop's files begins with a comment that has its name.
+# Usage: install_shop FOLDER SDK CHECKOUT. Installs the shop of the folder SDK in a new folder, with the SDK of that checkout.
+# The shell blocks of the README's section "Install" do that.
 install_shop() (
     mkdir -p "$1"
     cd "$1"
-    CHECKOUT=$3 sh -ec "$(sed -n '/^```sh$/,${/^```$/q;/^```/!p;}' "$2")"
-    awk '/^```/ { file = "" } file { print >file } /^(\/\/|#) [a-z_]+\.(go|yaml)$/ { file = $2 }' "$2"
+    unset GOWORK
+    CHECKOUT=$3 sh -ec "$(awk '/^## / { section = $2 } /^```/ { inside = !inside; next } inside && section == "Install"' "$2/README.md")"
+    if [ -d "$2/_example" ]; then
+        cp "$2"/_example/* .
+    else
+        # Release 0.5.0 has the shop in its README, where each file begins with a comment that has its name.
+        awk '/^```/ { file = "" } file { print >file } /^(\/\/|#) [a-z_]+\.(go|yaml)$/ { file = $2 }' "$2/README.md"
+    fi
+    [ -f shop_test.go ] || { echo "the shop of $2 has no test" >&2 && exit 1; }
     timeout 600 go mod tidy
 )
 
 shop=$target/sdk-go/readme
 rm -rf "$shop" "$target/sdk-go/releases"
-install_shop "$shop" "$sdk/README.md" "$PWD"
+install_shop "$shop" "$sdk" "$PWD"
+GOWORK=$shop/go.work timeout 600 go -C "$shop" mod verify
 
-unformatted=$(gofmt -l "$sdk" "$apps" "$benchmark" "$shop"/*.go)
+unformatted=$(gofmt -l "$sdk" "$apps" "$benchmark")
 [ -z "$unformatted" ] || { echo "run gofmt -w on: $unformatted" >&2 && exit 1; }
 go vet -C "$apps" xcron/... "${programs[@]}" ./shop ./drivers
-go vet -C "$shop" .
+GOWORK=$shop/go.work go vet -C "$shop" .
 [ "$mode" != full ] || go vet -C "$benchmark" ./...
 
 go test -C "$sdk" -vet=off -count=1 ./...
@@ -62,8 +70,8 @@ for archive in tests/releases/${ONLY_RELEASE:-*}/sdks.tar.gz; do
     # Releases before 0.5.0 have no Go SDK.
     [ -d "$release/src/sdk/go" ] || continue
 
-    install_shop "$release/with-todays-sdk" "$release/src/sdk/go/README.md" "$PWD"
-    install_shop "$release/with-own-sdk" "$release/src/sdk/go/README.md" "$release"
+    install_shop "$release/with-todays-sdk" "$release/src/sdk/go" "$PWD"
+    install_shop "$release/with-own-sdk" "$release/src/sdk/go" "$release"
     go vet -C "$release/with-todays-sdk" .
     shops+=("$release/with-todays-sdk" "$release/with-own-sdk")
 done

@@ -58,7 +58,10 @@ func (a *App[Tx]) hasTimers() bool {
 // HandleTimer registers the handler for the timers of T's kind. It panics if that kind is empty or taken.
 //
 // The handler's writes through tx commit exactly once. It must neither commit nor roll back. After an error or a panic,
-// its writes are rolled back, and xcron retries the timer. The context ends only if [Receiver.Stop] runs out of time.
+// its writes are rolled back, and xcron retries the timer until it succeeds. The first line of the error appears in
+// xcron's history and alerts, so keep secrets out of it.
+//
+// The context ends only if [Receiver.Stop] runs out of time. Give queries and requests a limit with [context.WithTimeout].
 func HandleTimer[Tx any, T TimerArgs](app *App[Tx], handler func(ctx context.Context, tx Tx, timer *Timer[T]) error) {
 	var zero T
 	if zero.Kind() == "" {

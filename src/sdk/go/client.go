@@ -34,6 +34,13 @@ type ClientConfig struct {
 }
 
 // Client calls xcron's API, with retries and failover between the nodes.
+//
+// CreateTask, PutTask, GetTask, DeleteTask and Batch try every node, and then retry four times. Check their errors in
+// this order:
+//
+//   - [ErrUnknownOutcome]: the write may have been applied. Repeat it with the same task id or [IdempotencyKey].
+//   - [ErrNotFound]: xcron has no such task.
+//   - [*APIError]: the request was refused. Its Code names the problem, which the manual's api/problems.md explains.
 type Client struct {
 	config  ClientConfig
 	retries int
@@ -149,6 +156,7 @@ func withHeader(name, value string) RequestOption {
 }
 
 // Do calls any JSON route of the API. It encodes body and decodes the response into result, unless they are nil.
+// Send durations as [Duration].
 // A write is not retried once a node may have applied it, because not every route is safe to repeat.
 func (c *Client) Do(ctx context.Context, method, path string, body, result any, options ...RequestOption) error {
 	return c.send(ctx, &call{method: method, path: path, body: body, result: result}, options...)

@@ -46,6 +46,9 @@ type Rows interface {
 }
 
 // NewSQLDriver returns the driver for database/sql.
+//
+// In SQLite, set a busy timeout. A timer's handler there gets a guarded transaction, which stops its statements if
+// SQLite rolls back by itself. [sql.Tx.Stmt] fails in that transaction, so use [sql.Tx.Prepare].
 func NewSQLDriver(db *sql.DB, dialect Dialect) Driver[*sql.Tx] {
 	return sqlDriver{db: db, dialect: dialect}
 }

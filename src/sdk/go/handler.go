@@ -11,6 +11,7 @@ import (
 )
 
 // Handler does the work of a run. An error or a panic fails the run.
+// As always in Go, a panic in a goroutine that the handler starts ends the process.
 //
 // The context outlives the HTTP request. It ends when a long job is cancelled, or when [Receiver.Stop] runs out of time.
 // The run then fails even if the handler returns nil, because the handler may have stopped early.

@@ -17,7 +17,7 @@ const testIDPrefix = "7e577e577e577e57"
 // Run is one run of a task, as its handler sees it. A Run that you construct in a unit test sends no reports.
 // Outside a batch, the signature covers only ID and Body.
 type Run struct {
-	// ID is the same on every attempt.
+	// ID is the same on every attempt, as are Due and Period.
 	ID        string
 	Namespace string
 	Task      string

@@ -11,6 +11,7 @@ import (
 )
 
 // New returns a driver whose transactions are [gorm.DB] values from Transaction or Begin.
+// In a timer's handler, use tx.WithContext(ctx).
 func New(db *gorm.DB) xcron.Driver[*gorm.DB] {
 	return driver{db: db}
 }

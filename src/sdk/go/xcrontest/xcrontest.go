@@ -143,7 +143,7 @@ func (n *Node) Secret(name string) string {
 	return strings.Join(response.Secrets, " ")
 }
 
-// Now returns the node's time.
+// Now returns the node's time. Compute the times for [xcron.At] from it, because your process keeps real time.
 func (n *Node) Now() time.Time {
 	n.t.Helper()
 

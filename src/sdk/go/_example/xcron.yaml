@@ -1,0 +1,10 @@
+tasks:
+  - id: clearing
+    schedule: {cron: 0 1 * * *, timezone: Asia/Shanghai}
+    period: {unit: day, offset: -1}
+    retry: persistent
+    overdue_after: 15m
+    callback:
+      url: ${APP_URL}/xcron/clearing
+      sign_with: shop
+      completion: {timeout: 2h, heartbeat: 1m, rerun: true}
