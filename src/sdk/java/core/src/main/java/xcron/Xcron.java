@@ -11,7 +11,10 @@ import java.util.Optional;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
 
-/** A client for the API. Threads may share one, and there is nothing to close. */
+/**
+ * A client for the API, which retries and fails over by itself. Threads may share one, and there is nothing to close.
+ * In Spring, define your own bean to pass it an {@link HttpClient} with a proxy or a client certificate.
+ */
 public final class Xcron {
     private final Sender sender;
     private final String namespace;

@@ -7,7 +7,7 @@ import java.lang.annotation.Target;
 
 /**
  * Marks the method that handles the callbacks of tasks whose URL ends in /xcron/NAME, where NAME is this annotation's
- * value. The method may take a {@link xcron.Run}, and the body.
+ * value. The method may take a {@link xcron.Run}, and the body. The runs may also come as batches or long jobs.
  */
 @Target(ElementType.METHOD)
 @Retention(RetentionPolicy.RUNTIME)

@@ -13,15 +13,19 @@ import xcron.Timers;
  * are plain text.
  *
  * @param enabled Whether to declare jobs, run handlers and contact xcron. Turn it off in tests that do not need xcron.
+ *     XcronTimers then only writes its rows. On an unsupported database such as H2 it does nothing, and cancel returns
+ *     false.
  * @param api URLs of the xcron nodes, separated by commas.
  * @param token API token with the scope "write".
- * @param caFile PEM certificates to trust besides the JVM's: a path, or "classpath:ca.pem".
+ * @param caFile PEM certificates to trust besides the JVM's: a path, or "classpath:ca.pem". If a node is not trusted,
+ *     the application keeps running and logs an error every minute, and its timers wait in the database.
  * @param namespace Namespace of the application's tasks.
  * @param url URL at which xcron reaches the application: its load balancer, with any context path.
  * @param signWith Name of the secret that signs the application's callbacks.
  * @param secret Value of the signing secret, which "xcron secret NAME" prints.
- * @param store Where finished runs are remembered, to recognise duplicates. Memory covers only one process.
- * @param createTables Whether to create missing tables at startup.
+ * @param store Where finished runs are remembered, to recognise duplicates. Memory covers only one process, and is
+ *     used if there is no DataSource.
+ * @param createTables Whether to create missing tables at startup. That is safe in several instances at once.
  * @param lease How long the SQL store reserves a run for a process that has stopped renewing its lease.
  * @param grace How long a shutdown waits before it cancels running jobs.
  * @param batchConcurrency How many runs of one batch are handled at once.
@@ -55,9 +59,10 @@ record XcronProperties(
      * @param timeout How long scheduling a timer waits for each xcron node.
      * @param reconcileEvery How often overdue timers are compared with their tasks.
      * @param table Name of the table of timers.
-     * @param concurrency How many timers run at once in all instances together. By default, as many as they admit.
+     * @param concurrency How many timers run at once in all instances together. By default, the limit that was set
+     *     last, or else as many as they admit.
      * @param processConcurrency How many timers run at once in this instance. Keep it at least two below the size of
-     *     the connection pool. By default, the concurrency of the timers' flow, or else 3.
+     *     the connection pool. Jobs do not count. By default, the concurrency of the timers' flow, or else 3.
      */
     record TimerSettings(
             @DefaultValue("500ms") Duration timeout,

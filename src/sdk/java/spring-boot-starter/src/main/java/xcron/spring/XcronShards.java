@@ -12,6 +12,13 @@ import xcron.Database;
  * Describes the shards or tenants behind a routing data source. With this bean, each database has its own timers and
  * callback URL, and an {@link XcronTimer} runs in the database in which it was scheduled.
  *
+ * <ul>
+ * <li>Each database needs both tables, and has its own limits. Jobs and the SQL store use the default database.
+ * <li>The list is read at startup. Deploy a new key to all instances before its database takes orders.
+ * <li>Routing between a primary and its read replicas needs no bean, provided that a read-write transaction reaches
+ * the primary by default.
+ * </ul>
+ *
  * @param <K> the type of the data source's lookup keys
  */
 public final class XcronShards<K> {
