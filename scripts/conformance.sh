@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs tests/conformance on the applications that scripts/check.sh has built.
-# Usage: scripts/conformance.sh PROGRAM [gate | full | drills | upgrade | burst | bench] [STACK-DATABASE | DATABASE]...
+# Usage: scripts/conformance.sh PROGRAM [gate | full | drills | servers | upgrade | burst | bench] [STACK-DATABASE | DATABASE]...
 set -euo pipefail
-XCRON_BIN=$(realpath -e "${1:?usage: scripts/conformance.sh PROGRAM [gate | full | drills | upgrade | burst | bench] [STACK-DATABASE | DATABASE]...}")
+XCRON_BIN=$(realpath -e "${1:?usage: scripts/conformance.sh PROGRAM [gate | full | drills | servers | upgrade | burst | bench] [STACK-DATABASE | DATABASE]...}")
 shift
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -12,7 +12,7 @@ unset XCRON_API XCRON_TOKEN XCRON_NAMESPACE
 
 at_once=$(($(nproc) * 3 / 2)) arguments=(-m pytest -q -p no:cacheprovider --tb=short tests/conformance)
 export CONFORMANCE_MODE=gate
-case ${1:-} in gate | full | drills | upgrade | burst | bench) CONFORMANCE_MODE=$1 && shift ;; esac
+case ${1:-} in gate | full | drills | servers | upgrade | burst | bench) CONFORMANCE_MODE=$1 && shift ;; esac
 case $CONFORMANCE_MODE in
 full) export CONFORMANCE_ORDERS=${CONFORMANCE_ORDERS:-2000} ;;
 drills) export CONFORMANCE_ORDERS=${CONFORMANCE_ORDERS:-500} ;;

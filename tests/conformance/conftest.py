@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from support import eventually
 
+from matrix import tool
 from world import APP, DATABASE, STACK, World
 
 RECEIVER = {"callbacks", "failover", "jobs"}
@@ -14,12 +15,22 @@ RESTARTS = {"fallback", "limits", "moves"}
 DRILLS = {"stuck", "trial"}
 
 
+def server_topics() -> set[str]:
+    """Returns the topics that put a proxy in front of the database."""
+    if DATABASE == "sqlite":
+        return set()
+    has_proxy = DATABASE == "mariadb" or (DATABASE == "postgresql" and tool("pgpool"))
+    return {"silence", "split_reads"} if has_proxy else {"silence"}
+
+
 def topics_of(mode: str) -> set[str]:
     """Returns the topics that `mode` runs on this stack. A topic is a file's name without `test_`."""
     if mode in ("burst", "upgrade"):
         return {mode}
     if not STACK.has_timers:
         return set() if mode == "drills" else RECEIVER
+    if mode == "servers":
+        return server_topics() | {"moves"}
     if mode == "drills" or STACK.drills_only:
         return DRILLS
 
@@ -27,9 +38,9 @@ def topics_of(mode: str) -> set[str]:
     if mode == "full":
         topics |= RESTARTS | DRILLS
     if mode == "full" and STACK.gate == DATABASE:
-        topics.add("upgrade")
+        topics |= server_topics() | {"upgrade"}
     if not STACK.has_old_release:
-        topics -= {"fallback", "upgrade"}
+        topics.discard("fallback")
     if APP == "django":
         # These tests need a database but no application, so they run with one stack only.
         topics.add("python_sql")

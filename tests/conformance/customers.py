@@ -6,7 +6,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Self
 
 import httpx
@@ -21,10 +21,26 @@ LONGEST_MS = 10_000 if DATABASE == "sqlite" else 3000
 class Customers:
     def __init__(self, world):
         self.world, self.placed, self.rolled_back, self.stop = world, set(), set(), threading.Event()
+        # The errors of the requests that were not told to fail.
+        self.errors: list[str] = []
+        self._requests: set[object] = set()
 
     def post(self, path, **order):
-        with suppress(httpx.TransportError):
-            return self.world.post(path, **order).is_success
+        self._requests.add(request := object())
+        try:
+            response = self.world.post(path, **order)
+            error = None if response.is_success else f"{response.status_code} {response.text}"
+        except httpx.TransportError as cause:
+            error = repr(cause)
+        self._requests.remove(request)
+
+        if error and not order["fail"]:
+            self.errors.append(f"{path}: {error}")
+        return error is None
+
+    def wait_for_open_requests(self) -> None:
+        open_requests = self._requests.copy()
+        eventually(lambda: open_requests.isdisjoint(self._requests.copy()))
 
     def shop(self, seed):
         dice = random.Random(seed)

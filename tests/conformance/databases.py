@@ -7,8 +7,10 @@ import shutil
 import signal
 import subprocess
 import tempfile
+from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from support import PATIENCE, eventually, reserved_address
 
@@ -16,11 +18,7 @@ from apps.drivers import connect
 from matrix import tool
 
 MANUAL = (Path(__file__).parents[2] / "doc/timers.md").read_text()
-FINGERPRINT_QUERIES = {
-    "postgresql": "SELECT system_identifier, current_database(), current_schema() FROM pg_control_system()",
-    "mysql": "SELECT @@hostname, @@port, DATABASE()",
-    "sqlite": "SELECT file FROM pragma_database_list WHERE name = 'main'",
-}
+REPLICA_LAG_SECS = 2
 
 
 def digest(text: str) -> str:
@@ -30,6 +28,8 @@ def digest(text: str) -> str:
 class Database:
     def __init__(self, url):
         self.url = url
+        self.port = urlsplit(url).port
+        self.port_query = "SELECT @@port" if url.startswith("mysql") else "SELECT inet_server_port()"
         title = "MySQL" if url.startswith("mysql") else "PostgreSQL"
         block = re.search(rf"```sql\n-- {title}[^\n]*\n(.*?);\n```", MANUAL, re.DOTALL)[1]
         self.schema = [" ".join(statement.split()) for statement in block.split(";")]
@@ -53,9 +53,11 @@ class Database:
         rows = self(f"SELECT token, arms FROM xcron_timers WHERE id = '{name}'")
         return "timer-{}-{}".format(*rows[0]) if rows else None
 
-    def fingerprint(self) -> str:
-        (values,) = self(FINGERPRINT_QUERIES[self.url.partition(":")[0]])
-        return digest("\n".join([*map(str, values), "xcron_timers"]))
+    def at_port(self, port: int) -> "Database":
+        return Database(self.url.replace(f":{self.port}/", f":{port}/"))
+
+    def has_stamp(self, stamp: str) -> bool:
+        return bool(self(f"SELECT id FROM xcron_runs WHERE id = 'xcron-database-{stamp}'"))
 
     def create_tables(self) -> None:
         for statement in [*self.schema, "CREATE TABLE effects (name VARCHAR(255), what VARCHAR(16))"]:
@@ -80,7 +82,8 @@ class Database:
 
 
 @contextmanager
-def serve(kind):
+def serve(kind, primary=None, has_replica=False):
+    """Starts a server with empty tables, or one that `serve_replica` makes a replica of `primary`."""
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory())
         address = stack.enter_context(reserved_address())
@@ -101,16 +104,44 @@ def serve(kind):
             database = Database(f"sqlite:///{data}")
             database("PRAGMA journal_mode = WAL")
         elif kind == "postgresql":
-            subprocess.run([tool("initdb"), "-NU", "root", "-A", "trust", "-E", "UTF8", data], check=True, **options)
+            prepare = [tool("initdb"), "-NU", "root", "-A", "trust", "-E", "UTF8", data]
+            if primary:
+                prepare = [tool("pg_basebackup"), "-NR", "--checkpoint=fast", "-d", primary.url, "-D", data]
+            subprocess.run(prepare, check=True, **options)
             command = [tool("postgres"), "-D", data, "-h", "127.0.0.1", "-p", port, "-k", folder, "-N", "300"]
+            command.append(f"--recovery_min_apply_delay={REPLICA_LAG_SECS}s")
             database = start(f"postgresql://root@{address}/postgres", signal.SIGQUIT, *command)
         else:
             command = [tool(f"{kind}d"), "--no-defaults", f"--datadir={data}", f"--socket={folder}/socket"]
             prepare = [*command, "--initialize-insecure"] if kind == "mysql" else ["mkdir", data]
             subprocess.run(prepare, check=True, **options)
             command += ["--bind-address=127.0.0.1", f"--port={port}"]
-            command.append("--mysqlx=off" if kind == "mysql" else "--skip-grant-tables")
+            if kind == "mysql":
+                command.append("--mysqlx=off")
+            else:
+                command += ["--skip-grant-tables", f"--server-id={port}"]
+            if has_replica:
+                command.append("--log-bin=log")
             start(f"mysql://root@{address}/", signal.SIGKILL, *command)("CREATE DATABASE shop CHARACTER SET utf8mb4")
             database = Database(f"mysql://root@{address}/shop")
-        database.create_tables()
+
+        if not (primary and kind == "postgresql"):
+            database.create_tables()
         yield database
+
+
+@contextmanager
+def serve_replica(kind: str, primary: Database) -> Iterator[Database]:
+    """Starts a lagging replica of a PostgreSQL or MariaDB server whose tables are still empty."""
+    with serve(kind, primary) as replica:
+        if kind == "mariadb":
+            ((log, position, *_),) = primary("SHOW MASTER STATUS")
+            replica(
+                f"CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {primary.port}, MASTER_USER = 'root', "
+                f"MASTER_LOG_FILE = '{log}', MASTER_LOG_POS = {position}, MASTER_DELAY = {REPLICA_LAG_SECS}"
+            )
+            replica("START SLAVE")
+
+        primary("INSERT INTO effects VALUES ('replica', 'follows')")
+        eventually(lambda: replica.effects("replica"))
+        yield replica

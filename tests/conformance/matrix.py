@@ -46,7 +46,7 @@ def has_server(database: str) -> bool:
 
 
 def databases_of(stack: Stack, mode: str) -> list[str]:
-    if mode == "upgrade" and not (stack.has_timers and stack.has_old_release):
+    if mode == "upgrade" and not stack.has_timers:
         return []
     if mode in ("gate", "upgrade"):
         return [stack.gate] if stack.gate else []
@@ -77,6 +77,8 @@ def main(mode: str, *chosen: str) -> None:
             print(f"NOT RUN: the conformance of {pair} needs {STACKS[name].built}, which scripts/check.sh builds")
         else:
             print(pair)
+            if mode in ("full", "servers") and database == "postgresql" and not tool("pgpool"):
+                print(f"NOT RUN: the test of {pair} behind a splitting proxy needs pgpool on the PATH")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Builds this suite's applications as they were in release 0.4.0, on the SDKs of that release.
+"""Builds this suite's applications on the SDKs of a release. For 0.4.0, they are the applications of that time.
 
 The frameworks and drivers are those that the SDKs' scripts have installed, so no download is needed.
 """
@@ -10,21 +10,30 @@ import tarfile
 from pathlib import Path
 
 from matrix import TARGET
-from world import APP, Build
+from world import APP, APPS, Build
 
 TESTS = Path(__file__).parents[1]
-ARCHIVES = [TESTS / "releases/3fa4523/sdks.tar.gz", TESTS / "conformance/apps-0.4.0.tar.gz"]
+SDKS = {"0.4.0": "3fa4523", "0.5.0": "4d078a7"}
 
 
-def build_old_release(folder: Path) -> Build:
-    for path in ARCHIVES:
-        with tarfile.open(path) as archive:
-            archive.extractall(folder)
+def extract(path: Path, folder: Path) -> None:
+    with tarfile.open(path) as archive:
+        archive.extractall(folder)
+
+
+def build_old_release(folder: Path, release: str) -> Build:
+    extract(TESTS / "releases" / SDKS[release] / "sdks.tar.gz", folder)
+    if release == "0.4.0":
+        extract(TESTS / "conformance/apps-0.4.0.tar.gz", folder)
+    else:
+        shutil.copytree(APPS, folder / "apps", ignore=shutil.ignore_patterns("target", "test"))
 
     if APP == "typescript":
         compile_typescript(folder)
     elif APP == "java":
         compile_java(folder)
+    elif APP == "pgx":
+        compile_go(folder)
 
     python_path = f"{folder}/src/sdk/python/src:{os.environ['PYTHONPATH']}"
     return Build(apps=folder / "apps", target=folder, env={"PYTHONPATH": python_path})
@@ -41,6 +50,15 @@ def compile_typescript(folder: Path) -> None:
     shutil.copytree(sdk, app / "node_modules/xcron")
 
     subprocess.run([compiler, "--noCheck", "--module", "node16", "--types", "node", "node.cts"], cwd=app, check=True)
+
+
+def compile_go(folder: Path) -> None:
+    module = folder / "apps/go/go.mod"
+    module.write_text(module.read_text().replace("../../../../src/", "../../src/"))
+
+    # With the flags of scripts/sdk-go.sh, the build cache already has the dependencies.
+    command = ["go", "build", "-race", "-buildvcs=false", "-o", f"{folder}/sdk-go/", "./pgx"]
+    subprocess.run(command, cwd=module.parent, env=os.environ | {"GOWORK": "off"}, check=True)
 
 
 def compile_java(folder: Path) -> None:

@@ -1,5 +1,7 @@
 """The task that wakes a timer, and the responses to its callback, as doc/design/timers.md specifies them."""
 
+import re
+import time
 import uuid
 
 import pytest
@@ -10,16 +12,23 @@ from orders import HOUR, armed, callback_body, found_nothing, next_check_ms
 from world import DATABASE, World
 
 NEVER_MS = 253402300799000
-OTHER_DATABASE = "0123456789abcdef"
+DAY_MS = 24 * HOUR
+
+
+def unknown_stamp(age_days: int = 0) -> str:
+    return f"s{int(time.time() * 1000) - age_days * DAY_MS}123456789"
 
 
 @pytest.mark.parametrize("handler", ["release", "price"])
 def test_a_task_names_its_handler_and_database(world: World, name: str, handler: str) -> None:
+    world.reconcile()
     task = world.client.get_task(armed(world, name, handler=handler))
 
+    stamp = task["callback"]["body"]["database"]
     token = task["id"].split("-")[1]
-    body = {"key": name, "token": token, "handler": handler, "database": world.sql.fingerprint()}
+    body = {"key": name, "token": token, "handler": handler, "database": stamp}
     assert (task["flow"], task["callback"]["body"]) == (f"{world.timers_flow}:{handler}", body)
+    assert world.sql.has_stamp(stamp)
 
 
 def test_a_task_has_the_digest_of_its_key_as_a_label(world: World, name: str) -> None:
@@ -38,6 +47,7 @@ def test_retries_are_persistent_by_default(world: World, name: str) -> None:
 
 
 def test_a_replacement_has_the_options_of_the_first_task(world: World, name: str) -> None:
+    world.reconcile()
     first = world.client.get_task(armed(world, name, flow="own", retry="none", overdue_after_ms=120_000))
 
     world.client.delete_task(first["id"])
@@ -47,7 +57,9 @@ def test_a_replacement_has_the_options_of_the_first_task(world: World, name: str
 
     for task in first, world.client.get_task(world.sql.task_of(name)):
         assert (task["flow"], task["retry"]["max_attempts"], task["overdue_after"]) == ("own", 1, "2m")
-        assert task["callback"]["body"] == first["callback"]["body"] | {"own_flow": True}
+        stamp = task["callback"]["body"]["database"]
+        assert task["callback"]["body"] == first["callback"]["body"] | {"own_flow": True, "database": stamp}
+        assert world.sql.has_stamp(stamp)
 
 
 @pytest.mark.parametrize(("fail", "status"), [(None, 200), ("raise", 500)])
@@ -80,30 +92,55 @@ def test_the_callback_of_an_older_sdk_runs_once(world: World, name: str) -> None
     assert world.sql.effects(name) == ["placed", "released"]
 
 
-def test_reconcile_records_the_database(world: World) -> None:
+def test_reconcile_writes_a_stamp_that_lasts_90_days(world: World) -> None:
     world.reconcile()
 
-    row_id = f"xcron-database-{world.sql.fingerprint()}"
-    rows = world.sql(f"SELECT holder, generation, check_ms FROM xcron_runs WHERE id = '{row_id}'")
-    assert rows == [("", 0, NEVER_MS)]
+    row_id, *values = max(world.sql("SELECT * FROM xcron_runs WHERE id LIKE 'xcron-database-s%'"))
+    stamp = re.fullmatch(r"xcron-database-s([0-9]{13})[0-9]{9}", row_id)
+    assert values == ["", 0, int(stamp[1]) + 90 * DAY_MS]
 
 
-def test_a_callback_for_another_database_fails_until_that_one_is_recorded(world: World, name: str) -> None:
-    body = {"key": name, "token": name, "handler": "release", "database": name[:16]}
-    assert world.call_timers(**body).status_code == 500
+def test_a_callback_fails_in_a_database_without_its_stamp(world: World, name: str) -> None:
+    response = world.call_timers(key=name, token=name, handler="release", database=unknown_stamp())
 
-    world.sql(f"INSERT INTO xcron_runs VALUES ('xcron-database-{name[:16]}', '', 0, {NEVER_MS})")
+    assert response.status_code == 500
+    assert "run: xcron task delete --prefix timer- --health retrying" in response.text
+
+
+def test_a_stamp_that_may_have_expired_is_not_checked(world: World, name: str) -> None:
+    assert found_nothing(world.call_timers(key=name, token=name, handler="release", database=unknown_stamp(90)))
+
+
+def test_a_digest_of_release_0_5_is_checked_once_that_release_has_recorded_one(world: World, name: str) -> None:
+    def status(digest: str) -> int:
+        return world.call_timers(key=name, token=name, handler="release", database=digest).status_code
+
+    assert status("b" * 16) == 200
+
+    world.sql(f"INSERT INTO xcron_runs VALUES ('xcron-database-{'a' * 16}', '', 0, {NEVER_MS})")
+    assert (status("a" * 16), status("b" * 16)) == (200, 500)
+
+
+def test_a_removed_handler_names_the_statement_that_ends_its_timer(world: World, name: str) -> None:
+    body = callback_body(world, name) | {"handler": "removed"}
+    world.sql(f"""UPDATE xcron_timers SET definition = '{{"handler":"removed"}}' WHERE id = '{name}'""")
+
+    response = world.call_timers(**body)
+    statement = f"DELETE FROM xcron_timers WHERE id = '{name}'"
+    assert (response.status_code, "no timer handler" in response.text, statement in response.text) == (500, True, True)
+
+    world.sql(statement)
     assert found_nothing(world.call_timers(**body))
 
 
 def test_the_same_key_does_not_hide_the_wrong_database(world: World, name: str) -> None:
-    body = callback_body(world, name) | {"token": name, "database": OTHER_DATABASE}
+    body = callback_body(world, name) | {"token": name, "database": unknown_stamp()}
 
     assert (world.call_timers(**body).status_code, world.sql.effects(name)) == (500, ["placed"])
 
 
 def test_a_callback_that_finds_its_token_runs_whatever_its_database(world: World, name: str) -> None:
-    body = callback_body(world, name) | {"database": OTHER_DATABASE}
+    body = callback_body(world, name) | {"database": unknown_stamp()}
 
     assert (world.call_timers(**body).status_code, world.sql.effects(name)) == (200, ["placed", "released"])
 

@@ -42,6 +42,8 @@ class Proxy(socketserver.ThreadingTCPServer):
         self.ports, self.turns, self.lost = [httpx.URL(url).port for url in urls], itertools.count(), lost
         self.url = f"http://127.0.0.1:{self.server_address[1]}"
         self.busy_responses = 0
+        # The port of a server that gets no new connections.
+        self.drained: int | None = None
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
@@ -52,7 +54,7 @@ class Proxy(socketserver.ThreadingTCPServer):
         first = next(self.turns) % len(self.ports)
         for port in self.ports[first:] + self.ports[:first]:
             with socket.socket() as server:
-                if server.connect_ex(("127.0.0.1", port)) == 0:
+                if port != self.drained and server.connect_ex(("127.0.0.1", port)) == 0:
                     with suppress(OSError):
                         self.relay(client, server)
                     return
@@ -109,10 +111,10 @@ class Instance:
 
 
 class World(ExitStack):
-    def open(self, folder, proxied=True, instances=2, nodes=3, on_test_clock=False, **variables):
+    def open(self, folder, proxied=True, instances=2, nodes=3, on_test_clock=False, has_replica=False, **variables):
         self.folder, self.lost = folder, set()
         (folder / "events").touch()
-        self.sql = self.enter_context(databases.serve(DATABASE))
+        self.sql = self.enter_context(databases.serve(DATABASE, has_replica=has_replica))
         if on_test_clock:
             self.nodes, instances = [self.enter_context(DevNode(datetime.now(UTC).replace(microsecond=0)))], 1
         else:
@@ -139,7 +141,7 @@ class World(ExitStack):
             self.callback(app.kill)
         return self
 
-    def open_one_process(self, folder: Path, **variables: str) -> "World":
+    def open_one_process(self, folder: Path, **variables: str | bool) -> "World":
         """Opens a world with one node, in which every callback reaches the same process."""
         return self.open(folder, instances=1, nodes=1, GUNICORN_CMD_ARGS="--workers=1", **variables)
 
