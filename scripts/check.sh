@@ -27,6 +27,17 @@ dependencies() {
     cargo deny --locked check --disable-fetch advisories
 }
 
+# scripts/rustc-for-tests.sh has run clippy as part of the build, and cargo repeats the warnings of a finished build.
+lint() {
+    local messages
+    clippy-driver --version || return
+    messages=$(cargo build "${options[@]}" --all-targets --message-format=json) || return
+    grep -q '"reason":"compiler-message"' <<<"$messages" || return 0
+
+    cargo build "${options[@]}" --all-targets
+    return 1
+}
+
 # The simulation never waits for a clock, so it runs at a lower priority beside tests that do.
 simulation() {
     local sim=(nice -n 5 "$CARGO_TARGET_DIR/debug/xcron-sim")
@@ -43,15 +54,14 @@ run_long_unit_tests() {
 
 options=(--locked --workspace --config scripts/fast-engine.toml)
 one_crate=(--locked --package xcron-features --config scripts/fast-engine.toml)
-required_step 'build' cargo test "${options[@]}" --test '*' --lib --bin mutants --no-run
-required_step 'build: tools' cargo build "${options[@]}" --example conformance --bin xcron-sim
 
-# An install has a time limit, so the lint only gets the CPU time that the installs leave. Each check reports a missing tool itself.
+# An install has a time limit, so the build only gets the CPU time that the installs leave. Each check reports a missing tool itself.
+required_step 'build: program' cargo build "${options[@]}" --bin xcron
 for check in sdk-python sdk-typescript sdk-java sdk-go dashboard; do
     in_background step "$check: tools" env INSTALL_ONLY=1 "scripts/$check.sh" "$program"
 done
-# With the options of the build, clippy reuses its build scripts and macros.
-step 'lint' nice -n 15 cargo clippy "${options[@]}" --all-targets --all-features -- -D warnings
+required_step 'build' nice -n 15 cargo build "${options[@]}" --all-targets
+step 'lint' lint
 wait_for_all
 
 in_background simulation

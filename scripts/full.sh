@@ -28,6 +28,7 @@ run_steps() {
 
     case $1 in
     api)
+        step 'lint: all features' cargo clippy --locked --workspace --all-targets --all-features -- -D warnings
         step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --exclude xcron-sim --all-features --no-deps
         step 'Rust API against the latest release' scripts/semver.sh
         step 'macOS: type check' scripts/check-macos.sh
