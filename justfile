@@ -1,4 +1,4 @@
-# The daily tasks. Each is a plain command, so `just` is optional. doc/how-to-change.md shows them in use.
+# The daily tasks. Each is a plain command, so `just` is optional. doc/design/contributing.md shows them in use.
 
 set positional-arguments
 

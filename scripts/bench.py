@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs one benchmark of doc/performance.md with real processes. Prints figures, and fails if work is lost or repeated.
+"""Runs one benchmark of doc/reference/performance.md with real processes. Prints figures, and fails if work is lost or repeated.
 
 The programs take turns in each round, so that a change in the machine's speed affects them alike.
 Where a case uses `xcron bench`, the first program generates the load for all of them.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The checks that take long or need more than Rust: the long tests, the simulation, lints, dependencies, SDKs,
 # and the dashboard in a browser.
-# doc/testing.md lists their tools. It never changes the working tree. Runs from any directory.
+# doc/design/contributing.md lists their tools. It never changes the working tree. Runs from any directory.
 # shellcheck disable=SC2329 # `step` and `in_background` call the functions.
 set -euo pipefail
 [ $# = 0 ] || { echo 'usage: scripts/check.sh' >&2 && exit 2; }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the files of scripts/deploy, as root, in a network of their own: tests/deployed. doc/testing.md lists the tools.
+# Runs the files of scripts/deploy, as root, in a network of their own: tests/deployed. doc/design/contributing.md lists the tools.
 # Usage: scripts/deployed.sh PROGRAM [PYTEST OPTION...]
 set -euo pipefail
 XCRON=$(realpath -e "${1:?usage: scripts/deployed.sh PROGRAM [PYTEST OPTION...]}")

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Starts each of the three deployments of doc/deployment.md, loads it, and prints a verdict. Runs from any directory.
+# Starts each of the three deployments of doc/operate/cluster.md, loads it, and prints a verdict. Runs from any directory.
 set -euo pipefail
 
 usage() {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the checks before a release: the gate and the long campaigns. doc/testing.md says what each part covers, and which tools it needs.
+# Runs the checks before a release: the gate and the long campaigns. doc/design/contributing.md says what each part covers, and which tools it needs.
 # Usage: scripts/full.sh [PART...]. Without an argument, it runs all parts. Runs from any directory.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."

@@ -1,7 +1,7 @@
 //! xcron, a timer service.
 //!
 //! This crate re-exports the crates below `src/`, under the paths that programs use;
-//! doc/architecture.md has their layers.
+//! doc/design/architecture.md has their layers.
 //!
 //! The division into crates has these reasons:
 //!

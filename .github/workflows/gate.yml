@@ -1,4 +1,4 @@
-# Runs the gate that every change must pass: doc/testing.md.
+# Runs the gate that every change must pass: doc/design/contributing.md.
 name: Gate
 
 on:

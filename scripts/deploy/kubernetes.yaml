@@ -1,4 +1,4 @@
-# Three nodes with TLS and tokens. doc/kubernetes.md has the two secrets that they need, and how the cluster is founded.
+# Three nodes with TLS and tokens. doc/operate/kubernetes.md has the two secrets that they need, and how the cluster is founded.
 apiVersion: v1
 kind: Service
 metadata:

@@ -367,7 +367,7 @@ impl World {
     }
 }
 
-/// The secret's file in each step of a key change, as in `doc/deployment.md`.
+/// The secret's file in each step of a key change, as in `doc/operate/cluster.md`.
 fn secrets(seed: u64) -> [ClusterSecret; 4] {
     let entropy = SeededEntropy::new(Dice::new(seed, "secret"));
     let (old, _) = ClusterSecret::generate(&entropy);

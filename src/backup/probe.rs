@@ -31,7 +31,7 @@ const UNWRITABLE_UNDER_SYSTEMD: [&str; 8] = [
 pub async fn check_unused(location: &str) -> anyhow::Result<()> {
     ensure!(
         series::names(&Location::create(location).await?).await?.is_empty(),
-        "{location} has the backup of another cluster. To restore it, run 'xcron join' with that cluster's file (doc/backup.md)"
+        "{location} has the backup of another cluster. To restore it, run 'xcron join' with that cluster's file (doc/operate/backup.md)"
     );
     Ok(())
 }

@@ -1,12 +1,6 @@
 //! `xcron dev`: a cluster to play with. Starts nodes on this machine, prints every callback, kills and restarts on demand.
 //!
 //! Owns the order of things and what is printed.
-//!
-//! `xcron dev` starts three nodes as child processes, which exit when their pipe to it closes. Three nodes in one
-//! process would start a second sooner. But the command exists to demonstrate a real `kill -9`, and users would have
-//! to take an imitation on trust.
-//!
-//! `xcron dev` proxies the dashboard and handles its own buttons, so no node has a route that kills it.
 
 mod command;
 mod demo;

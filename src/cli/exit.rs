@@ -1,6 +1,6 @@
 //! How a command ends: the exit codes, and errors that have one.
 //!
-//! The codes are a promise to scripts (doc/command-line.md). An error without a code of its own exits with 1.
+//! The codes are a promise to scripts (doc/reference/command-line.md). An error without a code of its own exits with 1.
 
 use std::process::ExitCode;
 use std::{fmt, io};

@@ -1,4 +1,4 @@
-//! Validates the placeholders in a callback, and replaces them for one run (doc/api/placeholders.md).
+//! Validates the placeholders in a callback, and replaces them for one run (doc/reference/schedules.md#placeholders).
 //!
 //! The values depend only on the run and on the inputs pinned for it in the task's state, never on the time of sending.
 

@@ -1,6 +1,6 @@
 //! Computes when a periodic task is due: a cron expression in a time zone, an interval, or business days of a calendar.
 //!
-//! Owns the dialects (doc/api/schedules.md) and the behaviour when clocks change. It reads no clock: a result depends only on the
+//! Owns the dialects (doc/reference/schedules.md) and the behaviour when clocks change. It reads no clock: a result depends only on the
 //! schedule, its calendar and the release. Called by the API (checks), `core/due.rs` (next and missed due times) and `cli/cron.rs`.
 
 mod business;

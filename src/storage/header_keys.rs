@@ -2,7 +2,7 @@
 //!
 //! A leader seals an operation before it proposes it (`router/`), and a task is opened when it is read (`store/`). The keys are
 //! not those of the cluster's secret: that is changed often and lies in the data directory by default, while a task may wait for
-//! years. See doc/security.md.
+//! years. See doc/operate/security.md.
 
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ from orders import is_released
 from world import World
 
 SLOTS = 3
-# The promise of doc/timers.md.
+# The promise of doc/reference/timers.md.
 RECOVERY_SECS_MAX = 120
 
 

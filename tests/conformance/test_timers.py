@@ -1,4 +1,4 @@
-"""The promise of doc/timers.md, one race at a time."""
+"""The promise of doc/reference/timers.md, one race at a time."""
 
 import time
 import uuid

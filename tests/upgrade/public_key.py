@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Upgrades three nodes whose keys are a PEM file, adds a fourth, and rotates the secret as doc/security.md says.
+"""Upgrades three nodes whose keys are a PEM file, adds a fourth, and rotates the secret as doc/operate/security.md says.
 
 Signed orders run all the time. Each must arrive with its encrypted header, and with a signature that the receiver accepts.
 """

@@ -1,4 +1,4 @@
-# doc/kubernetes.md explains the chart.
+# doc/operate/kubernetes.md explains the chart.
 image: xcron:0.6.0
 imagePullSecrets: []
 # Lower it only through Helm, which drains the last pods first.

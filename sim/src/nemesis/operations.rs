@@ -1,4 +1,4 @@
-//! The work of operators, as in `doc/deployment.md`: restarts in any order and with any pauses, a node that is down for
+//! The work of operators, as in `doc/operate/cluster.md`: restarts in any order and with any pauses, a node that is down for
 //! minutes, incomplete `--join` lists, drains, key changes, restored backups. They happen one at a time, and no data may be
 //! lost.
 

@@ -1,23 +1,6 @@
 //! `xcron import --undelete`: undoes the deletes of the exported tasks (doc/undo-delete.md).
 //!
 //! Each task is one atomic request, so an interrupted command leaves no task half revived, and can be repeated.
-//!
-//! Each task gets one of these results:
-//!
-//! - `revived`, `to revive`: The task is back, or would be without `--dry-run`.
-//! - `not deleted`: The id has a task, which stays as it is. These tasks are counted but not listed.
-//! - `not selected`: The window or `--only-bulk` excludes the delete.
-//! - `finished`: The task had done its work before the delete.
-//! - `deleted again`: Another request deleted the task after the mistake, as a payment does. If that was a mistake
-//!   too, add `--include-deleted-again`.
-//! - `changed`: The task was edited, revived or created again after the export, and then deleted. Export it again with
-//!   `--backup`.
-//! - `forgotten`: The id has no tombstone.
-//! - `rejected`: The cluster refuses the definition, for example because its calendar is gone. Standard error has the
-//!   reason.
-//!
-//! The last three results give exit code 1, and a selection that matches no line gives 3. Quotas apply, although a dry
-//! run does not check them.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;

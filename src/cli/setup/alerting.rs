@@ -103,7 +103,7 @@ impl Alerting {
     pub(super) fn warn_of_gaps(&self) {
         if self.chat.is_none() {
             complain(
-                "warning: this cluster has no chat, so nobody hears of failed work or a dead node: see doc/alerts.md",
+                "warning: this cluster has no chat, so nobody hears of failed work or a dead node: see doc/reference/alerts.md",
             );
         }
         if self.watchdog_url.is_none() {

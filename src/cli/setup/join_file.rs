@@ -345,7 +345,7 @@ impl JoinFile {
     /// directory.
     pub(super) fn node_settings(&self, node: &OwnNode, zone: &str, directory: &Path, data: &Path) -> String {
         let mut lines = vec![
-            "# The settings of this node: see doc/settings.md. Restart the node after a change.\n".to_owned(),
+            "# The settings of this node: see doc/reference/settings.md. Restart the node after a change.\n".to_owned(),
             "require_token = true\n".to_owned(),
         ];
         for (key, value) in self.own_settings(node, zone, directory, data) {

@@ -1,4 +1,4 @@
-//! Overdue work: runs and periods that should be finished by now, whatever holds them up (doc/health.md).
+//! Overdue work: runs and periods that should be finished by now, whatever holds them up (doc/reference/alerts.md#when-work-is-overdue).
 //!
 //! Each run or period passes through these states:
 //!

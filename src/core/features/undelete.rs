@@ -1,4 +1,4 @@
-//! Decides whether a delete may be undone (doc/undo-delete.md).
+//! Decides whether a delete may be undone (doc/operate/emergencies.md#undo-a-bulk-delete).
 //!
 //! A deleted task leaves a tombstone until its retention ends: its state, without its definition. An undelete joins the
 //! definition from a backup with that state, so the task continues from the delete, however old the backup is.

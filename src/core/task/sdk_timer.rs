@@ -1,4 +1,4 @@
-//! Recognises the tasks behind the SDKs' transactional timers (doc/timers.md), whose ids mean nothing to people.
+//! Recognises the tasks behind the SDKs' transactional timers (doc/reference/timers.md), whose ids mean nothing to people.
 
 use crate::task::definition::Definition;
 use crate::task::fire::FireKey;

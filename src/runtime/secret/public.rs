@@ -10,7 +10,7 @@ pub const PEM_REFUSAL: &str = "a PEM or SSH key file cannot be used: each line c
     Make a key with 'xcron key generate'";
 /// The warning for an existing cluster or backup that already depends on a key file with publicly known lines.
 pub const PEM_WARNING: &str = "this key is public and must be rotated: each line of a PEM or SSH key file counts as a key, even \
-    BEGIN. Make a new key with 'xcron key generate' (doc/security.md)";
+    BEGIN. Make a new key with 'xcron key generate' (doc/operate/security.md)";
 
 /// The beginnings of SSH public keys, and of the line that follows `BEGIN` in every OpenSSH private key.
 const SSH_PREFIXES: [&str; 4] = [

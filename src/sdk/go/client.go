@@ -40,7 +40,7 @@ type ClientConfig struct {
 //
 //   - [ErrUnknownOutcome]: the write may have been applied. Repeat it with the same task id or [IdempotencyKey].
 //   - [ErrNotFound]: xcron has no such task.
-//   - [*APIError]: the request was refused. Its Code names the problem, which the manual's api/problems.md explains.
+//   - [*APIError]: the request was refused. Its Code names the problem, which the manual's reference/problems.md explains.
 type Client struct {
 	config  ClientConfig
 	retries int

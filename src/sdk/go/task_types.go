@@ -9,7 +9,7 @@ import (
 // Object is a JSON object in the API's form, for the options that have no type in this package.
 type Object = map[string]any
 
-// TaskSpec defines a task. Zero fields get xcron's defaults. The manual's api/fields.md describes each field.
+// TaskSpec defines a task. Zero fields get xcron's defaults. The manual's reference/fields.md describes each field.
 type TaskSpec struct {
 	ID       string            `json:"id,omitzero"`
 	Name     string            `json:"name,omitzero"`

@@ -1,6 +1,6 @@
 //! Checks a request of the original API, without reading a clock.
 //!
-//! The order of the checks (size, JSON and types, `type`, format, URL, task id) is part of the API: doc/api/original.md. A null counts as
+//! The order of the checks (size, JSON and types, `type`, format, URL, task id) is part of the API: doc/reference/original-api.md. A null counts as
 //! absent, and unknown fields are ignored.
 
 use std::borrow::Cow;

@@ -33,7 +33,7 @@ pub(super) fn waits(config: &Config, api: SocketAddr) -> Readiness {
     let scheme = config.scheme();
     Readiness::NotReady(format!(
         "waiting for a cluster: no cluster member among the --join addresses has responded. Nodes with a different \
-         secret do not respond. To restore a lost cluster, see doc/backup.md. \
+         secret do not respond. To restore a lost cluster, see doc/operate/backup.md. \
          To create a new cluster, run this once against one of its nodes: xcron cluster init \
          --api {scheme}://{api}"
     ))

@@ -1,4 +1,4 @@
-//! Runs a node behind the real nginx, both configured as doc/deployment.md says.
+//! Runs a node behind the real nginx, both configured as doc/operate/cluster.md says.
 
 use std::fs;
 use std::io::{BufRead, BufReader};

@@ -54,7 +54,7 @@ pub fn is_inside(unshare: &[&str], test: &str, needs: &str) -> bool {
 
 /// Reports a test that did not run. `scripts/steps.sh` counts these lines.
 pub fn not_run(test: &str, needs: &str) {
-    report(&format!("NOT RUN: {test}: {needs} (doc/testing.md)"));
+    report(&format!("NOT RUN: {test}: {needs} (doc/design/contributing.md)"));
 }
 
 /// Directly to stderr, because the output of a passed test is not shown; and in one write, because other tests write too.

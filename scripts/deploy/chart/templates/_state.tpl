@@ -33,7 +33,7 @@ created nothing. Empty volumes are no such evidence, because a cluster that has 
 {{- end }}
 {{- if and .Values.found (or .Release.IsInstall $isUnfinished) }}
   {{- if and $restore .Release.IsInstall $hasClaims }}
-    {{- fail "a restore needs empty volumes: delete the volume claims of the old cluster first (doc/kubernetes.md)" }}
+    {{- fail "a restore needs empty volumes: delete the volume claims of the old cluster first (doc/operate/kubernetes.md)" }}
   {{- end }}
   {{- /* A Job cannot be changed, so each attempt has its own name. */}}
   {{- toJson (dict "initJob" (ternary $first (print $first "-" .Release.Revision) .Release.IsInstall) "restored" "") }}
@@ -44,7 +44,7 @@ created nothing. Empty volumes are no such evidence, because a cluster that has 
     {{- $restored = $restore }}
   {{- end }}
   {{- if and $restore (not (and $isReady (eq $restore $restored))) }}
-    {{- fail "nothing would be restored. To restore, uninstall, delete the volume claims, and install with found=true. Otherwise remove the restore values (doc/kubernetes.md)" }}
+    {{- fail "nothing would be restored. To restore, uninstall, delete the volume claims, and install with found=true. Otherwise remove the restore values (doc/operate/kubernetes.md)" }}
   {{- end }}
   {{- toJson (dict "initJob" "" "restored" $restored) }}
 {{- end }}

@@ -59,7 +59,7 @@ spec:
         - ports: [{name: api, containerPort: 8000}, {name: metrics, containerPort: 9100}]
           {{- with .Values.zoneLabel }}
           # A node without its zone would start, and give up the protection without an error.
-          command: [bash, -c, ': "${XCRON_ZONE:?this pod has no label {{ . }}: see doc/kubernetes.md}"; exec xcron serve']
+          command: [bash, -c, ': "${XCRON_ZONE:?this pod has no label {{ . }}: see doc/operate/kubernetes.md}"; exec xcron serve']
           {{- end }}
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}

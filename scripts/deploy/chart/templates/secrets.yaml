@@ -20,7 +20,7 @@ stringData: {{ toJson .data }}
 {{- if lookup "v1" "PersistentVolumeClaim" $namespace "" }}
   {{- if not (lookup "v1" "Secret" $namespace $name) }}
     {{- if or .Values.restore.location (lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-0" $name)) }}
-      {{- fail (printf "existing data needs its old keys: create the secret %s from your copy (doc/kubernetes.md)" $name) }}
+      {{- fail (printf "existing data needs its old keys: create the secret %s from your copy (doc/operate/kubernetes.md)" $name) }}
     {{- end }}
     {{- include "xcron.secret" (dict "name" $name "data" (dict "secret" (randAlphaNum 48) "backup.key" (randAlphaNum 48))) }}
   {{- end }}

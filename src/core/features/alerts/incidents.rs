@@ -1,4 +1,4 @@
-//! Incidents: decides when people hear of a trouble, so that one cause costs a few messages (doc/alerts.md#incidents).
+//! Incidents: decides when people hear of a trouble, so that one cause costs a few messages (doc/reference/alerts.md#incidents).
 //!
 //! Each mailbox of a chat or a mail channel has an [`IncidentLog`]. A *review* compares the log with the health report
 //! and the rule's new events (`incidents/observation.rs`), and may compose a *notice* (`incidents/notice.rs`). Every

@@ -158,7 +158,7 @@ fn is_inside() -> bool {
     if output(Command::new("unshare").args(UNSHARE).args(["sh", "-c", probe])).is_none() {
         let _ = writeln!(
             io::stderr(),
-            "NOT RUN: {TEST}: needs glibc, ip and unshare -rmnu (doc/testing.md)"
+            "NOT RUN: {TEST}: needs glibc, ip and unshare -rmnu (doc/design/contributing.md)"
         );
         return false;
     }
