@@ -1,15 +1,15 @@
-"""The Python SDK refuses a timer whose callback would reach another database, and disturbs no other order."""
+"""The Python SDK notices a timer whose callback would reach another database, and disturbs no other order."""
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from functools import partial
 from typing import Any
 
 import pytest
 import sqlalchemy
 import xcron
-from support import PATIENCE
+from support import PATIENCE, eventually
 
 from apps.drivers import connect
 from databases import Database
@@ -28,7 +28,7 @@ def shop(opened: World) -> Iterator[Shop]:
 @pytest.fixture
 def tenant(opened: World, name: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Database]:
     """A second database, which is the current one in the test's context."""
-    monkeypatch.setattr("xcron._database_check.WAIT_SECS_MAX", PATIENCE)
+    monkeypatch.setattr("xcron._stamp_keeper.WAIT_SECS_MAX", PATIENCE)
     before = TENANT.set(opened.sql.create_sibling(f"t{name}"))
     yield TENANT.get()
     TENANT.reset(before)
@@ -53,12 +53,78 @@ def place(timers: xcron.Timers, url: str) -> None:
             tx.commit()
 
 
-def test_a_database_that_depends_on_the_caller_is_refused(opened: World, tenant: Database) -> None:
-    timers = open_timers(opened, partial(connect_to_current, opened))
+def stamp_of(world: World, database: Database, key: str = "key") -> str:
+    client = xcron.Client(world.nodes[0].url, namespace="tenants")
+    task = eventually(lambda: next(client.list_tasks(id_prefix=database.task_of(key)), None))
+    return task["callback"]["body"]["database"]
 
-    with pytest.raises(xcron.DatabaseSetupError, match="its own Timers"):
-        place(timers, tenant.url)
-    assert not tenant.task_of("key")
+
+@pytest.fixture
+def cloned(opened: World, tenant: Database) -> xcron.Timers:
+    """Timers whose tenant is a clone of the main database, from before the process wrote its first stamp."""
+    open_timers(opened, partial(connect, opened.sql.url)).reconcile()
+    for row in opened.sql("SELECT * FROM xcron_runs WHERE id LIKE 'xcron-database-%'"):
+        tenant(f"INSERT INTO xcron_runs VALUES {row}")
+
+    timers = open_timers(opened, partial(connect_to_current, opened))
+    if DATABASE == "sqlite":
+        # In SQLite, `schedule` does not wait for the first stamp.
+        Context().run(timers.reconcile)
+    return timers
+
+
+if DATABASE == "postgresql":
+
+    def test_a_clone_that_callbacks_do_not_reach_is_refused(cloned: xcron.Timers, tenant: Database) -> None:
+        with pytest.raises(xcron.DatabaseSetupError, match="its own Timers"):
+            place(cloned, tenant.url)
+        assert not tenant.task_of("key")
+
+else:
+
+    def test_the_timer_of_a_clone_cannot_succeed_elsewhere(
+        opened: World, cloned: xcron.Timers, tenant: Database
+    ) -> None:
+        place(cloned, tenant.url)
+
+        assert not opened.sql.has_stamp(stamp_of(opened, tenant))
+
+
+if DATABASE != "sqlite":
+
+    def test_an_old_snapshot_is_not_taken_for_another_database(opened: World, tenant: Database) -> None:
+        timers = open_timers(opened, partial(connect, tenant.url))
+
+        with closing(connect(tenant.url)) as tx:
+            tx.cursor().execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+            tx.cursor().execute("SELECT * FROM effects")
+            timers.schedule(tx, "key", "release", after=HOUR)
+            tx.commit()
+
+        assert tenant.has_stamp(stamp_of(opened, tenant))
+
+
+if DATABASE in ("mariadb", "mysql"):
+
+    def test_schedule_does_not_begin_the_snapshot_of_its_caller(
+        opened: World, tenant: Database, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        monkeypatch.setattr("xcron._stamps.SETTLED_MS", -HOUR.seconds)
+        timers = open_timers(opened, partial(connect, tenant.url))
+        timers.reconcile()
+
+        with closing(connect(tenant.url)) as tx:
+            timers.schedule(tx, "key", "release", after=HOUR)
+            tenant("INSERT INTO effects VALUES ('other', 'placed')")
+
+            assert tx.cursor().execute("SELECT * FROM effects") == 1
+
+
+def test_a_database_that_another_process_reconciles_is_accepted(opened: World, tenant: Database) -> None:
+    open_timers(opened, partial(connect_to_current, opened)).reconcile()
+
+    place(open_timers(opened, partial(connect_to_current, opened)), tenant.url)
+    assert tenant.has_stamp(stamp_of(opened, tenant))
 
 
 def test_a_database_that_reconcile_reaches_is_accepted(opened: World, tenant: Database) -> None:
@@ -116,7 +182,6 @@ if DATABASE == "postgresql":
     def test_a_role_needs_only_the_table_of_timers(opened: World, tenant: Database, name: str) -> None:
         tenant(f"CREATE ROLE r{name} LOGIN")
         tenant(f"GRANT ALL ON xcron_timers TO r{name}")
-        tenant("REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC")
         url = tenant.url.replace("root@", f"r{name}@")
         timers = open_timers(opened, partial(connect, url))
 

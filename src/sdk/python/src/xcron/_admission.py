@@ -1,7 +1,7 @@
 """Limits the timer handlers that run at once in this process, so that they cannot take all its database connections."""
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
@@ -15,6 +15,7 @@ WAIT_SECS_MAX = 0.1
 class _Callback:
     handler: str
     limit: int
+    has_left: bool = False
     admitted: threading.Event = field(default_factory=threading.Event)
 
 
@@ -29,8 +30,11 @@ class Slots:
         self._waiting: list[_Callback] = []
 
     @contextmanager
-    def take(self, handler: str, limit: int) -> Iterator[None]:
-        """Holds a slot during the block. Raises `BusyError` if none becomes free soon."""
+    def take(self, handler: str, limit: int) -> Iterator[Callable[[], None]]:
+        """Holds a slot during the block, or until the yielded function is called.
+
+        Raises `BusyError` if none becomes free soon.
+        """
         callback = _Callback(handler, limit)
         busy = BusyError(f"this process runs its limit of {limit} timer handlers")
 
@@ -44,12 +48,16 @@ class Slots:
         try:
             if not callback.admitted.wait(WAIT_SECS_MAX):
                 raise busy
-            yield
+            yield lambda: self._leave(callback)
         finally:
             self._leave(callback)
 
     def _leave(self, callback: _Callback) -> None:
         with self._lock:
+            if callback.has_left:
+                return
+
+            callback.has_left = True
             if callback.admitted.is_set():
                 self._running.remove(callback.handler)
             else:

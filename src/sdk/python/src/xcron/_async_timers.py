@@ -1,13 +1,12 @@
 """Timers for SQLAlchemy's asyncio."""
 
-import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from datetime import timedelta
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
-from ._bridge import drive, wait
+from ._bridge import drive, wait, within
 from ._client import AsyncClient, Client
 from ._connection import is_async
 from ._guards import forbid_commit
@@ -38,11 +37,6 @@ def _require_async(tx: Any) -> Any:
     return tx
 
 
-async def _within(limit: timedelta, work: Awaitable[object]) -> object:
-    async with asyncio.timeout(limit.total_seconds()):
-        return await work
-
-
 class AsyncTimers:
     """Like `Timers`, for an `AsyncSession` or `AsyncConnection` of SQLAlchemy. Use it on one event loop."""
 
@@ -64,9 +58,10 @@ class AsyncTimers:
 
         A handler that exceeds `handler_timeout` is cancelled and rolled back, and its timer is retried.
         """
+        seconds = handler_timeout.total_seconds()
         self._timers = Timers(
             client._blocking() if isinstance(client, AsyncClient) else client,
-            Adapter(database, _require_async, lambda work: wait(_within(handler_timeout, work)), forbid_commit),
+            Adapter(database, _require_async, lambda work: wait(within(seconds, work)), forbid_commit),
             url=url,
             sign_with=sign_with,
             timeout=timeout,

@@ -7,10 +7,13 @@ awaits it. The connection therefore never leaves its task, and the event loop ne
 import asyncio
 import contextvars
 import inspect
+import math
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from typing import Any, TypeVar
+
+from ._deadlines import current_deadline
 
 T = TypeVar("T")
 
@@ -39,8 +42,22 @@ def wait(value: Any) -> Any:
     if not inspect.isawaitable(value):
         return value
     result: Future[object] = Future()
-    _thread.submit((value, result))
-    return result.result()
+    deadline = current_deadline()
+    if deadline is None or deadline.seconds == math.inf:
+        _thread.submit((value, result))
+        return result.result()
+
+    _thread.submit((within(deadline.seconds, value), result))
+    try:
+        return result.result()
+    except TimeoutError:
+        deadline.expire()
+        raise
+
+
+async def within(seconds: float, work: Awaitable[object]) -> object:
+    async with asyncio.timeout(seconds):
+        return await work
 
 
 async def drive(work: Callable[[], T]) -> T:

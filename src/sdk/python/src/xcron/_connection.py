@@ -7,6 +7,8 @@ from contextlib import closing
 from typing import Any, Literal, TypeAlias
 
 from ._bridge import is_driven, wait
+from ._deadlines import CALLER_SECS, Deadline, current_deadline, cut
+from ._errors import XcronError
 
 Dialect: TypeAlias = Literal["postgresql", "mysql", "sqlite"]
 Row: TypeAlias = tuple[Any, ...]
@@ -26,7 +28,7 @@ _DIALECTS: dict[str, Dialect] = {
 _NESTING_MAX = 8
 
 # These sets hold SQLSTATEs of PostgreSQL, error numbers of MySQL, and error names of SQLite.
-LOCK_TIMEOUT = {"55P03", "1205", "SQLITE_BUSY"}
+LOCK_TIMEOUT = {"55P03", "1205", "3572", "SQLITE_BUSY"}
 SERIALIZATION_FAILURE = {"40001", "40P01", "1213", "1020", "SQLITE_BUSY_SNAPSHOT"}
 
 
@@ -80,6 +82,9 @@ class Connection:
         if hasattr(tx, "get_bind"):
             tx = wait(tx.connection())
         self._outer = tx
+        self._is_async = is_async(tx)
+        # How many rows the latest statement has changed.
+        self.row_count = -1
         self.is_sqlalchemy = hasattr(tx, "exec_driver_sql")
         if self.is_sqlalchemy:
             pooled = wait(tx.get_raw_connection()) if is_async(tx) else tx.connection
@@ -96,13 +101,28 @@ class Connection:
 
     def run(self, statement: str, *values: object) -> list[Row]:
         """Executes a statement and returns its rows. Each `?` in the statement stands for one of `values`."""
+        if deadline := current_deadline():
+            deadline.begin_step()
+        elif self.dialect != "sqlite":
+            with Deadline(CALLER_SECS, self.cut):
+                return self._execute(statement, values)
+        return self._execute(statement, values)
+
+    def cut(self) -> None:
+        """Makes a blocking call on this connection fail. Any thread may call this."""
+        if not self._is_async and not self.is_released():
+            cut(self.driver)
+
+    def _execute(self, statement: str, values: Row) -> list[Row]:
         marker, numbers = {"qmark": "?", "numeric_dollar": "${}"}.get(self._style, "%s"), itertools.count(1)
         statement = re.sub(r"\?", lambda _: marker.format(next(numbers)), statement)
         if self.is_sqlalchemy:
             result = wait(self._outer.exec_driver_sql(statement, values))
+            self.row_count = result.rowcount
             return [tuple(row) for row in result] if result.returns_rows else []
         with closing(self._outer.cursor()) as cursor:
             cursor.execute(statement, values)
+            self.row_count = cursor.rowcount
             rows = cursor.fetchall() if cursor.description else []
             return [tuple(row.values() if isinstance(row, dict) else row) for row in rows]
 
@@ -133,6 +153,8 @@ class Connection:
         try:
             self.run("SAVEPOINT xcron")
             self.run("RELEASE SAVEPOINT xcron")
+        except XcronError:
+            raise
         except Exception:
             return False
         return True

@@ -24,19 +24,17 @@ def place_marker(rows: Rows, key: str, token: str | None) -> TimerRow | None:
     expires_ms = now_ms() + MARKER_MS
     try:
         if token and rows.dialect == "postgresql":
-            # Nearly every callback finds its row committed and unlocked, and then needs one statement instead of four.
+            # Nearly every callback finds its row committed and unlocked, and then needs only one statement.
             renamed = rows.run(_RENAME + _IF_UNLOCKED, MARKER_PREFIX + token, expires_ms, key, token)
             if renamed:
                 return TimerRow(key, token, *renamed[0])
-        stored = TimerRow(*rows.lock_quickly(TimerRow(key)))
+        stored = TimerRow(*rows.lock_quickly(key) or [key])
     except Exception as error:
         if error_codes(error) & (LOCK_TIMEOUT | SERIALIZATION_FAILURE):
             raise KeyLockedError("another transaction holds the timer's key") from error
         raise
 
-    if not stored.token:
-        rows.delete(key)
-    elif token in (None, stored.token):
+    if stored.token and token in (None, stored.token):
         rows.run(_RENAME + "?", MARKER_PREFIX + stored.token, expires_ms, key)
         return stored
 
@@ -53,7 +51,5 @@ def remove_marker(rows: Rows, timer: TimerRow) -> bool:
     if rows.dialect != "mysql":
         return bool(rows.run("DELETE FROM {table} WHERE id = ? RETURNING id", marker))
 
-    if not rows.read([marker]):
-        return False
     rows.delete(marker)
-    return True
+    return rows.connection.row_count > 0

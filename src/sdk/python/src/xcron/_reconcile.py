@@ -75,7 +75,7 @@ class Reconciliation:
 
     database: Transactions
     open_tasks: Callable[[], TimerTasks]
-    fingerprint: str
+    stamp: str
     every_ms: int
     created: int = 0
     failure: str | None = None
@@ -169,7 +169,7 @@ class Reconciliation:
         current = set(self.database.run_internal(lambda rows: rows.read([timer.id for timer in lost])))
         renewed = {timer: self._checked(timer._replace(arms=timer.arms + 1)) for timer in lost if timer in current}
 
-        problems = self.tasks.create(list(renewed.values()), self.fingerprint)
+        problems = self.tasks.create(list(renewed.values()), self.stamp)
         for timer, problem in zip(list(renewed), problems, strict=True):
             if problem:
                 self.failure = f"xcron has refused the timer {timer.id!r}: {problem['detail']}"

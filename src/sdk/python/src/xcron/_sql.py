@@ -1,15 +1,19 @@
 """The tables and statements of doc/timers.md."""
 
 import re
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ._connection import Connection, Dialect, Row
+from ._connection import LOCK_TIMEOUT, Connection, Dialect, Row, error_codes
 from ._errors import DatabaseSetupError
 
 # The advisory lock that every SDK takes to create a table in PostgreSQL.
 _CREATE_LOCK = 517097549678
+# How long a callback waits for a key that another transaction holds, and how often it tries meanwhile in MySQL.
+LOCK_WAIT_SECS = 1
+LOCK_RETRY_SECS = 0.05
 _FIND_TABLE = {
     "postgresql": "SELECT 1 FROM pg_class WHERE relname = '{table}' AND pg_table_is_visible(oid)",
     "mysql": "SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '{table}'",
@@ -82,35 +86,63 @@ class Rows:
         for statement in self.table.schema(self.dialect):
             self.run(statement)
 
-    def lock(self, row: Row) -> Row:
+    def lock(self, row: Row, also: str = "") -> Row:
         """Locks and returns the stored row with the same id, inserting the given row if there is none.
 
-        Waits for any other transaction that is writing this id.
+        Waits for any other transaction that is writing this id. PostgreSQL appends the value of the expression `also`.
         """
         insert = f"INSERT INTO {{table}} ({self._columns}) VALUES ({', '.join('?' * len(row))})"
         if self.dialect != "mysql":
             upsert = f"{insert} ON CONFLICT (id) DO UPDATE SET check_ms = {{table}}.check_ms"
-            return self.run(f"{upsert} RETURNING {self._columns}", *row)[0]
+            results = f"{self._columns}, {also}" if also and self.dialect == "postgresql" else self._columns
+            return self.run(f"{upsert} RETURNING {results}", *row)[0]
         self.run(f"{insert} ON DUPLICATE KEY UPDATE check_ms = check_ms", *row)
         # FOR UPDATE reads the latest row. A plain SELECT would read the transaction's snapshot, which may be outdated.
         return self.run(f"SELECT {self._columns} FROM {{table}} WHERE id = ? FOR UPDATE", row[0])[0]
 
-    def lock_quickly(self, row: Row) -> Row:
-        """Like `lock`, but fails after a second. SQLite has no row locks, and keeps its busy timeout."""
+    def lock_quickly(self, id: str, seconds: float = LOCK_WAIT_SECS) -> Row | None:
+        """Locks and returns the row with this id, if there is one or another transaction is about to commit one.
+
+        Fails after `seconds`, except in SQLite, which keeps its busy timeout. If there is no row, the caller must not
+        write in this transaction, because it holds a gap lock in MySQL.
+        """
+        if self.dialect == "mysql":
+            return self._poll_lock(id, seconds)
+
+        placeholder = (id, *(0 if "INT" in column else "" for column in self.table.own_columns), 0)
         if self.dialect == "postgresql":
-            ((before, _),) = self.run("SELECT current_setting('lock_timeout'), set_config('lock_timeout', '1s', true)")
+            ((before,),) = self.run("SELECT current_setting('lock_timeout')")
             # If `lock` raises, lock_timeout need not be reset here, because the rollback restores it.
-            locked = self.lock(row)
-            self.run("SELECT set_config('lock_timeout', ?, true)", before)
-            return locked
-        if self.dialect == "sqlite":
-            return self.lock(row)
-        ((before,),) = self.run("SELECT @@innodb_lock_wait_timeout")
-        self.run("SET SESSION innodb_lock_wait_timeout = 1")
-        try:
-            return self.lock(row)
-        finally:
-            self.run(f"SET SESSION innodb_lock_wait_timeout = {int(before)}")
+            self.run(f"SET LOCAL lock_timeout = {max(1, round(seconds * 1000))}")
+            stored = self.lock(placeholder)
+            self.run(f"SET LOCAL lock_timeout = '{before}'")
+        else:
+            stored = self.lock(placeholder)
+
+        if not any(stored[1:]):
+            self.delete(id)
+            return None
+        return stored
+
+    def _poll_lock(self, id: str, seconds: float) -> Row | None:
+        """Polls, because MySQL can limit a wait only through a session variable, which pins a proxy's connection."""
+        self._stay_on_primary()
+        deadline = time.monotonic() + seconds
+        while True:
+            try:
+                return next(iter(self.read([id], " FOR UPDATE NOWAIT")), None)
+            except Exception as error:
+                if not error_codes(error) & LOCK_TIMEOUT or time.monotonic() >= deadline:
+                    raise
+            time.sleep(LOCK_RETRY_SECS)
+
+    def _stay_on_primary(self) -> None:
+        """Begins MySQL's transaction with a write that locks nothing.
+
+        A proxy may send other reads than a plain `FOR UPDATE` to a replica until then. START TRANSACTION would do too,
+        but would commit the transaction of a test that this one is nested in.
+        """
+        self.run("DELETE FROM {table} WHERE id IS NULL")
 
     def read(self, ids: Sequence[str], suffix: str = "") -> list[Row]:
         select = f"SELECT {self._columns} FROM {{table}} WHERE id IN ({', '.join('?' * len(ids))})"
@@ -118,6 +150,8 @@ class Rows:
 
     def try_lock(self, ids: Sequence[str]) -> list[Row]:
         """Locks and returns the rows with these ids, skipping any that another transaction has locked."""
+        if self.dialect == "mysql":
+            self._stay_on_primary()
         if self.dialect != "sqlite":
             return self.read(ids, " FOR UPDATE SKIP LOCKED")
         # SQLite has no row locks. This delete matches nothing, but takes the write lock of the whole database.

@@ -64,7 +64,7 @@ def _lock(rows: Rows, id: str) -> Entry:
     return Entry(*rows.lock(Entry(id, "", 0, 0)))
 
 
-def _sweep(rows: Rows) -> bool:
+def sweep(rows: Rows) -> bool:
     """Removes a page of expired rows, and returns whether there may be more."""
     # Prune only rows that expired over an hour ago, because a holder may still renew a lease that has just lapsed.
     before = _in(-timedelta(hours=1))
@@ -190,7 +190,7 @@ class SqlStore:
             try:
                 if held:
                     self._database.run_internal(partial(self._extend, runs=held, holder=leases.holder))
-                has_expired = self._database.run_internal(_sweep)
+                has_expired = self._database.run_internal(sweep)
             except Exception:
                 has_expired = False
                 log.exception("the leases of runs were not renewed")

@@ -29,7 +29,7 @@ COMMIT_WAIT_SECS_MAX = 30
 
 class _UnsentTask(NamedTuple):
     setup: Setup
-    fingerprint: str
+    stamp: str
     timer: TimerRow
 
 
@@ -42,17 +42,17 @@ class UnsentTasks:
         self._queue: deque[_UnsentTask] = deque(maxlen=UNSENT_MAX)
         self._sender: threading.Thread | None = None
 
-    def add(self, setup: Setup, fingerprint: str, timer: TimerRow) -> None:
+    def add(self, setup: Setup, stamp: str, timer: TimerRow) -> None:
         with self._lock:
-            self._queue.append(_UnsentTask(setup, fingerprint, timer))
+            self._queue.append(_UnsentTask(setup, stamp, timer))
             if not (self._sender and self._sender.is_alive()):
                 self._sender = threading.Thread(target=self._send_all, name="xcron-tasks", daemon=True)
                 self._sender.start()
 
     def _send_all(self) -> None:
         while page := self._take_page():
-            for (setup, fingerprint), group in groupby(page, lambda task: (task.setup, task.fingerprint)):
-                self._send(setup, fingerprint, [task.timer for task in group])
+            for (setup, stamp), group in groupby(page, lambda task: (task.setup, task.stamp)):
+                self._send(setup, stamp, [task.timer for task in group])
 
     def _take_page(self) -> list[_UnsentTask]:
         with self._lock:
@@ -60,9 +60,9 @@ class UnsentTasks:
                 self._sender = None
             return [self._queue.popleft() for _ in range(min(len(self._queue), PAGE_ROWS))]
 
-    def _send(self, setup: Setup, fingerprint: str, timers: list[TimerRow]) -> None:
+    def _send(self, setup: Setup, stamp: str, timers: list[TimerRow]) -> None:
         try:
-            for problem in setup.tasks(self._client).create(timers, fingerprint):
+            for problem in setup.tasks(self._client).create(timers, stamp):
                 if problem:
                     raise RejectedError(problem)
         except XcronError as error:

@@ -76,12 +76,12 @@ class TimerTasks:
     def reconciler_id(self) -> str:
         return f"timers-reconcile-{digest(self.url)}"
 
-    def create(self, timers: Sequence[TimerRow], fingerprint: str) -> list[Problem | None]:
+    def create(self, timers: Sequence[TimerRow], stamp: str) -> list[Problem | None]:
         """Creates the timers' tasks. Returns xcron's error for each timer, or `None` if xcron now has its task."""
-        problems = self._create([self._task(timer, fingerprint) for timer in timers])
+        problems = self._create([self._task(timer, stamp) for timer in timers])
         # xcron rejects due times that have passed by its own clock. Create those tasks again, to run at once.
         late = [index for index, problem in enumerate(problems) if problem and problem["code"] == "past"]
-        again = [self._task(timers[index], fingerprint) | {"schedule": {"after": "0s"}} for index in late]
+        again = [self._task(timers[index], stamp) | {"schedule": {"after": "0s"}} for index in late]
         for index, problem in zip(late, self._create(again), strict=True):
             problems[index] = problem
         return [None if problem and problem["code"] == "id_taken" else problem for problem in problems]
@@ -123,7 +123,7 @@ class TimerTasks:
     def _create(self, tasks: list[Any]) -> list[Problem | None]:
         return [result.get("problem") for result in self.client.batch(tasks)] if tasks else []
 
-    def _task(self, timer: TimerRow, fingerprint: str) -> dict[str, Any]:
+    def _task(self, timer: TimerRow, stamp: str) -> dict[str, Any]:
         definition = json.loads(timer.definition)
         due = EPOCH + timedelta(milliseconds=timer.due_ms)
         # A task cannot be due in the past, so a task that replaces an overdue one is due now. Put the original due time
@@ -137,7 +137,9 @@ class TimerTasks:
         if len(labels := options.get("labels", {})) < LABELS_MAX:
             options["labels"] = {KEY_LABEL: digest(timer.id), **labels}
 
-        body: dict[str, object] = {"key": timer.id, "token": timer.token, "database": fingerprint}
+        body: dict[str, object] = {"key": timer.id, "token": timer.token}
+        if stamp:
+            body["database"] = stamp
         if "flow" in options:
             body["own_flow"] = True
 

@@ -17,17 +17,18 @@ from ._admission import Slots
 from ._bridge import wait
 from ._cache import Cache
 from ._client import Client
-from ._database_check import DatabaseCheck
+from ._deadlines import current_deadline
 from ._errors import RejectedError, XcronError
 from ._exchange import encode
-from ._fingerprints import Fingerprints
 from ._guards import ended_error, stop_after_rollback
 from ._handlers import NO_TIMER, Response, resolve
-from ._marker import place_marker, remove_marker
+from ._marker import MARKER_PREFIX, place_marker, remove_marker
 from ._process import PerProcess
 from ._reconcile import Reconciliation
 from ._run import Run
-from ._sql import TIMERS, Rows
+from ._sql import RUNS, TIMERS, Rows
+from ._stamp_keeper import StampKeeper
+from ._stamps import MAY_READ_STAMPS, has_stamp, require_stamp
 from ._timer_queues import ObsoleteTasks, UnsentTasks
 from ._timer_setup import Setup, is_final
 from ._timer_tasks import EPOCH, TimerRow, TimerTasks, now_ms, to_ms
@@ -54,13 +55,12 @@ H = TypeVar("H", bound=Callable[[Any, Timer], object])
 class _ProcessState:
     """The state that the threads of one process share."""
 
-    fingerprints: Fingerprints
-    check: DatabaseCheck
     unsent: UnsentTasks
     obsolete: ObsoleteTasks
     slots: Slots = field(default_factory=Slots)
-    # A setup for each URL, because the URL can depend on the caller.
+    # A setup and stamps for each URL, because the URL can depend on the caller.
     setups: Cache[str, Setup] = field(default_factory=Cache)
+    stamps: Cache[str, StampKeeper] = field(default_factory=Cache)
     started: threading.Lock = field(default_factory=threading.Lock)
     closed: threading.Event = field(default_factory=threading.Event)
 
@@ -70,6 +70,16 @@ def _checked(key: str) -> str:
     if not _KEY.fullmatch(key):
         raise ValueError("a timer's key has 1 to 255 characters, without control characters or a trailing space")
     return key
+
+
+def _removed_handler_error(name: str, table: str, timer: TimerRow) -> XcronError:
+    # Deleting the task would not end the timer, because `reconcile` creates it again.
+    is_plain = re.fullmatch(r"[A-Za-z0-9._:/-]+", timer.id)
+    condition = f"id = '{timer.id}'" if is_plain else f"token = '{timer.token}'"
+    return XcronError(
+        f'this application has no timer handler "{name}". '
+        f"Deploy it again, or cancel the timer: DELETE FROM {table} WHERE {condition}"
+    )
 
 
 class Timers:
@@ -126,7 +136,11 @@ class Timers:
     def create_table(self) -> None:
         """Creates the timers' table and `xcron_runs`, unless they exist."""
         self._database.run_internal(Rows.create)
-        self._state().fingerprints.create_table()
+        try:
+            self._database.run_internal(lambda rows: rows.in_table(RUNS).create())
+        except Exception as error:
+            # Timers work without this table, and `reconcile` warns if it is missing.
+            log.info("the table %s was not created: %s", RUNS.name, error)
 
     def handler(self, name: str) -> Callable[[H], H]:
         """Registers `handler(tx, timer)`, which must write through `tx`, and neither commit nor roll back."""
@@ -174,8 +188,8 @@ class Timers:
             raise TypeError("pass either `after`, a timedelta, or `at`, a datetime with a time zone")
 
         # Validate the handler's name, unless this process has no handlers and only schedules timers for others.
-        if self._handlers:
-            self._handler(handler)
+        if self._handlers and handler not in self._handlers:
+            raise ValueError(f"there is no handler {handler!r}; there are: {', '.join(self._handlers)}")
         text = encode({name: value for name, value in definition.items() if value is not None})
         if len(text) > DEFINITION_BYTES_MAX:
             raise ValueError(f"a timer's body and options have at most {DEFINITION_BYTES_MAX} bytes")
@@ -188,9 +202,12 @@ class Timers:
             timer = timer._replace(check_ms=max(due_ms, now_ms()) + to_ms(self._every))
 
         # Lock the row before creating the task, so that an early callback waits for this transaction to end.
-        stored = TimerRow(*rows.lock(timer))
+        locked = rows.lock(timer, also=MAY_READ_STAMPS)
+        stored = TimerRow(*locked[: len(timer)])
+        may_read_stamps = rows.dialect != "postgresql" or locked[-1]
         try:
-            if setup and not self._create_task(rows, setup, timer, encoded_options):
+            stamp = self._stamps(setup.url).choose(rows, key) if setup and may_read_stamps else ""
+            if setup and not self._create_task(setup, timer, stamp, encoded_options):
                 timer = timer._replace(check_ms=0)
         except Exception:
             # Remove the new row, because the caller may catch this error and still commit.
@@ -223,8 +240,8 @@ class Timers:
             return None
 
         try:
-            with self._slot(call):
-                has_run = self._fire(call["key"], call["token"], call.get("database"))
+            with self._slot(call) as free_slot:
+                has_run = self._fire(call["key"], call["token"], call.get("database"), free_slot)
             return None if has_run else NO_TIMER
         except Exception as error:
             error.add_note(f"in the timer {call.get('key')!r}")
@@ -240,9 +257,9 @@ class Timers:
         Returns the number of tasks that were created. You need not call this, because a recurring xcron task triggers
         it.
         """
-        fingerprint = self._state().fingerprints.record()
+        stamp = self._stamps(self._url()).refresh()
         open_tasks = partial(self._current_setup(self._client).tasks, self._client)
-        return Reconciliation(self._database, open_tasks, fingerprint, to_ms(self._every)).run()
+        return Reconciliation(self._database, open_tasks, stamp, to_ms(self._every)).run()
 
     def close(self) -> None:
         """Stops the background thread. Calling this is optional: no timer is lost if the process just exits."""
@@ -254,25 +271,22 @@ class Timers:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _handler(self, name: str) -> Callable[[Any, Timer], object]:
-        if name not in self._handlers:
-            raise ValueError(f"there is no handler {name!r}; there are: {', '.join(self._handlers)}")
-        return self._handlers[name]
-
-    def _slot(self, call: Mapping[str, Any]) -> AbstractContextManager[None]:
+    def _slot(self, call: Mapping[str, Any]) -> AbstractContextManager[Callable[[], None]]:
         if self._is_offline or call.get("own_flow"):
-            return nullcontext()
+            return nullcontext(lambda: None)
 
         setup = self._current_setup(self._quick_client)
         # Older nodes count a busy response as an attempt. Within the flow's limit, only hung handlers cause one. The
         # task of an older SDK has no `database`, and may belong to another flow.
         is_within_limit = "database" in call and setup.keeps_flow_limited
         if "handler" not in call and not setup.has_handler_flows and not is_within_limit:
-            return nullcontext()
+            return nullcontext(lambda: None)
 
         return self._state().slots.take(call.get("handler", ""), self._process_concurrency or setup.limit)
 
-    def _fire(self, key: str, token: str | None = None, fingerprint: str | None = None) -> bool:
+    def _fire(
+        self, key: str, token: str | None = None, stamp: str | None = None, free_slot: Callable[[], None] = lambda: None
+    ) -> bool:
         """Runs the handler of the timer for `key`, and returns whether it ran.
 
         If `token` is given, the stored timer must have that token.
@@ -281,18 +295,27 @@ class Timers:
         def fire(tx: Any, rows: Rows) -> bool:
             timer = place_marker(rows, _checked(key), token)
             if timer:
-                self._run_handler(tx, rows, timer)
-            elif fingerprint:
-                self._state().fingerprints.require(rows, fingerprint)
+                self._run_handler(tx, rows, timer, stamp)
+            elif stamp:
+                require_stamp(rows, stamp)
             return timer is not None
 
-        return self._database.run(fire, is_callback=token is not None)
+        return self._database.run(fire, is_callback=token is not None, on_expiry=free_slot)
 
-    def _run_handler(self, tx: Any, rows: Rows, timer: TimerRow) -> None:
+    def _run_handler(self, tx: Any, rows: Rows, timer: TimerRow, stamp: str | None) -> None:
         definition = json.loads(timer.definition)
+        if definition["handler"] not in self._handlers:
+            raise _removed_handler_error(definition["handler"], rows.table.name, timer)
+
         adapter = self._database.adapter
-        with adapter.guard(adapter.connection(tx)), stop_after_rollback(rows.connection, timer.id):
-            result = self._handler(definition["handler"])(tx, Timer(timer.id, definition.get("body")))
+        deadline = current_deadline()
+        assert deadline
+        with (
+            adapter.guard(adapter.connection(tx)),
+            stop_after_rollback(rows.connection, timer.id),
+            deadline.suspended(partial(self._has_lost_transaction, timer, stamp)),
+        ):
+            result = self._handlers[definition["handler"]](tx, Timer(timer.id, definition.get("body")))
             resolve(adapter.complete(result) if inspect.isawaitable(result) else result)
             if hasattr(tx, "get_bind"):
                 # On an engine with autocommit, a session would write its pending objects after the SDK's commit.
@@ -306,6 +329,12 @@ class Timers:
         if not is_alive:
             raise ended_error(timer.id)
 
+    def _has_lost_transaction(self, timer: TimerRow, stamp: str | None) -> bool:
+        # A connection outside the callback's context may reach another tenant's database, where nothing is locked.
+        if stamp and not self._database.run_internal(lambda rows: has_stamp(rows, stamp)):
+            return False
+        return not self._database.is_locked(MARKER_PREFIX + timer.token)
+
     def _waits_for_xcron(self, rows: Rows, setup: Setup, timer: TimerRow, options: bytes) -> bool:
         if setup.is_down:
             return False
@@ -317,19 +346,15 @@ class Timers:
         is_soon = timer.due_ms < now_ms() + 3 * to_ms(self._every)
         return is_soon or not setup.accepted_options.get(options)
 
-    def _create_task(self, rows: Rows, setup: Setup, timer: TimerRow, options: bytes) -> bool:
+    def _create_task(self, setup: Setup, timer: TimerRow, stamp: str, options: bytes) -> bool:
         """Returns whether xcron has the task now. Does not wait for xcron if the timer's `check_ms` is 0."""
-        state = self._state()
-        fingerprint = state.fingerprints.of(rows)
-        state.check.require_reachable(rows, setup.url, fingerprint)
-
         if not timer.check_ms:
             if not setup.is_down:
-                state.unsent.add(setup, fingerprint, timer)
+                self._state().unsent.add(setup, stamp, timer)
             return False
 
         try:
-            (problem,) = setup.tasks(self._quick_client).create([timer], fingerprint)
+            (problem,) = setup.tasks(self._quick_client).create([timer], stamp)
             if problem:
                 raise RejectedError(problem)
         except XcronError as error:
@@ -354,6 +379,10 @@ class Timers:
         tasks = TimerTasks(self._client, url, self._sign_with)
         return setups.add(url, Setup(tasks, self._every, self._concurrency))
 
+    def _stamps(self, url: str) -> StampKeeper:
+        keepers = self._state().stamps
+        return keepers.get(url) or keepers.add(url, StampKeeper(self._database, lambda: self._url() == url))
+
     def _current_setup(self, client: Client) -> Setup:
         setup = self._setup()
         if not self._is_offline:
@@ -361,13 +390,7 @@ class Timers:
         return setup
 
     def _new_state(self) -> _ProcessState:
-        fingerprints = Fingerprints(self._database)
-        return _ProcessState(
-            fingerprints=fingerprints,
-            check=DatabaseCheck(self._database, fingerprints, self._url),
-            unsent=UnsentTasks(self._client),
-            obsolete=ObsoleteTasks(self._client, self._database),
-        )
+        return _ProcessState(UnsentTasks(self._client), ObsoleteTasks(self._client, self._database))
 
     def _state(self) -> _ProcessState:
         state = self._states.get()

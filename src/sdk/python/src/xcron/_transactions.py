@@ -1,6 +1,7 @@
 """Begins transactions in the application's database, and joins those of the application."""
 
 import asyncio
+import math
 import random
 import time
 from collections.abc import Callable, Iterator
@@ -18,7 +19,8 @@ from functools import partial
 from typing import Any, TypeAlias, TypeVar, cast
 
 from ._bridge import APP_LOOP, drive, is_driven, wait
-from ._connection import SERIALIZATION_FAILURE, Connection, error_codes
+from ._connection import LOCK_TIMEOUT, SERIALIZATION_FAILURE, Connection, error_codes
+from ._deadlines import STEP_SECS, Deadline, cut
 from ._errors import DatabaseSetupError
 from ._handlers import Loop, resolve
 from ._sql import Rows, Table
@@ -28,7 +30,7 @@ Database: TypeAlias = Callable[[], Any]
 """Returns a new DB-API connection, or a context manager of a transaction, as SQLAlchemy's `engine.begin` does."""
 
 RETRIES_MAX = 5
-# PostgreSQL's error for SET TRANSACTION after the transaction's first query.
+# PostgreSQL's error for a change of the isolation level after the transaction's first query.
 ACTIVE_TRANSACTION = "25001"
 
 
@@ -43,9 +45,35 @@ class Adapter:
     """Runs the coroutine of an `async` handler inside the transaction."""
     guard: Callable[[Any], AbstractContextManager[object]] = nullcontext
     """A context manager around a timer's handler, which keeps the handler from committing."""
+    find_driver: Callable[[], Callable[[], Any]] = lambda: lambda: None
+    """Returns a function with which another thread gets this thread's driver connection, while `begin` is using it."""
 
     def __call__(self) -> Any:
         return self.begin()
+
+
+class _Watch:
+    """The deadline of one transaction, and the connection that it cuts.
+
+    SQLite gets no deadline: it has no network, and waits for its write lock as long as the application has allowed.
+    """
+
+    def __init__(self, driver: Callable[[], Any], on_expiry: Callable[[], None], is_sqlite: bool) -> None:
+        self.deadline = Deadline(math.inf if is_sqlite else STEP_SECS, self._abandon)
+        self._cut: Callable[[], None] = lambda: cut(driver())
+        self._on_expiry = on_expiry
+
+    def attach(self, connection: Connection) -> None:
+        self._cut = connection.cut
+        if connection.dialect == "sqlite":
+            self.deadline.lift()
+
+        self.deadline.raise_if_expired()
+        self.deadline.begin_step()
+
+    def _abandon(self) -> None:
+        self._cut()
+        self._on_expiry()
 
 
 class Transactions:
@@ -57,6 +85,7 @@ class Transactions:
         # An asyncio pool belongs to one event loop, which background threads must use too.
         self._loop: Loop = None
         self._can_set_isolation = True
+        self._is_sqlite = False
 
     def rows(self, tx: Any) -> Rows:
         self._loop = APP_LOOP.get() or self._loop
@@ -72,15 +101,20 @@ class Transactions:
             )
         return rows
 
-    def run(self, work: Callable[[Any, Rows], T], *, is_callback: bool = False) -> T:
+    def run(
+        self, work: Callable[[Any, Rows], T], *, is_callback: bool = False, on_expiry: Callable[[], None] = lambda: None
+    ) -> T:
         """Calls `work(tx, rows)` in a new transaction, and commits unless it raises.
 
-        `is_callback` means that the work runs a handler, and is not nested in the transaction of a test.
+        `is_callback` means that the work runs a handler, and is not nested in the transaction of a test. `on_expiry` is
+        called from another thread when the database has not responded in time, even if this thread stays blocked.
         """
-        opened = self.adapter.begin()
+        watch = _Watch(self.adapter.find_driver(), on_expiry, self._is_sqlite)
+        with watch.deadline:
+            opened = self.adapter.begin()
 
         def run() -> T:
-            with self._transaction(opened, is_callback) as (tx, rows):
+            with watch.deadline, self._transaction(opened, is_callback, watch) as (tx, rows):
                 return work(tx, rows)
 
         if hasattr(opened, "__enter__") or not isinstance(opened, AbstractAsyncContextManager) or is_driven():
@@ -99,7 +133,7 @@ class Transactions:
             if rows.dialect == "postgresql" and self._can_set_isolation:
                 # Lower the isolation level, because at SERIALIZABLE even the reads of this transaction could abort a
                 # handler's transaction.
-                rows.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+                rows.run("SET LOCAL transaction_isolation = 'read committed'")
             return work(rows)
 
         for retry in range(RETRIES_MAX):
@@ -113,8 +147,18 @@ class Transactions:
             time.sleep(random.uniform(0, 0.01 * 2**retry))
         return self.run(run)
 
+    def is_locked(self, id: str) -> bool:
+        """Whether another transaction of the same server holds this id, or has inserted it. Not for SQLite."""
+        try:
+            self.run_internal(lambda rows: rows.lock_quickly(id, seconds=0))
+        except Exception as error:
+            if error_codes(error) & LOCK_TIMEOUT:
+                return True
+            raise
+        return False
+
     @contextmanager
-    def _transaction(self, opened: Any, is_callback: bool) -> Iterator[tuple[Any, Rows]]:
+    def _transaction(self, opened: Any, is_callback: bool, watch: _Watch) -> Iterator[tuple[Any, Rows]]:
         with ExitStack() as stack:
             is_connection = hasattr(opened, "commit") and (hasattr(opened, "cursor") or hasattr(opened, "execute"))
             if is_driven() and isinstance(opened, AbstractAsyncContextManager):
@@ -125,6 +169,8 @@ class Transactions:
                 tx = stack.enter_context(closing(opened) if is_connection else opened)
             rows = self.rows(tx)
             connection = rows.connection
+            self._is_sqlite = connection.dialect == "sqlite"
+            watch.attach(connection)
 
             if not connection.is_transactional():
                 stack.enter_context(_without_autocommit(connection))

@@ -13,6 +13,7 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.http import HttpRequest, HttpResponse
 from django.views.decorators.csrf import csrf_exempt
 
+from .._deadlines import current_deadline
 from .._errors import DatabaseSetupError
 from .._handlers import Response, resolve
 from .._job import Job
@@ -93,10 +94,19 @@ def database(using: str = DEFAULT_DB_ALIAS, *, same_as: Collection[str] = ()) ->
 
     @contextmanager
     def begin() -> Iterator[Any]:
+        deadline = current_deadline()
+        is_outermost = not connections[using].in_atomic_block
         with _own_connections(), transaction.atomic(using):
+            if deadline and is_outermost:
+                # The handler's own hooks run after this one, and may take longer than a commit.
+                transaction.on_commit(deadline.lift, using)
             yield connections[using]
 
-    return Adapter(begin, checked, _complete)
+    def find_driver() -> Callable[[], Any]:
+        wrapper = connections[using]
+        return lambda: wrapper.connection
+
+    return Adapter(begin, checked, _complete, find_driver=find_driver)
 
 
 def _complete(handler: Awaitable[object]) -> object:
