@@ -63,7 +63,7 @@ pip install --no-deps --no-index --no-compile --target "$work/site" "$work"/xcro
 # For the conformance suite.
 rm -rf "$tools/site"
 cp -R "$work/site" "$tools/site"
-cp -R tests README.md pyproject.toml ../../../doc/start/tutorial.md "$work"
+cp -R tests examples README.md pyproject.toml ../../../doc/start/tutorial.md "$work"
 # Usage: run_tests NAME ARGUMENT... It replaces its shell.
 run_tests() {
     cd "$work"

@@ -91,7 +91,7 @@ def test_alembic_keeps_the_tables_of_the_manual_and_of_the_sdk(shop: Shop) -> No
     options = {"include_name": lambda name, kind, _: kind != "table" or name in models.tables}
     with shop.engine().connect() as connection:
         changes = compare_metadata(MigrationContext.configure(connection, opts=options), models)
-    # SQLite allows NULL in a primary key, as the README mentions.
+    # SQLite allows NULL in a primary key, as `add_tables` mentions.
     expected = {"modify_nullable"} if DATABASE == "sqlite" else set()
     assert {change[0][0] if isinstance(change, list) else change[0] for change in changes} == expected
 

@@ -1,4 +1,4 @@
-"""The README's recipe for FastAPI with async SQLAlchemy."""
+"""The SDK's example for FastAPI with async SQLAlchemy."""
 
 from typing import Any
 
@@ -10,7 +10,7 @@ from sqlalchemy import text
 from xcron.fastapi import callback, lifespan, long_job
 
 drivers = {"postgresql": "asyncpg", "mysql": "aiomysql", "sqlite": "aiosqlite"}
-names = recipe("FastAPI with async SQLAlchemy", drivers, {'"DATABASE_URL"]': f'"DATABASE_URL"], **{ENGINE_OPTIONS}'})
+names = recipe("async_shop.py", drivers, {'"DATABASE_URL"]': f'"DATABASE_URL"], **{ENGINE_OPTIONS}'})
 app = names["app"]
 
 

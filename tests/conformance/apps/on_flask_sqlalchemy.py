@@ -1,4 +1,4 @@
-"""The README's recipe for Flask-SQLAlchemy."""
+"""The SDK's example for Flask-SQLAlchemy."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -8,7 +8,7 @@ from shop import ADD_EFFECT, ENGINE_OPTIONS, Shop, recipe
 from xcron.flask import database
 
 drivers = {"postgresql": "psycopg", "mysql": "pymysql", "sqlite": "pysqlite"}
-names = recipe("Flask-SQLAlchemy", drivers, {"SQLAlchemy(app)": f"SQLAlchemy(app, engine_options={ENGINE_OPTIONS})"})
+names = recipe("flask_shop.py", drivers, {"SQLAlchemy(app)": f"SQLAlchemy(app, engine_options={ENGINE_OPTIONS})"})
 app, db = names["app"], names["db"]
 
 

@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 import xcron
-from readme import EXAMPLES
+from readme import example
 
 URL, SHORT = os.environ["DATABASE_URL"], timedelta(seconds=3)
 EVERY = timedelta(seconds=int(os.environ.get("RECONCILE_SECS", "3")))
@@ -17,11 +17,11 @@ TIMERS_OPTIONS = {"reconcile_every": EVERY, "concurrency": CONCURRENCY}
 ADD_EFFECT = "INSERT INTO effects VALUES (:name, :what)"
 
 
-def recipe(heading: str, drivers: dict[str, str], edits: dict[str, str]) -> dict[str, Any]:
-    """Runs a recipe of the SDK's README with the suite's settings. The suite registers its own `release`."""
+def recipe(file: str, drivers: dict[str, str], edits: dict[str, str]) -> dict[str, Any]:
+    """Runs an example of the SDK with the suite's settings. The suite registers its own `release`."""
     scheme, _, rest = URL.partition(":")
     os.environ["DATABASE_URL"] = f"{scheme}+{drivers[scheme]}:{rest}"
-    source, names = EXAMPLES[heading], {"__name__": __name__, "TIMERS_OPTIONS": TIMERS_OPTIONS}
+    source, names = example(file), {"__name__": __name__, "TIMERS_OPTIONS": TIMERS_OPTIONS}
     for old, new in (edits | {"sign_with=": "**TIMERS_OPTIONS, sign_with=", '"release"': '"unused"'}).items():
         assert old in source
         source = source.replace(old, new)

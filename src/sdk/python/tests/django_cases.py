@@ -1,4 +1,4 @@
-"""More tests of the README's Django project. test_recipes.py copies this file there."""
+"""More tests of the example Django project. test_recipes.py copies this file there."""
 
 import json
 from contextlib import suppress

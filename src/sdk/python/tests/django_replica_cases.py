@@ -1,4 +1,4 @@
-"""The README's Django project behind a router, with a replica that never catches up. test_recipes.py runs this file."""
+"""The example Django project behind a router, with a replica that never catches up. test_recipes.py runs this file."""
 
 import json
 

@@ -1,12 +1,14 @@
 """Runs the README's examples, among them the three stories on the test clock."""
 
-from pathlib import Path
+import re
+import sys
+import textwrap
 from types import SimpleNamespace
 from unittest.mock import Mock, call
 
 import pytest
 from order_faults import OrderFaults, failing
-from readme import EXAMPLES, README
+from readme import EXAMPLES, FOLDER, README, example
 from support import eventually
 
 # The examples name days of this year, so they work when they are pasted before it.
@@ -15,23 +17,30 @@ pytestmark = pytest.mark.xcron(clock="2100-01-01T00:00:00Z")
 
 @pytest.fixture
 def shop(xcron_node, monkeypatch, tmp_path):
-    """Serves the README's example shop, and yields the global variables that its code defines."""
+    """Serves the example shop, and yields the global variables that its code defines."""
     monkeypatch.setenv("XCRON_API", xcron_node.url)
     monkeypatch.setenv("WEBHOOK_SECRET", *xcron_node.client.get_secrets("shop"))
     monkeypatch.chdir(tmp_path)
-    names = {"ledger": Mock(), "catalog": Mock()}
+    for module in "catalog", "ledger":
+        monkeypatch.setitem(sys.modules, module, Mock())
+
     # The SDK's threads may still connect after the test has left its folder, so the path must be absolute.
-    exec(EXAMPLES["Store"].replace('"shop.db"', repr(str(tmp_path / "shop.db"))), names)
-    exec(EXAMPLES["Receive"], names)
+    source = example("three_stories.py").replace('"shop.db"', repr(str(tmp_path / "shop.db")))
+    # The shop's URL is known only after it has started.
+    names = {}
+    exec(source.replace('os.environ["APP_URL"]', "lambda: SHOP"), names)
     names["SHOP"] = xcron_node.serve(names["app"])
-    exec(EXAMPLES["Schedule"], names)
+    names["create_tasks"](names["SHOP"])
     with names["client"], names["receiver"], names["timers"]:
         yield names
 
 
-def test_every_example_has_a_test():
-    tests = "".join(path.read_text(encoding="utf-8") for path in Path(__file__).parent.glob("test_re*.py"))
-    assert len(EXAMPLES) == README.count("```python") == tests.count("EXAMPLES" + "[")
+def test_each_block_is_run_here_or_quoted_from_an_example():
+    sources = "".join(path.read_text(encoding="utf-8") for path in FOLDER.rglob("*.py"))
+    blocks = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
+
+    unquoted = [code for code in blocks if code not in sources and textwrap.indent(code, "    ") not in sources]
+    assert unquoted == [EXAMPLES["xcron for Python"], EXAMPLES["A test"]]
 
 
 def test_the_first_example(node, namespace, sink, monkeypatch, capsys):
@@ -49,6 +58,12 @@ def test_payments_are_cleared_on_business_days(xcron_node, shop):
     days = ["2099-12-31", *(f"2100-01-{day:02}" for day in (4, 5, 7, 8))]
     assert shop["ledger"].clear.call_args_list == [call(day) for day in days]
     assert [run["reason"] for run in shop["client"].task_history("clearing")] == ["job_succeeded"] * 5
+
+
+def test_a_failed_clearing_is_run_again(xcron_node, shop):
+    shop["ledger"].clear.side_effect = [RuntimeError("the ledger is locked"), None]
+    xcron_node.advance(to="2100-01-04T12:00:00Z", wait="60s")
+    assert shop["ledger"].clear.call_args_list == [call("2099-12-31")] * 2
 
 
 def test_the_price_changes_at_eight_sharp(xcron_node, shop):
@@ -86,12 +101,11 @@ def test_only_the_unpaid_order_is_released(xcron_node, shop):
 def test_the_asyncio_example(shop):
     # Lists can lag writes.
     eventually(lambda: list(shop["client"].list_tasks(id_prefix="price-4711-1")))
-    exec(EXAMPLES["Lists and asyncio"], {})
+    exec(example("async_client.py"), {})
     assert shop["client"].get_task("price-4711-1")["paused"]["note"] == "stocktaking"
 
 
 def test_the_long_job_example(xcron_node, shop):
-    exec(EXAMPLES["Long jobs"], shop)
     callback = {"url": shop["SHOP"] + "/reindex", "sign_with": "shop", "capture": "always"}
     callback |= {"body": {"shards": ["a", "b"]}, "completion": {"timeout": "1h"}}
     shop["client"].put_task("reindex", schedule={"after": "1m"}, callback=callback)
@@ -101,4 +115,4 @@ def test_the_long_job_example(xcron_node, shop):
 
 
 # It defines a test, which pytest collects from here.
-exec(EXAMPLES["Testing"])
+exec(EXAMPLES["A test"])

@@ -1,4 +1,4 @@
-"""Runs the README's recipes for Django, Flask-SQLAlchemy and async SQLAlchemy, on SQLite."""
+"""Runs the examples for Django, Flask-SQLAlchemy and async SQLAlchemy, on SQLite."""
 
 import asyncio
 import os
@@ -13,7 +13,7 @@ from typing import Any
 import flask
 import httpx
 import pytest
-from readme import EXAMPLES
+from readme import example
 from sqlalchemy import create_engine, text
 from support import PATIENCE, SECRET, reserved_address, signed
 
@@ -58,7 +58,7 @@ def load(source: str) -> SimpleNamespace:
 @pytest.fixture
 def flask_shop(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[SimpleNamespace]:
     monkeypatch.setenv("DATABASE_URL", f"sqlite:///{tmp_path}/db")
-    shop = load(EXAMPLES["Flask-SQLAlchemy"])
+    shop = load(example("flask_shop.py"))
     with shop.timers, shop.app.app_context():
         shop.db.create_all()
         shop.app.post("/place")(lambda: str(shop.place()))
@@ -70,7 +70,7 @@ def flask_shop(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Simp
 @pytest.fixture
 def async_shop(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[SimpleNamespace]:
     monkeypatch.setenv("DATABASE_URL", f"sqlite+aiosqlite:///{tmp_path}/db")
-    shop = load(EXAMPLES["FastAPI with async SQLAlchemy"])
+    shop = load(example("async_shop.py"))
     shop.Base.metadata.create_all(create_engine(f"sqlite:///{tmp_path}/db"))
     for path, view in ("/place", shop.place), ("/pay/{id}", shop.pay), ("/reconcile", shop.timers.reconcile):
         shop.app.post(path)(view)
@@ -96,28 +96,25 @@ def test_only_the_unpaid_order_is_released(
 
 def test_each_shard_runs_its_own_timers(xcron_node: DevNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     released = []
-    names = {
-        "os": os,
-        "xcron": xcron,
-        "callback": xcron.flask.callback,
-        "app": flask.Flask("shop"),
-        "client": xcron_node.client,
-        "receiver": xcron.Receiver(xcron_node.client.get_secrets("shop")),
-        "engines": {shard: create_engine(f"sqlite:///{tmp_path}/{shard}") for shard in ("east", "west")},
-        "release": lambda tx, timer: released.append((timer.key, tx.engine)),
-    }
-    monkeypatch.setenv("APP_URL", xcron_node.serve(names["app"]))
-    exec(EXAMPLES["Shards and tenants"], names)
+    app = flask.Flask("shop")
+    receiver = xcron.Receiver(xcron_node.client.get_secrets("shop"))
+    engines = {shard: create_engine(f"sqlite:///{tmp_path}/{shard}") for shard in ("east", "west")}
+    monkeypatch.setenv("APP_URL", xcron_node.serve(app))
 
-    for shard, timers in names["timers"].items():
+    def release(tx: Any, timer: xcron.Timer) -> None:
+        released.append((timer.key, tx.engine))
+
+    names: dict[str, Any] = {}
+    exec(example("shards.py"), names)
+    for shard, timers in names["serve_timers"](app, xcron_node.client, receiver, engines, release).items():
         timers.create_table()
-        with timers, names["engines"][shard].begin() as tx:
+        with timers, engines[shard].begin() as tx:
             timers.schedule(tx, shard, "release", after=HOUR)
         # On a busy machine, `schedule` may have given up on the node.
         timers.reconcile()
     xcron_node.advance("2h")
 
-    assert sorted(released) == list(names["engines"].items())
+    assert sorted(released) == list(engines.items())
 
 
 def test_an_order_without_a_timer_can_be_paid(flask_shop: SimpleNamespace) -> None:
@@ -240,15 +237,15 @@ def test_async_timers_refuse_a_blocking_handler(async_shop: SimpleNamespace) -> 
 
 
 def run_django_tests(folder: Path, cases: str, settings: str) -> str:
-    """Runs the README's project with more tests from the file `cases`, and returns Django's report."""
+    """Runs the example project with more tests from the file `cases`, and returns Django's report."""
     files = {
         "shop/__init__.py": "",
-        "shop/models.py": EXAMPLES["shop/models.py"],
-        "shop/orders.py": EXAMPLES["shop/orders.py"],
-        "shop/tests.py": EXAMPLES["shop/tests.py"],
+        "shop/models.py": example("django_project/shop/models.py"),
+        "shop/orders.py": example("django_project/shop/orders.py"),
+        "shop/tests.py": example("django_project/shop/tests.py"),
         "shop/test_more.py": (Path(__file__).parent / cases).read_text(),
         "support.py": (Path(__file__).parent / "support.py").read_text(),
-        "urls.py": EXAMPLES["urls.py"],
+        "urls.py": example("django_project/urls.py"),
         "settings.py": DJANGO_SETTINGS + settings,
     }
     (folder / "shop").mkdir()

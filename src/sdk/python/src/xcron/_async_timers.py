@@ -38,7 +38,10 @@ def _require_async(tx: Any) -> Any:
 
 
 class AsyncTimers:
-    """Like `Timers`, for an `AsyncSession` or `AsyncConnection` of SQLAlchemy. Use it on one event loop."""
+    """Like `Timers`, for an `AsyncSession` or `AsyncConnection` of SQLAlchemy. Use it on one event loop.
+
+    An asyncio driver without SQLAlchemy is not supported.
+    """
 
     def __init__(
         self,

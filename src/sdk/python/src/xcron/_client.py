@@ -89,6 +89,10 @@ class _BaseClient(Generic[Transport]):
     ) -> None:
         """`api` is the URL of one node or several. `timeout` is in seconds, for each attempt.
 
+        - `retries` is the number of further attempts after every node has been tried once.
+        - `ca_file` has additional certificates to trust. Python 3.13 requires `keyUsage` in a CA.
+        - `transport` is an httpx transport, for a proxy or a mock. The client closes it.
+
         The defaults come from XCRON_API, XCRON_TOKEN, XCRON_NAMESPACE and XCRON_CA_FILE.
         An empty `token` or `namespace` means none, whatever the environment says.
         """
@@ -129,7 +133,16 @@ class _BaseClient(Generic[Transport]):
 
 
 class Client(_BaseClient[httpx.BaseTransport]):
-    """A blocking client. Threads may share one, and it works after a fork."""
+    """A blocking client. Threads may share one, and it works after a fork.
+
+    Arguments and results are the API's fields, as typed dictionaries from `xcron.types`. A request may hold a
+    `datetime`, `date` or `timedelta`; results hold strings. A run's id is its `fire_id`.
+
+    Lists are iterators that fetch pages as needed. If part of the cluster did not respond, they raise
+    `IncompleteListError` after the last item. To create many tasks, use `batch`.
+
+    `timeout` is checked between reads, so a response that trickles can exceed it.
+    """
 
     @staticmethod
     def _default_transport(tls: ssl.SSLContext) -> httpx.BaseTransport:
@@ -202,7 +215,12 @@ class Client(_BaseClient[httpx.BaseTransport]):
 class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
     """An asyncio client, with the methods of `Client`. Use it on one event loop.
 
-    The writes to one task are sent in the order in which their coroutines start to run.
+    The writes to one task are sent in the order in which their coroutines start to run. `asyncio.create_task`
+    only schedules a coroutine, so a write that you await on the next line starts before it. Start both writes as
+    asyncio tasks, or await the first.
+
+    Concurrent creates share requests under load. Cancelling a write leaves its outcome unknown, so pass your own
+    `idempotency_key` if you may repeat it.
     """
 
     _is_ordered = True

@@ -128,7 +128,14 @@ class Heartbeats:
 
 @dataclass(frozen=True, kw_only=True)
 class Job(Run):
-    """A long job: a run that continues after the HTTP response. A `Job` constructed in a unit test sends no reports."""
+    """A long job: a run that continues after the HTTP response. A `Job` constructed in a unit test sends no reports.
+
+    The task must set `callback.completion`. A string that the handler returns ends the job's output.
+
+    Heartbeats come from a background thread, so xcron notices a hanging handler only at `completion.timeout`, unless
+    the receiver has `require_progress`. A cancellation arrives with the next heartbeat, and cancels an `async` handler
+    directly. Heartbeats continue until the handler ends.
+    """
 
     _heartbeats: Heartbeats = field(default_factory=Heartbeats, repr=False, compare=False)
 

@@ -104,7 +104,16 @@ def _work(handler: JobHandler, job: Job, loop: Loop) -> ReportRequest:
 
 
 class Receiver:
-    """Calls handlers for authentic callbacks, once for each run. One receiver can serve many routes."""
+    """Calls handlers for authentic callbacks, once for each run. One receiver can serve many routes.
+
+    Handlers may be `async`. One fails if it raises, or returns a status of 400 or more. The response then has only the
+    exception's class, and the logger `xcron` gets the rest. A request gets 400 if it is not a callback, 413 if it
+    exceeds 4 MiB, and 429 if it is a job beyond `max_jobs`.
+
+    In a framework without decorators, pass the headers and the raw body to `handle` or `start_job`, or their `_async`
+    forms, and send back the result's `status`, `headers` and `body`. They catch the handler's exception, so begin and
+    commit a transaction inside the handler. In a batch, `run.body` is serialized again, which can round numbers.
+    """
 
     def __init__(
         self,
@@ -122,11 +131,14 @@ class Receiver:
     ) -> None:
         """Creates a receiver.
 
-        - `secret` is the output of `xcron secret NAME`.
-        - `origins` are the nodes that long jobs report to. `ca_file` and `transport` apply to those reports.
+        - `secret` is the output of `xcron secret NAME`, or several, or `xcron.UNSIGNED` to accept anyone.
+        - `origins` are the nodes that long jobs report to. `ca_file` and `transport` apply to those reports. The
+          origins in a request are ignored, because they are not signed.
+        - `store` remembers runs, by default 100,000 in memory. Across processes and restarts, use a `SqlStore`.
+        - `tolerance` is how far a signature's time may be from now.
         - `max_threads` limits the callbacks that `handle_async` handles at once.
         - With `batch_concurrency`, a batch's runs are handled on this many worker threads, instead of on the request's
-          thread.
+          thread, where one hanging run blocks the response.
         - With `require_progress`, a job that has called `progress` must keep calling it, so that xcron notices a hang.
         """
         if max_jobs < 1 or (batch_concurrency is not None and batch_concurrency < 1) or tolerance <= timedelta(0):
@@ -191,7 +203,7 @@ class Receiver:
         """Refuses new jobs, and returns whether all running jobs finished and reported within `timeout` seconds.
 
         Remaining jobs are cancelled, and reported as failed unless they finish. This method is called automatically
-        when Python exits. On an event loop, call it through `asyncio.to_thread`.
+        when Python exits, with 10 seconds. On an event loop, call it through `asyncio.to_thread`.
         """
         with self._changed:
             self._is_closing = True

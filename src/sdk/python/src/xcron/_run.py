@@ -63,7 +63,9 @@ class Run:
     def log(self, text: object) -> None:
         """Writes a line to the logger `xcron.run` at INFO. In a long job, xcron also shows it as the job's output.
 
-        Any thread or coroutine may call this method. It never waits for xcron, and never raises.
+        Any thread or coroutine may call this method. It never waits for xcron, and never raises. In a forked child, it
+        writes only to the logger. Records have the attributes `xcron_task` and `xcron_run`. To forward your own records
+        here, attach that handler to your own logger, because the root logger also gets these lines.
         """
         # A logging handler that forwards records to this method would otherwise recurse.
         if _this_thread.is_logging:

@@ -1,4 +1,4 @@
-"""The tables and statements of doc/timers.md."""
+"""The tables and statements of doc/reference/timers.md."""
 
 import re
 import time

@@ -81,7 +81,8 @@ def sweep(rows: Rows) -> bool:
 class SqlStore:
     """Deduplicates runs across processes, in PostgreSQL, MySQL or SQLite.
 
-    Once a process has been dead for `lease`, others can claim its runs.
+    Once a process has been dead for `lease`, others can claim its runs. To commit the writes of a callback or job
+    exactly once, end its transaction with `mark_done`. A timer's handler does not need that.
     """
 
     def __init__(

@@ -86,6 +86,10 @@ class Timers:
     """Schedules and cancels timers inside your own database transactions.
 
     xcron calls `url` when a timer is due, so your application must serve the `receive` method as the handler there.
+    `database` begins the SDK's own transactions, and must not depend on the current request.
+
+    The SDK cuts a connection that has gone silent. It cannot reach one that a pool is still testing, as with
+    `pool_pre_ping`, or one of a driver without `fileno` other than PyMySQL. Set the driver's timeouts for those.
     """
 
     def __init__(
@@ -104,7 +108,10 @@ class Timers:
         """`timeout` is how many seconds `schedule` waits for each node.
 
         `concurrency` is how many handlers run at once in all processes together, by default as many as they can take.
-        `process_concurrency` is how many run at once in this process, by default that total limit, or else 3.
+        `process_concurrency` is how many run at once in this process, by default that total limit, or else 3. Keep
+        it at least two below the size of your pool.
+
+        `reconcile_every` is how often overdue rows are checked. Django's migration creates only the default `table`.
         """
         if not isinstance(client, Client) or not callable(database):
             raise TypeError(
@@ -143,7 +150,16 @@ class Timers:
             log.info("the table %s was not created: %s", RUNS.name, error)
 
     def handler(self, name: str) -> Callable[[H], H]:
-        """Registers `handler(tx, timer)`, which must write through `tx`, and neither commit nor roll back."""
+        """Registers `handler(tx, timer)`, which must write through `tx`, and neither commit nor roll back.
+
+        Django's ORM and Flask's `db.session` use the same transaction. Do not open another session or application
+        context: its writes can be lost or repeated, and can wait for the handler's own locks. With Django, Flask and
+        `AsyncTimers`, a commit fails the attempt. Otherwise a handler that commits and then fails is not run again.
+
+        If a handler catches an error that has ended its transaction, none of its writes commit. In SQLite, the SDK
+        takes over the connection's trace callback for that. With a pool that reconnects in the middle of a transaction,
+        as DBUtils does, leave autocommit off.
+        """
 
         def register(handler: H) -> H:
             if self._handlers.setdefault(name, handler) is not handler:

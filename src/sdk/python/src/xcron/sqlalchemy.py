@@ -12,7 +12,11 @@ _TYPES: dict[str, Any] = {"VARCHAR(32)": String(32), "TEXT": Text, "BIGINT": Big
 
 
 def add_tables(metadata: MetaData, *, timers: str = TIMERS.name, runs: str = RUNS.name) -> None:
-    """Adds the tables of `Timers` and `SqlStore` to your models' metadata, unless it has them already."""
+    """Adds the tables of `Timers` and `SqlStore` to your models' metadata, unless it has them already.
+
+    Tables that you created without Alembic keep their rows. In SQLite, Alembic proposes once to make `id` not null,
+    which needs `render_as_batch=True`.
+    """
     for name, table in (timers, TIMERS), (runs, RUNS):
         if any(known.name == name for known in metadata.tables.values()):
             continue

@@ -48,7 +48,10 @@ class ClockAttempt(TypedDict):
 
 
 class DevNode:
-    """Runs `xcron dev --clock` until it is closed. The binary is `program`, or XCRON_BIN, or `xcron` on the PATH."""
+    """Runs `xcron dev --clock` until it is closed. The binary is `program`, or XCRON_BIN, or `xcron` on the PATH.
+
+    Without pytest, use it in a `with` block. Each node has its own secrets, so create the receiver in the test.
+    """
 
     url: str
     client: Client
