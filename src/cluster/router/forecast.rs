@@ -12,6 +12,7 @@ use xcron_schedule::{Rhythm, Series};
 use xcron_storage::store::{Due, GroupStore, Scanned, StoreError};
 use xcron_types::id::TaskKey;
 
+mod held;
 mod namespace;
 pub(super) mod sample;
 
@@ -32,10 +33,10 @@ pub struct Outlook {
 
 /// Counts the fires of a group in the day that begins at `from_ms`.
 pub(super) async fn count(store: &GroupStore, from_ms: u64) -> Result<Forecast, Refusal> {
-    forecast_from_pages(store, from_ms, true, |from, end_ms| {
-        store.dues_bounded(from, end_ms, SCAN_ROWS)
-    })
-    .await
+    let read_page = |from, end_ms| store.dues_bounded(from, end_ms, SCAN_ROWS);
+    let mut forecast = forecast_from_pages(store, from_ms, true, read_page).await?;
+    forecast.add(held::count(store, from_ms).await?);
+    Ok(forecast)
 }
 
 /// Forecasts the runs in the day that begins at `from_ms` from timers that are already in memory.

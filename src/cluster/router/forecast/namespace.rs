@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::router::forecast::held::stand_in_timer;
 use crate::router::forecast::sample::recurring_keys_if_few;
 use crate::router::forecast::{SCAN_ROWS, forecast_from_timers};
 use crate::router::refusal::Refusal;
@@ -23,25 +24,40 @@ const ONE_SHOT_SAMPLE_SIZE: u64 = 250;
 const STATE_ROWS_MAX: usize = 2_048;
 
 /// The timers of a set of pending tasks.
-#[derive(Default)]
 struct TaskTimers {
+    /// The beginning of the forecast.
+    from_ms: u64,
     task_count: u64,
     timers: BTreeMap<(u64, TaskKey), DueEntry>,
 }
 
 impl TaskTimers {
+    fn new(from_ms: u64) -> Self {
+        Self {
+            from_ms,
+            task_count: 0,
+            timers: BTreeMap::new(),
+        }
+    }
+
     /// Adds a task and its timers, if it is pending and in `namespace`.
     fn add_if_pending(&mut self, namespace: &str, key: TaskKey, state: &TaskState) {
         if state.life == Life::Pending && state.extract.id.as_ref().is_none_or(|id| id.namespace() == namespace) {
             self.task_count += 1;
-            self.timers
-                .extend(timers_of(state).into_iter().map(|(at_ms, entry)| ((at_ms, key), entry)));
+            for (at_ms, entry) in timers_of(state).into_iter().chain(stand_in_timer(state, self.from_ms)) {
+                self.timers.insert((at_ms, key), entry);
+            }
         }
     }
 
     /// Reads the timers of those of `keys` that are pending tasks of `namespace`.
-    async fn read_all(store: &GroupStore, namespace: &str, keys: &BTreeSet<TaskKey>) -> Result<Self, Refusal> {
-        Self::read_up_to(store, namespace, keys.iter().copied().collect(), u64::MAX).await
+    async fn read_all(
+        store: &GroupStore,
+        namespace: &str,
+        from_ms: u64,
+        keys: &BTreeSet<TaskKey>,
+    ) -> Result<Self, Refusal> {
+        Self::read_up_to(store, namespace, from_ms, keys.iter().copied().collect(), u64::MAX).await
     }
 
     /// Goes through `keys` in order, and reads the timers of each pending task of `namespace`. Stops after `tasks_max`
@@ -49,10 +65,11 @@ impl TaskTimers {
     async fn read_up_to(
         store: &GroupStore,
         namespace: &str,
+        from_ms: u64,
         keys: Vec<TaskKey>,
         tasks_max: u64,
     ) -> Result<Self, Refusal> {
-        let mut found = Self::default();
+        let mut found = Self::new(from_ms);
         for (keys_read, key) in keys.into_iter().enumerate() {
             if found.task_count == tasks_max {
                 break;
@@ -99,10 +116,10 @@ async fn count_recurring_and_sample_rest(
     recurring_keys: &BTreeSet<TaskKey>,
     pending_tasks: u64,
 ) -> Result<Forecast, Refusal> {
-    let recurring = TaskTimers::read_all(store, namespace, recurring_keys).await?;
+    let recurring = TaskTimers::read_all(store, namespace, from_ms, recurring_keys).await?;
     let total_one_shots = pending_tasks.saturating_sub(recurring.task_count);
 
-    let one_shot_sample = sample_one_shots(store, namespace, recurring_keys).await?;
+    let one_shot_sample = sample_one_shots(store, namespace, from_ms, recurring_keys).await?;
     let mut forecast = count_one_shots(&one_shot_sample, from_ms)?;
     // Scale the sample's runs up to all one-shot tasks.
     forecast.scale(one_shot_sample.task_count, total_one_shots);
@@ -120,7 +137,7 @@ async fn count_from_one_sample(
     from_ms: u64,
     pending_tasks: u64,
 ) -> Result<Forecast, Refusal> {
-    let Sample { tasks, is_cut_short } = sample_pending_tasks(store, namespace).await?;
+    let Sample { tasks, is_cut_short } = sample_pending_tasks(store, namespace, from_ms).await?;
     let mut forecast = forecast_from_timers(store, from_ms, &tasks.timers).await?;
 
     if is_cut_short && tasks.task_count < pending_tasks {
@@ -138,11 +155,11 @@ struct Sample {
 
 /// Samples a namespace's pending tasks, in two steps that each have a limit. First lists up to `FORECAST_KEYS_MAX` task
 /// keys, which include those of finished tasks. Then reads tasks until `FORECAST_TASKS_MAX` pending ones are found.
-async fn sample_pending_tasks(store: &GroupStore, namespace: &str) -> Result<Sample, Refusal> {
+async fn sample_pending_tasks(store: &GroupStore, namespace: &str, from_ms: u64) -> Result<Sample, Refusal> {
     let (mut keys, has_listed_all_keys) = task_keys(store, namespace).await?;
     shuffle(&mut keys);
 
-    let tasks = TaskTimers::read_up_to(store, namespace, keys, FORECAST_TASKS_MAX).await?;
+    let tasks = TaskTimers::read_up_to(store, namespace, from_ms, keys, FORECAST_TASKS_MAX).await?;
     let has_reached_task_limit = tasks.task_count == FORECAST_TASKS_MAX;
     Ok(Sample {
         tasks,
@@ -173,9 +190,10 @@ fn count_one_shots(sample: &TaskTimers, from_ms: u64) -> Result<Forecast, Refusa
 async fn sample_one_shots(
     store: &GroupStore,
     namespace: &str,
+    from_ms: u64,
     recurring: &BTreeSet<TaskKey>,
 ) -> Result<TaskTimers, Refusal> {
-    let mut sample = TaskTimers::default();
+    let mut sample = TaskTimers::new(from_ms);
     let mut from = Vec::new();
     for _ in 0..STATE_ROWS_MAX / ROWS_PER_PAGE {
         let (rows, next) = store.states_bounded(&from, ROWS_PER_PAGE)?;
@@ -197,7 +215,7 @@ async fn sample_one_shots(
     let (mut keys, _) = task_keys(store, namespace).await?;
     shuffle(&mut keys);
     keys.retain(|key| !recurring.contains(key));
-    TaskTimers::read_up_to(store, namespace, keys, ONE_SHOT_SAMPLE_SIZE).await
+    TaskTimers::read_up_to(store, namespace, from_ms, keys, ONE_SHOT_SAMPLE_SIZE).await
 }
 
 /// Sorts task keys by their last bytes. Keys are hashes, so any prefix of the result is an unbiased sample whose first

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::router::call::Router;
 use crate::router::dues::Missing;
-use crate::router::forecast::{SCAN_ROWS, forecast_from_pages, forecast_from_timers};
+use crate::router::forecast::{SCAN_ROWS, forecast_from_pages, forecast_from_timers, held};
 use crate::router::refusal::Refusal;
 use crate::router::rpc::{Route, requests};
 use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
@@ -60,7 +60,8 @@ async fn count_cheaply(store: &GroupStore, from_ms: u64) -> Result<(Forecast, bo
         Some(timers) => timers,
         None => timers_of_recurring_tasks(store).await?,
     };
-    let forecast = forecast_from_timers(store, from_ms, &timers).await?;
+    let mut forecast = forecast_from_timers(store, from_ms, &timers).await?;
+    forecast.add(held::count(store, from_ms).await?);
     Ok((forecast, has_uncounted_runs))
 }
 
