@@ -1,6 +1,12 @@
 //! `xcron dev`: a cluster to play with. Starts nodes on this machine, prints every callback, kills and restarts on demand.
 //!
 //! Owns the order of things and what is printed.
+//!
+//! `xcron dev` starts three nodes as child processes, which exit when their pipe to it closes. Three nodes in one
+//! process would start a second sooner. But the command exists to demonstrate a real `kill -9`, and users would have
+//! to take an imitation on trust.
+//!
+//! `xcron dev` proxies the dashboard and handles its own buttons, so no node has a route that kills it.
 
 mod command;
 mod demo;
@@ -25,6 +31,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use self::command::{Command, HELP};
+use self::demo::Demo;
 use self::load::Load;
 use self::nodes::DevNodes;
 use self::proxy::TypedLine;
@@ -41,6 +48,8 @@ use xcron_types::limits::REPLICAS_DEFAULT;
 
 /// Most nodes: each is a process with a store of its own.
 const NODES_MAX: u8 = 7;
+/// Raft groups of the demo's cluster: enough for each node to lead some, and few enough to record its past quickly.
+const DEMO_GROUPS: u16 = 4;
 /// Lines that may wait to be carried out.
 const LINES_MAX: usize = 64;
 /// Pause between two looks at the cluster while it settles.
@@ -87,11 +96,14 @@ pub(super) struct Args {
     /// With --clock: stop when standard input closes, for example when the parent process exits
     #[arg(long, requires = "clock")]
     until_stdin_ends: bool,
+    /// With --clock: the data directory of the demo's first node, in which it records the demo's past
+    #[arg(long, value_name = "DIR", requires = "clock", hide = true)]
+    demo_data: Option<PathBuf>,
 }
 
 /// Runs the cluster until it is told to end.
 pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
-    let (directory, temporary) = if let Some(directory) = &args.dir {
+    let (directory, temporary) = if let Some(directory) = args.dir.as_ref().or(args.demo_data.as_ref()) {
         (directory.clone(), None)
     } else {
         let temporary = tempfile::Builder::new().prefix("xcron-dev-").tempdir();
@@ -100,10 +112,11 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     };
     std::fs::create_dir_all(&directory).with_context(|| format!("--dir: cannot create {}", directory.display()))?;
     if let Some(start) = args.clock {
+        // Each step of the clock looks at every group.
+        let groups = if args.demo_data.is_some() { DEMO_GROUPS } else { 1 };
         let mut config = Config {
             data: directory,
-            // Each step of the clock looks at every group.
-            groups: GroupCount::new(1).expect("it is in range"),
+            groups: GroupCount::new(groups).expect("it is in range"),
             ..Config::default()
         };
         config.listen.set_port(args.port);
@@ -139,6 +152,8 @@ struct Dev {
     clock: Arc<dyn Clock>,
     target: String,
     loads: u32,
+    /// The demo, between the recording of its past and its start on the real clock.
+    recorded_demo: Option<Demo>,
     has_demo: bool,
 }
 
@@ -157,6 +172,7 @@ impl Dev {
             clock,
             target,
             loads: 0,
+            recorded_demo: None,
             has_demo: false,
         })
     }
@@ -171,6 +187,9 @@ impl Dev {
             }
         };
         let work = async {
+            if args.demo && self.nodes.is_new() {
+                self.record_past().await.context("cannot record the demo's past")?;
+            }
             self.start().await?;
             if args.demo {
                 print(&self.demo().await?)?;
@@ -202,6 +221,19 @@ impl Dev {
             ended = work => ended,
             () = stop => Ok(()),
         }
+    }
+
+    /// Runs the first node on a test clock up to the present, so that the dashboard opens with a history.
+    async fn record_past(&mut self) -> anyhow::Result<()> {
+        print("running the sample tasks through their past ... ")?;
+        let demo = Demo::new(self.clock.clone())?;
+
+        let client = self.nodes.start_on_test_clock(demo.start_of_past()?).await?;
+        demo.record_past(&client).await?;
+        self.nodes.stop().await;
+
+        self.recorded_demo = Some(demo);
+        Ok(print("done\n")?)
     }
 
     async fn start(&mut self) -> anyhow::Result<()> {
@@ -309,9 +341,11 @@ impl Dev {
     async fn demo(&mut self) -> anyhow::Result<String> {
         if !self.has_demo {
             let apis: Vec<String> = (1..=self.nodes.count()).map(|number| self.nodes.api(number)).collect();
-            demo::start(&apis, self.clock.clone())
-                .await
-                .context("cannot add the sample tasks")?;
+            let started = match self.recorded_demo.take() {
+                Some(demo) => demo.start_after_past(&apis).await,
+                None => Demo::new(self.clock.clone())?.start_without_past(&apis).await,
+            };
+            started.context("cannot add the sample tasks")?;
             self.has_demo = true;
         }
         Ok("the sample tasks are running\n".to_owned())

@@ -20,6 +20,7 @@ use tokio::time::{sleep, timeout};
 use xcron_client::Client;
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
 use xcron_storage::identity::{DataDirectory, IdentityError, IdentityStore};
+use xcron_types::json::Timestamp;
 
 /// Longest time a node may take until it serves: the others have to be found, and groups to be led.
 const READY: Duration = Duration::from_mins(1);
@@ -73,6 +74,8 @@ impl Watch {
 /// The nodes, by their number from 1.
 pub struct DevNodes {
     nodes: Vec<Node>,
+    /// Whether the first node has run on a test clock, and no node since. It then has a cluster that nobody has joined.
+    is_first_alone: bool,
 }
 
 impl DevNodes {
@@ -91,7 +94,15 @@ impl DevNodes {
                 changes: Arc::default(),
             });
         }
-        Ok(Self { nodes })
+        Ok(Self {
+            nodes,
+            is_first_alone: false,
+        })
+    }
+
+    /// Whether no node has data from an earlier start.
+    pub fn is_new(&self) -> bool {
+        self.nodes.iter().all(|node| !node.data.exists())
     }
 
     /// How many there are.
@@ -141,40 +152,45 @@ impl DevNodes {
         let secret = self.nodes[0].data.join(SECRET);
         let node = &mut self.nodes[index];
         let is_founder = index == 0 && !node.data.exists();
-        std::fs::create_dir_all(&node.data).with_context(|| format!("cannot create {}", node.data.display()))?;
-        let log = File::options().create(true).append(true).open(log_path(&node.data))?;
-        let mut command = Command::new(std::env::current_exe().context("cannot find the xcron executable")?);
-        command
-            .arg("serve")
-            .arg("--until-stdin-ends")
-            .arg("--data")
-            .arg(&node.data)
-            .args([
-                "--listen",
-                &node.api.to_string(),
-                "--peer-listen",
-                &node.peer.to_string(),
-            ])
-            .stdin(Stdio::piped())
-            .stdout(log.try_clone()?)
-            .stderr(log);
-        if !is_founder {
+        let is_alone = std::mem::take(&mut self.is_first_alone) || is_founder;
+        let mut command = node_command("serve", &node.data)?;
+        command.arg("--data").arg(&node.data).args([
+            "--listen",
+            &node.api.to_string(),
+            "--peer-listen",
+            &node.peer.to_string(),
+        ]);
+        if !is_alone {
             command.arg("--secret-file").arg(secret);
         }
-        if !is_founder && !others.is_empty() {
+        if !is_alone && !others.is_empty() {
             command.args(["--join", &others.join(",")]);
         }
         if was_drained(&node.data) {
             command.arg("--rejoin");
         }
-        // Settings of the surroundings are for another node.
-        let names = std::env::vars_os().map(|(name, _)| name);
-        for name in names.filter(|name| name.to_string_lossy().starts_with("XCRON_")) {
-            command.env_remove(name);
-        }
         node.changes.fetch_add(1, Ordering::SeqCst);
         node.process = Some(command.spawn().context("cannot start a node")?);
         Ok(is_founder)
+    }
+
+    /// Starts the first node alone, on a test clock that shows `start`. Returns a client once the node serves.
+    ///
+    /// The node listens on a free port, so that nobody who waits for the demo's own port sees the past.
+    pub async fn start_on_test_clock(&mut self, start: Timestamp) -> anyhow::Result<Client> {
+        let api = free_address(&mut BTreeSet::new())?;
+        let node = &mut self.nodes[0];
+
+        let mut command = node_command("dev", &node.data)?;
+        command.args(["--clock", &start.to_string(), "--port", &api.port().to_string()]);
+        command.arg("--demo-data").arg(&node.data);
+        node.process = Some(command.spawn().context("cannot start a node")?);
+        self.is_first_alone = true;
+
+        let client = Client::builder().endpoint(&api.to_string()).build()?;
+        let probe = Client::builder().endpoint(&api.to_string()).retries(0).build()?;
+        self.ready_for(1, &probe).await?;
+        Ok(client)
     }
 
     /// Tells a node that waits to found the cluster.
@@ -202,13 +218,17 @@ impl DevNodes {
 
     /// Waits until a node that was started serves.
     pub async fn ready(&mut self, number: usize) -> anyhow::Result<()> {
+        self.ready_for(number, &self.client(number)).await
+    }
+
+    async fn ready_for(&mut self, number: usize, client: &Client) -> anyhow::Result<()> {
         let log = log_path(&self.nodes[number - 1].data);
         let serving = async {
             loop {
                 if !self.running().contains(&number) {
                     bail!(self.end_of(number));
                 }
-                if self.client(number).ready().await.is_ok() {
+                if client.ready().await.is_ok() {
                     return Ok(());
                 }
                 sleep(POLL_INTERVAL).await;
@@ -261,6 +281,23 @@ impl DevNodes {
             }
         }
     }
+}
+
+/// The command that runs a node until its standard input ends, and logs beside its data directory, which this creates.
+fn node_command(subcommand: &str, data: &Path) -> anyhow::Result<Command> {
+    std::fs::create_dir_all(data).with_context(|| format!("cannot create {}", data.display()))?;
+    let log = File::options().create(true).append(true).open(log_path(data))?;
+
+    let mut command = Command::new(std::env::current_exe().context("cannot find the xcron executable")?);
+    command.args([subcommand, "--until-stdin-ends"]);
+    command.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
+
+    // Settings of the surroundings are for another node.
+    let names = std::env::vars_os().map(|(name, _)| name);
+    for name in names.filter(|name| name.to_string_lossy().starts_with("XCRON_")) {
+        command.env_remove(name);
+    }
+    Ok(command)
 }
 
 /// A drained node returns only as a new one.
