@@ -3,7 +3,7 @@
 use askama::Template;
 
 use crate::arg::Arg;
-use crate::format::{grouped, share};
+use crate::format::{elapsed, grouped, share};
 use crate::visit::Visit;
 use xcron_types::json::Timestamp;
 use xcron_types::runs::{Stats, StatsBucket};
@@ -14,6 +14,9 @@ const BOTTOM: u64 = 124;
 /// Minimum height of a bar segment in pixels, so that one failure stays visible beside a million successes.
 const HEIGHT_MIN: u64 = 3;
 const TICKS_MAX: usize = 8;
+/// A chart of fewer runs leaves room for this many, so that a bar never fills the plot.
+const SLOTS_MIN: usize = 12;
+const MINUTE_MS: u64 = 60_000;
 const DAY_MINUTES: u64 = 24 * 60;
 
 /// One stacked bar, which shows the runs of one time interval.
@@ -29,8 +32,11 @@ pub(crate) struct Bar {
 #[template(path = "chart.html")]
 pub(crate) struct Chart {
     bars: Vec<Bar>,
+    /// The number of bars for which the plot has room.
+    slots: usize,
     /// The value at the top of the y axis.
     top: u64,
+    top_label: String,
     /// The labels of the time axis, each with the index of its bar.
     ticks: Vec<(usize, String)>,
 }
@@ -47,9 +53,31 @@ impl Chart {
     /// Creates a chart and its axes. The bars must be in time order, and cover intervals of equal length.
     pub(crate) fn new(visit: &Visit, bars: Vec<Bar>) -> Self {
         let highest = bars.iter().map(Bar::total).max().unwrap_or(0);
+        let top = round_up(highest);
         Self {
-            top: round_up(highest),
+            top,
+            top_label: grouped(top),
+            slots: bars.len(),
             ticks: time_ticks(visit, &bars),
+            bars,
+        }
+    }
+
+    /// Creates a chart with one bar for each run, oldest first. The bars' values are durations in milliseconds.
+    pub(crate) fn of_durations(bars: Vec<Bar>, label: impl Fn(Timestamp) -> String) -> Self {
+        const LABELS: usize = 3;
+
+        let longest_ms = bars.iter().map(Bar::total).max().unwrap_or(0);
+        let unit_ms = if longest_ms > MINUTE_MS { MINUTE_MS } else { 1 };
+        let top = round_up(longest_ms.div_ceil(unit_ms)).saturating_mul(unit_ms);
+
+        let slots = bars.len().max(SLOTS_MIN);
+        let labelled = bars.iter().enumerate().step_by(slots.div_ceil(LABELS));
+        Self {
+            top,
+            top_label: elapsed(top),
+            slots,
+            ticks: labelled.map(|(index, bar)| (index, label(bar.at))).collect(),
             bars,
         }
     }
@@ -87,11 +115,11 @@ impl Chart {
     }
 
     fn x(&self, number: impl Arg<usize>) -> String {
-        share(number.value() as u64, self.bars.len() as u64)
+        share(number.value() as u64, self.slots as u64)
     }
 
     fn width(&self) -> String {
-        share(3, 4 * self.bars.len() as u64)
+        share(3, 4 * self.slots as u64)
     }
 
     /// The colour class, top y coordinate and height of each non-empty segment of the bar.
@@ -109,11 +137,15 @@ impl Chart {
     }
 }
 
-/// Rounds the axis maximum up to the next of 4, 6, 10, 20, 40, 60 and so on.
+/// Rounds the axis maximum up to a round number, of which `value` is at least three quarters.
 fn round_up(value: u64) -> u64 {
-    let power = 10_u64.pow(value.max(1).ilog10());
-    let mut steps = [1, 2, 4, 6, 10].into_iter().map(|factor| power.saturating_mul(factor));
-    steps.find(|step| *step >= value.max(4)).unwrap_or(value)
+    if value <= 10 {
+        return value.max(1);
+    }
+
+    let power = 10_u64.pow(value.ilog10() - 1);
+    let steps = [10, 12, 15, 20, 25, 30, 40, 50, 60, 80, 100].map(|factor| power.saturating_mul(factor));
+    steps.into_iter().find(|step| *step >= value).unwrap_or(value)
 }
 
 /// Returns the labels of the time axis, each with the index of its bar. Labels fall on round times in the visitor's
@@ -147,7 +179,7 @@ fn time_ticks(visit: &Visit, bars: &[Bar]) -> Vec<(usize, String)> {
 
 /// Chooses the shortest round distance between labels that does not crowd an axis of `span_ms`. It is at most a day.
 fn tick_spacing_minutes(span_ms: u64) -> u64 {
-    let span_minutes = span_ms / 60_000;
+    let span_minutes = span_ms / MINUTE_MS;
     [10, 30, 60, 240]
         .into_iter()
         .find(|spacing| span_minutes / spacing < TICKS_MAX as u64)
@@ -169,8 +201,18 @@ mod tests {
         let chart = Chart {
             bars: Vec::new(),
             top: round_up(bar.total()),
+            top_label: String::new(),
+            slots: 0,
             ticks: Vec::new(),
         };
-        assert_eq!(chart.rectangles(&bar), [("good", 72, 52), ("bad", 69, HEIGHT_MIN)]);
+        assert_eq!(chart.rectangles(&bar), [("good", 38, 86), ("bad", 35, HEIGHT_MIN)]);
+    }
+
+    #[test]
+    fn the_highest_bar_fills_most_of_the_plot() {
+        for value in 1..5_000 {
+            let top = round_up(value);
+            assert!(value <= top && 4 * value >= 3 * top, "{value} of {top}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! `/failed`: the failed runs that nobody has retried, grouped by target and reason. `/runs` shows the same groups at
+//! `/failed`: the open failures (failed runs that no retry has repaired, and that nobody has resolved), grouped by target and reason. `/runs` shows the same groups at
 //! its top.
 
 use std::cmp::Reverse;
@@ -13,7 +13,6 @@ use crate::fields::with_parameter;
 use crate::format::{excerpt, grouped};
 use crate::frame::redirect;
 use crate::list::{self, List};
-use crate::time_range::TimeRange;
 use crate::visit::{PageResult, Visit};
 use xcron_types::failures::TrackedOutcome;
 use xcron_types::fires::{FailedFilter, FireInProgress, FireRef, RedriveRequest, RefusedFire};
@@ -56,22 +55,24 @@ struct Failed<'a> {
 }
 
 impl Failures {
-    /// Fetches a page of open failures, which are failed runs that still need attention. Leaves out those that are
-    /// already being retried.
-    pub(crate) async fn read(
+    /// Fetches a page of open failures, which are failed runs that still need attention.
+    async fn read(
         visit: &Visit,
         filter: &FailedFilter,
         page_token: Option<&str>,
         page_size: usize,
     ) -> Result<Self, PageError> {
-        let request = visit
+        let mut request = visit
             .in_namespace(visit.api.list_open_failures(filter))
             .page_size(page_size);
-        // The API can return empty pages, so keep reading until there is an entry.
-        let wanted_entries = 1;
-        let mut list = list::read(request, page_token, wanted_entries).await?;
-        // `redriving` means that a manual retry is under way. If that holds for every entry, this page ends up empty.
-        list.entries.retain(|failure| !failure.outcome.redriving);
+        if let Some(task) = visit.fields.given("task") {
+            request = request.param("task", task);
+        }
+
+        // The API can return empty pages. With a label or a target, it also returns short ones that many more follow.
+        let is_filtered = !filter.label.is_empty() || filter.target.is_some();
+        let wanted_entries = if is_filtered { page_size / 2 } else { 1 };
+        let list = list::read(request, page_token, wanted_entries).await?;
 
         // The entries have no excerpts of the receivers' responses, so get those from the API's list of runs.
         let recent_runs = if list.entries.is_empty() {
@@ -84,27 +85,25 @@ impl Failures {
 
     /// Fetches one page of `page_size` open failures that match the visitor's filters.
     pub(crate) async fn matching(visit: &Visit, page_size: usize) -> Result<Self, PageError> {
-        let range = TimeRange::of(visit)?;
-
-        let (since, page_token) = if visit.section() == "/failed" {
-            // `range.since` has a default, but `/failed` lists failures of any age unless the visitor sets a start.
-            (visit.instant("since")?, visit.fields.given("page_token"))
-        } else {
-            // `/runs` shows the failures above its list of runs. They share its time range, but not its page token.
-            (Some(range.since), None)
+        // `/runs` shows the failures above its list of runs, whose page token is not theirs.
+        let page_token = match visit.section() {
+            "/failed" => visit.fields.given("page_token"),
+            _ => None,
         };
 
         let parameters = visit.fields.query(&["label", "target"]);
         let mut filter: FailedFilter = query::parse(&parameters).map_err(PageError::bad_request)?;
-        filter.since = since;
+        // A failure stays open at any age, so it has no default time range.
+        filter.since = visit.instant("since")?;
         let mut failures = Self::read(visit, &filter, page_token, page_size).await?;
 
-        // `FailedFilter` cannot express an end time or a task, so apply those filters here.
-        if let Some(until) = range.until {
-            failures.list.entries.retain(|failure| failure.outcome.at < until);
-        }
-        if let Some(task) = visit.fields.given("task") {
-            failures.list.entries.retain(|failure| failure.task == task);
+        // The API lists failures in the order of their time, so the list ends at the first one after the range.
+        let list = &mut failures.list;
+        if let Some(until) = visit.instant("until")?
+            && list.entries.iter().any(|failure| failure.outcome.at >= until)
+        {
+            list.entries.retain(|failure| failure.outcome.at < until);
+            list.next_page_token = None;
         }
         Ok(failures)
     }
@@ -115,6 +114,10 @@ impl Failures {
         run.and_then(|run| run.excerpt.as_ref())
             .map(excerpt)
             .unwrap_or_default()
+    }
+
+    pub(crate) fn run_count(&self) -> u64 {
+        run_count(&self.list.entries)
     }
 
     pub(crate) fn all_groups(&self) -> Vec<Group<'_>> {
@@ -149,11 +152,12 @@ impl Failures {
     }
 }
 
-/// Fetches recent failed runs that match the label and the target of `filter`. Returns none if the request fails,
+/// Fetches recent failed runs that match the visitor's task and `filter`. Returns none if the request fails,
 /// because they only supply response excerpts, which a page can do without.
 async fn recent_failed_runs(visit: &Visit, filter: &FailedFilter) -> Vec<Run> {
     let run_filter = RunFilter {
         verdict: Some(Verdict::Failed),
+        task: visit.fields.given("task").map(str::to_owned),
         label: filter.label.clone(),
         target: filter.target.clone(),
         ..RunFilter::default()
@@ -162,7 +166,16 @@ async fn recent_failed_runs(visit: &Visit, filter: &FailedFilter) -> Vec<Run> {
     page.unwrap_or_default().runs
 }
 
+/// The number of failed runs in these entries. One entry can stand for several that are too old to retry.
+fn run_count<'f>(fires: impl IntoIterator<Item = &'f FailedFire>) -> u64 {
+    fires.into_iter().map(|fire| fire.outcome.dues).sum()
+}
+
 impl Group<'_> {
+    pub(crate) fn run_count(&self) -> u64 {
+        run_count(self.fires.iter().copied())
+    }
+
     /// The value that identifies this group in the retry form.
     pub(crate) fn key(&self) -> String {
         format!("{} {}", self.target, self.reason)
@@ -175,7 +188,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         .await
         .map_err(|error| visit.set_page_error(error))
         .ok();
-    Ok(visit.show_in_section("/runs", visit.t("Failed runs"), &Failed { v: &visit, failures }))
+    Ok(visit.show_in_section("/runs", visit.t("Open failures"), &Failed { v: &visit, failures }))
 }
 
 /// Retries the failed runs that the visitor has selected, either one by one or as whole groups.
@@ -222,7 +235,8 @@ fn add_runs_of_selected_groups<'f>(
     // sends that time as `shown`.
     let rendered_at = visit.instant("shown")?.unwrap_or_default();
     // A run is "in doubt" if it may have done its work after all, so a retry could do the work twice.
-    let may_retry = |fire: &FailedFire| fire.outcome.at <= rendered_at && !fire.outcome.in_doubt;
+    let may_retry =
+        |fire: &FailedFire| fire.outcome.at <= rendered_at && !fire.outcome.in_doubt && !fire.outcome.redriving;
 
     for group in failures.groups(may_retry) {
         let is_selected = visit.fields.all("group").any(|key| key == group.key());

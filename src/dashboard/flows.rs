@@ -9,10 +9,10 @@ use askama::Template;
 use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
 
 use crate::error::PageError;
+use crate::fields::with_parameter;
 use crate::format::{filter_of, grouped};
 use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
-use xcron_types::flows::Flow;
 use xcron_types::tokens::Scope;
 
 /// Maximum number of flows on the page. The others can be found by searching for their name.
@@ -26,7 +26,15 @@ struct Flows<'a> {
 }
 
 impl Flows<'_> {
-    fn badge(&self, flow: &Flow) -> Badge {
+    /// The page of a target, or else the tasks of a named flow, by which runs cannot be filtered.
+    fn link(&self, name: &str) -> String {
+        match filter_of(name) {
+            "target" => self.v.link_to(with_parameter("/flows/target", "target", name)),
+            filter => self.v.task_list_url(filter, name),
+        }
+    }
+
+    fn badge(&self, flow: &MeasuredFlow) -> Badge {
         let visit = self.v;
         if flow.paused.is_some() {
             return Badge::new("paused", visit.t("Paused"));
@@ -36,6 +44,12 @@ impl Flows<'_> {
             Some(activity) if activity.breaker.as_str() == "open" => Badge::new("bad", visit.t("Not responding")),
             Some(activity) if activity.failing => Badge::new("warn", visit.t("Last callback failed")),
             Some(activity) if activity.breaker.as_str() == "slowed" => Badge::new("warn", visit.t("Throttled")),
+            // A target is listed for its limits alone, and then nothing is known about its health.
+            Some(activity)
+                if flow.learned.is_none() && activity.per_second == 0.0 && filter_of(&flow.name) == "target" =>
+            {
+                Badge::new("idle", visit.t("No recent callbacks"))
+            }
             _ => Badge::new("good", visit.t("Healthy")),
         }
     }

@@ -9,6 +9,7 @@ use askama::Template;
 
 use crate::charts::{Bar, Chart};
 use crate::format::{filter_of, grouped};
+use crate::host::ACCEPTS_RECENT;
 use crate::visit::{PageResult, Visit};
 use xcron_types::forecast::{Forecast, TargetForecast};
 use xcron_types::instant::instant_ms;
@@ -31,8 +32,18 @@ struct ForecastPage<'a> {
 /// Shows the runs that are due in the next 24 hours. The parameter `at` selects one bar of the chart; without it, the
 /// whole day is selected.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
+    visit.require_identity()?;
+
     // `cached` accepts a forecast that is up to two minutes old, which is good enough for the chart.
-    let forecast = visit.in_namespace(visit.api.forecast()).param("cached", true).await?;
+    let mut request = visit.api.forecast().param("cached", true);
+    if visit.is_refresh {
+        request = request.header("cache-control", ACCEPTS_RECENT);
+    }
+    // Without a namespace, the API counts the whole cluster.
+    if !visit.fields.is("scope", "cluster") {
+        request = request.param("namespace", visit.namespace());
+    }
+    let forecast = request.await?;
 
     let forecast_start_ms = forecast.from.as_millis();
     let selected_span_ms = match instant_ms(visit.fields.get("at")) {
@@ -88,8 +99,14 @@ impl ForecastPage<'_> {
             at,
             parts: vec![(colour_class, peak)],
             title: title.with(visit.times.absolute(at)).with(grouped(total)).into(),
-            link: visit.link_to(format!("/forecast?at={at}")),
+            link: self.link_to_bar(start_ms),
         }
+    }
+
+    /// The link that selects the bar in which `at_ms` lies.
+    fn link_to_bar(&self, at_ms: u64) -> String {
+        let bar_start = Timestamp::from_millis(at_ms / BAR_MS * BAR_MS);
+        self.v.here_with("at", bar_start, &[])
     }
 
     fn span(&self) -> (Timestamp, Timestamp) {

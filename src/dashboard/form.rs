@@ -59,6 +59,8 @@ pub(crate) struct Field {
     /// The API's default, if a selection represents it by the option with the empty value.
     default_value: &'static str,
     pub(crate) help: String,
+    /// What a drop-down list promises. Each text is shown only while it is true.
+    pub(crate) promises: Option<Promises>,
     /// The selectable options, as pairs of value and label.
     pub(crate) options: Vec<(String, String)>,
     /// The field applies only while a `ControllingChoice` field has one of these space-separated values. Empty means
@@ -70,10 +72,19 @@ pub(crate) struct Field {
     pub(crate) error: Option<String>,
 }
 
+pub(crate) struct Promises {
+    /// What holds while the option with the empty value is selected.
+    pub(crate) if_unset: Phrase<'static>,
+    /// What holds with any other option.
+    pub(crate) if_set: Phrase<'static>,
+}
+
 pub(crate) struct Section {
     pub(crate) title: Phrase<'static>,
     /// Whether the section starts collapsed. It still opens if one of its fields has a value or an error.
     pub(crate) is_optional: bool,
+    /// Whether an optional section stays collapsed although its fields have values, because those are only defaults.
+    has_defaults: bool,
     pub(crate) fields: Vec<Field>,
 }
 
@@ -91,6 +102,7 @@ impl Field {
             example: "",
             default_value: "",
             help: String::new(),
+            promises: None,
             options: Vec::new(),
             shown_if_selected: "",
             is_wide: kind.is_wide_by_default(),
@@ -115,6 +127,13 @@ impl Field {
     pub(crate) fn help(self, help: Phrase<'_>) -> Self {
         Self {
             help: help.into(),
+            ..self
+        }
+    }
+
+    pub(crate) fn promises(self, promises: Promises) -> Self {
+        Self {
+            promises: Some(promises),
             ..self
         }
     }
@@ -295,6 +314,7 @@ impl Section {
         Self {
             title,
             is_optional: false,
+            has_defaults: false,
             fields,
         }
     }
@@ -303,11 +323,21 @@ impl Section {
         Self {
             title,
             is_optional: true,
+            has_defaults: false,
             fields,
         }
     }
 
+    /// Collapses the section, whatever values its fields have.
+    pub(crate) fn collapse(&mut self) {
+        self.is_optional = true;
+        self.has_defaults = true;
+    }
+
     pub(crate) fn is_open(&self) -> bool {
+        if self.has_defaults {
+            return false;
+        }
         !self.is_optional
             || self
                 .fields

@@ -3,7 +3,6 @@
 use std::fmt::Display;
 
 use crate::arg::Arg;
-use xcron_types::instant::duration;
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::text::{escaped, escaped_except};
 use xcron_types::v1::TaskInfo;
@@ -55,12 +54,35 @@ pub(crate) fn delay_after_open_run(task: &TaskInfo) -> Option<Duration> {
     if is_open { schedule.every } else { None }
 }
 
-/// Formats a duration with a precision that suits its length: `12 ms`, `7.3 s` or `1m30s`.
+/// Formats a duration as a person would say it: `12 ms`, `7.3 s`, `26 s`, `4 min 30 s`, `14 min` or `2 h 5 min`.
 pub(crate) fn elapsed(ms: impl Arg<u64>) -> String {
-    match ms.value() {
-        ms @ ..1_000 => format!("{ms} ms"),
-        ms @ ..60_000 => format!("{} s", tenths(ms, 1_000)),
-        ms => duration(ms - ms % 1_000),
+    const SECOND_MS: u64 = 1_000;
+    const MINUTE_MS: u64 = 60 * SECOND_MS;
+    const HOUR_MS: u64 = 60 * MINUTE_MS;
+
+    let ms = ms.value();
+    let rounded = |unit_ms: u64| ms.saturating_add(unit_ms / 2) / unit_ms;
+    let tenths_of_second = rounded(100);
+
+    if ms < SECOND_MS {
+        format!("{ms} ms")
+    } else if tenths_of_second < 100 && !tenths_of_second.is_multiple_of(10) {
+        format!("{} s", tenths(tenths_of_second, 10))
+    } else if rounded(SECOND_MS) < 10 * 60 {
+        in_two_units(rounded(SECOND_MS), "s", 60, "min")
+    } else if rounded(MINUTE_MS) < 10 * 60 {
+        in_two_units(rounded(MINUTE_MS), "min", 60, "h")
+    } else {
+        in_two_units(rounded(HOUR_MS), "h", 24, "d")
+    }
+}
+
+/// Writes `count` of a small unit as, for example, `4 min 30 s`. A part that is zero is left out.
+fn in_two_units(count: u64, small_unit: &str, per_large_unit: u64, large_unit: &str) -> String {
+    match (count / per_large_unit, count % per_large_unit) {
+        (0, small) => format!("{small} {small_unit}"),
+        (large, 0) => format!("{large} {large_unit}"),
+        (large, small) => format!("{large} {large_unit} {small} {small_unit}"),
     }
 }
 
@@ -110,7 +132,19 @@ mod tests {
     }
 
     #[test]
-    fn only_a_short_time_has_milliseconds() {
-        assert_eq!([12, 7_306, 90_250].map(elapsed), ["12 ms", "7.3 s", "1m30s"]);
+    fn a_duration_is_rounded_as_a_person_would_say_it() {
+        for (ms, expected) in [
+            (12, "12 ms"),
+            (2_000, "2 s"),
+            (7_360, "7.4 s"),
+            (26_200, "26 s"),
+            (59_800, "1 min"),
+            (90_250, "1 min 30 s"),
+            (14 * 60_000 + 41_000, "15 min"),
+            (125 * 60_000 + 7_000, "2 h 5 min"),
+            (27 * 3_600_000 + 60_000, "1 d 3 h"),
+        ] {
+            assert_eq!(elapsed(ms), expected);
+        }
     }
 }

@@ -2,6 +2,31 @@
 //!
 //! Pages get all their data from the API, through a client with the visitor's permissions. So a page shows nothing that the visitor
 //! could not fetch. They work without JavaScript; the modules in `assets/` add live updates.
+//!
+//! Pages work offline, and the content security policy allows only the node's own files. English strings are the
+//! translation keys. Charts of runs, month views and dialogs are rendered by the node; scripts only add to them.
+//!
+//! Rejected:
+//!
+//! - Stored counts for filters: every create and run would pay for them. A count reads up to a limit instead, and
+//!   pages show "1,000+".
+//! - An index by name: every create would pay for it too, and people read such lists only while they are short.
+//! - A test call as a temporary task: it would be retried, counted and alerted on, and could outlive the form.
+//! - Fluent for translations: with two languages and no plurals, it only adds a second name per string.
+//!
+//! For the dashboard's live charts, each node keeps 120 seconds of attempt counts and lateness histograms in memory. A
+//! node with dashboard viewers polls the others about once a second and shares the result, so more viewers add no peer
+//! traffic.
+//!
+//! Cost: A node that had no viewers has not polled, so it cannot show a dead node's past activity, or earlier
+//! elections.
+//!
+//! Rejected:
+//!
+//! - An event per run: 200 viewers of 2,000 runs/s need 400,000 events/s, and each sees one node.
+//! - Reading `/metrics` in the browser: it covers one node, and has neither a history nor a maximum.
+//! - Counts in gossip: clusters without viewers would pay too.
+//! - `hdrhistogram`: it uses dense arrays, and our data is sparse.
 
 use std::sync::Arc;
 
@@ -44,12 +69,15 @@ mod month;
 mod move_tasks;
 mod overview;
 mod periods;
+mod recent_runs;
 mod retry;
 mod run;
 mod runs;
 mod saved;
 mod search;
+mod selection;
 mod status;
+mod target;
 mod task;
 mod task_form;
 mod tasks;
@@ -95,11 +123,13 @@ fn pages(server_for: ServerForRequest) -> Router {
         .route("/tasks", with_form(tasks::page, bulk::submit))
         .route("/tasks/{id}", with_form(task::page, task::act))
         .route("/tasks/{id}/edit", with_form(edit::page, edit::submit))
+        .route("/selection", with_form(selection::page, selection::submit))
         .route("/operations/{id}", with_form(bulk::progress, bulk::cancel))
         .route("/new", with_form(create::page, create::submit))
         .route("/failed", with_form(failed::page, failed::retry))
         .route("/retry", with_form(retry::page, retry::submit))
         .route("/flows", with_form(flows::page, flows::change))
+        .route("/flows/target", get_page(target::page))
         .route("/flows/move", with_form(move_tasks::page, move_tasks::submit))
         .route("/cluster", with_form(cluster::page, cluster::drain))
         .route("/tokens", with_form(admin::tokens, admin::change_token))

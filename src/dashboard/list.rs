@@ -123,3 +123,12 @@ async fn read_with<P: Page + Send + 'static>(
     }
     Ok(list)
 }
+
+/// Appends those of the `candidates` that `tasks` does not have yet.
+pub(crate) fn add_distinct(tasks: &mut Vec<TaskInfo>, candidates: Vec<TaskInfo>) {
+    for candidate in candidates {
+        if tasks.iter().all(|task| task.id != candidate.id) {
+            tasks.push(candidate);
+        }
+    }
+}

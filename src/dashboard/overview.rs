@@ -1,23 +1,25 @@
 //! `/`: what needs attention, the last and the next 24 hours, and what is running.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use askama::Template;
-use futures_util::future::{join, join4};
+use futures_util::future::{join, join_all, join3, join4};
 use tokio::time::timeout;
 
 use crate::attention;
 use crate::charts::Chart;
 use crate::error::PageError;
+use crate::fields::with_parameter;
 use crate::findings::{self, ProblemRow, Remedy, Severity, Subject};
-use crate::format::{grouped, percent, tenths, title_of};
+use crate::format::{grouped, percent, title_of};
 use crate::host::ACCEPTS_RECENT;
-use crate::list::{self, List};
+use crate::list::{self, List, add_distinct};
 use crate::visit::{PageResult, Visit};
 use xcron_types::cluster::ClusterStatus;
-use xcron_types::health::{HealthFinding, HealthReport};
+use xcron_types::health::{FindingSeverity, HealthFinding, HealthReport};
 use xcron_types::runs::{Run, RunFilter, Stats, StatsQuery};
 use xcron_types::tasks::{Filter, KindFilter, ListOrder};
 use xcron_types::tokens::Scope;
@@ -25,7 +27,11 @@ use xcron_types::v1::TaskInfo;
 
 const JOBS: usize = 6;
 const SCHEDULES: usize = 4;
+/// Maximum number of schedules of each health that are read for the upcoming runs.
+const BUSY_SCHEDULES: usize = 20;
 const TIMERS: usize = 2;
+/// Maximum number of other namespaces that are named as needing attention.
+const OTHER_NAMESPACES: usize = 5;
 /// How long a read may take. It waits seconds for a group without a leader, and the news of that must not wait.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,18 +82,33 @@ impl Reader<'_> {
         Some(list)
     }
 
-    /// The next tasks that are due. A page that is mostly of the other kind makes the API look for recurring ones by their index.
-    async fn next_due(&self, kind: Option<KindFilter>) -> Option<List<TaskInfo>> {
+    /// The first `count` tasks of this kind that are due.
+    async fn next_due(&self, kind: KindFilter, count: usize) -> Option<Vec<TaskInfo>> {
         let filter = Filter {
-            kind,
+            kind: Some(kind),
             order: Some(ListOrder::Due),
             ..Filter::default()
         };
-        let request = self
-            .v
-            .in_namespace(self.v.api.tasks().list().query(&filter))
-            .page_size(2 * SCHEDULES);
-        self.list(list::tasks(request, None, SCHEDULES)).await
+        let request = self.v.in_namespace(self.v.api.tasks().list().query(&filter));
+        let list = self.list(list::tasks(request.page_size(count), None, count)).await?;
+        Some(list.entries)
+    }
+
+    /// Some schedules with an open run. The list by due time omits those whose next run waits for that one.
+    async fn busy_schedules(&self) -> Option<Vec<TaskInfo>> {
+        // A schedule that is retrying counts as `failing` if its previous run has failed.
+        let lists = ["running", "retrying", "failing"].map(|health| {
+            let request = self.v.in_namespace(self.v.api.tasks().list());
+            let request = request.param("health", health).param("kind", "periodic");
+            self.list(list::tasks(request.page_size(BUSY_SCHEDULES), None, 1))
+        });
+
+        let mut tasks = Vec::new();
+        for list in join_all(lists).await {
+            tasks.extend(list?.entries);
+        }
+        tasks.retain(|task| task.paused.is_none() && task.next_start().is_some());
+        Some(tasks)
     }
 
     /// The first tasks with this health. An order reads several groups at once, but only so many tasks.
@@ -125,13 +146,19 @@ impl Reader<'_> {
 
     /// The first few schedules and timers. Millions of timers must not bury the schedules.
     async fn upcoming(&self) -> Option<Vec<TaskInfo>> {
-        let (schedules, all) = join(self.next_due(Some(KindFilter::Periodic)), self.next_due(None)).await;
-        let timers = all?
-            .entries
-            .into_iter()
-            .filter(|task| !task.definition.schedule.is_recurring());
-        let schedules = schedules?.entries.into_iter().take(SCHEDULES);
-        let mut tasks: Vec<TaskInfo> = schedules.chain(timers.take(TIMERS)).collect();
+        let (schedules, busy_schedules, timers) = join3(
+            self.next_due(KindFilter::Periodic, SCHEDULES),
+            self.busy_schedules(),
+            self.next_due(KindFilter::OneShot, TIMERS),
+        )
+        .await;
+
+        let mut tasks = schedules?;
+        add_distinct(&mut tasks, busy_schedules?);
+        tasks.sort_by_key(TaskInfo::next_start);
+        tasks.truncate(SCHEDULES);
+
+        tasks.extend(timers?.into_iter().take(TIMERS));
         tasks.sort_by_key(TaskInfo::next_start);
         Some(tasks)
     }
@@ -191,6 +218,9 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     if let Some((mut report, runs)) = health {
         // The rows above word some of the cluster's problems together with their remedies.
         report.findings.retain(|finding| !has_row(&findings, finding));
+        if v.fields.given("namespace").is_some() {
+            findings.extend(take_other_namespaces(&v, &mut report));
+        }
         findings.extend(attention::overview_rows(&v, &report, &runs));
     }
     if lacks_report || reader.has_gaps.into_inner() || stats.iter().any(|stats| !stats.incomplete.is_empty()) {
@@ -214,6 +244,27 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
             upcoming,
         },
     ))
+}
+
+/// Removes the findings of other namespaces from `report`, because their figures are not those of the chosen one.
+/// Returns a row for each of them that has a problem, so that the page is not green beside it.
+fn take_other_namespaces(visit: &Visit, report: &mut HealthReport) -> Vec<ProblemRow> {
+    let is_foreign =
+        |finding: &mut HealthFinding| finding.namespace.as_ref().is_some_and(|name| name != visit.namespace());
+
+    let mut troubled = BTreeSet::new();
+    for finding in report.findings.extract_if(.., is_foreign) {
+        if finding.severity != FindingSeverity::Note {
+            troubled.extend(finding.namespace);
+        }
+    }
+
+    let row = |name: String| {
+        let overview = Remedy::Page(with_parameter("/", "namespace", &name));
+        let text = visit.t("Namespace {} needs attention.").with(name);
+        ProblemRow::new(Severity::Warning, text, visit.t("See why"), overview)
+    };
+    troubled.into_iter().take(OTHER_NAMESPACES).map(row).collect()
 }
 
 fn has_row(rows: &[ProblemRow], finding: &HealthFinding) -> bool {

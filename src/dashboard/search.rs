@@ -9,7 +9,7 @@ use crate::error::PageError;
 use crate::fields::encoded;
 use crate::format::title_of;
 use crate::frame::redirect;
-use crate::list::List;
+use crate::list::{List, add_distinct};
 use crate::status::{runs_of, tone};
 use crate::tasks::rows;
 use crate::visit::{PageResult, Visit};
@@ -154,7 +154,7 @@ fn link_to_all_matching_timers(visit: &Visit, text: &str, found_by_prefix: &List
     } else {
         "id_prefix"
     };
-    visit.link_to(format!("/timers?{filter}={}", encoded(text)))
+    visit.link_to(format!("/tasks?kind=one_shot&{filter}={}", encoded(text)))
 }
 
 async fn is_task_id(visit: &Visit, text: &str) -> bool {
@@ -167,12 +167,4 @@ async fn timers_by_id_prefix(visit: &Visit, prefix: &str) -> Result<List<TaskInf
         return Ok(List::default());
     }
     rows(visit, &[("kind", "one_shot"), ("id_prefix", prefix)], None, ROWS).await
-}
-
-fn add_distinct(tasks: &mut Vec<TaskInfo>, candidates: Vec<TaskInfo>) {
-    for candidate in candidates {
-        if tasks.iter().all(|task| task.id != candidate.id) {
-            tasks.push(candidate);
-        }
-    }
 }

@@ -6,17 +6,20 @@ use askama::Template;
 use axum::http::StatusCode;
 use futures_util::TryFutureExt;
 use futures_util::future::try_join3;
+use url::Url;
 
 use crate::arg::Arg;
 use crate::definition::DefinitionText;
 use crate::error::PageError;
 use crate::failed;
+use crate::fields::with_parameter;
 use crate::format::{elapsed, excerpt, grouped, lines, percent, title_of};
 use crate::frame::redirect;
 use crate::language::Locale;
 use crate::list::List;
 use crate::month::{Month, WEEK, weeks};
 use crate::periods::{Periods, UNCLOSED_ROWS};
+use crate::recent_runs::RecentRuns;
 use crate::status::{is_run, runs_of, tone};
 use crate::times::{Times, zone_of};
 use crate::visit::{PageResult, Visit};
@@ -24,15 +27,19 @@ use xcron_client::Request;
 use xcron_types::explain::{ExplainQuery, Explanation};
 use xcron_types::failures::{ResolveRequest, TrackedOutcome};
 use xcron_types::fires::{Attempt, FireInProgress, FirePage, ReportedStatus};
+use xcron_types::job_output::CUT_MARK;
 use xcron_types::json::Timestamp;
 use xcron_types::periods::RunPeriod;
 use xcron_types::task::{Trigger, Verdict};
 use xcron_types::tokens::Scope;
-use xcron_types::v1::{Fired, PauseRequest, RunCounts, TaskInfo, TaskStatus};
+use xcron_types::v1::{Delivery, Fired, PauseRequest, RunCounts, TaskInfo, TaskStatus};
 
-type Fire = xcron_types::fires::Fire<TrackedOutcome>;
+pub(crate) type Fire = xcron_types::fires::Fire<TrackedOutcome>;
 
 const HISTORY_ROWS: usize = 10;
+const OPEN_FAILURE_ROWS: usize = 5;
+/// A task whose runs are less than this far apart is a poller, whose days all look alike.
+const POLL_INTERVAL_MS: u64 = 3_600_000;
 
 #[derive(Template)]
 #[template(path = "task.html")]
@@ -47,8 +54,10 @@ struct TaskDetails<'a> {
     explanation: Option<Explanation>,
     in_progress: Vec<FireInProgress>,
     fires: List<Fire>,
+    /// The open failures, oldest first.
     open: Vec<TrackedOutcome>,
-    /// The month view of the task's runs. Only recurring tasks have one, and it is left out if the page shows the
+    recent: RecentRuns,
+    /// The month view of the task's runs. Only recurring tasks other than pollers have one, and it is left out if the page shows the
     /// task's periods (the days, weeks or months that its runs process) instead.
     month: Option<Month>,
 }
@@ -66,6 +75,7 @@ impl<'a> TaskDetails<'a> {
             in_progress: Vec::new(),
             fires: List::default(),
             open: Vec::new(),
+            recent: RecentRuns::default(),
             month: None,
         }
     }
@@ -88,15 +98,57 @@ impl<'a> TaskDetails<'a> {
 
         // The browser's background refresh does not replace the month view, so a refresh need not load it.
         let runs_repeatedly_by_itself = schedule.is_recurring() && !schedule.manual;
-        if self.periods.is_none() && runs_repeatedly_by_itself && !visit.is_refresh {
+        let is_asked_for = visit.fields.given("day").is_some() || visit.fields.given("month").is_some();
+        let wants_month = runs_repeatedly_by_itself && (is_asked_for || !self.is_poller());
+        if self.periods.is_none() && wants_month && !visit.is_refresh {
             match Month::read(visit, &self.task).await {
                 Ok(month) => self.month = Some(month),
                 Err(error) => visit.set_page_error(error),
             }
         }
 
+        if schedule.is_recurring() {
+            self.recent = RecentRuns::read(visit, &self.task).await?;
+        }
         self.open = failed::open_failures_of(visit, &visit.id).await?;
         Ok(())
+    }
+
+    /// Whether the task runs all day at short intervals. One with a calendar does not count, because its days differ.
+    fn is_poller(&self) -> bool {
+        let schedule = &self.task.definition.schedule;
+        if schedule.calendar.is_some() {
+            return false;
+        }
+        if let Some(interval) = schedule.every {
+            return interval.as_millis() < POLL_INTERVAL_MS;
+        }
+
+        let next_runs = self
+            .explanation
+            .as_ref()
+            .map_or(&[][..], |explanation| &explanation.next);
+        let mut pairs = next_runs.windows(2);
+        next_runs.len() > 2
+            && pairs.all(|pair| pair[1].at.as_millis().abs_diff(pair[0].at.as_millis()) < POLL_INTERVAL_MS)
+    }
+
+    /// Whether it is known that no run is unfinished. Only then is "Run now" the main button, because it adds a run.
+    fn is_idle(&self) -> bool {
+        let task = &self.task;
+        let has_open_run = !self.in_progress.is_empty() || !task.queued.is_empty() || task.unfinished.overdue > 0;
+        self.explanation.is_some() && !has_open_run && self.open.is_empty()
+    }
+
+    /// Whether a retry of this open failure could repeat work that is done. The run's page warns of that.
+    fn needs_review(&self, failure: &TrackedOutcome) -> bool {
+        failure.in_doubt || (failure.sent && self.task.definition.delivery == Some(Delivery::AtMostOnce))
+    }
+
+    /// The number of open failures that the banner has no row for.
+    fn unlisted_failures(&self) -> u64 {
+        let unlisted = self.open.iter().rev().skip(OPEN_FAILURE_ROWS);
+        unlisted.map(|failure| failure.dues).sum()
     }
 
     /// The latest run and its last attempt, if that run has failed.
@@ -111,6 +163,16 @@ impl<'a> TaskDetails<'a> {
             return None;
         }
         Some((latest, latest.log.last()?))
+    }
+
+    /// The link to the page of the callback's target. `None` if the task's runs are filed under a named flow instead.
+    fn target_page(&self) -> Option<String> {
+        if self.task.definition.flow.is_some() {
+            return None;
+        }
+        let origin = Url::parse(&self.task.definition.callback.url).ok()?.origin();
+        let path = with_parameter("/flows/target", "target", &origin.ascii_serialization());
+        Some(self.v.link_to(path))
     }
 
     fn has_waiting_run(&self) -> bool {
@@ -137,9 +199,11 @@ impl<'a> TaskDetails<'a> {
 }
 
 /// A run's duration, from the start of its first attempt to its outcome. `None` if it had no attempt.
-fn took_ms(fire: &Fire) -> Option<u64> {
-    let started_ms = fire.log.first()?.started_at.as_millis();
-    Some(fire.outcome.at.as_millis().saturating_sub(started_ms))
+pub(crate) fn took_ms(fire: &Fire) -> Option<u64> {
+    let first = fire.log.first()?;
+    let until_outcome_ms = fire.outcome.at.as_millis().saturating_sub(first.started_at.as_millis());
+    // The outcome's time is coarser than the attempt's own measurement, and stands still on a test clock.
+    Some(until_outcome_ms.max(first.took_ms))
 }
 
 fn quote(log: &[Attempt]) -> String {
@@ -241,6 +305,7 @@ pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
         "retry" => rerun_period(&visit).await?,
 
         // These actions choose their own message or destination.
+        "retry-run" => return retry_failed_run(&visit).await,
         "retry-waiting" => return retry_waiting(&visit).await,
         "resolve-period" => return resolve_period(&visit).await,
         "delete" => return delete_task(&visit).await,
@@ -270,6 +335,14 @@ async fn pause(visit: &Visit) -> Result<(), PageError> {
 async fn cancel_run(visit: &Visit) -> Result<(), PageError> {
     let request = visit.api.cancel_run(&visit.id, &visit.fields.parse()?);
     send_action(visit, request).await
+}
+
+/// Retries the open failure that the form names.
+async fn retry_failed_run(visit: &Visit) -> PageResult {
+    let request = failed::request_for_runs(&[(&visit.id, visit.fields.get("fire_id"))]);
+    let response = visit.with_idempotency_key(visit.api.redrive(&request)).await?;
+    failed::fail_if_refused(&response.refused)?;
+    Ok(visit.redirect_with_success("retry", &visit.task_url(&visit.id)))
 }
 
 /// Closes the open failure that the form names, without running it again.

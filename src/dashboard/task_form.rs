@@ -1,6 +1,6 @@
 //! The fields of the form that creates or edits a task. Each setting in a task's definition has one field.
 
-use crate::form::{CUSTOM_OPTION, Field, Form, Kind, Section};
+use crate::form::{CUSTOM_OPTION, Field, Form, Kind, Promises, Section};
 use crate::visit::Visit;
 use xcron_types::v1::Schedule;
 
@@ -140,7 +140,10 @@ fn period_field(visit: &Visit) -> Field {
         .option("business_day", visit.t("Business day"))
         .option("week", visit.t("Week"))
         .option("month", visit.t("Month"))
-        .help(visit.t("No edit or outage repeats or drops a day, week or month."))
+        .promises(Promises {
+            if_unset: visit.t("An edit or an outage can repeat or drop a day. For daily work, choose Day."),
+            if_set: visit.t("No edit or outage repeats or drops a day, week or month."),
+        })
         .only_if_selected(REPEATING_EXCEPT_FIXED_DELAY)
 }
 
@@ -322,7 +325,11 @@ fn retry_fields(visit: &Visit) -> Vec<Field> {
 
     let delivery = Field::new("delivery", Kind::Choice, visit.t("Delivery"))
         .default_option("at_least_once", visit.t("At least once"))
-        .option("at_most_once", visit.t("At most once"));
+        .option("at_most_once", visit.t("At most once"))
+        .promises(Promises {
+            if_unset: visit.t("The receiver can get a run twice, and should deduplicate on its webhook-id."),
+            if_set: visit.t("A run that may have arrived is not sent again, so its work can be left undone."),
+        });
 
     // These fields are shown while "Custom" is selected as the policy.
     let custom_policy = [

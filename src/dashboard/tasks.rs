@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use askama::Template;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 
 use crate::error::PageError;
 use crate::fields::encode;
 use crate::format::{grouped, title_of};
-use crate::list::{self, List};
+use crate::list::{self, List, add_distinct};
 use crate::status::{runs_of, tone};
 use crate::visit::{PageResult, Visit};
 use xcron_client::Request;
@@ -39,9 +39,10 @@ pub(crate) const FILTERS: &[&str] = &[
 /// The query parameters that are set by clicking a tab above a task list.
 const TABS: &[&str] = &["status", "health", "failed"];
 const ROWS: usize = 30;
-/// Each tab of `/timers` shows how many timers match it. Counting stops at this number, because there may be millions
+const RUNNING_ROWS: usize = 10;
+/// A tab shows how many tasks match it. Counting stops at this number, because there may be millions
 /// of timers.
-const TIMERS_COUNTED: usize = 1_000;
+const TASKS_COUNTED: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum View {
@@ -123,7 +124,9 @@ pub(crate) async fn schedules(visit: Arc<Visit>) -> PageResult {
     let page_token = visit.fields.given("page_token");
     let filters_sorted_by_name = [&filters[..], &[("order", "name")]].concat();
     let listing = rows(&visit, &filters_sorted_by_name, page_token, ROWS);
-    let (sorted, counts) = join(listing, count_for_all_tabs(&visit, &filters)).await;
+    let open_failures_tab = with_count(&visit, &filters, open_failures_tab(&visit));
+    let (sorted, counts, open_failures_tab) =
+        join3(listing, count_for_all_tabs(&visit, &filters), open_failures_tab).await;
 
     // The API refuses to sort a very large number of tasks. So after an error, ask again without sorting.
     let is_unsorted = sorted.is_err();
@@ -137,6 +140,7 @@ pub(crate) async fn schedules(visit: Arc<Visit>) -> PageResult {
     let tab = |text, health| health_tab(text, health, counts.as_ref());
     let tabs = vec![
         tab(visit.t("All"), ""),
+        open_failures_tab,
         tab(visit.t("Failing"), "failing"),
         tab(visit.t("Retrying"), "retrying"),
         tab(visit.t("Running"), "running"),
@@ -146,6 +150,10 @@ pub(crate) async fn schedules(visit: Arc<Visit>) -> PageResult {
     let mut tasks = Tasks::new(&visit, View::Schedules, tabs, filters, page);
     tasks.is_unsorted = is_unsorted;
     Ok(tasks.show(visit.t("Schedules")))
+}
+
+fn open_failures_tab(visit: &Visit) -> Tab {
+    Tab::new(visit.t("With open failures"), "failed", "true")
 }
 
 /// Builds the tab for the tasks with this `health`, or for all tasks if it is empty.
@@ -170,21 +178,44 @@ pub(crate) async fn timers(visit: Arc<Visit>) -> PageResult {
     // empty value sets no filter.
     let tabs = [
         Tab::new(visit.t("Upcoming"), "status", ""),
-        Tab::new(visit.t("Failed"), "failed", "true"),
+        open_failures_tab(&visit),
         Tab::new(visit.t("Retrying"), "health", "retrying"),
+        Tab::new(visit.t("Running"), "health", "running"),
         Tab::new(visit.t("Paused"), "status", "paused"),
         Tab::new(visit.t("Finished"), "status", "finished"),
     ];
     // Fetch one page of `ROWS` timers while counting the timers of each tab.
     let listing = rows(&visit, &filters, visit.fields.given("page_token"), ROWS);
-    let counting = join_all(tabs.map(|tab| with_timer_count(&visit, &filters, tab)));
-    let (mut page, tabs) = join(listing, counting).await;
+    let counting = join_all(tabs.map(|tab| with_count(&visit, &filters, tab)));
+    let (mut page, running, tabs) = join3(listing, running_timers(&visit, &filters), counting).await;
 
     // Always sort the page here, because the API does not sort every list of timers.
     if let Ok(page) = &mut page {
         sort_by_next_start(&mut page.entries);
+        match running {
+            Ok(running) => {
+                let upcoming = std::mem::replace(&mut page.entries, running);
+                add_distinct(&mut page.entries, upcoming);
+            }
+            Err(error) => visit.set_page_error(error),
+        }
     }
     Ok(Tasks::new(&visit, View::Timers, tabs, filters, page).show(visit.t("Timers")))
+}
+
+/// The first running timers, for the first page of a list by due time. That order omits them, as they have no next run.
+async fn running_timers(visit: &Visit, filters: &[(&str, &str)]) -> Result<Vec<TaskInfo>, PageError> {
+    if !filters.contains(&("order", "due")) || visit.fields.given("page_token").is_some() {
+        return Ok(Vec::new());
+    }
+    let running = rows(
+        visit,
+        &[("kind", "one_shot"), ("health", "running")],
+        None,
+        RUNNING_ROWS,
+    )
+    .await?;
+    Ok(running.entries)
 }
 
 /// Sorts tasks by the start of their next run. Those without a next run go last.
@@ -192,11 +223,11 @@ fn sort_by_next_start(tasks: &mut [TaskInfo]) {
     tasks.sort_by_key(|task| (task.next_start().is_none(), task.next_start()));
 }
 
-/// Adds the number of timers to a tab, if an index makes counting them cheap.
-async fn with_timer_count(visit: &Visit, filters: &[(&str, &str)], mut tab: Tab) -> Tab {
+/// Adds the number of tasks to a tab, if an index makes counting them cheap.
+async fn with_count(visit: &Visit, filters: &[(&str, &str)], mut tab: Tab) -> Tab {
     let is_indexed = !matches!(tab.value, "" | "finished");
     if is_indexed {
-        let counts = count_timers_in_tab(visit, filters, &tab).await;
+        let counts = count_in_tab(visit, filters, &tab).await;
         tab.count = counts.map(|counts| at_least(counts.total, &counts));
     }
     tab
@@ -211,6 +242,9 @@ fn timer_list_filters(visit: &Visit) -> Vec<(&str, &str)> {
     // Ordering by due time scans all timers. A filtered list stays unordered, so that the API can use an index.
     if wants_all_timers {
         filters.push(("order", "due"));
+    } else if visit.fields.among(TABS).is_empty() {
+        // The tab "Upcoming" has no finished timers.
+        filters.push(("status", "pending"));
     }
     filters
 }
@@ -228,12 +262,12 @@ async fn count_for_all_tabs(visit: &Visit, filters: &[(&str, &str)]) -> Option<T
     request.await.ok()
 }
 
-/// Counts the timers that `tab` would list, up to `TIMERS_COUNTED`. Returns `None` if the request fails.
-async fn count_timers_in_tab(visit: &Visit, filters: &[(&str, &str)], tab: &Tab) -> Option<TaskCounts> {
+/// Counts the tasks that `tab` would list, up to `TASKS_COUNTED`. Returns `None` if the request fails.
+async fn count_in_tab(visit: &Visit, filters: &[(&str, &str)], tab: &Tab) -> Option<TaskCounts> {
     let mut tab_filters = filters_shared_by_tabs(filters);
     tab_filters.push((tab.filter, tab.value));
 
-    let request = count_request(visit, &tab_filters)?.param("limit", TIMERS_COUNTED);
+    let request = count_request(visit, &tab_filters)?.param("limit", TASKS_COUNTED);
     request.await.ok()
 }
 

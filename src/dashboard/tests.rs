@@ -15,8 +15,10 @@ use xcron_client::{Client, Transport, TransportError};
 use xcron_types::cluster::{ClusterProblem, NamedStatus};
 use xcron_types::health::{FindingKind, HealthFinding, HealthReport};
 
+mod counts;
 mod forms;
 mod runs;
+mod task_page;
 
 const WHOAMI: (&str, u16, &str) = ("/v1/whoami", 200, r#"{"name":"a","scope":"admin","namespace":"shop"}"#);
 

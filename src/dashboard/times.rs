@@ -236,13 +236,13 @@ impl Times {
         let distance_ms = at.as_millis().abs_diff(self.now_ms);
         let secs = divide_rounding(distance_ms, 1_000);
 
-        // Use the largest unit that fits at least twice: "119 seconds" is followed by "2 minutes".
+        // Use the largest unit that rounds to at least two: "89 seconds" is followed by "2 minutes".
         let (unit_secs, future, past) = match secs {
             0 => return locale.t("now"),
             1 => (1, locale.t("in {} second"), locale.t("{} second ago")),
-            _ if secs < 2 * MINUTE_SECS => (1, locale.t("in {} seconds"), locale.t("{} seconds ago")),
-            _ if secs < 2 * HOUR_SECS => (MINUTE_SECS, locale.t("in {} minutes"), locale.t("{} minutes ago")),
-            _ if secs < 2 * DAY_SECS => (HOUR_SECS, locale.t("in {} hours"), locale.t("{} hours ago")),
+            _ if secs < MINUTE_SECS * 3 / 2 => (1, locale.t("in {} seconds"), locale.t("{} seconds ago")),
+            _ if secs < HOUR_SECS * 3 / 2 => (MINUTE_SECS, locale.t("in {} minutes"), locale.t("{} minutes ago")),
+            _ if secs < DAY_SECS * 3 / 2 => (HOUR_SECS, locale.t("in {} hours"), locale.t("{} hours ago")),
             _ => (DAY_SECS, locale.t("in {} days"), locale.t("{} days ago")),
         };
 
@@ -331,12 +331,13 @@ mod tests {
     }
 
     #[test]
-    fn a_distance_has_the_largest_unit_of_which_there_are_two() {
+    fn a_distance_has_the_largest_unit_that_rounds_to_two() {
         let times = times("", Language::English);
         for (text, expected) in [
             ("2026-12-27T12:00:00.400Z", "now"),
             ("2026-12-27T11:59:59Z", "1 second ago"),
-            ("2026-12-27T12:01:59Z", "in 119 seconds"),
+            ("2026-12-27T12:01:29Z", "in 89 seconds"),
+            ("2026-12-27T12:01:42Z", "in 2 minutes"),
             ("2026-12-27T17:00:00Z", "in 5 hours"),
             ("2026-12-24T12:00:00Z", "3 days ago"),
         ] {

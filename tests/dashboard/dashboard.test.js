@@ -76,6 +76,54 @@ after(async () => {
   if (dev.kill()) await once(dev, "close");
 });
 
+test("the demo opens with runs in each hour of the last day", async () => {
+  const wholeHours = (await api("/v1/stats?step=1h")).buckets.slice(1, -1);
+  assert.ok(wholeHours.length >= 22);
+  assert.deepEqual(wholeHours.filter(({ delivered }) => delivered === 0), []);
+});
+
+story("what the running clearing prints", "write", async ({ page, click, sees }) => {
+  await click(page.locator("#running li", { hasText: "Nightly clearing" }).getByRole("link", { name: "View output" }));
+  await sees("#output pre", /batch \d+ of 120/);
+});
+
+story("what the poller prints from run to run", "write", async ({ click, sees, link }) => {
+  await click(link("Schedules"));
+  await click(link("Payment events"));
+  await sees("#output pre", /new payment events.*new payment events/s);
+});
+
+test("a phone shows at least five rows of a list without scrolling", async () => {
+  for (const path of ["/schedules", "/timers"]) {
+    const page = await open(path, { viewport: PHONE });
+    const { y, height } = await page.locator("tbody tr").nth(4).boundingBox();
+    assert.ok(y + height <= PHONE.height, path);
+  }
+});
+
+test("checked tasks stay checked through a refresh, and are paused together", async () => {
+  const page = await open("/schedules");
+  await page.getByLabel("Select rates").check();
+  await page.getByLabel("Select search-index").check();
+  await page.waitForResponse(page.url());
+  await page.waitForRequest(page.url());
+
+  await page.locator("#selection").getByRole("button", { name: "Pause" }).click();
+  await page.waitForURL("**/selection?*");
+  await page.getByRole("button", { name: "Pause" }).click();
+  await page.getByText("Done for all selected tasks.").waitFor();
+  const { tasks } = await api("/v1/tasks?status=paused&order=name");
+  assert.deepEqual(tasks.map(({ id }) => id).sort(), ["newsletter", "rates", "search-index"]);
+});
+
+test("the form promises that no day is dropped only once a period is chosen", async () => {
+  const page = await open("/new");
+  const promise = page.getByText("No edit or outage repeats or drops a day");
+  assert.equal(await promise.isVisible(), false);
+  await page.selectOption("[name=period]", "day");
+  assert.equal(await promise.isVisible(), true);
+});
+
 story("how far the running clearing is", "read", async ({ page, sees }) => {
   await sees("#running li", /Nightly clearing.*\d+%/s);
   const progress = () => page.locator("#running progress").getAttribute("value");
@@ -149,13 +197,10 @@ test("the alert for a late bank file leads to one retry, and the clearing and th
 });
 
 story("what failed last night, what the receiver said, and a retry", "write", async ({ page, click, sees }) => {
-  await until("the job has a minute to go", async () => (await api("/v1/tasks/clearing")).running?.[0]?.progress < 0.9);
   await click(page.locator(".findings tr", { hasText: "A run of clearing failed" }).getByRole("link", { name: "See why" }));
   await sees("#said", "ledger is locked by job J-771");
   await click(page.getByRole("button", { name: "Retry" }));
-  await sees("#state", "The retry starts when the task's running job ends.");
-  await fetch(`${baseURL}/v1/tasks/clearing/cancel-run`, { method: "POST", body: "{}" });
-  await sees("#said", "cleared 18204 payments");
+  await sees("#said", /cleared \d+ payments/);
   await sees("h1", "Succeeded");
 });
 

@@ -13,6 +13,7 @@ use crate::harness::node::Place;
 use crate::harness::sink::Sink;
 
 mod api;
+mod counts;
 mod edits;
 mod forms;
 mod targets;

@@ -7,6 +7,7 @@ use askama::Template;
 use axum::http::StatusCode;
 
 use crate::error::PageError;
+use crate::fields::with_parameter;
 use crate::form::{Field, Form, Kind, Section};
 use crate::saved;
 use crate::visit::{PageResult, Visit};
@@ -93,18 +94,18 @@ fn rule_sections(visit: &Visit, channels: &[&str]) -> Vec<Section> {
             .example("team=billing"),
     ];
 
-    let mut delivery = Vec::new();
-    if !channels.is_empty() {
-        let choices = Field::new("channels", Kind::Choices, visit.t("Channels"));
-        delivery.push(choices.options(channels.iter().copied()));
-    }
-    delivery.push(Field::new("digest", Kind::Text, visit.t("At most one message every")).example("1m"));
+    let mut rule_fields = with_name_field(visit, "name", watched_tasks);
+    rule_fields.push(Field::new("digest", Kind::Text, visit.t("At most one message every")).example("1m"));
 
-    vec![
-        Section::new(visit.t("Rule"), with_name_field(visit, "name", watched_tasks)),
+    let mut sections = vec![
+        Section::new(visit.t("Rule"), rule_fields),
         Section::new(visit.t("Alert when"), condition_fields(visit)),
-        Section::new(visit.t("Send to"), delivery),
-    ]
+    ];
+    if !channels.is_empty() {
+        let choices = Field::new("channels", Kind::Choices, visit.t("Channels")).options(channels.iter().copied());
+        sections.push(Section::new(visit.t("Send to"), vec![choices]));
+    }
+    sections
 }
 
 /// Builds the form fields for the conditions under which a rule alerts.
@@ -235,6 +236,13 @@ pub(crate) async fn save_channel(visit: Arc<Visit>) -> PageResult {
 
 /// Shows the alert rule form. If the namespace has no channel yet, the form also has the fields to create one.
 pub(crate) async fn rule(visit: Arc<Visit>) -> PageResult {
+    let watched_task = task_to_alert_on(&visit);
+    if let Some(task) = watched_task
+        && let Some(rule) = rule_watching(&visit, task).await
+    {
+        return Ok(visit.redirect_to(with_parameter("/alerts/rule", "edit", rule)));
+    }
+
     let channels = channel_names(&visit).await?;
     let choices: Vec<&str> = channels.iter().map(String::as_str).collect();
 
@@ -255,8 +263,38 @@ pub(crate) async fn rule(visit: Arc<Visit>) -> PageResult {
         [only_channel] => form.set_if_empty("channels", only_channel),
         _ => {}
     }
+
+    if let Some(task) = watched_task {
+        ask_only_for_channel(&mut form);
+        return Ok(show(&visit, visit.t("Alert me about {}").with(task), form));
+    }
     // `show` uses this title only for a new rule, and "Edit …" for an existing one.
     Ok(show(&visit, visit.t("New alert rule"), form))
+}
+
+/// The task whose button "Alert me" has led to the form. `None` after a submission, so that no error is folded away.
+fn task_to_alert_on(visit: &Visit) -> Option<&str> {
+    if visit.is_post || visit.fields.given("edit").is_some() || visit.fields.given("name").is_none() {
+        return None;
+    }
+    visit.fields.given("tasks")
+}
+
+/// The name that the form would give its rule, if a rule with that name already watches `task`.
+async fn rule_watching<'v>(visit: &'v Visit, task: &str) -> Option<&'v str> {
+    let name = visit.fields.given("name")?;
+    let rule = visit.in_namespace(visit.api.get_alert_rule(name)).await.ok()?;
+    let watched_tasks = rule.definition.matches.tasks?;
+    watched_tasks.iter().any(|id| id == task).then_some(name)
+}
+
+/// Moves the form's last section to the top, and collapses the others. That section chooses a channel, or describes a
+/// new one.
+fn ask_only_for_channel(Form(sections): &mut Form) {
+    sections.rotate_right(1);
+    for section in &mut sections[1..] {
+        section.collapse();
+    }
 }
 
 /// Fills the form from the rule that is being edited, or else with the defaults for a new rule.

@@ -1,4 +1,4 @@
-// The figures and charts of the overview, from the `activity` events.
+// The figures and charts of the cluster's page, from the `activity` events.
 
 import { setText } from "./reading.js";
 
@@ -17,10 +17,10 @@ function shape(name, attributes, ...children) {
   return element;
 }
 
-/** The lowest of 5, 10, 20, 50 and so on that is not below the value. */
+/** The lowest of 1, 2, 3, 4, 5, 6, 8, 10, 15, 20 and so on that is not below the value. */
 function roundUp(value) {
   const power = 10 ** Math.floor(Math.log10(Math.max(value, 1)));
-  return Math.max(5, [1, 2, 5, 10].find((factor) => factor * power >= value) * power);
+  return Math.ceil([1, 1.5, 2, 3, 4, 5, 6, 8, 10].find((factor) => factor * power >= value) * power);
 }
 
 /** A bar for each second and series. The highest series comes first, so that the others stand before it. */

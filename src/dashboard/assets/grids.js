@@ -1,5 +1,5 @@
 // @ts-check
-// Many checkboxes at once: "Select all" for failed runs, and the arrow keys in a calendar's year.
+// Many checkboxes at once: "Select all" for failed runs and for tasks, and the arrow keys in a calendar's year.
 
 /** @type {Record<string, number | undefined>} */
 const STEPS = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -7, ArrowDown: 7 };
@@ -20,6 +20,15 @@ failures?.addEventListener("change", ({ target }) => {
   }
   // The box of a group also stands for its runs that are not listed, so it is never checked by itself.
   if (!target.checked) for (const above of [boxes(group)[0], boxes(failures)[0]]) if (above) above.checked = false;
+});
+
+// A refresh replaces the list's rows, so the listener is on the element around them.
+const list = document.getElementById("list");
+list?.addEventListener("change", ({ target }) => {
+  const [all, ...tasks] = boxes(list);
+  if (!all) return;
+  if (target === all) for (const box of tasks) box.checked = all.checked;
+  else all.checked = tasks.every((box) => box.checked);
 });
 
 // The year is one stop of the Tab key.

@@ -25,10 +25,10 @@ export function showTimes() {
   for (const time of document.querySelectorAll("time")) {
     const at = Date.parse(time.dateTime);
     const seconds = (at - nowMs) / 1000;
-    const [size, unit] = UNITS.find(([size]) => Math.abs(seconds) >= 2 * size) ?? UNITS.at(-1);
+    const [size, unit] = UNITS.find(([size]) => Math.abs(seconds) >= 1.5 * size) ?? UNITS.at(-1);
     // A due time that has passed since the page came was most likely fired: it must not look overdue.
     time.wasAhead ??= seconds > -1 && !time.closest("[data-past]");
-    const distance = Math.round(seconds / size);
+    const distance = Math.sign(seconds) * Math.round(Math.abs(seconds) / size);
     const text = !distance || (time.wasAhead && seconds < 0) ? NOW : relative.format(distance, unit);
     setText(time, text);
   }
@@ -54,7 +54,7 @@ export async function load(url, isRefresh = true) {
 /** Nothing changes under the hands of somebody who types, selects, or has opened something. */
 function isInUse(part) {
   if (document.querySelector("dialog[open]")) return true;
-  return part.querySelector("details[open], :focus-visible, :active") || isSelected(part);
+  return part.querySelector("details[open], :checked, :focus-visible, :active") || isSelected(part);
 }
 
 /** Replaces a part by that of the loaded page, or greys it if that has none. */

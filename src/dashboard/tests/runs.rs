@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use super::*;
 
-const AT: &str = "2030-01-01T00:00:00Z";
+pub(super) const AT: &str = "2030-01-01T00:00:00Z";
 const HOSTILE: &str = "</pre></bdi><script>alert(1)</script>\"\u{1b}[2J\u{202e}";
 
-fn task() -> Value {
+pub(super) fn task() -> Value {
     json!({
         "id": "t", "namespace": "shop", "revision": 1, "status": "pending", "health": "failing", "consecutive_failures": 3,
         "schedule": {"every": "1m"}, "callback": {"url": "http://h/"}, "created_at": AT, "next_due_at": AT, "paused": null,

@@ -42,7 +42,7 @@ async fn test_call(browser: &mut Client, sink: &Sink) {
     let shown = submit(browser, "/new", &fields).await.0.text();
     assert!(shown.contains("Failed after") && shown.contains("HTTP 500"), "{shown}");
     assert_eq!(sink.arrivals().last().expect("one").headers["x-a"], "b");
-    shows(browser, "/failed", "No failed runs").await;
+    shows(browser, "/failed", "No open failures").await;
 }
 
 /// The URL of a task that has failed is corrected. That does not start its schedule again.
@@ -50,7 +50,7 @@ async fn edit(browser: &mut Client, sink: &Sink) {
     let task = |path| json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url(path), "body": {}}, "delivery": "at_most_once"});
     call(browser, Method::PUT, "/v1/tasks/order", task("/fail")).await;
     shows(browser, "/failed", "/tasks/order").await;
-    shows(browser, "/?namespace=other", "Namespace default: A run of").await;
+    shows(browser, "/?namespace=other", "Namespace default needs attention").await;
     let mut send = async |path, compared: &str| {
         let fields = [
             ("do", "save"),

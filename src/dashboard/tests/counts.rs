@@ -1,0 +1,56 @@
+//! Which entries the pages count, and which filters they leave to the API.
+
+use serde_json::json;
+
+use super::runs::{AT, task};
+use super::*;
+
+#[tokio::test]
+async fn the_api_filters_open_failures_by_task() {
+    let host = FakeHost::new(&[
+        ("task=t", 200, &failed_page(1, "null")),
+        ("/v1/fires", 200, &failed_page(0, "null")),
+    ]);
+    let (_, page) = host.page("GET", "/failed?task=t", "").await;
+    assert!(page.contains(r#"value="t f""#), "{page}");
+}
+
+#[tokio::test]
+async fn a_failure_stays_open_while_it_is_being_retried() {
+    let failures = failed_page(1, "null").replace(r#""sent""#, r#""redriving":true,"sent""#);
+    let (_, page) = FakeHost::new(&[("/v1/fires", 200, &failures)])
+        .page("GET", "/failed", "")
+        .await;
+    assert!(
+        page.contains("Being retried") && !page.contains(r#"name="fire""#),
+        "{page}"
+    );
+}
+
+#[tokio::test]
+async fn the_upcoming_runs_include_a_schedule_that_is_running() {
+    let running = json!({"tasks": [task()], "next_page_token": null}).to_string();
+    let (_, page) = FakeHost::new(&[("health=running", 200, &running), NO_TASKS])
+        .page("GET", "/", "")
+        .await;
+
+    let (_, upcoming) = page.split_once("Upcoming").expect("a heading");
+    assert!(upcoming.contains(r#"href="/tasks/t""#), "{upcoming}");
+}
+
+#[tokio::test]
+async fn a_target_counts_retrying_runs_among_its_errors() {
+    let run = json!({
+        "task": "t", "namespace": "shop", "status": "retrying", "reason": "http_503", "fire_id": "f",
+        "trigger": "schedule", "dues": 1, "attempts": 2, "due_at": AT,
+    });
+    let host = FakeHost::new(&[
+        ("status=retrying", 200, &json!({"runs": [run, run]}).to_string()),
+        ("/v1/runs", 200, r#"{"runs":[]}"#),
+    ]);
+
+    let (_, page) = host.page("GET", "/flows/target?target=http://h", "").await;
+    for part in ["<b>2</b> retrying", r#"<rect class="warn""#, "HTTP 503"] {
+        assert!(page.contains(part), "{part}: {page}");
+    }
+}
