@@ -6,6 +6,60 @@
 //! In this crate, `#[inline]` marks code that rarely runs: startup, and the routes for administration. An inline, generic or `async`
 //! function is compiled by its caller, here the unoptimised command line, which shortens the build. Code that must be fast is reached
 //! through a plain function. See doc/design/code.md#build-profiles.
+//!
+//! # Bounds of the routes
+//!
+//! Every request counts towards its caller's share of connections and of the memory for bodies
+//! (`src/server/http/server/tests/shares.rs`). These routes have a further bound:
+//!
+//! - `reports/{token}`: Each namespace's jobs have a share of connections. Reports are limited in size and rate
+//!   (`tests/it/jobs.rs`).
+//! - `channels`, `alerts`, `calendars`: A number and a size for each kind. A changed rule or calendar costs one log
+//!   entry in each group (`src/core/features/alerts/channel/tests/directory.rs`,
+//!   `src/core/features/alerts/apply/tests/shared.rs`).
+//! - `alerts/{name}/messages`: Returns 20 messages with 3 events each.
+//! - A calendar's dry run: Examines 1,000 tasks, in the queue of schedule searches (`src/runtime/searches.rs`).
+//! - `callbacks:test`: A few slots for each namespace (`src/server/v1/test_call.rs`).
+//! - `channels/{name}/test`: Shares the bound of `callbacks:test`, and waits a second before it is refused
+//!   (`tests/it/channels.rs`).
+//! - `runs`, `stats`: Reads only the namespace's rows, in at most 16 rounds of 32,768 for a page
+//!   (`src/cluster/router/runs/tests.rs`).
+//! - `tasks:count`: Counts a limited number of tasks.
+//! - `fires:retry`: Searches and writes for about two seconds each, and retries one page of runs.
+//! - `fires:resolve`: Resolves one page of runs.
+//! - `cancel-run`, `deletion`, `position`, `request`, `undelete`: Concerns one task.
+//! - `clock`, `secrets`, `export/limits`, `docs`: Reads from memory.
+//! - `clock/advance`, `default-quota`, `backup/complete`, and those under `cluster`: Refuses a team's token
+//!   (`src/server/tests/access.rs`).
+//!
+//! # Limits of the machine and of connections
+//!
+//! - **Open files** are budgeted at startup. The store is served first, because fjall stops when it cannot open a
+//!   file. Settings that exceed their share are lowered with a warning.
+//! - **`Transfer-Encoding: gzip`** without `chunked` gets 400, as RFC 9112 requires; with it, 501.
+//! - **Logging** uses a bounded queue, so a slow reader blocks nothing.
+//! - **A second stop signal** counts only after a second, because supervisor and terminal may each send one.
+//! - **`Host` is checked on loopback,** because `Origin` does not stop DNS rebinding.
+//!
+//! Rejected:
+//!
+//! - Counting each `open`: fjall opens its own files.
+//! - `tracing-appender`: it neither reports dropped lines nor bounds the final flush.
+//!
+//! A namespace gets another connection only while it holds fewer than are free, which needs no configuration and
+//! always leaves room.
+//!
+//! A task could aim its callback at xcron's own API. A node recognises such a request by the header `xcron-task-id`,
+//! which tasks cannot override.
+//!
+//! Rejected:
+//!
+//! - Queuing excess requests: they hold the very connections being protected.
+//! - Closing busy connections: leaves writes with unknown outcomes.
+//! - Recognizing callbacks by address: proxies and NAT change it.
+//! - Also reading `Forwarded`: proxies pass on the header they do not set, so clients could spoof addresses.
+//! - Waiting for audit writes: a slow disk would block revocations.
+//! - An audit file per team: unbounded files and disk.
 
 use std::fmt;
 use std::sync::Arc;
@@ -99,6 +153,8 @@ pub struct ApiState {
     pub searches: Searches,
     /// The setting of the same name; 0: no limit.
     pub requests_per_second: u32,
+    /// The id of this node.
+    pub node: xcron_types::id::NodeId,
 }
 
 impl fmt::Debug for ApiState {

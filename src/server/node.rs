@@ -89,6 +89,8 @@ pub use xcron_runtime::socket::listen;
 
 /// How long a drained node, which leads nothing, may take to make sure of it.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a drained node goes on serving, so that `xcron cluster drain --wait` can learn the result from the node itself.
+const DRAINED_LINGER: Duration = Duration::from_secs(2);
 /// How long a stopping node waits for running changes of members.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long open requests may take to end while the node stops.
@@ -155,10 +157,7 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
         never = watchdog::run(&node, &api, &verdicts, monitor) => match never {},
         never = Box::pin(crate::incidents::run(&api, node.groups.node(), node.directory.watch())) => match never {},
         never = node.cluster.keep_roster(node.directory.as_ref()) => match never {},
-        () = node.cluster.drained() => {
-            tracing::info!("this node is drained; shutting down");
-            mark_drained(node.identity_store.as_ref()).map(|()| Reason::Drained)
-        }
+        drained = finish_drain(&node) => drained,
     };
     drop(api);
     let why = result
@@ -272,6 +271,16 @@ async fn forgotten(memory: Option<&Memory>, identity_store: &dyn IdentityStore) 
         () = memory.until_superseded() => bootstrap::mark_superseded(identity_store).into(),
         fault = memory.until_failed() => NodeError::Fault(fault),
     }
+}
+
+/// Completes when the node has been drained and may stop.
+async fn finish_drain(node: &Node) -> Result<Reason, NodeError> {
+    node.cluster.drained().await;
+    tracing::info!("this node is drained; shutting down");
+    mark_drained(node.identity_store.as_ref())?;
+
+    tokio::time::sleep(DRAINED_LINGER).await;
+    Ok(Reason::Drained)
 }
 
 /// Keeps a supervisor that restarts the process from undoing the drain.
@@ -442,6 +451,7 @@ impl Node {
             pace: self.dispatcher.pace().clone(),
             searches: self.dispatcher.searches().clone(),
             requests_per_second: self.config.requests_per_second,
+            node: self.groups.node(),
         }
     }
 

@@ -24,6 +24,7 @@ const FROZEN: &str = "xcron.internal/frozen";
 const LINEAGE: &str = "xcron.internal/lineage";
 const REHEARSAL: &str = "xcron.internal/rehearsal";
 const FOLLOWER_PROBLEM: &str = "xcron.internal/follower-problem";
+const FOLLOWER_NODE: &str = "xcron.internal/follower-node";
 const ROSTER: &str = "xcron.internal/roster";
 pub(super) const REVOKED_TOKENS: &str = "xcron.internal/revoked-tokens";
 
@@ -183,6 +184,12 @@ impl Edit {
         Self::mark(FOLLOWER_PROBLEM, Some(line).filter(|line| !line.is_empty()))
     }
 
+    /// Records the id of the node through which the continuous backup reads.
+    #[doc(hidden)]
+    pub fn follower_node(id: &str) -> Self {
+        Self::mark(FOLLOWER_NODE, Some(id))
+    }
+
     /// Records that a backup was completed at this instant.
     pub fn backed_up(at_ms: u64) -> Self {
         let note = String::new();
@@ -235,6 +242,12 @@ impl Directory {
 
     pub fn followed(&self) -> Option<Followed> {
         self.read_mark(FOLLOWED)
+    }
+
+    /// Whether the cluster has a continuous backup that last read through the node with this id.
+    #[doc(hidden)]
+    pub fn is_followed_through(&self, id: &str) -> bool {
+        self.followed().is_some() && self.read_mark::<String>(FOLLOWER_NODE).as_deref() == Some(id)
     }
 
     pub fn restored(&self) -> Option<Restored> {

@@ -103,6 +103,7 @@ impl Schemas {
                     "DefaultQuota",
                     "Flow",
                     "NamespaceStatus",
+                    "NodeDraining",
                     "Operation",
                 ],
                 &["notes"],

@@ -16,7 +16,7 @@ use xcron_core::backup::log::LogRead;
 use xcron_core::backup::{FINGERPRINT_NAME, fingerprints};
 use xcron_core::directory::{Edit, Followed};
 use xcron_types::backup::{BackupCompleted, BackupLogRequest, BackupQuery};
-use xcron_types::id::GroupId;
+use xcron_types::id::{GroupId, NodeHex};
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
@@ -111,6 +111,7 @@ async fn read_log(
             saved_ms,
             restorable_ms,
         })));
+        marks.push(Edit::follower_node(&NodeHex(api.node).to_string()));
         marks.push(Edit::lineage(&directory.lineage().held_by(&cluster, began_ms)));
     }
     for mark in marks {

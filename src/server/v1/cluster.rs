@@ -16,6 +16,7 @@ use xcron_types::json::{self, must_be};
 use xcron_types::limits::REPLICAS_MAX;
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
+use xcron_types::widened::{Notes, Widened};
 
 #[inline]
 pub(crate) fn routes() -> Routes {
@@ -161,6 +162,9 @@ async fn set_replicas(
     Ok(Json(Replicas { replicas, warning }))
 }
 
+const BACKUP_DEPENDS_ON_NODE: &str = "The continuous backup reads through this node. Point 'xcron backup follow' at another node, \
+                                      and move it if it runs on the same machine.";
+
 static DRAIN: Operation = Operation {
     id: "drain",
     summary: "Drain a node",
@@ -173,12 +177,18 @@ static DRAIN: Operation = Operation {
 async fn drain(
     State(api): Shared,
     Path(NodeInPath(segment)): Path<NodeInPath>,
-) -> Result<Accepted<NodeDraining>, ApiError> {
+) -> Result<Accepted<Widened<NodeDraining, Notes>>, ApiError> {
     let node = segment.strip_suffix(":drain").ok_or_else(|| {
         let message = format!("unknown node action {segment:?}; expected {{id}}:drain");
         ApiError::new(Code::NotFound, message)
     })?;
     let node = node_id(&api, node, true).await?;
+
+    let mut notes = Vec::new();
+    if api.directory.known().unwrap_or_default().is_followed_through(&node) {
+        notes.push(BACKUP_DEPENDS_ON_NODE.to_owned());
+    }
+
     api.cluster.drain(node).await.map_err(|error| {
         let code = match error {
             DrainError::NotFound(_) => Code::NodeNotFound,
@@ -187,7 +197,7 @@ async fn drain(
         };
         ApiError::new(code, error.to_string())
     })?;
-    Ok(Accepted(NodeDraining { draining: true }))
+    Ok(Accepted(Widened::new(NodeDraining { draining: true }, Notes { notes })))
 }
 
 static REMOVE: Operation = Operation {
