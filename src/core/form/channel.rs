@@ -114,7 +114,7 @@ fn to_api_form(channel: &Channel, show_secret: impl Fn(&Secret) -> String) -> Ch
 
 fn no_stored_value_error(field: &str, same: &str) -> Invalid {
     malformed(format!(
-        "`{field}` is \"{HIDDEN}\", but no channel with {same} has a value to keep: send the value itself"
+        "`{field}` needs its value: no channel with {same} has a stored one to keep"
     ))
 }
 

@@ -15,6 +15,7 @@ use xcron_types::json::merge::canonical;
 use xcron_types::v1::{Delivery, TaskSpec};
 
 const REMOVALS_SHOWN: usize = 10;
+const ENTRIES_SHOWN: usize = 3;
 const PATH_CHARS_MAX: usize = 100;
 
 /// The note for a channel whose hidden values change. A plan has no other way to learn of that.
@@ -30,7 +31,8 @@ pub fn of_task(before: &TaskView, after: &TaskView) -> Vec<String> {
 /// The part of [`of_task`] that does not depend on the task's state. It quotes no removed value, which may be a secret.
 pub fn of_definition(old: &Definition, new: &Definition) -> Vec<String> {
     let new_fields = chosen_fields(new);
-    let mut notes = of_resource(&chosen_fields(old), &new_fields, &new_fields);
+    let versions = [json_of(&chosen_fields(old)), json_of(&new_fields), json_of(&new_fields)];
+    let mut notes = removal_notes(versions, Quoted::Nothing);
 
     let old_zone = old.timezone().unwrap_or("UTC");
     let new_zone = new.timezone().unwrap_or("UTC");
@@ -45,12 +47,12 @@ pub fn of_definition(old: &Definition, new: &Definition) -> Vec<String> {
 /// Names the values that `old` has and `new` lacks. Both have their defaults filled in, so a value also counts as
 /// removed if it changes although the `request` omits it.
 pub fn of_resource<T: Serialize>(old: &T, new: &T, request: &impl Serialize) -> Vec<String> {
-    removal_notes([json_of(old), json_of(new), json_of(request)], false)
+    removal_notes([json_of(old), json_of(new), json_of(request)], Quoted::Entries)
 }
 
 /// Like [`of_resource`], for the limits of a flow or a namespace. These are no secrets, so the note quotes them.
 pub fn of_limits(old: &impl Serialize, new: &impl Serialize) -> Vec<String> {
-    removal_notes([json_of(old), json_of(new), json_of(new)], true)
+    removal_notes([json_of(old), json_of(new), json_of(new)], Quoted::Values)
 }
 
 /// The definition without the defaults that every response shows. `None` if its stored body is corrupt.
@@ -66,9 +68,9 @@ fn json_of(value: &impl Serialize) -> RawJson {
     RawJson::of(value).expect("definitions always encode")
 }
 
-fn removal_notes([old, new, request]: [RawJson; 3], quotes_values: bool) -> Vec<String> {
+fn removal_notes([old, new, request]: [RawJson; 3], quoted: Quoted) -> Vec<String> {
     let mut removals = Removals {
-        quotes_values,
+        quoted,
         texts: Vec::new(),
     };
     removals.compare_objects("", old.as_str(), new.as_str(), request.as_str());
@@ -84,9 +86,18 @@ fn removal_notes([old, new, request]: [RawJson; 3], quotes_values: bool) -> Vec<
     vec![format!("This write removes {}.", texts.join(", "))]
 }
 
+/// How much of the removed data a note may quote.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Quoted {
+    Nothing,
+    /// The entries of lists, such as a rule's channels. No list of a resource holds a secret.
+    Entries,
+    Values,
+}
+
 /// Collects a text for each value that a write removes.
 struct Removals {
-    quotes_values: bool,
+    quoted: Quoted,
     texts: Vec<String>,
 }
 
@@ -106,13 +117,30 @@ impl Removals {
                 Some(new) if old.starts_with('{') => {
                     self.compare_objects(&format!("{path}."), old, new, requested.unwrap_or_default());
                 }
-                Some(new) if !entries(old).is_subset(&entries(new)) => self.texts.push(format!("entries of `{path}`")),
+                Some(new) if !entries(old).is_subset(&entries(new)) => self.add_removed_entries(&path, old, new),
                 Some(_) if requested.is_some() => {}
                 _ if old == "[]" => {}
-                _ if self.quotes_values => self.texts.push(format!("`{path}` (was {})", old.trim_matches('"'))),
+                _ if self.quoted == Quoted::Values => {
+                    self.texts.push(format!("`{path}` (was {})", old.trim_matches('"')))
+                }
                 _ => self.texts.push(format!("`{path}`")),
             }
         }
+    }
+
+    fn add_removed_entries(&mut self, path: &str, old: &str, new: &str) {
+        if self.quoted == Quoted::Nothing {
+            self.texts.push(format!("entries of `{path}`"));
+            return;
+        }
+
+        let shortened = |entry: &String| entry.trim_matches('"').chars().take(PATH_CHARS_MAX).collect();
+        let mut removed: Vec<String> = entries(old).difference(&entries(new)).map(shortened).collect();
+        if removed.len() > ENTRIES_SHOWN {
+            let others = removed.split_off(ENTRIES_SHOWN).len();
+            removed.push(format!("and {others} more"));
+        }
+        self.texts.push(format!("entries of `{path}` ({})", removed.join(", ")));
     }
 }
 
@@ -172,7 +200,7 @@ mod tests {
 
         assert_eq!(
             of_resource(&old, &new, &request),
-            ["This write removes entries of `channels`, `digest`, `when.failed`."]
+            ["This write removes entries of `channels` (b), `digest`, `when.failed`."]
         );
     }
 
