@@ -118,8 +118,11 @@ pub struct BenchArgs {
     /// Directory for the disk probe's temporary file; choose the disk the node writes to.
     #[arg(long, value_name = "DIR", default_value = ".")]
     probe_dir: PathBuf,
-    /// Print one JSON object on stdout instead of the tables.
-    #[arg(long)]
+    /// Output format: json prints one object instead of the tables.
+    #[arg(short, long, value_name = "FORMAT", value_parser = ["text", "json"], default_value = "text")]
+    pub(super) output: String,
+    /// Same as -o json.
+    #[arg(long, conflicts_with = "output")]
     pub(super) json: bool,
     /// After the creates, read this many tasks with queryTask. Raise --delay so that this ends before they are due.
     #[arg(long, value_name = "N", default_value_t = 0)]

@@ -38,8 +38,17 @@ pub fn read(path: &Path) -> anyhow::Result<Value> {
     Ok(report)
 }
 
+/// The comparison of two reports, with a warning if the earlier one is no fair measure.
+pub fn text(before: &Value, now: &Value) -> String {
+    let table = table(before, now);
+    if before["unoptimised"] == true {
+        return format!("{table}\nwarning: the earlier run was made with an unoptimised build\n");
+    }
+    format!("{table}\n")
+}
+
 /// The figures that both reports have.
-pub fn table(before: &Value, now: &Value) -> Table {
+fn table(before: &Value, now: &Value) -> Table {
     let mut table = Table::new();
     table
         .load_style(presets::UTF8_FULL_CONDENSED)

@@ -30,7 +30,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use tokio::task::LocalSet;
 use tokio::time::sleep;
 
@@ -58,8 +58,14 @@ pub struct Bench {
 
 impl Bench {
     pub fn new(args: BenchArgs) -> anyhow::Result<Self> {
+        let is_json = args.json || args.output == "json";
+        ensure!(
+            !is_json || args.compare.is_none(),
+            "--compare cannot be used with -o json"
+        );
+
         Ok(Self {
-            is_json: args.json,
+            is_json,
             earlier: args.compare.as_deref().map(compare::read).transpose()?,
             settings: Settings::try_from(args)?,
         })
@@ -73,7 +79,7 @@ impl Bench {
             measure(&self.settings, clock, Interrupt::on_ctrl_c()).await
         })?;
         let comparison = match &self.earlier {
-            Some(earlier) => format!("{}\n", compare::table(earlier, &serde_json::to_value(&figures)?)),
+            Some(earlier) => compare::text(earlier, &serde_json::to_value(&figures)?),
             None => String::new(),
         };
         let report = if self.is_json {

@@ -18,6 +18,8 @@ pub fn json(figures: &Figures) -> Result<String, serde_json::Error> {
     struct Report<'a> {
         passed: bool,
         failures: Vec<String>,
+        /// Whether the benchmark itself ran from a development build. The nodes may have another.
+        unoptimised: bool,
         #[serde(flatten)]
         figures: &'a Figures,
     }
@@ -25,6 +27,7 @@ pub fn json(figures: &Figures) -> Result<String, serde_json::Error> {
     serde_json::to_string(&Report {
         passed: failures.is_empty() && !figures.interrupted,
         failures,
+        unoptimised: cfg!(debug_assertions),
         figures,
     })
 }
