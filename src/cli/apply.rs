@@ -14,13 +14,12 @@ use planner::Plan;
 use crate::apply::manifest::{Item, RequiredDestination, RequiredValue};
 use crate::exit::{Exit, usage};
 use crate::online::{Api, Online};
-use crate::output::print_notes;
+use crate::output::{Format, print_notes};
 use crate::task::selection::confirm;
 use crate::{complain, print};
 use xcron_client::Client;
 use xcron_types::id::{DEFAULT, Namespace, TaskId};
 use xcron_types::json::Timestamp;
-use xcron_types::text::escaped_json;
 use xcron_types::tokens::IdentityInCluster;
 
 mod compare;
@@ -87,12 +86,11 @@ pub(super) struct PlanArgs {
     /// Exit with 8 if anything would change
     #[arg(long)]
     exit_code: bool,
-    /// Print each change as a line of JSON
-    #[arg(long)]
-    json: bool,
     /// Print the JSON Schema of the file, for editors
     #[arg(long, exclusive = true)]
     schema: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(Debug, clap::Args)]
@@ -100,12 +98,17 @@ pub(super) struct PlanArgs {
 pub(super) struct ApplyArgs {
     #[command(flatten)]
     sources: Sources,
+    /// Only show the changes, as 'xcron plan' does
+    #[arg(long)]
+    dry_run: bool,
     /// Apply without confirmation
     #[arg(long)]
     yes: bool,
     /// Go on although a new task looks like a renamed one, and would repeat or overlook its periods
     #[arg(long)]
     force_rename: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// `xcron plan`: prints the changes that `xcron apply` would make, without making them.
@@ -118,11 +121,8 @@ pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (_, plan) = runtime.block_on(args.sources.plan())?;
 
-    if args.json {
-        for step in &plan.steps {
-            let json = serde_json::to_string(step)?;
-            print(&(escaped_json(&json) + "\n"))?;
-        }
+    if args.format.is_json() {
+        print_steps_if_json(&plan, args.format)?;
     } else {
         print(&report::text(&plan))?;
     }
@@ -139,6 +139,10 @@ pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn print_steps_if_json(plan: &Plan, format: Format) -> anyhow::Result<()> {
+    plan.steps.iter().try_for_each(|step| format.if_json(step))
+}
+
 pub fn is_apply_file(name: &str, text: &str) -> bool {
     manifest::parse_files(&[(text.to_owned(), name.to_owned())], &|name| Some(name.to_owned())).is_ok()
 }
@@ -147,7 +151,7 @@ pub fn is_apply_file(name: &str, text: &str) -> bool {
 pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (client, mut plan) = runtime.block_on(args.sources.plan())?;
-    print(&report::text(&plan))?;
+    args.format.text(&report::text(&plan))?;
 
     // The planner objects if a new task looks like an existing task under a new id, because the new task could then
     // repeat or miss the old one's work.
@@ -155,6 +159,11 @@ pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
         return Err(manifest::refusal(&plan.objections));
     }
     if plan.steps.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if args.dry_run {
+        print_steps_if_json(&plan, args.format)?;
+        complain("dry run: nothing was changed");
         return Ok(ExitCode::SUCCESS);
     }
     if !args.yes && !confirm("apply these changes? [y/N] ")? {
@@ -165,7 +174,8 @@ pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
     runtime.block_on(execute::run(&client, &mut plan))?;
 
     let counts = report::format_action_counts(&plan.steps, ["created", "updated", "deleted"]);
-    print(&format!("applied: {counts}\n"))?;
+    args.format.text(&format!("applied: {counts}\n"))?;
+    print_steps_if_json(&plan, args.format)?;
     Ok(ExitCode::SUCCESS)
 }
 

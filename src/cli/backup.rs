@@ -14,11 +14,13 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Subcommand;
 use indicatif::ProgressBar;
+use serde_json::{Value, json};
 
 use crate::backup::key_file::KeyFile;
 use crate::exit::{CliError, Exit};
 use crate::online::{Api, Online};
-use crate::{complain, print, process};
+use crate::output::Format;
+use crate::{complain, process};
 use xcron_backup::key::{BackupKey, PUBLIC_KEY_WARNING, pem_refusal};
 use xcron_backup::location::Location;
 use xcron_backup::output::{BackupOutput, ProgressMeter};
@@ -43,6 +45,8 @@ A backup does not contain the cluster secret or the header keys: keep those file
 pub(super) struct Args {
     #[command(subcommand)]
     command: Command,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(Debug, Subcommand)]
@@ -107,14 +111,15 @@ fn parse_keep(text: &str) -> Result<NonZeroUsize, &'static str> {
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     process::make_files_private();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let text = tokio::task::LocalSet::new().block_on(&runtime, async {
+    let format = args.format;
+    tokio::task::LocalSet::new().block_on(&runtime, async {
         match args.command {
             Command::Create {
                 location,
                 keep,
                 keys,
                 online,
-            } => save(&whole_cluster(&online)?, &location, keep, &keys).await,
+            } => save(&whole_cluster(&online)?, &location, keep, &keys, format).await,
             Command::Follow {
                 location: Some(location),
                 keep,
@@ -126,26 +131,45 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
                 let client = whole_cluster(&online)?.with_failover().await?;
                 match follow::run(client, &location, keep, keys.source(), new_base).await? {}
             }
-            Command::Probe { location } => probe::probe(&location).await.map(|()| String::new()),
+            Command::Probe { location } => probe::probe(&location).await,
             Command::Follow { online, .. } => {
                 follow::expect(whole_cluster(&online)?.sdk(), false).await?;
-                Ok("the cluster expects no continuous backup until a follower runs again\n".to_owned())
+                let text = "the cluster expects no continuous backup until a follower runs again\n";
+                format.result(text, &json!({ "expected": false }))
             }
             Command::Verify { location, point } => {
                 let mut source = point.open(&location, &std::env::temp_dir(), &store_config()?).await?;
                 source.read(async |_| Ok(())).await?;
-                Ok(format!("verified {}\n", source.manifest))
+                format.result(
+                    &format!("verified {}\n", source.manifest),
+                    &describe(&source.manifest, &location),
+                )
             }
             Command::Restore {
                 location,
                 data,
                 restore,
                 hold_firing,
-            } => restore.restore_into_directory(&location, data, hold_firing).await,
+            } => {
+                restore
+                    .restore_into_directory(&location, data, hold_firing, format)
+                    .await
+            }
         }
     })?;
-    print(&text)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The JSON of a backup, with the same facts as the text of its manifest.
+fn describe(manifest: &manifest::Manifest, location: &str) -> Value {
+    json!({
+        "location": location,
+        "cluster": manifest.cluster,
+        "as_of": manifest.began_at,
+        "tasks": manifest.tasks,
+        "pending": manifest.pending,
+        "digest": manifest.details.content.as_ref().unwrap_or(&manifest.digest),
+    })
 }
 
 fn whole_cluster(online: &Online) -> anyhow::Result<Api> {
@@ -174,7 +198,13 @@ async fn check_key(location: &str, key: Option<&BackupKey>) -> anyhow::Result<()
     Err(pem_refusal())
 }
 
-async fn save(api: &Api, location: &str, keep: Option<NonZeroUsize>, keys: &KeyFile) -> anyhow::Result<String> {
+async fn save(
+    api: &Api,
+    location: &str,
+    keep: Option<NonZeroUsize>,
+    keys: &KeyFile,
+    format: Format,
+) -> anyhow::Result<()> {
     let now_ms = SystemClock::default().wall_ms();
     let key = keys.source().read()?.into_iter().next();
     let mut written = match keep {
@@ -194,14 +224,17 @@ async fn save(api: &Api, location: &str, keep: Option<NonZeroUsize>, keys: &KeyF
     written.finish(&manifest).await?;
     let Some(keep) = keep else {
         create::record(api.auxiliary_client()).await;
-        return Ok(format!("saved {manifest}\n"));
+        return format.result(&format!("saved {manifest}\n"), &describe(&manifest, location));
     };
     // No backup is given up for one that cannot be read back.
     verify::read_parts(&written, &written.manifest().await?, async |_| Ok(())).await?;
     create::record(api.auxiliary_client()).await;
-    print(&format!("saved {manifest}\nlocation {}\n", written.text))?;
+    let text = format!("saved {manifest}\nlocation {}\n", written.text);
+    format.result(&text, &describe(&manifest, &written.text))?;
+
     let pruned = rotation::prune(location, now_ms, &manifest.cluster, keep).await;
-    pruned.context("the backup was saved, but old ones could not be removed")
+    let removals = pruned.context("the backup was saved, but old ones could not be removed")?;
+    Ok(format.text(&removals)?)
 }
 
 /// Shows the messages and the progress of backups on standard error.

@@ -243,7 +243,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             mode,
         } => {
             let request = client.put_channel(checked_name(&name)?, &fields.definition(kind)?);
-            show.written(&mode.send(request).await?.body, "name")
+            show.written(&mode.send(request).await.map_err(with_flag_names)?.body, "name")
         }
         Command::Update {
             name,
@@ -252,7 +252,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             mode,
         } => {
             let request = client.update_channel(checked_name(&name)?, &fields.patch(&reset)?);
-            show.written(&mode.send(request).await?.body, "name")
+            show.written(&mode.send(request).await.map_err(with_flag_names)?.body, "name")
         }
         Command::Test { name } => send_test(api, show, &name).await,
         Command::Delete { name } => {
@@ -260,6 +260,19 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             show.done(&name, &response.body, &format!("deleted {name}"))
         }
     }
+}
+
+/// Rewords the node's refusal of a channel, so that it names the flags of its secrets instead of the API's fields.
+fn with_flag_names(error: anyhow::Error) -> anyhow::Error {
+    if Exit::of_error(&error) != Exit::Usage {
+        return error;
+    }
+
+    let mut text = format!("{error:#}");
+    for field in ["url", "secret", "password"] {
+        text = text.replace(&format!("`{field}`"), &format!("--{field}"));
+    }
+    usage(text)
 }
 
 /// Sends a test message, and fails if the channel's service does not accept it.

@@ -1,11 +1,14 @@
 //! `xcron check`: the health report as one line and an exit code for a monitor, as plugins of Nagios have them.
 
 use std::collections::BTreeSet;
+use std::fmt::Write;
 use std::process::ExitCode;
+
+use serde::Serialize;
 
 use crate::exit::Exit;
 use crate::online::{Api, Online};
-use crate::print;
+use crate::output::Format;
 use xcron_types::cluster::GroupStatus;
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding, HealthReport};
 use xcron_types::id::DEFAULT;
@@ -43,9 +46,12 @@ pub(super) struct Args {
     scope: Option<String>,
     #[command(flatten)]
     online: Online,
+    #[command(flatten)]
+    format: Format,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
 pub(super) enum Level {
     Ok,
     /// Work is unfinished or at risk, which fails only a strict check.
@@ -66,18 +72,87 @@ impl Level {
     }
 }
 
-pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (level, text) = match args.online.api().and_then(|api| runtime.block_on(check(args, &api))) {
-        Ok(found) => found,
-        Err(error) if Exit::of_error(&error) == Exit::Unavailable => (Level::Critical, format!("{error:#}")),
-        Err(error) => (Level::Unknown, format!("{error:#}")),
-    };
-    print(&format!("{}: {text}\n", format!("{level:?}").to_uppercase()))?;
-    Ok(ExitCode::from(level.exit_code()))
+/// The result of a check, as `-o json` prints it.
+#[derive(Serialize)]
+struct CheckResult {
+    level: Level,
+    summary: String,
+    #[serde(flatten)]
+    figures: ClusterFigures,
+    /// `None` with `--ready`, and if the check has failed.
+    #[serde(flatten)]
+    report: Option<HealthReport>,
 }
 
-async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
+/// The figures of the whole cluster. Each is `None` unless the check covers it.
+#[derive(Default, Serialize)]
+struct ClusterFigures {
+    nodes: Option<usize>,
+    pending: Option<u64>,
+    waiting: Option<u64>,
+    late_p99_ms: Option<u64>,
+}
+
+impl CheckResult {
+    fn without_report(level: Level, summary: String) -> Self {
+        Self {
+            level,
+            summary,
+            figures: ClusterFigures::default(),
+            report: None,
+        }
+    }
+
+    /// The line for a monitor. With `has_details`, each finding follows it.
+    fn text(&self, has_details: bool) -> String {
+        let level = format!("{:?}", self.level).to_uppercase();
+        let mut line = format!("{level}: {}", self.summary);
+        let Some(report) = &self.report else {
+            return line + "\n";
+        };
+
+        // Writing to a `String` cannot fail.
+        line.push_str(" |");
+        let figures = &self.figures;
+        if let (Some(nodes), Some(pending), Some(waiting)) = (figures.nodes, figures.pending, figures.waiting) {
+            let _ = write!(line, " nodes={nodes} pending={pending} waiting={waiting}");
+        }
+        if let Some(late_ms) = figures.late_p99_ms {
+            let _ = write!(line, " late_p99={late_ms}ms");
+        }
+        let _ = write!(
+            line,
+            " overdue={} open_failures={}",
+            report.overdue, report.open_failures
+        );
+
+        // A failed period is both overdue and an open failure, but needs only one entry.
+        let mut lines = vec![line];
+        let mut printed = BTreeSet::new();
+        for finding in &report.findings {
+            if has_details && printed.insert(sentence(finding)) {
+                lines.push(format!("{}: {}", finding.kind, sentence(finding)));
+                lines.extend(finding.command.iter().map(|command| format!("  {}", escaped(command))));
+            }
+        }
+        lines.join("\n") + "\n"
+    }
+}
+
+pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let result = match args.online.api().and_then(|api| runtime.block_on(check(args, &api))) {
+        Ok(result) => result,
+        Err(error) if Exit::of_error(&error) == Exit::Unavailable => {
+            CheckResult::without_report(Level::Critical, format!("{error:#}"))
+        }
+        Err(error) => CheckResult::without_report(Level::Unknown, format!("{error:#}")),
+    };
+    args.format.result(&result.text(args.details), &result)?;
+    Ok(ExitCode::from(result.level.exit_code()))
+}
+
+async fn check(args: &Args, api: &Api) -> anyhow::Result<CheckResult> {
     api.refuse_curl()?;
     let mut ready = api.sdk().ready();
     if let Some(scope) = &args.scope {
@@ -85,15 +160,21 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
     }
     ready.raw().await?;
     if args.ready {
-        return Ok((Level::Ok, "the node is ready".to_owned()));
+        return Ok(CheckResult::without_report(Level::Ok, "the node is ready".to_owned()));
     }
     let mut report = match api.sdk().health_report().await.map_err(anyhow::Error::from) {
         Err(error) if Exit::of_error(&error) == Exit::NotFound => report_of_older_node(api).await?,
         report => report?,
     };
-    let mut figures = String::new();
+
+    // Next to one namespace's findings, the figures of the cluster would pass for those of the namespace.
+    let is_narrowed = report.namespace.is_some() && api.has_namespace_flag();
+    let mut figures = ClusterFigures::default();
     // The figures of the cluster need a token for all namespaces.
-    if report.namespace.is_none() || args.late_p99.is_some() || api.sdk().whoami().await?.namespace.is_none() {
+    if report.namespace.is_none()
+        || args.late_p99.is_some()
+        || (!is_narrowed && api.sdk().whoami().await?.namespace.is_none())
+    {
         let (status, activity) = (api.sdk().cluster().into_future(), api.sdk().activity().into_future());
         let (status, activity) = tokio::try_join!(status, activity)?;
         let late_ms = activity.minute.p99_ms.unwrap_or(0);
@@ -103,12 +184,15 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
                 .findings
                 .push(HealthFinding::new(FindingKind::Cluster, None, line));
         }
-        let nodes = status.nodes.iter().filter(|node| node.alive).count();
-        figures = format!(
-            "nodes={nodes} pending={} waiting={} late_p99={late_ms}ms ",
-            activity.pending, activity.waiting
-        );
+
+        figures.late_p99_ms = Some(late_ms);
+        if !is_narrowed {
+            figures.nodes = Some(status.nodes.iter().filter(|node| node.alive).count());
+            figures.pending = Some(activity.pending);
+            figures.waiting = Some(activity.waiting);
+        }
     }
+
     let level = match report.findings.iter().map(|finding| finding.severity).min() {
         Some(FindingSeverity::Critical) => Level::Critical,
         Some(FindingSeverity::Warning) => Level::Warning,
@@ -118,23 +202,12 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
         Some(FindingSeverity::Unfinished) => Level::Attention,
         _ => Level::Ok,
     };
-    let mut lines = vec![format!(
-        "{} | {figures}overdue={} open_failures={}",
-        summary(&report),
-        report.overdue,
-        report.open_failures
-    )];
-    // A failed period is both overdue and an open failure, but needs only one entry.
-    let mut printed = BTreeSet::new();
-    for finding in report
-        .findings
-        .iter()
-        .filter(|finding| args.details && printed.insert(sentence(finding)))
-    {
-        lines.push(format!("{}: {}", finding.kind, sentence(finding)));
-        lines.extend(finding.command.iter().map(|command| format!("  {}", escaped(command))));
-    }
-    Ok((level, lines.join("\n")))
+    Ok(CheckResult {
+        level,
+        summary: summary(&report),
+        figures,
+        report: Some(report),
+    })
 }
 
 /// Nodes before release 0.4.0 have no health report, but a monitor must keep its exit codes during a rolling upgrade.
@@ -219,7 +292,20 @@ fn names(report: &HealthReport, kind: FindingKind, heading: &str) -> Option<Stri
     };
     let mut found = report.findings.iter().filter(|finding| finding.kind == kind);
     let named: Vec<String> = found.by_ref().take(TASKS_NAMED).map(name).collect();
-    let more = found.next().map_or("", |_| " and more");
+
+    // The report sums up the tasks that it does not list in one finding for each namespace, without their number.
+    let others: Vec<&HealthFinding> = found.collect();
+    let is_about_tasks = matches!(
+        kind,
+        FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying
+    );
+    let more = match others.len() {
+        0 => String::new(),
+        count if is_about_tasks && others.iter().any(|other| other.task.is_none()) => {
+            format!(" and at least {count} more")
+        }
+        count => format!(" and {count} more"),
+    };
     (!named.is_empty()).then(|| format!("{heading}: {}{more}", plain(&named.join(", "))))
 }
 
@@ -233,5 +319,27 @@ fn sentence(finding: &HealthFinding) -> String {
     match &finding.namespace {
         Some(namespace) => format!("Namespace {namespace}: {message}"),
         None => message,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tasks_that_are_not_named_are_counted() {
+        let finding = |task: Option<String>| {
+            let mut finding = HealthFinding::new(FindingKind::OpenFailures, None, "failed");
+            finding.task = task;
+            finding
+        };
+        let mut findings: Vec<_> = (1..=7).map(|number| finding(Some(format!("t{number}")))).collect();
+
+        let listed = summary(&HealthReport::new(None, findings.clone()));
+        assert_eq!(listed, "open failures: t1, t2, t3, t4, t5 and 2 more");
+
+        findings.push(finding(None));
+        let summed_up = summary(&HealthReport::new(None, findings));
+        assert!(summed_up.ends_with("t5 and at least 3 more"), "{summed_up}");
     }
 }

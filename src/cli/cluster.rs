@@ -63,7 +63,7 @@ enum Command {
         /// The node's name, its id, or a unique prefix of its id
         #[arg(value_name = "NODE")]
         node: String,
-        /// Show progress until the node has left; point --api at a different node
+        /// Show progress until the node has left
         #[arg(long)]
         wait: bool,
     },
@@ -107,9 +107,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let show = args.show;
     runtime.block_on(async {
         match args.command {
-            Command::Init(args) => init::run(&api, &args).await,
+            Command::Init(args) => init::run(&api, show, &args).await,
             Command::Status { groups } => status(&api, show, groups).await,
-            Command::Wait(args) => wait::run(&api, &args).await,
+            Command::Wait(args) => wait::run(&api, show, &args).await,
             Command::Verify => verify::run(&api, show).await,
             Command::Drain { node, wait } => nodes::drain(&api, show, &node, wait).await,
             Command::Remove { node, wait } => nodes::remove(&api, show, &node, wait).await,

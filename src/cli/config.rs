@@ -1,18 +1,23 @@
 //! `xcron config`: shows the settings that a node would use, and checks a file of settings.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use serde_json::json;
 
-use crate::{EXIT_USAGE, complain, print};
-use xcron_server::config::{self, Flags, LoadError};
+use crate::output::Format;
+use crate::{EXIT_USAGE, complain};
+use xcron_server::config::{self, Flags, LoadError, Loaded, Source};
 
 /// Arguments of `xcron config`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(subcommand)]
     command: Command,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(Debug, Subcommand)]
@@ -25,23 +30,51 @@ enum Command {
 
 /// Runs the command.
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let result = match args.command {
-        Command::Show(flags) => flags
-            .load()
-            .map(|loaded| (config::show(&loaded), loaded.config.warnings())),
-        Command::Check { file } => {
-            config::file_warnings(&file).map(|warnings| (format!("{}: ok\n", file.display()), warnings))
-        }
+    let warnings = match args.command {
+        Command::Show(flags) => match flags.load() {
+            Ok(loaded) => {
+                print_settings(&loaded, args.format)?;
+                loaded.config.warnings()
+            }
+            Err(error) => return Ok(refuse(&error)),
+        },
+        Command::Check { file } => match config::file_warnings(&file) {
+            Ok(warnings) => {
+                let file = file.display().to_string();
+                let result = json!({ "file": file, "warnings": warnings });
+                args.format.result(&format!("{file}: ok\n"), &result)?;
+                warnings
+            }
+            Err(error) => return Ok(refuse(&error)),
+        },
     };
-    let (text, warnings) = match result {
-        Ok(result) => result,
-        Err(error) => return Ok(refuse(&error)),
-    };
-    print(&text)?;
+
     for warning in warnings {
         complain(&format!("warning: {warning}"));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn print_settings(loaded: &Loaded, format: Format) -> anyhow::Result<()> {
+    let text = config::show(loaded);
+    if !format.is_json() {
+        return Ok(format.text(&text)?);
+    }
+
+    let mut sources = BTreeMap::new();
+    for (key, source) in &loaded.sources {
+        let name = match source {
+            Source::Default => "default",
+            Source::File => "file",
+            Source::Environment => "environment",
+            Source::Flag => "flag",
+        };
+        sources.insert(key, name);
+    }
+
+    // The text has the computed values, and hides the secret ones.
+    let settings: toml::Table = toml::from_str(&text)?;
+    format.if_json(&json!({ "settings": settings, "sources": sources }))
 }
 
 /// Prints why the settings cannot be used.

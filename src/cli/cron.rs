@@ -4,7 +4,9 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use serde_json::json;
 
+use crate::output::Format;
 use crate::{EXIT_USAGE, unless_closed};
 use xcron_runtime::clock::Clock;
 use xcron_schedule::{LocalClock, Seed, Series, other_meanings};
@@ -57,6 +59,8 @@ pub struct NextArgs {
     /// Describe the expression, and print local times instead of Unix timestamps
     #[arg(long)]
     human: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 const EXAMPLES: &str = "\
@@ -120,7 +124,9 @@ fn text(args: &NextArgs, clock: &dyn Clock) -> Result<String, String> {
     let lines: Vec<String> = dues
         .take(args.count as usize)
         .map(|due_ms| {
-            if args.human {
+            if args.format.is_json() {
+                json!({ "at": rfc3339_ms(due_ms), "local": cron.local_text(due_ms) }).to_string()
+            } else if args.human {
                 cron.local_text(due_ms)
             } else {
                 (due_ms / 1_000).to_string()
@@ -134,7 +140,7 @@ fn text(args: &NextArgs, clock: &dyn Clock) -> Result<String, String> {
             args.expression
         ));
     }
-    let sentence = args.human.then(|| cron.describe());
+    let sentence = (args.human && !args.format.is_json()).then(|| cron.describe());
     Ok(sentence.into_iter().chain(lines).map(|line| line + "\n").collect())
 }
 

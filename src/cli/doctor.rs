@@ -6,9 +6,12 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
+use serde_json::json;
+
 use crate::config::refuse;
+use crate::output::Format;
 use crate::platform::PLATFORM;
-use crate::{installed, print, process};
+use crate::{installed, process};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::disk::{DISK_BYTES_MIN, Disk, DiskOf, LOW_BYTES};
 use xcron_runtime::secret::PEM_WARNING;
@@ -32,6 +35,15 @@ const UNFIT: [(u32, &str); 6] = [
     (0x6573_5546, "FUSE"),
 ];
 
+/// Arguments of `xcron doctor`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    #[command(flatten)]
+    flags: Flags,
+    #[command(flatten)]
+    format: Format,
+}
+
 enum Finding {
     Good(String),
     Warning(String),
@@ -40,24 +52,43 @@ enum Finding {
 }
 use Finding::{Good, Problem, Warning};
 
-pub(super) fn run(mut flags: Flags) -> anyhow::Result<ExitCode> {
+impl Finding {
+    fn print(&self, subject: &str, format: Format) -> anyhow::Result<()> {
+        let (level, text) = match self {
+            Good(text) => ("ok", text),
+            Warning(text) => ("warning", text),
+            Problem(text) => ("PROBLEM", text),
+        };
+        let result = json!({ "level": level.to_lowercase(), "subject": subject, "message": text });
+        format.result(&format!("{level:<8} {subject:<15} {text}\n"), &result)
+    }
+}
+
+pub(super) fn run(Args { mut flags, format }: Args) -> anyhow::Result<ExitCode> {
     let names_no_node = flags.names_no_node();
     if names_no_node && let Some(path) = installed::settings_file(installed::DIRECTORY.as_ref())? {
-        print(&format!("{:<8} {:<15} reading {}\n", "ok", "settings", path.display()))?;
+        Good(format!("reading {}", path.display())).print("settings", format)?;
         flags.set_file(path);
     }
     let (config, is_installed) = match flags.load() {
         Ok(loaded) => (loaded.config, names_no_node && loaded.file.is_some()),
         Err(error) => return Ok(refuse(&error)),
     };
-    // The installed node may be running. Then its lock and its ports are no problem.
-    let is_running = is_installed
-        && DataDirectory::is_in(&config.data)
-        && matches!(DataDirectory::open(&config.data), Err(IdentityError::InUse(_)));
-    examine(&config, is_running)
+
+    // The node may be running. Then its lock and its ports are no problem.
+    let is_running =
+        DataDirectory::is_in(&config.data) && matches!(DataDirectory::open(&config.data), Err(IdentityError::InUse(_)));
+    if is_running && !is_installed {
+        let data = config.data.display();
+        Warning(format!(
+            "a node is running in {data}; a second one needs another --data"
+        ))
+        .print("data", format)?;
+    }
+    examine(&config, is_running, format)
 }
 
-fn examine(config: &Config, is_running: bool) -> anyhow::Result<ExitCode> {
+fn examine(config: &Config, is_running: bool, format: Format) -> anyhow::Result<ExitCode> {
     let clock = SystemClock::default();
     let disk = disk(&config.data, is_running, &clock);
     let files = node::check_files(config, clock.wall_ms());
@@ -97,13 +128,8 @@ fn examine(config: &Config, is_running: bool) -> anyhow::Result<ExitCode> {
     found.extend(proxy(config).map(|finding| ("proxy", finding)));
     found.extend(config.peer_listen.0.map(|address| ("peer_listen", port(address, true))));
     found.extend(config.join.0.iter().map(|peer| ("join", resolved(peer))));
-    for (what, finding) in &found {
-        let (level, text) = match finding {
-            Good(text) => ("ok", text),
-            Warning(text) => ("warning", text),
-            Problem(text) => ("PROBLEM", text),
-        };
-        print(&format!("{level:<8} {what:<15} {text}\n"))?;
+    for (subject, finding) in &found {
+        finding.print(subject, format)?;
     }
     Ok(ExitCode::from(u8::from(
         found.iter().any(|(_, finding)| matches!(finding, Problem(_))),

@@ -248,5 +248,12 @@ async fn note_if_unused(api: &Api, name: &str) {
         crate::complain(&format!(
             "note: no task uses the flow {name:?} yet; 'xcron flow list' shows those in use"
         ));
+
+        let looks_like_host = !name.contains("://") && name.contains([':', '.']);
+        if looks_like_host {
+            crate::complain(&format!(
+                "note: a target needs its scheme, as in http://{name} or https://{name}"
+            ));
+        }
     }
 }

@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 
 use crate::online::Online;
-use crate::{print, terminal};
+use crate::output::Format;
+use crate::terminal;
 use xcron_types::forecast::Forecast;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::text::{counted, thousands};
@@ -27,6 +28,8 @@ const MINUTE_MS: u64 = 60_000;
 pub(super) struct Args {
     #[command(flatten)]
     online: Online,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// Runs the command.
@@ -34,7 +37,8 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let api = args.online.api()?;
     let forecast = runtime.block_on(api.sdk().forecast().into_future())?;
-    print(&text(&forecast, terminal::width().map_or(COLUMNS_MAX, usize::from)))?;
+    let width = terminal::width().map_or(COLUMNS_MAX, usize::from);
+    args.format.result(&text(&forecast, width), &forecast)?;
     Ok(if forecast.incomplete.is_empty() {
         ExitCode::SUCCESS
     } else {

@@ -17,9 +17,11 @@ use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use parts::{Part, Parts};
 use requests::TaskResult;
+use serde_json::json;
 
+use crate::complain;
 use crate::online::Online;
-use crate::{complain, print};
+use crate::output::Format;
 use xcron_client::Client;
 use xcron_core::directory::resource::RESOURCES;
 use xcron_core::export::{Loss, Overdue, QuotaLine};
@@ -27,6 +29,7 @@ use xcron_core::form::schedule::ScheduleEnd;
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::QUOTAS_MAX;
 use xcron_types::problem::{Code, Problem};
+use xcron_types::text::counted;
 use xcron_types::text_file::Utf8Stream;
 
 mod crontab;
@@ -65,7 +68,7 @@ Recurring runs missed since the export are not backfilled.";
 
 /// Arguments of `xcron import`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES, group = clap::ArgGroup::new("previewable").args(["from", "undelete"]))]
+#[command(after_help = EXAMPLES, group = clap::ArgGroup::new("mode").args(["from", "undelete"]))]
 pub(super) struct Args {
     #[command(flatten)]
     online: Online,
@@ -73,8 +76,8 @@ pub(super) struct Args {
     foreign: Foreign,
     #[command(flatten)]
     undelete: undelete::Undelete,
-    /// With --from or --undelete: show what would become of each task, and write nothing
-    #[arg(long, requires = "previewable", conflicts_with = "overdue")]
+    /// Write nothing: check and count the input; with --from or --undelete, show what would become of each task
+    #[arg(long)]
     dry_run: bool,
     /// What to do with an overdue one-shot task: skip it [default], or run it now. It may have run since the export
     #[arg(long, value_name = "WHAT", value_parser = ["skip".into(), clap::builder::PossibleValue::new("run").alias("fire")], conflicts_with = "from")]
@@ -82,6 +85,8 @@ pub(super) struct Args {
     /// Output of 'xcron export', or another scheduler's jobs (see --from) [default: standard input]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// How many lines had each result.
@@ -107,7 +112,10 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
     let api = args.online.api()?;
     if let Some(scheduler) = args.foreign.scheduler() {
         let file = args.file.as_deref();
-        return runtime.block_on(args.foreign.run(&api, scheduler, file, clock, args.dry_run));
+        return runtime.block_on(
+            args.foreign
+                .run(&api, scheduler, file, clock, args.dry_run, args.format),
+        );
     }
     api.refuse_curl()?;
     if !args.undelete.is_requested {
@@ -119,9 +127,12 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
     };
     let input = BufReader::new(Utf8Stream::new(BufReader::new(input)));
     if args.undelete.is_requested {
-        return runtime.block_on(args.undelete.run(&api, lines::Lines::new(input), args.dry_run));
+        return runtime.block_on(
+            args.undelete
+                .run(&api, lines::Lines::new(input), args.dry_run, args.format),
+        );
     }
-    let progress = progress();
+
     // On the test clock, the node's time decides what is past. If the node is unreachable, the import itself reports that.
     let reading = runtime
         .block_on(api.auxiliary_client().clock().into_future())
@@ -133,11 +144,14 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         Some("run" | "fire") => Overdue::Fire,
         _ => Overdue::Skip,
     };
-    let tally = runtime.block_on(import(
-        api.auxiliary_client(),
-        Parts::new(input, overdue, clock),
-        &progress,
-    ));
+    let parts = Parts::new(input, overdue, clock);
+    if args.dry_run {
+        count_input(parts, args.format)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let progress = progress();
+    let tally = runtime.block_on(import(api.auxiliary_client(), parts, &progress));
     progress.finish_and_clear();
     let tally = tally?;
     for (loss, (count, first)) in &tally.losses {
@@ -155,7 +169,11 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
             Overdue::Fire => "one-shot tasks that are overdue by more than their misfire.grace do not run",
         });
     }
-    print(&summary(&tally))?;
+    let result = json!({
+        "tasks": { "imported": tally.created, "id_in_use": tally.taken, "overdue": tally.past, "rejected": tally.refused },
+        "resources": { "imported": tally.limits, "rejected": tally.limits_refused },
+    });
+    args.format.result(&summary(&tally), &result)?;
     Ok(
         if tally.taken + tally.past + tally.refused + tally.limits_refused == 0 {
             ExitCode::SUCCESS
@@ -163,6 +181,25 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
             ExitCode::FAILURE
         },
     )
+}
+
+/// The dry run of an export's import: reads all of the input, and counts what would be sent.
+fn count_input(parts: Parts<'_, impl BufRead>, format: Format) -> anyhow::Result<()> {
+    let mut tasks = 0;
+    let mut resources = 0;
+    for part in parts {
+        let part = part?;
+        tasks += part.tasks.len() as u64;
+        resources += (part.flows.len() + part.quotas.len() + part.named.len()) as u64;
+    }
+
+    let text = format!(
+        "dry run: would send {} and {}; the cluster has not checked them\n",
+        counted(tasks, "task"),
+        counted(resources, "resource")
+    );
+    let result = json!({ "dry_run": true, "tasks": { "read": tasks }, "resources": { "read": resources } });
+    format.result(&text, &result)
 }
 
 /// Counts the tasks on a terminal; elsewhere it shows nothing.

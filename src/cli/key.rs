@@ -2,7 +2,9 @@
 
 use std::process::ExitCode;
 
-use crate::print;
+use serde_json::json;
+
+use crate::output::Format;
 use xcron_runtime::entropy::SystemEntropy;
 use xcron_runtime::secret::ClusterSecret;
 
@@ -10,10 +12,11 @@ use xcron_runtime::secret::ClusterSecret;
 pub(super) enum Command {
     /// Print a random key, with a checksum that reveals a damaged copy
     #[command(after_help = "Examples:\n  (umask 077; set -C; xcron key generate > secret)")]
-    Generate,
+    Generate(Format),
 }
 
-pub(super) fn run(Command::Generate: &Command) -> anyhow::Result<ExitCode> {
-    print(&ClusterSecret::generate(&SystemEntropy::default()).0)?;
+pub(super) fn run(Command::Generate(format): &Command) -> anyhow::Result<ExitCode> {
+    let (line, _) = ClusterSecret::generate(&SystemEntropy::default());
+    format.result(&line, &json!({ "key": line.trim_end() }))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -119,7 +119,7 @@ enum Command {
     #[command(
         after_help = "The options are those of 'xcron serve'. Without --config and --data, the installed settings in /etc/xcron are read."
     )]
-    Doctor(xcron_server::config::Flags),
+    Doctor(doctor::Args),
     /// Export the tasks of a cluster or data directory as NDJSON
     Export(export::Args),
     /// Forecast the callbacks of the next 24 hours
@@ -233,7 +233,7 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
         Command::Profile(args) => profile::run(args),
         Command::Backup(args) => backup::run(args),
         Command::Check(args) => check::run(&args),
-        Command::Doctor(flags) => doctor::run(flags),
+        Command::Doctor(args) => doctor::run(args),
         Command::Export(args) => export::run(args),
         Command::Forecast(args) => forecast::run(&args),
         Command::Import(args) => import::run(&args, &SystemClock::default()),

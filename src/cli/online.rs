@@ -3,6 +3,8 @@
 //! A new command flattens [`Online`], and [`Show`](crate::output::Show) if it prints a response.
 
 mod curl;
+#[cfg(test)]
+pub(super) mod scripted;
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -267,6 +269,11 @@ impl Api {
             Some(namespace) => request.namespace(namespace),
             None => request,
         }
+    }
+
+    /// Whether `--namespace` is given. See [`Self::narrowed`] for why the variable does not count.
+    pub(super) fn has_namespace_flag(&self) -> bool {
+        self.flagged_namespace.is_some()
     }
 
     /// The namespace, if a flag or the environment names one.

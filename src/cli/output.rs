@@ -2,14 +2,20 @@
 //!
 //! JSON and YAML show what the server sent: members keep their order, and numbers their digits. Only control characters are escaped, so
 //! that a value stays on its line. Tables and times adapt to a terminal; what a pipe gets is stable, because scripts read it.
+//!
+//! One rule holds for every command that reports something: with `-o json`, standard output has nothing but JSON. A command
+//! that prints an API's objects flattens [`Show`], and any other flattens [`Format`].
+
+use std::io;
 
 use anyhow::Context;
+use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::output::fields::{ArrayStyle, Style};
 use crate::output::table::{Grid, Row, Table};
 use crate::output::times::Times;
-use crate::{complain, print, terminal};
+use crate::{complain, print, print_status, terminal};
 use xcron_types::json::JsonMembers;
 use xcron_types::text::{escaped, escaped_json};
 
@@ -50,7 +56,79 @@ pub(super) enum Form {
     Id,
 }
 
+/// The flags that select the output format of a command that has no tables or ids to print.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub(super) struct Format {
+    /// Output format: json prints one object per line
+    #[arg(
+        short = 'o',
+        long = "output",
+        global = true,
+        value_name = "FORMAT",
+        value_enum,
+        default_value_t
+    )]
+    notation: Notation,
+    /// Same as -o json
+    #[arg(long, global = true, conflicts_with = "notation")]
+    json: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+enum Notation {
+    #[default]
+    #[value(alias = "table")]
+    Text,
+    Json,
+}
+
+impl Format {
+    pub(super) fn is_json(self) -> bool {
+        self.json || self.notation == Notation::Json
+    }
+
+    /// Prints a result: `text` for people, or `value` as JSON.
+    pub(super) fn result(self, text: &str, value: &impl Serialize) -> anyhow::Result<()> {
+        if self.is_json() {
+            return self.if_json(value);
+        }
+        Ok(print(text)?)
+    }
+
+    /// Prints text that only people need. It goes to standard error if standard output carries JSON.
+    pub(super) fn text(self, text: &str) -> io::Result<()> {
+        print_for_people(text, !self.is_json())
+    }
+
+    /// Prints a result that people get through [`Self::text`].
+    pub(super) fn if_json(self, value: &impl Serialize) -> anyhow::Result<()> {
+        if self.is_json() {
+            print(&json_line(value)?)?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn json_line(value: &impl Serialize) -> serde_json::Result<String> {
+    Ok(escaped_json(&serde_json::to_string(value)?) + "\n")
+}
+
+fn print_for_people(text: &str, owns_stdout: bool) -> io::Result<()> {
+    if owns_stdout {
+        return print(text);
+    }
+    if !text.is_empty() {
+        print_status(text.trim_end_matches('\n'));
+    }
+    Ok(())
+}
+
 impl Show {
+    /// Prints text that only people need. It goes to standard error if standard output is meant for a program.
+    pub(super) fn text(self, text: &str) -> io::Result<()> {
+        print_for_people(text, self.is_for_people())
+    }
+
     pub(super) fn form(self) -> Form {
         if self.json { Form::Json } else { self.form }
     }

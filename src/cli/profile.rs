@@ -10,9 +10,11 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::exit::{CliError, Exit, usage};
-use crate::print;
+use crate::output::Format;
+use crate::print_status;
 use xcron_types::text_file::{self, Comments};
 
 const EXAMPLES: &str = "\
@@ -30,6 +32,8 @@ Examples:
 pub(super) struct Args {
     #[command(subcommand)]
     command: Command,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(Debug, Subcommand)]
@@ -74,8 +78,7 @@ pub(super) struct Profile {
 /// Runs the command.
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut profiles = Profiles::read()?;
-    let message = profiles.apply(args.command)?;
-    print(&message)?;
+    profiles.apply(args.command, args.format)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -140,15 +143,29 @@ impl Profiles {
         let name = names
             .find(|name| self.profiles.get(name).is_none_or(|known| *known == profile))
             .context("too many profiles")?;
+        let previous = self.current.clone();
         // The node that was at this address, or whose files were in this place, is gone.
         self.current.take_if(|current| {
             self.profiles
                 .get(current)
                 .is_some_and(|old| old.api == profile.api || old.ca_file == profile.ca_file)
         });
+        let api = profile.api.clone();
         self.profiles.insert(name.clone(), profile);
         let is_current = *self.current.get_or_insert_with(|| name.clone()) == name;
         self.write()?;
+
+        if !is_current {
+            print_status(&format!(
+                "saved the profile {name}; 'xcron profile use {name}' makes it the default"
+            ));
+        } else if previous.as_ref() != Some(&name) {
+            let undo = previous.map_or(String::new(), |previous| format!(" {previous}"));
+            print_status(&format!(
+                "saved the profile {name}: your commands now go to {api}; 'xcron profile use{undo}' undoes that"
+            ));
+        }
+
         Ok(if is_current {
             String::new()
         } else {
@@ -156,10 +173,16 @@ impl Profiles {
         })
     }
 
-    /// Does what the command says, and returns the message.
-    fn apply(&mut self, command: Command) -> anyhow::Result<String> {
-        let message = match command {
-            Command::List => return Ok(self.list()),
+    /// Does what the command says, and prints the result.
+    fn apply(&mut self, command: Command, format: Format) -> anyhow::Result<()> {
+        let (message, result) = match command {
+            Command::List if format.is_json() => {
+                return self
+                    .profiles
+                    .keys()
+                    .try_for_each(|name| format.if_json(&self.describe(name)));
+            }
+            Command::List => return Ok(format.text(&self.list())?),
             Command::Add {
                 name,
                 api,
@@ -175,26 +198,35 @@ impl Profiles {
                     token: token_file.as_deref().map(read_token).transpose()?,
                     ca_file: ca_file.map(std::path::absolute).transpose()?,
                 };
-                self.profiles.insert(name, profile);
-                message
+                self.profiles.insert(name.clone(), profile);
+                (message, self.describe(&name))
             }
             Command::Use { name: Some(name) } => {
                 let api = self.find(&name)?.api;
-                self.current = Some(name);
-                format!("commands now use {api}\n")
+                self.current = Some(name.clone());
+                (format!("commands now use {api}\n"), self.describe(&name))
             }
             Command::Use { name: None } => {
                 self.current = None;
-                "no profile is in use\n".to_owned()
+                ("no profile is in use\n".to_owned(), json!({ "name": null }))
             }
             Command::Remove { name } => {
                 self.profiles.remove(&name).ok_or_else(|| unknown(&name))?;
                 self.current.take_if(|current| *current == name);
-                format!("removed profile {name}\n")
+                (
+                    format!("removed profile {name}\n"),
+                    json!({ "name": name, "removed": true }),
+                )
             }
         };
         self.write()?;
-        Ok(message)
+        format.result(&message, &result)
+    }
+
+    /// The JSON of a profile, which leaves out its token.
+    fn describe(&self, name: &str) -> Value {
+        let api = self.profiles.get(name).map(|profile| &profile.api);
+        json!({ "name": name, "api": api, "current": self.current.as_deref() == Some(name) })
     }
 
     fn list(&self) -> String {

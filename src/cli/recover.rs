@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::bail;
+use serde_json::json;
 
-use crate::print;
+use crate::output::Format;
 use xcron_core::export::GroupSet;
 use xcron_server::config::Config;
 use xcron_server::node::{Offline, Survey};
@@ -32,12 +33,17 @@ pub(super) struct Args {
     /// The surviving data directory
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
+    /// Only show what has survived
+    #[arg(long)]
+    dry_run: bool,
     /// Skip the confirmation
     #[arg(long)]
     yes: bool,
     /// Run no tasks until 'xcron cluster resume-runs', so that missing flows and their pauses can be imported first
     #[arg(long = "hold-runs", alias = "hold-firing")]
     hold_firing: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// Runs the command.
@@ -53,9 +59,23 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
             directory.hold_firing();
         }
         let survey = directory.survey().await?;
-        print(&(summary(&survey) + &lacks(&survey, args.hold_firing)))?;
+        let format = args.format;
+        format.text(&(summary(&survey) + &lacks(&survey, args.hold_firing)))?;
+
+        let mut result = json!({
+            "dry_run": args.dry_run,
+            "old_cluster": format!("{:032x}", survey.cluster),
+            "missing_groups": Vec::from_iter(survey.missing().iter().map(|group| group.0)),
+            "has_directory": survey.holds(GroupId::DIRECTORY),
+        });
+        if args.dry_run {
+            format.text("dry run: nothing was changed\n")?;
+            format.if_json(&result)?;
+            return Ok(ExitCode::SUCCESS);
+        }
+
         if !args.yes {
-            print("\nTo continue, type the id of the old cluster: ")?;
+            format.text("\nTo continue, type the id of the old cluster: ")?;
             let mut typed = String::new();
             io::stdin().lock().read_line(&mut typed)?;
             if typed.trim() != format!("{:032x}", survey.cluster) {
@@ -63,10 +83,13 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
             }
         }
         let cluster = directory.become_sole_voter().await?;
-        print(&done(cluster, &survey))?;
+        format.text(&done(cluster, &survey))?;
         if args.hold_firing {
-            print("Runs are on hold until you run 'xcron cluster resume-runs'\n")?;
+            format.text("Runs are on hold until you run 'xcron cluster resume-runs'\n")?;
         }
+
+        result["cluster"] = format!("{cluster:032x}").into();
+        format.if_json(&result)?;
         Ok(ExitCode::SUCCESS)
     })
 }

@@ -167,12 +167,11 @@ impl Args {
 
         let mut rows = Vec::new();
         let mut notes = Vec::new();
-        let mut missing_groups = 0;
+        let mut missing_groups = BTreeSet::new();
         // By default there are three queries: for running, retrying and finished runs.
         for RunQuery { filter, limit } in self.queries_by_status(since, until) {
             let mut runs = self.read_runs(api, &filter, limit, &mut notes).await?;
-            // Each query asks the same groups, so adding the counts would count a group several times.
-            missing_groups = missing_groups.max(runs.missing_groups);
+            missing_groups.append(&mut runs.missing_groups);
             rows.append(&mut runs.rows);
         }
 
@@ -181,7 +180,7 @@ impl Args {
         for note in &notes {
             complain(note);
         }
-        require_all_groups(missing_groups)
+        require_all_groups(missing_groups.len())
     }
 
     /// Converts a flag to a timestamp. A time without an offset is in the task's zone, or in UTC with `--utc`.
@@ -277,7 +276,7 @@ impl Args {
         let runs = match Items::read(request, "runs", IN_PROGRESS_SHOWN).await {
             Ok(runs) if !runs.rows.is_empty() => runs,
             // The tasks are spread over several Raft groups. Every group has responded, and none has such a run.
-            Ok(runs) if runs.missing_groups == 0 => return,
+            Ok(runs) if runs.missing_groups.is_empty() => return,
             // The request has failed, or a group that did not respond may have such runs.
             _ => {
                 complain(&format!(

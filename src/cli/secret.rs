@@ -7,11 +7,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use serde_json::json;
 
 use crate::complain;
 use crate::exit::usage;
 use crate::online::{Api, Online};
-use crate::print;
+use crate::output::Format;
 use xcron_runtime::secret::{BOM_WARNING, ClusterSecret, PEM_WARNING, has_public_key, read_key_file};
 use xcron_storage::identity::{DataDirectory, SECRET_FILE};
 use xcron_types::id::{DEFAULT, TaskId};
@@ -39,6 +40,8 @@ pub(super) struct Args {
     online: Online,
     #[command(flatten)]
     file: SecretFile,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// Where the cluster's secret is.
@@ -63,7 +66,8 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
 
     for secret in runtime.block_on(find_secrets(args, name.as_str()))? {
-        print(&format!("{secret}\n"))?;
+        args.format
+            .result(&format!("{secret}\n"), &json!({ "secret": secret }))?;
     }
     Ok(ExitCode::SUCCESS)
 }

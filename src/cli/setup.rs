@@ -8,11 +8,14 @@ mod join;
 mod join_file;
 mod node;
 mod running;
+mod tokens;
 mod zone;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+
+use serde_json::json;
 
 use crate::exit::usage;
 use crate::installed::SETTINGS;
@@ -91,7 +94,7 @@ fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<Ex
 pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
     block_on(async {
         if args.renew {
-            return renew(&args.machine.directory);
+            return renew(&args.machine.directory, args.machine.format);
         }
         if args.print_join_file {
             let mut file = current::build_join_file(&args.machine.directory).await?;
@@ -134,13 +137,26 @@ async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
     };
     node.commit_and_start(&join_file, services)?;
 
-    print(&format!(
+    let format = args.machine.format;
+    format.text(&format!(
         "  next: copy {} to each other machine, and run 'xcron join FILE' there.\n        \
         It has all the cluster's keys. Keep a copy in a safe place elsewhere: a restore needs it.\n",
         join_path.display()
     ))?;
     warn_of_missing_features(args, &alerting);
-    Ok(())
+
+    let mut result = describe_node(&args.machine, &join_file.url(&own_node.host));
+    result["join_file"] = join_path.to_string_lossy().into();
+    format.if_json(&result)
+}
+
+/// The JSON of the node that was installed on `machine`.
+fn describe_node(machine: &Machine, url: &str) -> serde_json::Value {
+    json!({
+        "api": url,
+        "settings": machine.directory.join(SETTINGS).to_string_lossy(),
+        "ca_file": machine.directory.join("ca.pem").to_string_lossy(),
+    })
 }
 
 /// Warns of each feature that a production cluster usually needs, but that the user has not configured.
@@ -255,5 +271,11 @@ pub(super) fn join(args: &JoinArgs) -> anyhow::Result<ExitCode> {
     if !args.hosts.is_empty() {
         file.hosts.clone_from(&args.hosts);
     }
-    block_on(join::run(file, &args.machine, args.replace.as_deref()))
+
+    let machine = &args.machine;
+    let url = file.url(&file.find_self(machine.host.as_ref())?.host);
+    block_on(async {
+        join::run(file, machine, args.replace.as_deref()).await?;
+        machine.format.if_json(&describe_node(machine, &url))
+    })
 }

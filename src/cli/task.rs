@@ -18,18 +18,17 @@ use crate::output::Show;
 use crate::values::{TimeFlag, future_time, on_node_clock, period_label};
 use crate::{complain, print};
 use xcron_client::Request;
-use xcron_types::explain::ExplainQuery;
 use xcron_types::jobs::CancelRunRequest;
 use xcron_types::json::{Duration, RawJson, ScheduleTime};
 use xcron_types::operations::BulkAction;
 use xcron_types::periods::RunPeriod;
-use xcron_types::text::escaped;
 use xcron_types::v1::{PauseRequest, TaskSpec, TouchRequest};
 
 mod attempts;
 mod backfill;
 pub(super) mod body;
 mod definition;
+mod explain;
 pub(super) mod failed;
 mod history;
 mod ids;
@@ -135,7 +134,7 @@ enum Command {
         #[command(flatten)]
         tasks: Selection,
         /// Delete a task only if its callback was not sent; otherwise exit with 4, and let it go on
-        #[arg(long, conflicts_with_all = ["labels", "prefix", "status"])]
+        #[arg(long, conflicts_with_all = ["labels", "prefix", "status", "health"])]
         if_unsent: bool,
     },
     /// Pause tasks until they are resumed
@@ -156,7 +155,7 @@ enum Command {
         #[command(flatten)]
         tasks: Selection,
         /// Follow the run of one task, print its response or output, and exit with 1 unless it succeeds
-        #[arg(long, conflicts_with_all = ["labels", "prefix", "status"])]
+        #[arg(long, conflicts_with_all = ["labels", "prefix", "status", "health"])]
         wait: bool,
         #[command(flatten)]
         period: periods::RunFlags,
@@ -247,7 +246,7 @@ impl Command {
             Self::List(list) => list.run(api, show).await,
             Self::Show(tasks) => tasks.print(api, show, async |id| details(api, show, id).await).await,
             Self::Explain { tasks, due } => {
-                let explained = async |id: &str| explain(api, show, id, due, tasks.ids.len() > 1).await;
+                let explained = async |id: &str| explain::run(api, show, id, due, tasks.ids.len() > 1).await;
                 tasks.print(api, show, explained).await
             }
             Self::History(history) => history.run(api, show).await,
@@ -263,10 +262,10 @@ impl Command {
             Self::Update(update) => update.run(api, show).await,
             Self::Move(tasks) => tasks.run(api, show).await,
             Self::UpdateMany(tasks) => tasks.run(api, show).await,
-            Self::Delete { tasks, .. } if tasks.is_filter() => tasks.apply(api, BulkAction::Delete, None).await,
+            Self::Delete { tasks, .. } if tasks.is_filter() => tasks.apply(api, show, BulkAction::Delete, None).await,
             Self::Delete { tasks, if_unsent } => lifecycle::delete(api, show, &tasks.ids, if_unsent).await,
             Self::Pause { selection, note, until } => pause(api, show, &selection, note, until).await,
-            Self::Resume(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Resume, None).await,
+            Self::Resume(tasks) if tasks.is_filter() => tasks.apply(api, show, BulkAction::Resume, None).await,
             Self::Resume(tasks) => act(show, &tasks.ids, "resumed", |id| sdk.tasks().resume(id)).await,
             Self::Run { tasks, wait, period } => run_now(api, show, tasks, period.request(), wait).await,
             Self::Touch { tasks, at, after } => {
@@ -278,7 +277,11 @@ impl Command {
 
                     let response = sdk.tasks().touch(id, &touch).raw().await?;
                     written::report_notes(&response.body);
-                    show.done(id, &response.body, &format!("rescheduled {id}"))
+                    show.done(id, &response.body, &format!("rescheduled {id}"))?;
+                    if show.is_for_people() {
+                        written::print_next_run(api, show, id).await;
+                    }
+                    Ok(())
                 };
                 for_each(&tasks.ids, touch).await
             }
@@ -326,6 +329,7 @@ async fn pause(
         return tasks
             .apply(
                 api,
+                show,
                 BulkAction::Pause,
                 Some(xcron_types::tasks::PauseRequest { until, note }),
             )
@@ -357,7 +361,7 @@ async fn run_now(
     waits: bool,
 ) -> anyhow::Result<()> {
     if tasks.is_filter() {
-        return tasks.apply(api, BulkAction::Run, None).await;
+        return tasks.apply(api, show, BulkAction::Run, None).await;
     }
     retry::warn_of_open(api, &tasks.ids).await;
     if waits {
@@ -393,22 +397,6 @@ async fn details(api: &Api, show: Show, id: &str) -> anyhow::Result<()> {
     show.task(&response.body, zone, &hidden)?;
     print("\n")?;
     history::print_latest(show, &response.body, zone)
-}
-
-async fn explain(api: &Api, show: Show, id: &str, due: Option<ScheduleTime>, has_heading: bool) -> anyhow::Result<()> {
-    let due = schedule::in_zone_of(api, Some(id), due).await?;
-    let query = ExplainQuery { due, language: None };
-    let response = api.sdk().explain_task(id, &query).send().await?;
-    if !show.is_for_people() {
-        return show.one(&response.body, "id");
-    }
-    if has_heading {
-        print(&format!("{id}:\n"))?;
-    }
-    let times = show.times(schedule::look_up_zone(api, show, id).await.as_deref());
-    let line = |sentence: &String| escaped(&times.format_within(sentence)).into_owned() + "\n";
-    let sentences = response.value.text.iter().chain(&response.value.notes);
-    Ok(print(&sentences.map(line).collect::<String>())?)
 }
 
 impl Create {

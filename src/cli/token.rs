@@ -7,11 +7,13 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
+use crate::exit::{CliError, Exit};
 use crate::online::{Online, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, rows};
 use crate::secret::{SecretFile, cluster_secret};
 use crate::{complain, print};
+use xcron_client::Error;
 use xcron_types::id::Namespace;
 use xcron_types::json::Duration;
 use xcron_types::tokens::{NewToken, Scope, Token};
@@ -101,7 +103,10 @@ async fn execute(Args { command, online, show }: Args) -> anyhow::Result<()> {
                 namespace: api.requested_namespace().map(Namespace::parse).transpose()?,
                 expires_in: expires,
             };
-            let response = api.sdk().create_token(&new).send().await?;
+            let response = match api.sdk().create_token(&new).send().await {
+                Err(error @ Error::Unknown { .. }) => return Err(may_exist(&new.name, error.into())),
+                response => response?,
+            };
             if !show.is_for_people() {
                 return show.one(&response.body, "token");
             }
@@ -125,7 +130,16 @@ async fn execute(Args { command, online, show }: Args) -> anyhow::Result<()> {
         Command::Operator { file } => {
             // While the secret is being rotated, every node knows the first key.
             let token = cluster_secret(&file)?.operator_tokens().swap_remove(0);
-            Ok(print(&format!("{token}\n"))?)
+            let body = serde_json::to_vec(&serde_json::json!({ "token": token }))?;
+            show.done(&token, &body, &token)
         }
     }
+}
+
+/// Explains an `error` that leaves open whether the token `name` was created. No idempotency key helps there, because a
+/// node cannot show a token twice.
+pub(super) fn may_exist(name: &str, error: anyhow::Error) -> anyhow::Error {
+    let text = format!("the token {name} may have been created, although nobody holds it");
+    let advice = format!("run 'xcron token revoke {name}', and repeat the command");
+    error.context(CliError::new(Exit::Unavailable, text).next(advice))
 }

@@ -5,8 +5,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::Context;
+use serde_json::json;
 
 use crate::exit::usage;
+use crate::output::Format;
 use crate::{complain, logging, print, systemd, tls};
 use xcron_runtime::clock::Clock;
 use xcron_server::config::Log;
@@ -40,10 +42,15 @@ pub(super) struct Args {
     /// Check the file, warn about what this machine or image lacks, and exit
     #[arg(long)]
     check: bool,
+    #[command(flatten)]
+    format: Format,
 }
 
 /// Runs the worker until SIGTERM or SIGINT. With `--check`, only validates the configuration file.
 pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode> {
+    if !args.check && args.format.is_json() {
+        return Err(usage("-o json can be used only with --check"));
+    }
     if !args.check && !cfg!(target_os = "linux") {
         return Err(usage(
             "the worker runs only on Linux, where it can stop all processes of a command; \
@@ -62,7 +69,7 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
     }
 
     if args.check {
-        return print_check_result(&args.config, &config);
+        return print_check_result(&args.config, &config, args.format);
     }
 
     // A wrong user or a missing environment variable does not fail `--check`, which may run on another machine.
@@ -81,13 +88,14 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
 }
 
 /// Says that the configuration file at `path` is valid, and warns of what this machine lacks for running its jobs.
-fn print_check_result(path: &Path, config: &WorkerConfig) -> anyhow::Result<ExitCode> {
+fn print_check_result(path: &Path, config: &WorkerConfig, format: Format) -> anyhow::Result<ExitCode> {
     for warning in config.machine_warnings() {
         complain(&format!("warning: {}", escaped(&warning)));
     }
 
     let jobs = counted(config.job_count() as u64, "job");
-    print(&format!("{} is valid: {jobs}\n", path.display()))?;
+    let result = json!({ "file": path.to_string_lossy(), "jobs": config.job_count() });
+    format.result(&format!("{} is valid: {jobs}\n", path.display()), &result)?;
     Ok(ExitCode::SUCCESS)
 }
 

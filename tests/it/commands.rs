@@ -1,9 +1,11 @@
 //! The commands that talk to a cluster, as a user types them: what they print, how they end, and which node they ask.
 
+mod advice;
 mod fixed_delay;
 mod fixture;
 mod logs;
 mod notes;
+mod output_rule;
 mod relative_times;
 mod stories;
 mod tasks;

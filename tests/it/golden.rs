@@ -4,15 +4,20 @@ use crate::harness::command::xcron;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/golden/help.txt");
 
+/// The subcommands that a command's help lists.
+pub fn subcommands(help: &str) -> Vec<&str> {
+    let groups = help.split("\n\n").filter_map(|block| block.split_once("ommands:\n"));
+    let listed = groups.flat_map(|(_, commands)| commands.lines());
+    let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    names.filter(|name| !["", "help"].contains(name)).collect()
+}
+
 /// The help of a command and of all commands below it.
 fn help(command: &str) -> String {
     let (code, text, errors) = xcron(&format!("{command} --help"), &[("COLUMNS", "100")]);
     assert_eq!(code, 0, "{command}: {errors}");
-    let groups = text.split("\n\n").filter_map(|block| block.split_once("ommands:\n"));
-    let listed = groups.flat_map(|(_, commands)| commands.lines());
-    let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
-    let below: String = names
-        .filter(|name| !["", "help"].contains(name))
+    let below: String = subcommands(&text)
+        .into_iter()
         .map(|name| help(&format!("{command} {name}")))
         .collect();
     format!("$ xcron{command} --help\n{text}\n{below}")

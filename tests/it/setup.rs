@@ -154,3 +154,11 @@ fn a_damaged_join_file_is_named_as_such() {
         assert!(said.contains("join file") && said.contains("is damaged"), "{said}");
     }
 }
+
+#[test]
+fn setup_says_that_it_changes_the_current_profile() {
+    let said = Machine(Place::new()).install(&format!("setup {}", host(22)), 0);
+
+    let notice = format!("your commands now go to https://{}:8000", host(22));
+    assert!(said.contains(&notice), "{said}");
+}

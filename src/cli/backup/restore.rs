@@ -8,11 +8,13 @@ use std::time::Duration;
 use anyhow::Context;
 use base64::prelude::{BASE64_STANDARD, Engine};
 
+use crate::backup::describe;
 use crate::backup::restore::settings::SettingsRewriter;
 use crate::backup::source::{OpenedBackup, Point};
 use crate::exit::{CliError, Exit};
 use crate::online::Api;
-use crate::{complain, print, process};
+use crate::output::{Format, Show};
+use crate::{complain, process};
 use xcron_core::backup::{BackupCheck, BackupPart, Provenance, RestoreStep};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
@@ -127,7 +129,7 @@ impl Restore {
         format!("restored into {} groups: {}\n{next}", groups.get(), backup.manifest)
     }
 
-    /// Restores the backup at `location` into the empty data directory `data`, and returns the message to print.
+    /// Restores the backup at `location` into the empty data directory `data`, and prints the result.
     ///
     /// With `hold_firing` (the flag `--hold-runs`), the new cluster runs no tasks until the operator resumes them.
     pub(super) async fn restore_into_directory(
@@ -135,7 +137,8 @@ impl Restore {
         location: &str,
         data: PathBuf,
         hold_firing: bool,
-    ) -> anyhow::Result<String> {
+        format: Format,
+    ) -> anyhow::Result<()> {
         Restoring::check_empty(&data)?;
         let config = store_config()?;
         // Open the backup as of the time that `--until` gives, or else at its latest state.
@@ -168,7 +171,12 @@ impl Restore {
         if !pauses_runs && !is_exact {
             complain(DELETED_TASKS_WARNING);
         }
-        Ok(self.report(groups, &backup, &[RESTORED, &advice(pauses_runs, is_exact)]))
+        format.text(&self.report(groups, &backup, &[RESTORED, &advice(pauses_runs, is_exact)]))?;
+
+        let mut result = describe(&backup.manifest, location);
+        result["groups"] = groups.get().into();
+        result["runs_held"] = pauses_runs.into();
+        format.if_json(&result)
     }
 
     /// Restores the backup by sending it, part by part, to a node that belongs to no cluster yet.
@@ -179,6 +187,7 @@ impl Restore {
         api: &Api,
         location: &str,
         allows_other_secret: bool,
+        show: Show,
     ) -> anyhow::Result<ClusterFounded> {
         // The flag `--curl` prints requests instead of sending them, but a restore needs the responses.
         api.refuse_curl()?;
@@ -214,7 +223,7 @@ impl Restore {
         let is_exact = totals.is_frozen() && !self.old_cluster_ran_after_restore_point();
         // After an upload, the cluster always waits for the operator to resume its runs.
         let pauses_runs = true;
-        print(&self.report(
+        show.text(&self.report(
             groups,
             &backup,
             &[STOP_OLD_CLUSTER_ADVICE, &advice(pauses_runs, is_exact)],

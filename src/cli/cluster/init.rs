@@ -9,9 +9,10 @@ use std::time::Duration;
 use anyhow::bail;
 use tokio::time::{sleep, timeout};
 
+use crate::complain;
 use crate::exit::Exit;
 use crate::online::Api;
-use crate::{complain, print};
+use crate::output::Show;
 use xcron_types::cluster::{ClusterFounded, ClusterStatus};
 
 /// How often the state of the cluster is read.
@@ -37,11 +38,16 @@ pub(super) struct Args {
     new_secret: bool,
 }
 
-pub(super) async fn run(api: &Api, args: &Args) -> anyhow::Result<()> {
-    print(&describe(&match &args.from_backup {
-        Some(location) => args.restore.upload(api, location, args.new_secret).await?,
+pub(super) async fn run(api: &Api, show: Show, args: &Args) -> anyhow::Result<()> {
+    let founded = match &args.from_backup {
+        Some(location) => args.restore.upload(api, location, args.new_secret, show).await?,
         None => init(api).await?,
-    }))?;
+    };
+    show.text(&describe(&founded))?;
+    if !show.is_for_people() {
+        show.print_for_programs(&founded.cluster, &serde_json::to_vec(&founded)?)?;
+    }
+
     if !args.no_wait {
         wait_until_replicated(api).await?;
     }

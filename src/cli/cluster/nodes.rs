@@ -2,20 +2,25 @@
 
 use std::time::Duration;
 
-use anyhow::Context;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::cluster::tables::count_or_unknown;
+use crate::complain;
 use crate::exit::{CliError, Exit};
 use crate::online::Api;
-use crate::output::Show;
-use crate::{complain, print};
+use crate::output::{Show, print_notes};
+use xcron_client::Client;
 use xcron_cluster::admin::zone_warning_for_drain;
 use xcron_types::cluster::{ClusterStatus, NamedStatus};
+use xcron_types::widened::Notes;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// `--wait` gives up after this many consecutive polls that fail or cannot determine the node's state.
+/// `remove --wait` gives up after this many consecutive polls that cannot count the node's replicas.
 const FAILED_POLLS_MAX: u32 = 30;
+/// Well below the two seconds for which a drained node still responds.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// `drain --wait` gives up if it has not seen the node draining for this long.
+const DRAIN_DOUBT_MAX: Duration = Duration::from_secs(30);
 /// The number of hexadecimal digits in a full node id.
 const ID_DIGITS: usize = 16;
 
@@ -32,7 +37,11 @@ pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -
     let cluster = api.auxiliary_client().cluster_with_names().await?;
     let id = resolve_node_id(&cluster, name_or_id, Prefer::LiveNode)?;
 
-    let response = api.sdk().drain_node(&id).raw().await?;
+    // Learn the other nodes' addresses first, because the node that responds may be the one that leaves.
+    let observer = if wait { Some(api.with_failover().await?) } else { None };
+
+    let response = api.sdk().drain_node(&id).decode_as::<Notes>().send().await?;
+    print_notes(&response.value.notes);
     // Warn if too few zones will remain to survive the loss of one. `cluster` is the state before the drain.
     if let Some(warning) = zone_warning_for_drain(&cluster.status, &id) {
         complain(&format!("warning: {warning}"));
@@ -40,8 +49,8 @@ pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -
     let message = format!("draining node {id}; it exits when its groups have moved");
     show.done(&id, &response.body, &message)?;
 
-    if wait {
-        wait_until_left(api, &id).await?;
+    if let Some(client) = observer {
+        wait_until_left(&client, show, &id).await?;
     }
     Ok(())
 }
@@ -93,36 +102,74 @@ fn find(status: &ClusterStatus, prefix: &str) -> anyhow::Result<String> {
     Err(error.next("'xcron cluster status' lists the nodes").into())
 }
 
-/// Polls until the cluster no longer lists the draining node as alive, and prints each change in its progress.
-async fn wait_until_left(api: &Api, id: &str) -> anyhow::Result<()> {
-    let mut failed_polls = 0;
+/// How far the drain of a node has got.
+#[derive(Debug, PartialEq, Eq)]
+enum DrainState {
+    Moving {
+        led_groups: usize,
+        replicas: Option<usize>,
+    },
+    /// The node holds nothing any more, and is about to exit.
+    Empty,
+    Left,
+    /// The node has stopped or restarted, and may still hold replicas.
+    Interrupted,
+}
+
+impl DrainState {
+    fn of(status: &ClusterStatus, id: &str) -> Self {
+        let replicas = status.replicas_on(&id.to_owned());
+        match status.nodes.iter().find(|node| node.id == id && node.alive) {
+            None if replicas == Some(0) => Self::Left,
+            Some(node) if node.draining && replicas == Some(0) => Self::Empty,
+            Some(node) if node.draining => Self::Moving {
+                led_groups: node.led,
+                replicas,
+            },
+            _ => Self::Interrupted,
+        }
+    }
+}
+
+/// Polls until the draining node has left, and prints each change in its progress.
+async fn wait_until_left(client: &Client, show: Show, id: &str) -> anyhow::Result<()> {
+    let mut is_empty = false;
+    let mut seen_draining_at = Instant::now();
     let mut printed_line = String::new();
 
     loop {
-        sleep(POLL_INTERVAL).await;
-        let status = match api.auxiliary_client().cluster().await {
-            // Tolerate errors for a while: the node that answers these polls may itself be the draining one, or may be
-            // restarting.
-            Err(_) if failed_polls < FAILED_POLLS_MAX => {
-                failed_polls += 1;
-                continue;
+        sleep(DRAIN_POLL_INTERVAL).await;
+        let is_in_doubt_too_long = seen_draining_at.elapsed() > DRAIN_DOUBT_MAX;
+
+        let (led_groups, replicas) = match client.cluster().await.map(|status| DrainState::of(&status, id)) {
+            Ok(DrainState::Left) => break,
+            // Through a proxy or a tunnel only one node can be asked, and that may be the one that has just exited.
+            Err(_) if is_empty => break,
+            Ok(DrainState::Moving { led_groups, replicas }) => (led_groups, replicas),
+            Ok(DrainState::Empty) => (0, Some(0)),
+            Ok(DrainState::Interrupted) if is_in_doubt_too_long => {
+                let text = format!("node {id} has stopped draining, and may still hold replicas");
+                let advice = "start the node if it is down, and repeat the command";
+                return Err(CliError::new(Exit::Failed, text).next(advice).into());
             }
-            status => status.with_context(|| format!("cannot confirm that node {id} has left"))?,
+            Err(error) if is_in_doubt_too_long => {
+                return Err(anyhow::Error::new(error).context(format!("cannot confirm that node {id} has left")));
+            }
+            // Gossip may lag, a group may be electing a leader, or the node that responds may be restarting.
+            Ok(DrainState::Interrupted) | Err(_) => continue,
         };
-        failed_polls = 0;
+        is_empty = replicas == Some(0);
+        seen_draining_at = Instant::now();
 
-        let Some(node) = status.nodes.iter().find(|node| node.id == id && node.alive) else {
-            return Ok(print(&format!("node {id} has left\n"))?);
-        };
-
-        let led_groups = node.led;
-        let replicas = count_or_unknown(node.replicas);
+        let replicas = count_or_unknown(replicas);
         let line = format!("node {id} is draining: leads {led_groups} groups, holds {replicas} replicas\n");
         if line != printed_line {
-            print(&line)?;
+            show.text(&line)?;
             printed_line = line;
         }
     }
+
+    Ok(show.text(&format!("node {id} has left\n"))?)
 }
 
 /// Polls until the removed node holds no replicas. Fails if some groups stay without a leader for too long.
@@ -134,8 +181,8 @@ async fn wait_until_replicas_moved(api: &Api, show: Show, id: String) -> anyhow:
         let status = api.auxiliary_client().cluster().await?;
         if let Some(replicas) = status.replicas_on(&id) {
             leaderless_polls = 0;
-            if printed_count != Some(replicas) && show.is_for_people() {
-                print(&format!("replicas left on node {id}: {replicas}\n"))?;
+            if printed_count != Some(replicas) {
+                show.text(&format!("replicas left on node {id}: {replicas}\n"))?;
                 printed_count = Some(replicas);
             }
             if replicas == 0 {
@@ -158,6 +205,17 @@ async fn wait_until_replicas_moved(api: &Api, show: Show, id: String) -> anyhow:
 mod tests {
     use super::*;
     use crate::cluster::tests::status;
+
+    #[test]
+    fn a_node_that_stops_with_replicas_has_not_left() {
+        let mut status = status();
+        for node in &mut status.nodes {
+            node.alive = false;
+        }
+
+        assert_eq!(DrainState::of(&status, "aaaaaaaaaaaaaaaa"), DrainState::Interrupted);
+        assert_eq!(DrainState::of(&status, "aabbbbbbbbbbbbbb"), DrainState::Left);
+    }
 
     #[test]
     fn a_node_is_found_by_a_unique_prefix_of_its_id() {

@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
+use serde_json::json;
 use tokio::time::sleep;
 
+use crate::complain;
 use crate::exit::{CliError, Exit};
 use crate::online::Api;
-use crate::{complain, print};
+use crate::output::Show;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::cluster::{ClusterStatus, GroupStatus};
 use xcron_types::instant::{duration, read_duration};
@@ -23,17 +25,18 @@ pub(super) struct Args {
     timeout: u64,
 }
 
-pub(super) async fn run(api: &Api, args: &Args) -> anyhow::Result<()> {
+pub(super) async fn run(api: &Api, show: Show, args: &Args) -> anyhow::Result<()> {
     api.refuse_curl()?;
     let status = wait_until_settled(api, args.timeout).await?;
 
     let has_spare_voter = status.all_groups().all(|group| group.voters.len() >= 3);
     let message = if has_spare_voter {
-        "it is safe to stop one node\n"
+        "it is safe to stop one node"
     } else {
-        "every replica has caught up; with fewer than three, tasks pause while a node is stopped\n"
+        "every replica has caught up; with fewer than three, tasks pause while a node is stopped"
     };
-    Ok(print(message)?)
+    let result = json!({ "cluster": status.cluster, "can_stop_one_node": has_spare_voter });
+    show.done(&status.cluster, &serde_json::to_vec(&result)?, message)
 }
 
 /// Polls the cluster until it is safe to stop a node, and returns the last status. That takes [`CLEAN_CHECKS`] polls

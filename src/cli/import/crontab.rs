@@ -117,9 +117,7 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
             } else {
                 job(&place, &line, &variables, own_zone, setting)?
             };
-            if let Some(note) = exit_code_note(&line, variables.get("SHELL").unwrap_or(&CRON_SHELL)) {
-                found.note(&place, note);
-            }
+            note_exit_code(&mut found, &place, &line, variables.get("SHELL").unwrap_or(&CRON_SHELL));
             Ok(job)
         });
         match job {
@@ -133,15 +131,19 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
     found
 }
 
-/// Says why the exit code of a line is not that of its work, and gives the corrected line. `None` if it is.
-fn exit_code_note(line: &Line<'_>, shell: &str) -> Option<String> {
+/// If the exit code of a line is not that of its work, notes why, and gives the corrected line.
+fn note_exit_code(found: &mut ParsedJobs, place: &str, line: &Line<'_>, shell: &str) {
     let (command, input) = command_and_input(line.command, true);
-    let finding = exit_code::examine(&command, shell)?;
+    let Some(finding) = exit_code::examine(&command, shell) else {
+        return;
+    };
     let description = finding.description;
     let Some(correction) = finding.correction else {
-        return Some(format!(
-            "{description}; move it into a script that exits with the code of its work"
-        ));
+        found.note(
+            place,
+            format!("{description}; move it into a script that exits with the code of its work"),
+        );
+        return;
     };
 
     let mut text = correction.replace('%', r"\%");
@@ -152,7 +154,8 @@ fn exit_code_note(line: &Line<'_>, shell: &str) -> Option<String> {
         .into_iter()
         .flatten()
         .collect();
-    Some(format!("{description}; corrected line: {}", columns.join(" ")))
+    found.note(place, format!("{description}; corrected line: {}", columns.join(" ")));
+    found.has_corrected_lines = true;
 }
 
 /// Names a variable that cron has acted on, or that people think it has.

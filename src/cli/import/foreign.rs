@@ -11,6 +11,7 @@ use anyhow::Context;
 use futures_util::TryStreamExt;
 use serde_json::{Value, json};
 
+use crate::complain;
 use crate::exit::{Exit, explain, usage};
 use crate::import::crontab::Columns;
 use crate::import::found::{Job, ParsedJobs, SHOWN_DUES, Setting};
@@ -19,7 +20,7 @@ use crate::import::reimport::{ImportedTask, Reimport, Updates, reconcile};
 use crate::import::worker::{self, WorkerFile};
 use crate::import::{crontab, dkron, plan, zone};
 use crate::online::{Api, is_only_printed};
-use crate::{complain, print};
+use crate::output::Format;
 use xcron_runtime::clock::Clock;
 use xcron_types::json::Duration;
 use xcron_types::limits::LABEL_CHARS_MAX;
@@ -96,6 +97,7 @@ impl Foreign {
         file: Option<&Path>,
         clock: &dyn Clock,
         is_dry_run: bool,
+        format: Format,
     ) -> anyhow::Result<ExitCode> {
         self.check_flags(api, scheduler, is_dry_run)?;
         let to = self.callback_url(api)?;
@@ -129,7 +131,7 @@ impl Foreign {
                     complain(&format!("{kind}: {place}: {text}"));
                 }
             }
-            return create(api, &found.jobs, &updates, false).await;
+            return create(api, &found, &updates, false, format).await;
         }
 
         let previews = preview(api, &mut found).await?;
@@ -139,7 +141,7 @@ impl Foreign {
             }
             _ => None,
         };
-        print(&plan::text(&found, &previews, &updates))?;
+        format.text(&plan::text(&found, &previews, &updates))?;
         if found.jobs.is_empty() || !(is_dry_run || self.yes || agrees(file.is_some(), found.jobs.len())?) {
             if !found.jobs.is_empty() && !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
                 complain("to import without a question, pass --yes");
@@ -148,25 +150,28 @@ impl Foreign {
             return Ok(Exit::Failed.into());
         }
         if is_dry_run {
-            return create(api, &found.jobs, &updates, true).await;
+            let exit = create(api, &found, &updates, true, format).await?;
+            advise_on_corrections(&found);
+            return Ok(exit);
         }
 
         if let Some(worker_file) = &worker_file {
             worker_file.write()?;
         }
-        let exit = create(api, &found.jobs, &updates, false).await?;
+        let exit = create(api, &found, &updates, false, format).await?;
         if exit != ExitCode::SUCCESS {
             complain("some tasks were not created: keep the old jobs, fix the cause, and repeat this command");
             return Ok(exit);
         }
 
+        advise_on_corrections(&found);
         if let Some(worker_file) = &worker_file {
-            print(&worker_file.next_steps())?;
+            format.text(&worker_file.next_steps())?;
         }
         paused.retain(|id| found.jobs.iter().any(|job| job.id == *id));
         if !paused.is_empty() {
             let ids = paused.join(" ");
-            print(&format!(
+            format.text(&format!(
                 "once the old jobs are off, start the new tasks: xcron task resume {ids}\n"
             ))?;
         }
@@ -309,6 +314,14 @@ impl Foreign {
     }
 }
 
+fn advise_on_corrections(found: &ParsedJobs) {
+    if found.has_corrected_lines {
+        complain(
+            "next: paste each corrected line above into the file that you import, and import it again, or failures of those jobs go unnoticed",
+        );
+    }
+}
+
 fn is_account(name: &str) -> bool {
     std::fs::read_to_string("/etc/passwd")
         .is_ok_and(|accounts| accounts.lines().any(|line| line.split(':').next() == Some(name)))
@@ -367,9 +380,15 @@ fn agrees(is_answerable: bool, count: usize) -> anyhow::Result<bool> {
 }
 
 /// Creates and updates the tasks. In a dry run, the node only checks each request.
-async fn create(api: &Api, jobs: &[Job], updates: &Updates, is_dry_run: bool) -> anyhow::Result<ExitCode> {
+async fn create(
+    api: &Api,
+    found: &ParsedJobs,
+    updates: &Updates,
+    is_dry_run: bool,
+    format: Format,
+) -> anyhow::Result<ExitCode> {
     let (mut created, mut exit) = (0, ExitCode::SUCCESS);
-    for job in jobs {
+    for job in &found.jobs {
         let mut task = job.task.clone();
         task.insert("id".to_owned(), json!(job.id));
         let request = match updates.get(&job.id) {
@@ -400,12 +419,16 @@ async fn create(api: &Api, jobs: &[Job], updates: &Updates, is_dry_run: bool) ->
         }
     }
 
+    if api.prints_curl_commands() {
+        return Ok(exit);
+    }
     if is_dry_run {
-        print("dry run: nothing was changed\n")?;
-    } else if created > 0 && !api.prints_curl_commands() {
-        print(&format!(
+        format.text("dry run: nothing was changed\n")?;
+    } else if created > 0 {
+        format.text(&format!(
             "tasks imported: {created}; 'xcron task list --due' shows their next runs\n"
         ))?;
     }
+    format.if_json(&plan::json(found, updates, created, is_dry_run))?;
     Ok(exit)
 }

@@ -83,6 +83,8 @@ pub(super) struct ParsedJobs {
     pub(super) not_imported: Vec<(String, String)>,
     /// Place and text of what the user should know of jobs that are taken over.
     pub(super) notes: Vec<(String, String)>,
+    /// Whether a note has a corrected line, which the user should copy into the crontab.
+    pub(super) has_corrected_lines: bool,
     /// For a worker: the command of each job by its id, and the user that runs them, if the crontab names one.
     pub(super) commands: BTreeMap<String, Command>,
     pub(super) user: Option<String>,

@@ -2,6 +2,7 @@
 
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
+use serde_json::{Value, json};
 
 use crate::import::found::{Job, ParsedJobs};
 use crate::import::reimport::Updates;
@@ -22,6 +23,20 @@ pub(super) fn text(parsed: &ParsedJobs, previews: &[Preview], updates: &Updates)
     notes.extend_from_slice(&parsed.notes);
 
     table + &format_list("notes", &notes) + &format_list("not imported", &parsed.not_imported)
+}
+
+/// The JSON of what an import does with each job. `accepted` is the number of tasks that the node has accepted or has already.
+pub(super) fn json(parsed: &ParsedJobs, updates: &Updates, accepted: usize, is_dry_run: bool) -> Value {
+    let task = |job: &Job| json!({ "id": job.id, "from": job.file_position, "action": planned_action(job, updates) });
+    let remark = |(place, text): &(String, String)| json!({ "from": place, "message": text });
+
+    json!({
+        "dry_run": is_dry_run,
+        "accepted": accepted,
+        "tasks": Vec::from_iter(parsed.jobs.iter().map(task)),
+        "notes": Vec::from_iter(parsed.notes.iter().map(remark)),
+        "not_imported": Vec::from_iter(parsed.not_imported.iter().map(remark)),
+    })
 }
 
 /// Lists what will change in each job's existing task, and the node's remarks on the job's schedule. Each note comes
@@ -162,7 +177,7 @@ fn schedule(job: &Job) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Map, json};
+    use serde_json::Map;
 
     use super::*;
 

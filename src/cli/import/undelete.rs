@@ -1,6 +1,23 @@
 //! `xcron import --undelete`: undoes the deletes of the exported tasks (doc/undo-delete.md).
 //!
 //! Each task is one atomic request, so an interrupted command leaves no task half revived, and can be repeated.
+//!
+//! Each task gets one of these results:
+//!
+//! - `revived`, `to revive`: The task is back, or would be without `--dry-run`.
+//! - `not deleted`: The id has a task, which stays as it is. These tasks are counted but not listed.
+//! - `not selected`: The window or `--only-bulk` excludes the delete.
+//! - `finished`: The task had done its work before the delete.
+//! - `deleted again`: Another request deleted the task after the mistake, as a payment does. If that was a mistake
+//!   too, add `--include-deleted-again`.
+//! - `changed`: The task was edited, revived or created again after the export, and then deleted. Export it again with
+//!   `--backup`.
+//! - `forgotten`: The id has no tombstone.
+//! - `rejected`: The cluster refuses the definition, for example because its calendar is gone. Standard error has the
+//!   reason.
+//!
+//! The last three results give exit code 1, and a selection that matches no line gives 3. Quotas apply, although a dry
+//! run does not check them.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -8,13 +25,15 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use futures_util::{StreamExt, stream};
+use serde_json::json;
 
+use crate::complain;
 use crate::exit::{CliError, Exit, usage};
 use crate::import::lines::{Lines, invalid};
 use crate::import::requests::send;
 use crate::online::Api;
+use crate::output::Format;
 use crate::values::{TimeFlag, on_node_clock, past_timestamp};
-use crate::{complain, print};
 use xcron_client::Request;
 use xcron_core::export::RevivableTask;
 use xcron_types::common::Label;
@@ -23,6 +42,7 @@ use xcron_types::imports::{UndeleteQuery, UndeleteResult, Undeleted};
 use xcron_types::json::Timestamp;
 use xcron_types::problem::{Code, Problem, Retry};
 use xcron_types::v1::TaskSpec;
+use xcron_types::widened::Widened;
 
 const TASKS_AT_ONCE: usize = 32;
 
@@ -67,6 +87,7 @@ impl Undelete {
         api: &Api,
         lines: Lines<impl BufRead>,
         is_dry_run: bool,
+        format: Format,
     ) -> anyhow::Result<ExitCode> {
         self.check_time_range(api).await?;
         let token_namespace = api.auxiliary_client().whoami().await?.namespace;
@@ -78,6 +99,7 @@ impl Undelete {
 
         let mut report = Report {
             is_dry_run,
+            format,
             ..Report::default()
         };
         while let Some(result) = results.next().await {
@@ -243,6 +265,7 @@ fn affects_all_tasks(problem: &Problem) -> bool {
 /// Prints a row for each deleted task, and the totals.
 #[derive(Default)]
 struct Report {
+    format: Format,
     is_dry_run: bool,
     has_printed_header: bool,
     /// Whether a selected task could not be revived, which fails the command.
@@ -292,6 +315,10 @@ impl Report {
         }
         self.note_problems(&name, task, &response);
 
+        if self.format.is_json() {
+            let names = json!({ "id": task.id, "namespace": task.namespace, "dry_run": self.is_dry_run });
+            return self.format.if_json(&Widened::new(names, response));
+        }
         if !self.has_printed_header {
             self.has_printed_header = true;
             print_row(["DELETED AT", "BY", "RESULT", "NEXT RUN", "IN DOUBT", "TASK"])?;
@@ -346,7 +373,7 @@ impl Report {
             .iter()
             .map(|(label, count)| format!("{count} {label}"))
             .collect();
-        print(&format!("tasks: {}\n", totals.join(", ")))?;
+        self.format.text(&format!("tasks: {}\n", totals.join(", ")))?;
         self.print_warnings();
 
         if self.has_failures {
@@ -421,7 +448,7 @@ fn warn_if_any(count: u64, subject: &str, advice: &str) {
 /// Prints one row of the report. The columns have fixed widths, so that millions of rows can be printed without
 /// buffering.
 fn print_row([deleted_at, by, result, next, in_doubt, task]: [&str; 6]) -> anyhow::Result<()> {
-    Ok(print(&format!(
+    Ok(crate::print(&format!(
         "{deleted_at:24}  {by:4}  {result:13}  {next:24}  {in_doubt:8}  {task}\n"
     ))?)
 }

@@ -36,6 +36,14 @@ impl<T> Row<T> {
         let value = convert(value);
         Row { value, zone, json }
     }
+
+    /// Adds a field to the item's JSON, which must be an object with at least one field.
+    pub(crate) fn with_field(mut self, name: &str, value: &impl serde::Serialize) -> anyhow::Result<Self> {
+        let members = self.json.get().strip_suffix('}').context("an item is not an object")?;
+        let value = serde_json::to_string(value)?;
+        self.json = RawValue::from_string(format!("{members},\"{name}\":{value}}}"))?;
+        Ok(self)
+    }
 }
 
 /// Parses each item of the array `field` in a JSON response body into a row. The row also keeps the item's raw JSON.

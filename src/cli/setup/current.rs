@@ -10,8 +10,9 @@ use crate::exit::{CliError, Exit, usage};
 use crate::installed::{SETTINGS, read_variables};
 use crate::profile::{Profile, Profiles};
 use crate::setup::join_file::JoinFile;
-use crate::setup::node::{PROFILE_NAME, new_admin_token, read_text};
+use crate::setup::node::{PROFILE_NAME, read_text};
 use crate::setup::running::RunningCluster;
+use crate::setup::tokens::{new_admin_token, revoke_unheld};
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
 use xcron_runtime::secret::read_key_file;
 use xcron_server::config::{AUTHORITY_KEY_FILE, Config, load_file};
@@ -135,17 +136,22 @@ async fn find_or_create_admin_token(
 
     // Add 32 random bits to the name, so that it differs from the names of earlier tokens.
     let name = format!("admin-{:08x}", SystemEntropy::default().next_u64() >> 32);
+    let ca_file = directory.canonicalize()?.join("ca.pem");
     let token = new_admin_token(&cluster.api, &name).await?;
-    complain(&format!(
-        "created the token {name} for the join file, because this machine had no valid one"
-    ));
 
     let profile = Profile {
         api: url,
         token: Some(token.clone()),
-        ca_file: Some(directory.canonicalize()?.join("ca.pem")),
+        ca_file: Some(ca_file),
     };
-    Profiles::read()?.add_new(PROFILE_NAME, profile)?;
+    if let Err(error) = Profiles::read().and_then(|profiles| profiles.add_new(PROFILE_NAME, profile)) {
+        revoke_unheld(&cluster.api, &name).await?;
+        return Err(error);
+    }
+
+    complain(&format!(
+        "created the token {name} for the join file, because this machine had no valid one"
+    ));
     Ok(token)
 }
 

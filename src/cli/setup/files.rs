@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use crate::exit::{CliError, Exit};
-use crate::print;
+use crate::output::Format;
 
 /// The files that a node creates in its data directory even before it joins a cluster.
 const FILES_OF_WAITING_NODE: [&str; 5] = ["lock", "audit.log", "refused.log", "refused.log.1", "peers"];
@@ -128,11 +128,11 @@ impl NewFiles {
         self.created.extend(contents(&self.data));
     }
 
-    pub(super) fn keep(&mut self) -> anyhow::Result<()> {
+    pub(super) fn keep(&mut self, format: Format) -> anyhow::Result<()> {
         fs::File::open(&self.directory)?.sync_all()?;
         self.created.clear();
         if let Some(replaced) = self.old_files_directory.take() {
-            print(&format!(
+            format.text(&format!(
                 "moved this machine's earlier settings and keys to {}\n",
                 replaced.display()
             ))?;

@@ -6,15 +6,16 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::wait_until_replicated;
+use crate::complain;
 use crate::exit::{CliError, Exit, usage};
 use crate::installed::SETTINGS;
 use crate::online::Api;
+use crate::output::Format;
 use crate::setup::files::{NewFiles, conflict, has_data, is_locked};
 use crate::setup::join_file::{JoinFile, OwnNode, PEER_PORT_OFFSET};
 use crate::setup::node::{Machine, NewNode, Services, retry_while_unavailable, systemctl};
 use crate::setup::running::{GET_CURRENT_FILE, RunningCluster};
 use crate::setup::zone;
-use crate::{complain, print};
 use xcron_server::config::{Config, load_file};
 use xcron_types::cluster::{ClusterStatus, NodeSettings};
 
@@ -36,14 +37,16 @@ pub(super) async fn run(mut file: JoinFile, machine: &Machine, replace: Option<&
         && let Some(earlier) = &earlier_config
         && is_already_running(earlier, &own_node, machine)
     {
-        print("this machine already runs a node; nothing was changed\n")?;
+        machine
+            .format
+            .text("this machine already runs a node; nothing was changed\n")?;
         return wait_until_joined(&file, &own_node, cluster).await;
     }
 
     if let Some(cluster) = &cluster {
         own_node.name = choose_name(&own_node, replace, cluster)?;
         check_keys_and_token(&file, cluster).await?;
-        refresh_join_file(&mut file, &own_node, cluster)?;
+        refresh_join_file(&mut file, &own_node, cluster, machine.format)?;
     } else {
         report_no_cluster(&file, &own_node, replace)?;
     }
@@ -239,7 +242,12 @@ async fn check_keys_and_token(file: &JoinFile, cluster: &RunningCluster) -> anyh
 }
 
 /// Updates the hosts and settings in the join file from the running cluster, and tells the user.
-fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &RunningCluster) -> anyhow::Result<()> {
+fn refresh_join_file(
+    file: &mut JoinFile,
+    own_node: &OwnNode,
+    cluster: &RunningCluster,
+    format: Format,
+) -> anyhow::Result<()> {
     let previous_hosts = std::mem::take(&mut file.hosts);
     cluster.update_join_file(file);
 
@@ -250,7 +258,7 @@ fn refresh_join_file(file: &mut JoinFile, own_node: &OwnNode, cluster: &RunningC
     }
 
     if cluster.can_report_settings() {
-        print(&format!(
+        format.text(&format!(
             "took the current settings from the cluster at {}\n",
             cluster.host
         ))?;

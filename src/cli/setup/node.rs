@@ -10,25 +10,26 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use serde_json::json;
 
 use crate::exit::{Exit, usage};
 use crate::installed::{DIRECTORY, SETTINGS, variables};
 use crate::online::{Api, Online, operator_token};
-use crate::print;
+use crate::output::Format;
 use crate::profile::{Profile, Profiles};
 use crate::setup::alerting::Alerting;
 use crate::setup::files::{NewFiles, Readers};
 use crate::setup::join_file::{HEADER_KEYS_FILE, JoinFile, LOCATION, OwnNode, PEER_PORT_OFFSET, parse_host};
+use crate::setup::tokens::new_admin_token;
 use crate::setup::{certificates, zone};
 use xcron_backup::follow;
 use xcron_server::config::{self, AUTHORITY_KEY_FILE};
 use xcron_types::text_file::{self, Comments};
-use xcron_types::tokens::{NewToken, Scope};
 
 /// The name under which the cluster's URL and admin token are saved as a profile of the CLI.
 pub(super) const PROFILE_NAME: &str = "production";
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const POLLS_MAX: u32 = 80;
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLLS_MAX: u32 = 80;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Machine {
@@ -44,6 +45,8 @@ pub(super) struct Machine {
     /// The empty data directory; the node runs as its owner
     #[arg(long, value_name = "DIR", default_value = "/var/lib/xcron")]
     pub data: PathBuf,
+    #[command(flatten)]
+    pub format: Format,
 }
 
 impl Machine {
@@ -61,16 +64,6 @@ pub(super) fn systemctl(arguments: &[&str]) -> bool {
         .args(arguments)
         .output()
         .is_ok_and(|output| output.status.success())
-}
-
-pub(super) async fn new_admin_token(api: &Api, name: &str) -> anyhow::Result<String> {
-    let new = NewToken {
-        name: name.to_owned(),
-        scope: Scope::Admin,
-        namespace: None,
-        expires_in: None,
-    };
-    retry_while_unavailable(async || Ok(api.sdk().create_token(&new).await?.token)).await
 }
 
 /// Issues this node's TLS certificate, in PEM, for the hosts in `public_url` and `peer_advertise`.
@@ -102,7 +95,7 @@ pub(super) fn read_text(directory: &Path, name: &str) -> anyhow::Result<String> 
 
 /// Replaces the node's certificate atomically. The private key is reused, so that the running node never reads a
 /// certificate and a key that do not match.
-pub(super) fn renew(directory: &Path) -> anyhow::Result<()> {
+pub(super) fn renew(directory: &Path, format: Format) -> anyhow::Result<()> {
     let pem = issue_certificate(directory)?;
     let path = directory.join("node.pem");
 
@@ -112,12 +105,12 @@ pub(super) fn renew(directory: &Path) -> anyhow::Result<()> {
     temporary.as_file().sync_all()?;
     temporary.persist(&path)?;
 
-    print(&format!(
-        "renewed {} for {} days; the node reads it by itself\n",
-        path.display(),
-        certificates::NODE_DAYS
-    ))?;
-    Ok(())
+    let days = certificates::NODE_DAYS;
+    let text = format!(
+        "renewed {} for {days} days; the node reads it by itself\n",
+        path.display()
+    );
+    format.result(&text, &json!({ "certificate": path.to_string_lossy(), "days": days }))
 }
 
 pub(super) async fn retry_while_unavailable<T>(call: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
@@ -142,6 +135,7 @@ pub(super) struct NewNode {
     pub files: NewFiles,
     pub uses_systemd: bool,
     url: String,
+    format: Format,
 }
 
 impl NewNode {
@@ -169,6 +163,7 @@ impl NewNode {
             files,
             uses_systemd: machine.uses_systemd(),
             url: join_file.url(&own_node.host),
+            format: machine.format,
         })
     }
 
@@ -242,20 +237,20 @@ impl NewNode {
         let profile_flag = Profiles::read()?.add_new(PROFILE_NAME, profile)?;
 
         // From here on, a failure no longer removes the files.
-        self.files.keep()?;
-        print(&format!(
+        self.files.keep(self.format)?;
+        self.format.text(&format!(
             "this node is {}, with its settings in {directory}/{SETTINGS}\nclients must trust {directory}/ca.pem; 'xcron cluster status{profile_flag}' shows the cluster\n",
             self.url
         ))?;
 
         if !self.uses_systemd {
-            return print_start_commands(&directory, services);
+            return print_start_commands(&directory, services, self.format);
         }
 
-        start_unit("xcron")?;
+        start_unit("xcron", self.format)?;
         if services == Services::NodeAndBackup {
             // This unit is the backup service.
-            start_unit("xcron-follow")?;
+            start_unit("xcron-follow", self.format)?;
         }
         Ok(())
     }
@@ -281,13 +276,13 @@ impl NewNode {
 }
 
 /// Prints the shell commands that start `services` without systemd. `directory` is the node's settings directory.
-fn print_start_commands(directory: &str, services: Services) -> anyhow::Result<()> {
-    print(&format!(
+fn print_start_commands(directory: &str, services: Services, format: Format) -> anyhow::Result<()> {
+    format.text(&format!(
         "start the node: xcron serve --config {directory}/{SETTINGS}\n"
     ))?;
     if services == Services::NodeAndBackup {
         // `${LOCATION}` prints as `$BACKUP_LOCATION`, a shell variable that `follow.env` sets.
-        print(&format!(
+        format.text(&format!(
             "and its backup: (set -a; . {directory}/follow.env; xcron backup follow \"${LOCATION}\" --key-file {directory}/backup.key)\n"
         ))?;
     }
@@ -356,8 +351,8 @@ fn read_from_start(file: &mut File) -> std::io::Result<String> {
 async fn bootstrap(api: &Api, join_file: &mut JoinFile, alerting: &Alerting) -> anyhow::Result<()> {
     retry_while_unavailable(async || Ok(api.sdk().init_cluster().await?)).await?;
 
-    // A new cluster needs a moment before it can handle token requests. Poll with a read, because a request that
-    // creates a token is not safe to repeat.
+    // A new cluster needs a moment before it can handle token requests. Poll with a read, whose failure
+    // leaves nothing to undo.
     retry_while_unavailable(async || Ok(api.sdk().list_tokens().await?)).await?;
     join_file.token = new_admin_token(api, "admin").await?;
 
@@ -385,11 +380,11 @@ async fn announce_continuous_backup(api: &Api) -> anyhow::Result<()> {
     retry_while_unavailable(async || follow::expect(api.sdk(), is_backup_expected).await).await
 }
 
-fn start_unit(unit: &str) -> anyhow::Result<()> {
+fn start_unit(unit: &str, format: Format) -> anyhow::Result<()> {
     ensure!(
         systemctl(&["enable", "--now", unit]),
         "the files are in place, but {unit} did not start: see 'journalctl -u {unit}'"
     );
-    print(&format!("started {unit}.service\n"))?;
+    format.text(&format!("started {unit}.service\n"))?;
     Ok(())
 }

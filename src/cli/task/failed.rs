@@ -297,11 +297,6 @@ pub(crate) async fn list(
     limit: u32,
     responses: bool,
 ) -> anyhow::Result<()> {
-    if responses && !show.is_for_people() {
-        return Err(usage(
-            "--responses prints text; 'xcron task history ID -o json' has the responses as JSON",
-        ));
-    }
     let mut runs = Items::read(request, "fires", limit).await?;
     let mut zones = BTreeMap::new();
     for run in &mut runs.rows {
@@ -322,7 +317,9 @@ pub(crate) async fn list(
             histories.insert(id.clone(), latest_runs(api, id).await);
         }
         let last = Vec::from_iter(last_attempt(api, &run.value, &histories[id]).await);
-        if responses {
+        if !show.is_for_people() {
+            rows.push(run.map(|run| (run, String::new())).with_field("log", &last)?);
+        } else if responses {
             let (times, outcome) = (show.times(run.zone.as_deref()), &run.value.outcome);
             let heading = format!(
                 "{id}, run due {}: failed ({})",
@@ -424,7 +421,7 @@ impl Redrive {
             dry_run: Some(self.dry_run),
             ..RedriveRequest::default()
         };
-        let (mut redriven, mut refused, mut missing_groups) = (Vec::new(), 0, 0);
+        let (mut redriven, mut refused, mut missing_groups) = (Vec::new(), 0, BTreeSet::new());
         loop {
             let (page, body) = if let Some(note) = note {
                 let response = api
@@ -447,7 +444,7 @@ impl Redrive {
                 complain(&escaped(&format!("{}: {}", run.fire.task, run.detail)));
             }
             refused += page.refused.len();
-            missing_groups += page.incomplete.len();
+            missing_groups.extend(page.incomplete.iter().map(|missing| missing.group));
             redriven.extend(rows(&body, "fires")?);
             request.page_token = page.next_page_token;
             if request.page_token.is_none() {
@@ -455,7 +452,7 @@ impl Redrive {
             }
         }
         // An empty table would claim that no run has failed.
-        if !redriven.is_empty() || refused + missing_groups == 0 {
+        if !redriven.is_empty() || (refused == 0 && missing_groups.is_empty()) {
             show.table(&redriven, &REDRIVEN)?;
         }
         if note.is_some() && !self.dry_run && show.is_interactive() {
@@ -465,6 +462,6 @@ impl Redrive {
             let done = note.map_or("retried", |_| "resolved");
             return Err(CliError::new(Exit::Conflict, format!("{refused} runs could not be {done}")).into());
         }
-        require_all_groups(missing_groups)
+        require_all_groups(missing_groups.len())
     }
 }

@@ -4,10 +4,12 @@
 
 use std::io::{self, Write};
 
+use serde_json::json;
+
 use self::run::Run;
 use crate::exit::{CliError, Exit, usage};
 use crate::online::Api;
-use crate::output::Show;
+use crate::output::{Form, Show, json_line};
 use crate::task::ids::validate_task_id;
 use crate::task::wait::printable;
 use crate::{complain, print_status, terminal};
@@ -16,14 +18,16 @@ use xcron_types::job_output::LiveOutput;
 use xcron_types::json::Timestamp;
 use xcron_types::tokens::Scope;
 
+mod across;
 mod follow;
 mod lines;
-mod run;
+pub(super) mod run;
 
 const EXAMPLES: &str = "\
 Examples:
   xcron task logs clearing
   xcron task logs clearing --follow
+  xcron task logs poll --follow --across-runs
   xcron task logs clearing WEBHOOK-ID     a run from 'xcron runs --failed' or 'xcron task history'
 
 xcron keeps the last 16 KiB of a job's output. For a task without a long job, this prints the kept response.
@@ -40,6 +44,9 @@ pub(super) struct Logs {
     /// Print new lines until the run ends, including those of its retries
     #[arg(short, long)]
     follow: bool,
+    /// With --follow: go on with the task's later runs, until you interrupt it
+    #[arg(long, requires = "follow", conflicts_with = "fire_id")]
+    across_runs: bool,
 }
 
 impl Logs {
@@ -48,21 +55,23 @@ impl Logs {
         let id = validate_task_id(&self.id)?;
         // The flag `--curl` prints requests instead of sending them, but this command needs the responses.
         api.refuse_curl()?;
-        if !show.is_for_people() {
-            return Err(usage(
-                "this command prints text; 'xcron task history ID -o json' has the kept output as JSON",
-            ));
-        }
+        let writer = match show.form() {
+            Form::Table | Form::Wide => OutputWriter::Text,
+            Form::Json => OutputWriter::Json,
+            Form::Yaml | Form::Id => return Err(usage("this command prints text, or JSON with -o json")),
+        };
 
         // The API hides a job's output from tokens without the scope `write`, so the job would seem to be silent.
         require_write_scope(api).await?;
 
         // Following can take long, so use a client that retries and moves on to other nodes.
         let client = api.with_failover().await?;
-        let result = if self.follow {
-            follow::follow(&client, id, self.fire_id.as_deref()).await
+        let result = if self.across_runs {
+            across::follow(&client, id, writer).await
+        } else if self.follow {
+            follow::follow(&client, id, self.fire_id.as_deref(), writer).await
         } else {
-            self.print_once(&client).await
+            self.print_once(&client, writer).await
         };
 
         // A closed pipe is no error, because a reader such as `head` may stop early.
@@ -74,12 +83,12 @@ impl Logs {
 
     /// Prints a running job's output so far, or else the output that the history has kept of the run's last attempt.
     /// The run's state and other notes go to standard error.
-    async fn print_once(&self, client: &Client) -> anyhow::Result<()> {
+    async fn print_once(&self, client: &Client, writer: OutputWriter) -> anyhow::Result<()> {
         let (run, live) = self.read_run_and_live_output(client).await?;
 
         let live_text = live.as_ref().and_then(|live| live.output.as_deref());
         let kept_text = run.log.last().and_then(run::kept_output);
-        print_output(live_text.or(kept_text).unwrap_or_default(), &run)?;
+        print_output(live_text.or(kept_text).unwrap_or_default(), &run, writer)?;
 
         print_status(&run.summary());
         if let Some(received_at) = live.and_then(|live| live.received_at) {
@@ -122,7 +131,7 @@ async fn require_write_scope(api: &Api) -> anyhow::Result<()> {
 }
 
 /// Prints the `output` of `run`, ending in a line feed. If it is empty, says so on standard error.
-fn print_output(output: &str, run: &Run) -> io::Result<()> {
+fn print_output(output: &str, run: &Run, writer: OutputWriter) -> io::Result<()> {
     if output.is_empty() {
         if run.is_job_running_or_stopping() {
             complain("no output has arrived yet; --follow waits for it");
@@ -133,18 +142,37 @@ fn print_output(output: &str, run: &Run) -> io::Result<()> {
         return Ok(());
     }
 
+    let attempt = run.log.last().map_or(1, |last| last.attempt);
     if output.ends_with('\n') {
-        write_output(output)
+        writer.write(&run.fire_id, attempt, output)
     } else {
-        write_output(&format!("{output}\n"))
+        writer.write(&run.fire_id, attempt, &format!("{output}\n"))
     }
 }
 
-/// Prints a job's text. Unlike [`crate::print`], this fails on a closed pipe, so that following ends.
-fn write_output(text: &str) -> io::Result<()> {
-    let mut out = terminal::out();
-    out.write_all(printable(text).as_bytes())?;
-    out.flush()
+/// How a job's output is printed.
+#[derive(Clone, Copy)]
+enum OutputWriter {
+    Text,
+    /// One object for each piece of output, which names its run and its attempt.
+    Json,
+}
+
+impl OutputWriter {
+    /// Prints a job's text. Unlike [`crate::print`], this fails on a closed pipe, so that following ends.
+    fn write(self, fire_id: &str, attempt: u16, text: &str) -> io::Result<()> {
+        if text.is_empty() {
+            return Ok(());
+        }
+
+        let printed = match self {
+            Self::Text => printable(text),
+            Self::Json => json_line(&json!({ "fire_id": fire_id, "attempt": attempt, "output": text }))?,
+        };
+        let mut out = terminal::out();
+        out.write_all(printed.as_bytes())?;
+        out.flush()
+    }
 }
 
 async fn note_age_of_output(client: &Client, received_at: Timestamp) {

@@ -1,5 +1,7 @@
 //! Fetches a paginated list up to `--limit`, and tells the user if the result is incomplete.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
@@ -16,7 +18,7 @@ use xcron_types::limits::LIST_TASKS_MAX;
 pub(crate) struct Items<T> {
     pub(crate) rows: Vec<Row<T>>,
     pub(crate) has_more: bool,
-    pub(crate) missing_groups: usize,
+    pub(crate) missing_groups: BTreeSet<u16>,
     first_page: Bytes,
 }
 
@@ -43,7 +45,7 @@ impl<T: DeserializeOwned + Send> Items<T> {
     {
         let limit = limit as usize;
         let mut items = Vec::new();
-        let mut missing_groups = 0;
+        let mut missing_groups = BTreeSet::new();
         let mut first_page = None;
 
         let mut next_request = Some(request.page_size(limit.min(LIST_TASKS_MAX)));
@@ -53,7 +55,7 @@ impl<T: DeserializeOwned + Send> Items<T> {
             let response = request.send().await?;
             items.extend(rows(&response.body, field)?);
             // Tasks are spread over Raft groups, and each page names the groups that did not respond.
-            missing_groups += response.value.incomplete().len();
+            missing_groups.extend(response.value.incomplete().iter().map(|missing| missing.group));
             on_page(&response.value);
 
             if first_page.is_none() {
@@ -92,7 +94,7 @@ impl<T: DeserializeOwned + Send> Items<T> {
         if self.has_more {
             complain("there may be more: raise --limit to see them");
         }
-        require_all_groups(self.missing_groups)
+        require_all_groups(self.missing_groups.len())
     }
 }
 
@@ -107,4 +109,24 @@ pub(crate) fn require_all_groups(missing: usize) -> anyhow::Result<()> {
         format!("incomplete result: {missing} groups did not respond"),
     );
     Err(error.next("'xcron cluster status' shows what is wrong").into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::online::scripted;
+
+    #[tokio::test]
+    async fn a_group_that_is_missing_from_several_pages_counts_once() {
+        let first = r#"{"tasks":[],"next_page_token":"a","incomplete":[{"group":1,"reason":"down"}]}"#;
+        let second = r#"{"tasks":[],"incomplete":[{"group":1,"reason":"down"},{"group":3,"reason":"down"}]}"#;
+        let (api, _) = scripted::node(vec![Some(first), Some(second)]);
+
+        let items = Items::read(api.sdk().tasks().list(), "tasks", 10)
+            .await
+            .expect("two pages");
+
+        let error = items.finish().expect_err("incomplete");
+        assert_eq!(error.to_string(), "incomplete result: 2 groups did not respond");
+    }
 }

@@ -62,7 +62,7 @@ impl PeriodFlags {
 #[derive(Debug, clap::Args)]
 pub(super) struct RunFlags {
     /// For a task with periods: the one to run, such as 2027-03-02 [default: the oldest open one]
-    #[arg(long, value_name = "LABEL", value_parser = period_label, conflicts_with_all = ["labels", "prefix", "status"])]
+    #[arg(long, value_name = "LABEL", value_parser = period_label, conflicts_with_all = ["labels", "prefix", "status", "health"])]
     period: Option<String>,
     /// Do the work of a closed period once more, under a new webhook-id
     #[arg(long, requires_all = ["period", "note"])]

@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use clap::ArgGroup;
 
 use crate::online::Api;
-use crate::output::print_notes;
+use crate::output::{Show, print_notes};
 use crate::{complain, print, terminal};
 use xcron_types::common::Label;
 use xcron_types::operations::{BulkAction, BulkPreview, BulkRequest, Operation, OperationStatus};
@@ -26,6 +26,9 @@ pub(super) struct Selection {
     pub(super) ids: Vec<String>,
     #[command(flatten)]
     selectors: Selectors,
+    /// Only count the selected tasks
+    #[arg(long, conflicts_with = "ids")]
+    dry_run: bool,
     /// Do not ask for confirmation
     #[arg(long, conflicts_with = "ids")]
     yes: bool,
@@ -84,14 +87,33 @@ impl Selection {
 
     /// Previews the action on the tasks that match the filter, asks for confirmation, and waits until it is applied.
     /// `pause` has the end time and the note if the action is a pause.
-    pub(super) async fn apply(&self, api: &Api, action: BulkAction, pause: Option<PauseRequest>) -> anyhow::Result<()> {
+    pub(super) async fn apply(
+        &self,
+        api: &Api,
+        show: Show,
+        action: BulkAction,
+        pause: Option<PauseRequest>,
+    ) -> anyhow::Result<()> {
         let mut request = BulkRequest::new(self.filter(action), action);
-        let preview = fetch_preview(api, &request).await?;
+        // `Widened` decodes one JSON object into two structs: the preview (`base`) and the notes (`fields`).
+        let response = api
+            .sdk()
+            .bulk_preview(&request)
+            .decode_as::<Widened<BulkPreview<String>, Notes>>()
+            .send()
+            .await?;
+        print_notes(&response.value.fields.notes);
+        let preview = response.value.base;
 
         // The node may stop counting before it has seen all tasks, and then a count of zero proves nothing.
-        let is_count_complete = !preview.more;
-        if preview.count == 0 && is_count_complete {
-            return Ok(print("no tasks match\n")?);
+        let is_empty = preview.count == 0 && !preview.more;
+        // A script gets the same kind of object however many tasks match.
+        let script_expects_result = !show.is_for_people() && (self.yes || self.dry_run);
+        if is_empty && !script_expects_result {
+            return Ok(show.text("no tasks match\n")?);
+        }
+        if self.dry_run {
+            return show.done("", &response.body, &format!("dry run: would {}", summary(&preview)));
         }
         if !self.yes && !confirm(&question(&preview))? {
             bail!("cancelled; nothing was changed");
@@ -105,21 +127,17 @@ impl Selection {
 
         let started = api.sdk().bulk(&request).decode_as().await?;
         let ended = wait_until_ended(api, started).await?;
-        print_result(&ended)?;
+        print_result(show, &ended)?;
         fail_if_unfinished(&ended)
     }
 }
 
-/// Asks the node which tasks `request` would affect, and prints any notes that the node adds.
-async fn fetch_preview(api: &Api, request: &BulkRequest) -> anyhow::Result<BulkPreview<String>> {
-    // `Widened` decodes one JSON object into two structs: the preview (`base`) and the notes (`fields`).
-    let response: Widened<BulkPreview<String>, Notes> = api.sdk().bulk_preview(request).decode_as().await?;
-    print_notes(&response.fields.notes);
-    Ok(response.base)
-}
-
 /// Prints the counts of a bulk operation that has ended.
-pub(super) fn print_result(operation: &NotedOperation) -> anyhow::Result<()> {
+pub(super) fn print_result(show: Show, operation: &NotedOperation) -> anyhow::Result<()> {
+    if !show.is_for_people() {
+        return show.print_for_programs(&operation.id, &serde_json::to_vec(operation)?);
+    }
+
     for error in &operation.errors {
         complain(&escaped(&format!("{}: {}", error.id, error.detail)));
     }
@@ -203,7 +221,7 @@ mod tests {
         let filter = serde_json::to_value(selection.filter(BulkAction::Delete)).expect("JSON");
         assert_eq!(filter, json!({"label": ["a=b", "c=d"], "status": "pending"}));
         assert_eq!(parse("t-1 t-2").expect("valid").ids, ["t-1", "t-2"]);
-        for invalid in ["", "--yes", "t-1 --label a=b", "t-1 --yes"] {
+        for invalid in ["", "--yes", "t-1 --label a=b", "t-1 --yes", "t-1 --dry-run"] {
             assert!(parse(invalid).is_err(), "{invalid}");
         }
     }

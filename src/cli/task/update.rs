@@ -1,15 +1,16 @@
 //! `xcron task update`: sends the given flags as a merge patch.
 
 use crate::complain;
-use crate::exit::usage;
+use crate::exit::{CliError, Exit, usage};
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::definition::{DefinitionFlags, Reset};
 use crate::task::ids::validate_task_id;
 use crate::task::{body, written};
-use xcron_client::Request;
+use xcron_client::{Error, Request};
 use xcron_types::failures::OpenRuns;
 use xcron_types::json::{Patch, RawJson, is_default};
+use xcron_types::problem::Code;
 use xcron_types::task::Verdict;
 use xcron_types::text::counted;
 use xcron_types::text::escaped;
@@ -63,16 +64,27 @@ impl Update {
 
         let request = update.request(api, id, self.open_runs);
         if self.dry_run {
-            return written::dry_run(show, request).await;
+            return written::dry_run(show, request).await.map_err(explain_if_finished);
         }
 
-        let response = request.raw().await?;
+        let response = request.raw().await.map_err(|error| explain_if_finished(error.into()))?;
         show.done(id, &response.body, &format!("updated {id}"))?;
         written::report_next_run(api, show, id).await;
         written::report_notes(&response.body);
         update.report_side_effects(api, id).await;
         Ok(())
     }
+}
+
+/// Rewords the refusal to update a finished task, whose usual advice is to update it.
+fn explain_if_finished(error: anyhow::Error) -> anyhow::Error {
+    if error.downcast_ref().and_then(Error::code) != Some(&Code::Finished) {
+        return error;
+    }
+
+    let text = "the task is finished, so no run would use this change";
+    let advice = "if its work should be done once more, repeat the command with a new schedule, such as --at TIMESTAMP";
+    CliError::new(Exit::Conflict, text).next(advice).into()
 }
 
 /// The patch of an update, with what is needed to send it and to explain its side effects afterwards.

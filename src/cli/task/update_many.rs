@@ -117,11 +117,7 @@ impl UpdateFlags {
 
         // The preview may not have seen all tasks.
         print_notes(ended.fields.notes.iter().filter(|note| !shown_notes.contains(note)));
-        if show.is_for_people() {
-            print_result(&ended)?;
-        } else {
-            show.print_for_programs(&ended.id, &serde_json::to_vec(&ended)?)?;
-        }
+        print_result(show, &ended)?;
 
         fail_if_unfinished(&ended)?;
         if ended.refused > 0 {

@@ -17,10 +17,13 @@ pub(super) fn report_notes(body: &[u8]) {
 
 /// Tells a person at a terminal when the task runs next, and in which zone. A script does not pay for this read.
 pub(super) async fn report_next_run(api: &Api, show: Show, id: &str) {
-    if !show.is_interactive() {
-        return;
+    if show.is_interactive() {
+        print_next_run(api, show, id).await;
     }
+}
 
+/// Says on standard error when the task runs next.
+pub(super) async fn print_next_run(api: &Api, show: Show, id: &str) {
     let next_run = match api.auxiliary_client().tasks().get(id).await {
         Ok(task) => {
             let zone = zone(&task.definition.schedule).filter(|_| !show.utc);

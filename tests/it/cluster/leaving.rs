@@ -1,11 +1,37 @@
 //! Nodes that leave for good: a drained node stays out, and a dead one can be removed.
 
+use hyper::Method;
+use serde_json::{Value, json};
+
 use crate::harness::client::one_shot;
 use crate::harness::cluster::Cluster;
 use crate::harness::command::{ends, xcron};
 use crate::harness::eventually;
 
 use super::{FAR_SECS, NODES};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_through_the_leaving_node_succeeds_and_names_the_backup_that_reads_there() {
+    let mut cluster = Cluster::start(2).await;
+    let api = cluster.apis()[1];
+    let view = cluster.view(1).await.expect("the node responds");
+    let id = view.node_at(api).expect("it is known").id.clone();
+    let status = ends(&format!("cluster status -o json --api {api}"), 0, "");
+    let status: Value = serde_json::from_str(&status).expect("JSON");
+    let progress = json!({"cluster": status["cluster"], "saved_at": "2027-01-01T00:00:00Z"}).to_string();
+    let reply = cluster
+        .client(1)
+        .request(Method::POST, "/v1/backup/log", progress)
+        .await;
+    assert!(reply.expect("the node responds").status.is_success());
+
+    let (code, output, errors) = xcron(&format!("cluster drain {id} --wait -o json --api {api}"), &[]);
+
+    assert!(code == 0 && errors.contains("has left"), "{code} {errors}");
+    let response: Value = serde_json::from_str(&output).expect("only JSON");
+    assert!(response["notes"].to_string().contains("continuous backup"), "{output}");
+    assert!(cluster.ended(1).await.status.success());
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drained_node_returns_only_with_rejoin() {

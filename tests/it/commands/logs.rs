@@ -83,10 +83,15 @@ struct Follower {
 impl Follower {
     /// Starts to follow the job, and waits until `text` is printed.
     async fn after(job: &Job, text: &str) -> Self {
+        Self::with_flags(job, &[], text).await
+    }
+
+    async fn with_flags(job: &Job, flags: &[&str], text: &str) -> Self {
         let output = NamedTempFile::new().expect("a file");
         let errors = NamedTempFile::new().expect("a file");
         let process = Command::new(env!("CARGO_BIN_EXE_xcron"))
             .args(["task", "logs", "t", "--follow", "--api", job.node.url()])
+            .args(flags)
             .env_clear()
             .stdout(File::create(&output).expect("writable"))
             .stderr(File::create(&errors).expect("writable"))
@@ -264,4 +269,58 @@ async fn following_a_new_task_waits_for_its_first_run() {
     let follower = Follower::after(&job, "waiting for the first run").await;
     job.run("clock advance --by 1m");
     follower.wait_for(": running").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn following_across_runs_continues_with_the_next_job() {
+    let job = Job::start("").await;
+    job.print("one\n").await;
+    let follower = Follower::with_flags(&job, &["--across-runs"], "one").await;
+
+    job.end("failed", "one\ntwo\n").await;
+    job.run("task run t");
+    job.wait_until_running().await;
+    job.print("three\n").await;
+
+    follower.wait_for("three").await;
+    assert_eq!(follower.printed(), "one\ntwo\nthree\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn following_across_runs_prints_each_run_between_two_polls_once() {
+    let job = Job {
+        node: start(),
+        sink: Sink::start().await,
+    };
+    let url = job.sink.url("/remark");
+    job.run(&format!("task create --id t --every 1m --capture always --to {url}"));
+    let follower = Follower::with_flags(&job, &["--across-runs", "-o", "json"], "waiting for the first run").await;
+
+    job.node.advance(Duration::from_mins(12)).await.expect("it advances");
+    follower.wait_for(&job.header("webhook-id")).await;
+    job.node.advance(Duration::from_mins(1)).await.expect("it advances");
+    let last = job.header("webhook-id");
+    eventually("the last run", async || {
+        follower.printed().contains(&last).then_some(())
+    })
+    .await;
+
+    let fire_id = |line| serde_json::from_str::<Value>(line).expect("JSON")["fire_id"].clone();
+    let printed = follower.printed();
+    let history = job.run("task history t --limit 100 -o json");
+    assert_eq!(
+        Vec::from_iter(printed.lines().map(fire_id)),
+        Vec::from_iter(history.lines().rev().map(fire_id))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn explain_has_the_message_of_a_failed_job_and_points_to_its_output() {
+    let job = Job::start("").await;
+    job.post("", json!({"status": "failed", "message": "exit code 3"}))
+        .await;
+
+    let (_, _, errors) = xcron("task explain t", &[("XCRON_API", job.node.url())]);
+    let pointer = format!("xcron task logs t {}", job.header("webhook-id"));
+    assert!(errors.contains("exit code 3") && errors.contains(&pointer), "{errors}");
 }

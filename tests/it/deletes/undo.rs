@@ -339,7 +339,7 @@ async fn a_continuous_backup_has_the_last_definition_of_a_task_that_lived_for_a_
 #[test]
 fn a_flag_of_the_undo_is_never_ignored() {
     for line in [
-        "import x --overdue run --dry-run",
+        "import x --overdue run --undelete",
         "import x --from crontab --only-bulk",
         "export --data x --deleted-since 1h",
     ] {

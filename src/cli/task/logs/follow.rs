@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use crate::task::logs::OutputWriter;
 use crate::task::logs::lines::NewLines;
 use crate::task::logs::run::{Run, has_late_result, kept_output, not_found};
-use crate::task::logs::write_output;
 use crate::task::wait::through_outage;
 use crate::{complain, print_status};
 use xcron_client::Client;
@@ -18,7 +18,7 @@ use xcron_types::runs::RunStatus;
 use xcron_types::task::Trigger;
 use xcron_types::v1::TaskInfo;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many polls wait for a stopping job's last output. A job whose worker has died never sends it.
 const STOPPING_POLLS_MAX: u32 = 60;
 /// A line without its line feed is shown after this many polls without a new line, because it may explain a hang.
@@ -29,11 +29,16 @@ const QUIET_POLLS: u32 = 5;
 ///
 /// A cancelled run can end while its job is still stopping and printing. So after the run has ended, this waits a
 /// limited time for the job to stop. A job that has resumed after a lost heartbeat is followed until it ends.
-pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> anyhow::Result<()> {
+pub(super) async fn follow(
+    client: &Client,
+    id: &str,
+    fire_id: Option<&str>,
+    writer: OutputWriter,
+) -> anyhow::Result<()> {
     let mut run = wait_for_run_to_start(client, id, fire_id).await?;
     // `run.log` lists the run's attempts. Printing starts at the latest one, so earlier output is not shown.
     let latest_attempt = run.log.last().map_or(1, |last| last.attempt);
-    let mut printer = AttemptPrinter::new(latest_attempt);
+    let mut printer = AttemptPrinter::new(writer, &run, latest_attempt);
     let mut status_line = Notice::default();
     let mut stop_wait = StopWait::default();
     // Whether the job works on, although its run no longer waits for it. Only the list of live output shows that.
@@ -73,7 +78,7 @@ pub(super) async fn follow(client: &Client, id: &str, fire_id: Option<&str>) -> 
         if was_retried_manually(&run, &newer) {
             // The retry keeps the run's id, but its attempts start again from 1.
             complain("the run was retried");
-            printer = AttemptPrinter::new(1);
+            printer = AttemptPrinter::new(writer, &run, 1);
             stop_wait = StopWait::default();
         }
         run = newer;
@@ -188,8 +193,9 @@ impl Notice {
 }
 
 /// Prints the output of one attempt, and then moves on to the next.
-#[derive(Default)]
-struct AttemptPrinter {
+pub(super) struct AttemptPrinter {
+    writer: OutputWriter,
+    fire_id: String,
     current_attempt: u16,
     is_fully_printed: bool,
     /// Whether live output has arrived after xcron had ended the attempt.
@@ -200,10 +206,16 @@ struct AttemptPrinter {
 }
 
 impl AttemptPrinter {
-    fn new(current_attempt: u16) -> Self {
+    pub(super) fn new(writer: OutputWriter, run: &Run, current_attempt: u16) -> Self {
         Self {
+            writer,
+            fire_id: run.fire_id.clone(),
             current_attempt,
-            ..Self::default()
+            is_fully_printed: false,
+            has_printed_late_output: false,
+            lines: NewLines::default(),
+            quiet_polls: 0,
+            notice: Notice::default(),
         }
     }
 
@@ -219,7 +231,7 @@ impl AttemptPrinter {
             if number > self.current_attempt {
                 // A new attempt has its own output, so start over with nothing printed.
                 print_status(&format!("attempt {number}:"));
-                *self = Self::new(number);
+                *self = Self::new(self.writer, run, number);
             }
 
             let is_last = index + 1 == attempts.len();
@@ -234,7 +246,7 @@ impl AttemptPrinter {
 
     /// Prints the part of an ended attempt's output that was not printed while it ran. Does nothing if an earlier poll
     /// has already done that.
-    fn print_rest_of_output_once(&mut self, attempt: &Attempt) -> io::Result<()> {
+    pub(super) fn print_rest_of_output_once(&mut self, attempt: &Attempt) -> io::Result<()> {
         if self.is_fully_printed {
             return Ok(());
         }
@@ -243,14 +255,15 @@ impl AttemptPrinter {
         // printed more since then, and the saved lines must not be printed after those.
         let is_outdated = self.has_printed_late_output && !has_late_result(attempt);
         let final_output = if is_outdated { None } else { kept_output(attempt) };
-        write_output(&self.lines.take_unprinted(final_output))?;
+        let rest = self.lines.take_unprinted(final_output);
+        self.writer.write(&self.fire_id, self.current_attempt, &rest)?;
         self.is_fully_printed = true;
         Ok(())
     }
 
     /// Prints the complete lines that a running job has written since the last poll. `live` is the result of reading
     /// the job's output, and `is_late` says that xcron has already ended the job's attempt.
-    fn print_live(&mut self, live: anyhow::Result<Option<LiveOutput>>, is_late: bool) -> io::Result<()> {
+    pub(super) fn print_live(&mut self, live: anyhow::Result<Option<LiveOutput>>, is_late: bool) -> io::Result<()> {
         let live = match live {
             Ok(live) => live.unwrap_or_default(),
             // Keep following after an error, because the job's final output can still be read when it ends.
@@ -274,7 +287,7 @@ impl AttemptPrinter {
         let new_lines = self.lines.update(output, total_line_count);
         if !new_lines.is_empty() {
             self.quiet_polls = 0;
-            return write_output(&new_lines);
+            return self.writer.write(&self.fire_id, self.current_attempt, &new_lines);
         }
 
         self.count_quiet_poll_and_show_unfinished_line();

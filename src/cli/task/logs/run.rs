@@ -15,24 +15,31 @@ use xcron_types::task::Trigger;
 use xcron_types::text::escaped;
 
 /// Size of the history's pages after the first, which is kept small because it usually has the wanted run.
-const PAGE_SIZE: usize = 250;
+pub(super) const PAGE_SIZE: usize = 250;
+
+/// The reasons with which a run fails because of its long job.
+const JOB_FAILURES: [&str; 3] = ["job_failed", "job_timeout", "heartbeat_lost"];
 
 type HistoryPage = FirePage<TrackedOutcome>;
 
-pub(super) struct Run {
-    pub(super) fire_id: String,
+pub(in crate::task) struct Run {
+    pub(in crate::task) fire_id: String,
     pub(super) due_at: Timestamp,
     pub(super) trigger: Trigger,
     pub(super) status: RunStatus,
     /// `None` while the run is in progress.
     pub(super) outcome: Option<TrackedOutcome>,
     /// The latest attempts, oldest first.
-    pub(super) log: Vec<Attempt>,
+    pub(in crate::task) log: Vec<Attempt>,
 }
 
 impl Run {
     /// Finds the task's run whose id is `fire_id`. With `None`, finds the newest running job, or else the latest run.
-    pub(super) async fn find(client: &Client, task_id: &str, fire_id: Option<&str>) -> anyhow::Result<Option<Self>> {
+    pub(in crate::task) async fn find(
+        client: &Client,
+        task_id: &str,
+        fire_id: Option<&str>,
+    ) -> anyhow::Result<Option<Self>> {
         if let Some(run) = Self::find_in_history(client, task_id, fire_id).await? {
             return Ok(Some(run));
         }
@@ -67,6 +74,14 @@ impl Run {
                 .page_token(&token)
                 .await?;
         }
+    }
+
+    /// Reads the runs in progress, and then the `count` newest finished ones. Also returns whether there are older ones.
+    pub(super) async fn latest(client: &Client, task_id: &str, count: usize) -> anyhow::Result<(Vec<Self>, bool)> {
+        let page = history_request(client, task_id).page_size(count).await?;
+        let has_older = page.next_page_token.is_some();
+        let runs = Self::all_in(page).filter(|run| run.is_wanted(None));
+        Ok((runs.collect(), has_older))
     }
 
     /// The runs on one page of a history: first those in progress, and then the finished ones, which the API calls
@@ -121,6 +136,15 @@ impl Run {
             Some(outcome) => outcome.stopping,
             None => self.status == RunStatus::Running,
         }
+    }
+
+    /// Whether the long job of the latest attempt has failed, even if the run waits for a retry.
+    pub(in crate::task) fn has_failed_job(&self) -> bool {
+        if let Some(outcome) = &self.outcome {
+            return JOB_FAILURES.contains(&outcome.reason.as_str());
+        }
+        let report = self.log.last().and_then(|attempt| attempt.report.as_ref());
+        report.is_some_and(|report| report.status == ReportedStatus::Failed)
     }
 
     /// Whether the run has failed, and has since been neither retried successfully nor marked as resolved.
