@@ -14,6 +14,8 @@ from benchmarks.trial import Figures, Trial, call, timed, until
 # For every so many timers, one more is already being retried when the move begins, and one is paid during the move.
 SHARE = 10
 PAYMENTS_PER_BATCH = 100
+# The outage's age when the move begins. Nobody reacts sooner, and earlier retries come so quickly that they would dominate the time.
+OUTAGE_SECS = 75
 # For each order that the new host has released, the `webhook-id` of each request.
 Releases = dict[str, list[str]]
 
@@ -73,7 +75,7 @@ def run_trial(trial: Trial, new: str, releases: Releases) -> Figures:
 
     # The same timers are created and moved without any fault first, to compare like with like.
     cpu_at_start = trial.cpu_secs()
-    create_secs = create_orders(trial, range(count), 60 * trial.arguments.slowdown, first)
+    create_secs = create_orders(trial, range(count), OUTAGE_SECS + 60 * trial.arguments.slowdown, first)
     cpu_after_create = trial.cpu_secs()
     calm_secs = timed(trial.xcron, f"task move {first} {old} --yes")
     cpu_ratio = (trial.cpu_secs() - cpu_after_create) / (cpu_after_create - cpu_at_start)
@@ -81,6 +83,7 @@ def run_trial(trial: Trial, new: str, releases: Releases) -> Figures:
     create_orders(trial, overdue, 0, old)
     until(lambda: b'"health":"retrying"' in call(trial.apis[0], f"/v1/tasks/order-{overdue[-1]}"))
     orders = [f"order-{number}" for number in range(overdue.stop)]
+    time.sleep(OUTAGE_SECS)
 
     with ThreadPoolExecutor() as pool:
         killing = pool.submit(kill_leader_during_move, trial)
@@ -106,7 +109,7 @@ def run_trial(trial: Trial, new: str, releases: Releases) -> Figures:
         "calm move / create": calm_secs / create_secs,
         "calm move / create, in CPU": cpu_ratio,
         "move with faults s": move_secs,
-        "move with faults / create": move_secs / create_secs,
+        "move with faults / create, per timer": (move_secs / len(orders)) / (create_secs / count),
         "moved before the kill": killing.result(),
         "waiting runs done after s": resume_secs,
         "paid": len(paid),
