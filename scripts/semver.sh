@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Checks with cargo-semver-checks that the Rust SDK and every crate that `xcron` re-exports keep the public API of the latest release.
+# Install that tool with `cargo install --locked cargo-semver-checks --version 0.51.0`, which reads the rustdoc output of Rust 1.95.
 # Usage: scripts/semver.sh. Part of `scripts/full.sh`. Runs from any directory.
 set -euo pipefail
 [ $# = 0 ] || { echo 'usage: scripts/semver.sh' >&2 && exit 2; }
