@@ -61,7 +61,8 @@ func (a *App[Tx]) hasTimers() bool {
 // its writes are rolled back, and xcron retries the timer until it succeeds. The first line of the error appears in
 // xcron's history and alerts, so keep secrets out of it.
 //
-// The context ends only if [Receiver.Stop] runs out of time. Give queries and requests a limit with [context.WithTimeout].
+// The handler has no time limit, so give its queries and requests one with [context.WithTimeout]. The context ends if
+// [Receiver.Stop] runs out of time, or if the transaction is gone, as after a failover. Pass it to every query.
 func HandleTimer[Tx any, T TimerArgs](app *App[Tx], handler func(ctx context.Context, tx Tx, timer *Timer[T]) error) {
 	var zero T
 	if zero.Kind() == "" {
@@ -103,6 +104,9 @@ func (a *App[Tx]) Start(ctx context.Context) error {
 
 // ScheduleTx sets or replaces the timer of key, if tx commits. It also works while xcron is down.
 // The schedule comes from [After] or [At]. A time in the past is due at once.
+//
+// In PostgreSQL, it fails with [ErrWrongDatabase] if the App's own connections would certainly not find the timer.
+// Like those of CancelTx and MarkDoneTx, each of its statements fails after a minute at most.
 func (a *App[Tx]) ScheduleTx(ctx context.Context, tx Tx, key string, args TimerArgs, when Schedule, options ...TimerOption) error {
 	if !a.hasTimers() {
 		return errNoTimers

@@ -18,16 +18,16 @@ const (
 
 // database is a [Driver] without its type parameter.
 type database struct {
-	dialect  Dialect
-	transact func(ctx context.Context, work func(tx any) error) error
-	exec     func(ctx context.Context, tx any, statement string, args []any) (int64, error)
-	query    func(ctx context.Context, tx any, statement string, args []any) (Rows, error)
+	dialect        Dialect
+	driverTransact func(ctx context.Context, work func(tx any) error) error
+	exec           func(ctx context.Context, tx any, statement string, args []any) (int64, error)
+	query          func(ctx context.Context, tx any, statement string, args []any) (Rows, error)
 }
 
 func newDatabase[Tx any](driver Driver[Tx]) *database {
 	return &database{
 		dialect: driver.Dialect(),
-		transact: func(ctx context.Context, work func(any) error) error {
+		driverTransact: func(ctx context.Context, work func(any) error) error {
 			return driver.Transact(ctx, func(tx Tx) error { return work(tx) })
 		},
 		exec: func(ctx context.Context, tx any, statement string, args []any) (int64, error) {
@@ -51,11 +51,10 @@ func (d *database) bookkeep(ctx context.Context, work func(session) error) error
 	ctx, cancel := context.WithTimeout(ctx, bookkeepingTimeout)
 	defer cancel()
 
-	attempt := func(tx any) error {
-		s := d.join(ctx, tx)
+	attempt := func(s session) error {
 		if d.dialect == PostgreSQL {
 			// At SERIALIZABLE, even the reads of this transaction could abort that of a handler.
-			if err := s.exec("SET TRANSACTION ISOLATION LEVEL READ COMMITTED"); err != nil {
+			if err := s.exec("SET LOCAL transaction_isolation = 'read committed'"); err != nil {
 				return err
 			}
 		}
@@ -63,7 +62,7 @@ func (d *database) bookkeep(ctx context.Context, work func(session) error) error
 	}
 
 	for retries := 0; ; retries++ {
-		err := d.transact(ctx, attempt)
+		err := d.transact(ctx, ctx, attempt)
 		if !d.dialect.isConflict(err) || retries == bookkeepingRetries {
 			return err
 		}
@@ -78,7 +77,12 @@ func bookkeepResult[T any](ctx context.Context, db *database, work func(session)
 		result, err = work(s)
 		return err
 	})
-	return result, err
+
+	if err != nil {
+		var zero T
+		return zero, err
+	}
+	return result, nil
 }
 
 // session runs the statements of one call in one transaction. Their placeholders are question marks.
@@ -86,11 +90,14 @@ type session struct {
 	ctx context.Context
 	tx  any
 	db  *database
+	// watchdog is nil in the caller's transaction, and in SQLite.
+	watchdog *watchdog
 }
 
 // uncancelled returns a session for cleanup, which must also happen after the call's context has ended.
 func (s session) uncancelled() session {
-	return s.db.join(context.WithoutCancel(s.ctx), s.tx)
+	s.ctx = context.WithoutCancel(s.ctx)
+	return s
 }
 
 func (s session) bind(statement string) string {
@@ -113,23 +120,29 @@ func (s session) exec(statement string, args ...any) error {
 	return err
 }
 
-func (s session) execCounting(statement string, args ...any) (int64, error) {
-	return s.db.exec(s.ctx, s.tx, s.bind(statement), args)
+func (s session) execCounting(statement string, args ...any) (count int64, err error) {
+	err = s.step(func(ctx context.Context) error {
+		count, err = s.db.exec(ctx, s.tx, s.bind(statement), args)
+		return err
+	})
+	return count, err
 }
 
 func (s session) eachRow(statement string, args []any, read func(Rows) error) error {
-	rows, err := s.db.query(s.ctx, s.tx, s.bind(statement), args)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
-
-	for rows.Next() {
-		if err := read(rows); err != nil {
+	return s.step(func(ctx context.Context) error {
+		rows, err := s.db.query(ctx, s.tx, s.bind(statement), args)
+		if err != nil {
 			return err
 		}
-	}
-	return rows.Err()
+		defer rows.Close()
+
+		for rows.Next() {
+			if err := read(rows); err != nil {
+				return err
+			}
+		}
+		return rows.Err()
+	})
 }
 
 // scan reads a statement's only row, or returns [sql.ErrNoRows].

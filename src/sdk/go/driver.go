@@ -7,7 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strings"
+	"sync/atomic"
 
+	"xcron/internal/cutoff"
 	"xcron/internal/sqliteguard"
 )
 
@@ -47,15 +50,20 @@ type Rows interface {
 
 // NewSQLDriver returns the driver for database/sql.
 //
+// MySQL's driver cannot interrupt a commit or a rollback. If the database goes silent during one, the SDK stops waiting,
+// but the connection leaves the pool only when TCP gives up, or after the data source's readTimeout.
+//
 // In SQLite, set a busy timeout. A timer's handler there gets a guarded transaction, which stops its statements if
 // SQLite rolls back by itself. [sql.Tx.Stmt] fails in that transaction, so use [sql.Tx.Prepare].
 func NewSQLDriver(db *sql.DB, dialect Dialect) Driver[*sql.Tx] {
-	return sqlDriver{db: db, dialect: dialect}
+	return sqlDriver{db: db, dialect: dialect, hasAutocommit: new(atomic.Pointer[bool])}
 }
 
 type sqlDriver struct {
 	db      *sql.DB
 	dialect Dialect
+	// hasAutocommit is the setting of a MySQL pool's connections, or nil until it has been read.
+	hasAutocommit *atomic.Pointer[bool]
 }
 
 func (d sqlDriver) Dialect() Dialect {
@@ -69,12 +77,17 @@ func (d sqlDriver) Transact(ctx context.Context, work func(*sql.Tx) error) error
 	}
 	defer conn.Close()
 
-	// database/sql would roll the transaction back as soon as its context ends.
-	ctx = context.WithoutCancel(ctx)
+	// database/sql would roll the transaction back as soon as the caller's context ends.
+	ctx = cutoff.Lifetime(ctx)
+	defer func() {
+		if ctx.Err() != nil {
+			discard(conn)
+		}
+	}()
 
 	switch d.dialect {
 	case MySQL:
-		return withoutAutocommit(ctx, conn, work)
+		return d.withoutAutocommit(ctx, conn, work)
 	case SQLite:
 		return inTransaction(ctx, conn, func(tx *sql.Tx) error { return sqliteguard.Run(tx, work) })
 	default:
@@ -102,37 +115,82 @@ func (sqlDriver) Query(ctx context.Context, tx *sql.Tx, statement string, args .
 	return tx.QueryContext(ctx, statement, args...)
 }
 
-func inTransaction(ctx context.Context, conn *sql.Conn, work func(*sql.Tx) error) error {
+// discard keeps a connection from returning to the pool.
+func discard(conn *sql.Conn) {
+	_ = conn.Raw(func(any) error { return driver.ErrBadConn })
+}
+
+// inTransaction interrupts the transaction's beginning and end when lifetime ends, if the driver can.
+func inTransaction(lifetime context.Context, conn *sql.Conn, work func(*sql.Tx) error) error {
+	ctx, interrupt := context.WithCancel(context.WithoutCancel(lifetime))
+	defer interrupt()
+
+	unlink := context.AfterFunc(lifetime, interrupt)
 	tx, err := conn.BeginTx(ctx, nil)
+	// During the work, an interruption would make database/sql send a rollback, which can hang.
+	unlink()
 	if err != nil {
 		return err
 	}
-	defer tx.Rollback()
+
+	defer func() {
+		if lifetime.Err() != nil {
+			// On a closed connection, the rollback fails at once.
+			_ = conn.Raw(func(raw any) error { return raw.(driver.Conn).Close() })
+		}
+		defer context.AfterFunc(lifetime, interrupt)()
+		tx.Rollback()
+	}()
 
 	if err := work(tx); err != nil {
 		return err
 	}
+	defer context.AfterFunc(lifetime, interrupt)()
 	return tx.Commit()
 }
 
 // withoutAutocommit runs a transaction in MySQL, which rolls back by itself at a deadlock. With autocommit, a handler
 // that swallowed that error would commit its later statements one by one, and its retry would repeat them.
-func withoutAutocommit(ctx context.Context, conn *sql.Conn, work func(*sql.Tx) error) error {
-	if _, err := conn.ExecContext(ctx, "SET @xcron_autocommit = @@autocommit, autocommit = 0"); err != nil {
+func (d sqlDriver) withoutAutocommit(ctx context.Context, conn *sql.Conn, work func(*sql.Tx) error) error {
+	isOn, err := d.isAutocommitOn(ctx, conn)
+	if err != nil {
+		return err
+	}
+	if !isOn {
+		return inTransaction(ctx, conn, work)
+	}
+
+	if _, err := conn.ExecContext(ctx, "SET autocommit = 0"); err != nil {
 		return err
 	}
 
 	hasCommitted := false
 	defer func() {
 		if restoreAutocommit(ctx, conn, hasCommitted) != nil {
-			// This error makes the pool discard the connection, on which the application's writes would never commit.
-			_ = conn.Raw(func(any) error { return driver.ErrBadConn })
+			// The application's writes would never commit on this connection.
+			discard(conn)
 		}
 	}()
 
-	err := inTransaction(ctx, conn, work)
+	err = inTransaction(ctx, conn, work)
 	hasCommitted = err == nil
 	return err
+}
+
+// isAutocommitOn avoids @@autocommit, after which ProxySQL would stop sharing the connection.
+func (d sqlDriver) isAutocommitOn(ctx context.Context, conn *sql.Conn) (bool, error) {
+	if isOn := d.hasAutocommit.Load(); isOn != nil {
+		return *isOn, nil
+	}
+
+	var name, value string
+	if err := conn.QueryRowContext(ctx, "SHOW SESSION VARIABLES LIKE 'autocommit'").Scan(&name, &value); err != nil {
+		return false, err
+	}
+
+	isOn := value != "OFF" && value != "0"
+	d.hasAutocommit.Store(&isOn)
+	return isOn, nil
 }
 
 func restoreAutocommit(ctx context.Context, conn *sql.Conn, hasCommitted bool) error {
@@ -143,7 +201,7 @@ func restoreAutocommit(ctx context.Context, conn *sql.Conn, hasCommitted bool) e
 		}
 	}
 
-	_, err := conn.ExecContext(ctx, "SET autocommit = @xcron_autocommit")
+	_, err := conn.ExecContext(ctx, "SET autocommit = 1")
 	return err
 }
 
@@ -178,10 +236,34 @@ func (d Dialect) isConflict(err error) bool {
 
 	switch d {
 	case PostgreSQL:
-		return code == "40P01" || code == "55P03" || code == "40001"
+		return code == "40P01" || code == "40001" || d.isLockTimeout(err)
 	case MySQL:
-		return code == "1213" || code == "1205" || code == "1020"
+		return code == "1213" || code == "1020" || d.isLockTimeout(err)
 	default:
 		return code == "5"
+	}
+}
+
+// isLockTimeout reports whether a statement has given up waiting for a row's lock.
+func (d Dialect) isLockTimeout(err error) bool {
+	code := errorCode(err)
+
+	if d == MySQL {
+		return code == "1205" || code == "3572"
+	}
+	return code == "55P03"
+}
+
+// isUnreadable reports whether a table is missing or denied, and the transaction can still go on.
+func (d Dialect) isUnreadable(err error) bool {
+	switch {
+	case err == nil || d == PostgreSQL:
+		return false
+	case d == MySQL:
+		code := errorCode(err)
+		return code == "1146" || code == "1142" || code == "1143"
+	default:
+		// SQLite has no code for a missing table.
+		return strings.Contains(err.Error(), "no such table")
 	}
 }

@@ -69,6 +69,12 @@ func (r *registry[H]) get(name string) (H, error) {
 	return handler, nil
 }
 
+func (r *registry[H]) names() []string {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return slices.Sorted(maps.Keys(r.byName))
+}
+
 func (r *registry[H]) isEmpty() bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

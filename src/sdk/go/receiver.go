@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"path"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -20,6 +21,9 @@ const (
 	stopStepMax = 5 * time.Second
 	timersRoute = "timers"
 )
+
+// shellWord matches the names that a shell takes without quotes.
+var shellWord = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:/-]*$`)
 
 // reply is the response to a callback.
 type reply struct {
@@ -183,7 +187,7 @@ func (r *Receiver) serve(name string, request *http.Request) reply {
 
 	serveRun, err := r.route(name, header)
 	if err != nil {
-		return replyWith(http.StatusNotFound, err.Error())
+		return r.replyNoHandler(name, runs)
 	}
 	admit := func(run *Run) reply { return r.admit(request.Context(), run, serveRun) }
 
@@ -191,6 +195,21 @@ func (r *Receiver) serve(name string, request *http.Request) reply {
 		return serveBatch(runs, admit, headerSeconds(header, "Xcron-Timeout"), r.config.BatchConcurrency)
 	}
 	return admit(runs[0])
+}
+
+// replyNoHandler names the command that ends the task's failures, because alerts quote this response.
+func (r *Receiver) replyNoHandler(name string, runs []*Run) reply {
+	task := "ID"
+	if len(runs) > 0 && shellWord.MatchString(runs[0].Task) {
+		task = runs[0].Task
+	}
+	option := ""
+	if len(runs) > 0 && shellWord.MatchString(runs[0].Namespace) {
+		option = " --namespace " + runs[0].Namespace
+	}
+
+	detail := fmt.Sprintf("this application has no handler %.128q. Deploy it again, or run: xcron task delete %s%s", name, task, option)
+	return reply{status: http.StatusNotFound, body: Object{"detail": detail, "handlers": r.handlers.names()}}
 }
 
 // route returns the function that serves the request's runs.

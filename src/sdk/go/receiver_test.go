@@ -56,6 +56,19 @@ func TestAnUnknownPathListsTheHandlers(t *testing.T) {
 	contains(t, response.Body, "work")
 }
 
+func TestARemovedHandlerNamesTheCommandThatEndsItsTask(t *testing.T) {
+	request := callback("run", "{}")
+	request.URL.Path = "/xcron/removed"
+
+	contains(t, send(newReceiver(nil, succeed), request).Body, `run: xcron task delete task --namespace shop"`)
+
+	request = callback("run", "{}")
+	request.URL.Path = "/xcron/removed"
+	request.Header.Set("Xcron-Task-Id", "a;b")
+
+	contains(t, send(newReceiver(nil, succeed), request).Body, `run: xcron task delete ID --namespace shop"`)
+}
+
 func TestAStoppedReceiverRefusesRuns(t *testing.T) {
 	receiver := newReceiver(nil, succeed)
 

@@ -32,8 +32,8 @@ const (
 // reconciliation is one call of reconcile. It holds no transaction during a request to xcron.
 type reconciliation struct {
 	*timers
-	fingerprint string
-	deadline    time.Time
+	stamp    string
+	deadline time.Time
 	// isIntact has the ids of the tasks that a list has shown to need no repair.
 	isIntact map[string]bool
 	// failure is the latest error that concerns a single timer, and so must not stop the repair of the others.
@@ -41,14 +41,11 @@ type reconciliation struct {
 }
 
 func (t *timers) reconcile(ctx context.Context) error {
-	fingerprint, err := t.fingerprints.record(ctx)
-	if err != nil {
-		return err
-	}
+	stamp := t.stamps.refresh(ctx)
 	t.setup.runIfOverdue(ctx, t.tasks)
 
 	beganMs := nowMs()
-	r := &reconciliation{timers: t, fingerprint: fingerprint, deadline: time.Now().Add(reconcileTimeMax)}
+	r := &reconciliation{timers: t, stamp: stamp, deadline: time.Now().Add(reconcileTimeMax)}
 
 	for time.Now().Before(r.deadline) {
 		page, err := bookkeepResult(ctx, t.db, func(s session) ([]timerRow, error) { return t.table.due(s, beganMs) })
@@ -227,7 +224,7 @@ func (r *reconciliation) replaceLost(ctx context.Context, plan *repairPlan) ([]t
 	}
 
 	var replaced []timerRow
-	for index, err := range r.tasks.create(ctx, renewed, r.fingerprint) {
+	for index, err := range r.tasks.create(ctx, renewed, r.stamp) {
 		if err != nil {
 			r.failure = fmt.Errorf("the task of the timer %q could not be created: %w", lost[index].id, err)
 			continue

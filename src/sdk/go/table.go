@@ -1,7 +1,6 @@
 package xcron
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 )
@@ -112,20 +111,26 @@ func (t table[R]) where(s session, condition string, args ...any) ([]R, error) {
 	return found, t.explain(s, err)
 }
 
+func (t table[R]) insert() string {
+	return fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", t.name, t.columnList(), placeholders(1+len(t.definitions)))
+}
+
+func (t table[R]) upsertReturning() string {
+	return fmt.Sprintf("%s ON CONFLICT (id) DO UPDATE SET check_ms = %s.check_ms RETURNING %s", t.insert(), t.name, t.columnList())
+}
+
 // lock locks and returns the stored row with the same id, and inserts the given row if there is none.
 // It waits for any other transaction that is writing this id.
 func (t table[R]) lock(s session, row R) (R, error) {
 	values := t.fields(&row)
-	insert := fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", t.name, t.columnList(), placeholders(len(values)))
 
 	var stored R
 	if s.db.dialect != MySQL {
-		upsert := fmt.Sprintf("%s ON CONFLICT (id) DO UPDATE SET check_ms = %s.check_ms", insert, t.name)
-		err := s.scan(upsert+" RETURNING "+t.columnList(), values, t.fields(&stored)...)
+		err := s.scan(t.upsertReturning(), values, t.fields(&stored)...)
 		return stored, t.explain(s, err)
 	}
 
-	if err := s.exec(insert+" ON DUPLICATE KEY UPDATE check_ms = check_ms", values...); err != nil {
+	if err := s.exec(t.insert()+" ON DUPLICATE KEY UPDATE check_ms = check_ms", values...); err != nil {
 		return stored, t.explain(s, err)
 	}
 	// FOR UPDATE reads the latest row. A plain SELECT would read the transaction's snapshot, which may be outdated.
@@ -134,27 +139,9 @@ func (t table[R]) lock(s session, row R) (R, error) {
 	return stored, err
 }
 
-// lockQuickly is like lock, but fails after a second. SQLite has no row locks, and keeps its busy timeout.
-func (t table[R]) lockQuickly(s session, row R) (R, error) {
-	if s.db.dialect == SQLite {
-		return t.lock(s, row)
-	}
-
-	shorten := "SET @xcron_lock_wait = @@innodb_lock_wait_timeout, innodb_lock_wait_timeout = 1"
-	restore := "SET innodb_lock_wait_timeout = @xcron_lock_wait"
-	if s.db.dialect == PostgreSQL {
-		shorten = "SELECT set_config('xcron.lock_timeout', current_setting('lock_timeout'), true), " +
-			"set_config('lock_timeout', '1s', true)"
-		restore = "SELECT set_config('lock_timeout', current_setting('xcron.lock_timeout'), true)"
-	}
-
-	if err := s.exec(shorten); err != nil {
-		return row, err
-	}
-	stored, err := t.lock(s, row)
-	// MySQL's setting outlives the transaction, so it is restored after an error too.
-	restoreErr := s.uncancelled().exec(restore)
-	return stored, cmp.Or(err, restoreErr)
+// lockAtOnce fails in MySQL if another transaction has locked the row, or has inserted it and not yet committed.
+func (t table[R]) lockAtOnce(s session, id string) ([]R, error) {
+	return t.where(s, "id = ? FOR UPDATE NOWAIT", id)
 }
 
 func (t table[R]) read(s session, ids ...any) ([]R, error) {

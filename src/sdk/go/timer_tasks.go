@@ -54,11 +54,11 @@ func (t timerTasks) reconcilerID() string {
 }
 
 // create returns an error for each timer, which is nil if xcron now has its task.
-func (t timerTasks) create(ctx context.Context, timers []timerRow, fingerprint string) []error {
+func (t timerTasks) create(ctx context.Context, timers []timerRow, stamp string) []error {
 	errs := make([]error, len(timers))
 	specs := make([]*TaskSpec, len(timers))
 	for index, timer := range timers {
-		specs[index], errs[index] = t.spec(timer, fingerprint)
+		specs[index], errs[index] = t.spec(timer, stamp)
 	}
 	t.createEach(ctx, specs, errs)
 
@@ -99,7 +99,7 @@ func hasCode(err error, code string) bool {
 	return errors.As(err, &problem) && problem.Code == code
 }
 
-func (t timerTasks) spec(timer timerRow, fingerprint string) (*TaskSpec, error) {
+func (t timerTasks) spec(timer timerRow, stamp string) (*TaskSpec, error) {
 	definition, err := timer.parse()
 	if err != nil {
 		return nil, err
@@ -130,7 +130,7 @@ func (t timerTasks) spec(timer timerRow, fingerprint string) (*TaskSpec, error) 
 		Key:      timer.id,
 		Token:    timer.token,
 		Handler:  definition.Handler,
-		Database: fingerprint,
+		Database: stamp,
 		OwnFlow:  definition.Flow != "",
 	}
 	return &TaskSpec{

@@ -18,8 +18,8 @@ const (
 )
 
 type unsentTask struct {
-	timer       timerRow
-	fingerprint string
+	timer timerRow
+	stamp string
 }
 
 type obsoleteTask struct {
@@ -111,13 +111,13 @@ func (t *timers) sendUnsent(ctx context.Context) {
 }
 
 func (t *timers) sendPage(ctx context.Context, page []unsentTask) {
-	byFingerprint := map[string][]timerRow{}
+	byStamp := map[string][]timerRow{}
 	for _, task := range page {
-		byFingerprint[task.fingerprint] = append(byFingerprint[task.fingerprint], task.timer)
+		byStamp[task.stamp] = append(byStamp[task.stamp], task.timer)
 	}
 
-	for fingerprint, rows := range byFingerprint {
-		if err := cmp.Or(t.tasks.create(ctx, rows, fingerprint)...); err != nil {
+	for stamp, rows := range byStamp {
+		if err := cmp.Or(t.tasks.create(ctx, rows, stamp)...); err != nil {
 			t.config.Logger.Warn("xcron: the task of a timer is left to reconcile", "error", err)
 			// The next ScheduleTx waits for xcron, and so learns of the refusal or the outage.
 			t.setup.acceptedOptions.clear()

@@ -24,10 +24,10 @@ type timers struct {
 	tasks      timerTasks
 	quickTasks timerTasks
 
-	handlers     registry[timerHandler]
-	setup        *timerSetup
-	fingerprints *fingerprints
-	slots        admission.Slots
+	handlers registry[timerHandler]
+	setup    *timerSetup
+	stamps   *stamps
+	slots    admission.Slots
 
 	isStarted atomic.Bool
 	unsent    chan unsentTask
@@ -37,19 +37,20 @@ type timers struct {
 func newTimers(receiver *Receiver, db *database) *timers {
 	config := receiver.config
 	url := config.URL + "/" + timersRoute
+	timersTable := newTimersTable(config.TimersTable)
 
 	return &timers{
-		config:       config,
-		db:           db,
-		table:        newTimersTable(config.TimersTable),
-		work:         receiver.work,
-		upkeep:       receiver.upkeep,
-		tasks:        timerTasks{client: receiver.client.with(5*time.Second, 1), url: url, signWith: config.SignWith},
-		quickTasks:   timerTasks{client: receiver.client.with(config.ScheduleTimeout, 0), url: url, signWith: config.SignWith},
-		setup:        newTimerSetup(config),
-		fingerprints: &fingerprints{db: db, table: config.TimersTable},
-		unsent:       make(chan unsentTask, unsentMax),
-		obsolete:     make(chan obsoleteTask, obsoleteMax),
+		config:     config,
+		db:         db,
+		table:      timersTable,
+		work:       receiver.work,
+		upkeep:     receiver.upkeep,
+		tasks:      timerTasks{client: receiver.client.with(5*time.Second, 1), url: url, signWith: config.SignWith},
+		quickTasks: timerTasks{client: receiver.client.with(config.ScheduleTimeout, 0), url: url, signWith: config.SignWith},
+		setup:      newTimerSetup(config),
+		stamps:     &stamps{db: db, table: timersTable, logger: config.Logger},
+		unsent:     make(chan unsentTask, unsentMax),
+		obsolete:   make(chan obsoleteTask, obsoleteMax),
 	}
 }
 
@@ -60,9 +61,12 @@ func (t *timers) start(ctx context.Context) error {
 	if err := t.db.bookkeep(ctx, t.table.check); err != nil {
 		return err
 	}
-	if _, err := t.fingerprints.record(ctx); err != nil {
+	if err := t.db.bookkeep(ctx, runsTable.check); err != nil {
 		return err
 	}
+	// This spares the first checkouts their wait for a second connection.
+	t.stamps.refresh(ctx)
+
 	if err := t.setup.runFirst(ctx, t.tasks); err != nil {
 		return err
 	}
@@ -85,13 +89,13 @@ func (t *timers) schedule(s session, timer timerRow) error {
 	}
 
 	// The row is locked before its task exists, so that an early callback waits for this transaction to end.
-	stored, err := t.table.lock(s, timer)
+	stored, mayReadStamps, err := t.lockForSchedule(s, timer)
 	if err != nil {
 		return err
 	}
 	isNewKey := stored.token == timer.token
 
-	hasTask, err := t.createTask(s, timer)
+	hasTask, err := t.createTask(s, timer, mayReadStamps)
 	if !hasTask {
 		timer.checkMs = 0
 	}
@@ -107,6 +111,18 @@ func (t *timers) schedule(s session, timer timerRow) error {
 		t.discard(stored)
 	}
 	return err
+}
+
+// lockForSchedule also asks PostgreSQL whether the stamps can be read.
+func (t *timers) lockForSchedule(s session, timer timerRow) (stored timerRow, mayReadStamps bool, err error) {
+	if t.db.dialect != PostgreSQL {
+		stored, err = t.table.lock(s, timer)
+		return stored, true, err
+	}
+
+	statement := t.table.upsertReturning() + ", " + stampsAreReadable
+	err = s.scan(statement, t.table.fields(&timer), append(t.table.fields(&stored), &mayReadStamps)...)
+	return stored, mayReadStamps, t.table.explain(s, err)
 }
 
 func (t *timers) waitsForXcron(timer timerRow) bool {
@@ -131,20 +147,27 @@ func optionsKey(timer timerRow) string {
 }
 
 // createTask reports whether xcron has the task now. It does not wait for xcron if the timer's checkMs is 0.
-func (t *timers) createTask(s session, timer timerRow) (bool, error) {
-	fingerprint, err := t.fingerprints.requireReachable(s)
-	if err != nil {
+func (t *timers) createTask(s session, timer timerRow, mayReadStamps bool) (hasTask bool, err error) {
+	if timer.checkMs == 0 && t.setup.isDown.Load() {
+		return false, nil
+	}
+
+	stamp := ""
+	if mayReadStamps {
+		stamp, err = t.stamps.choose(s, timer.id)
+	}
+	if t.db.dialect.isUnreadable(err) {
+		stamp = ""
+	} else if err != nil {
 		return false, err
 	}
 
 	if timer.checkMs == 0 {
-		if !t.setup.isDown.Load() {
-			offer(t.unsent, unsentTask{timer: timer, fingerprint: fingerprint})
-		}
+		offer(t.unsent, unsentTask{timer: timer, stamp: stamp})
 		return false, nil
 	}
 
-	err = t.quickTasks.create(s.ctx, []timerRow{timer}, fingerprint)[0]
+	err = t.quickTasks.create(s.ctx, []timerRow{timer}, stamp)[0]
 	if isRefused(err) {
 		// The row decides, so the outcome is certain even if an earlier attempt has created the task.
 		var refusal *APIError

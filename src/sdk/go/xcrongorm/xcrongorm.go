@@ -8,32 +8,35 @@ import (
 	"gorm.io/gorm"
 
 	"xcron"
+	"xcron/internal/cutoff"
 )
 
 // New returns a driver whose transactions are [gorm.DB] values from Transaction or Begin.
 // In a timer's handler, use tx.WithContext(ctx).
 func New(db *gorm.DB) xcron.Driver[*gorm.DB] {
-	return driver{db: db}
+	pool, err := db.DB()
+	return driver{db: db, pool: xcron.NewSQLDriver(pool, xcron.Dialect(db.Name())), poolErr: err}
 }
 
 type driver struct {
-	db *gorm.DB
+	db      *gorm.DB
+	pool    xcron.Driver[*sql.Tx]
+	poolErr error
 }
 
 func (d driver) Dialect() xcron.Dialect {
-	return xcron.Dialect(d.db.Name())
+	return d.pool.Dialect()
 }
 
 // Transact uses the driver for database/sql, because GORM's own transactions do not guard against swallowed errors.
 func (d driver) Transact(ctx context.Context, work func(*gorm.DB) error) error {
-	pool, err := d.db.DB()
-	if err != nil {
-		return err
+	if d.poolErr != nil {
+		return d.poolErr
 	}
 
-	return xcron.NewSQLDriver(pool, d.Dialect()).Transact(ctx, func(tx *sql.Tx) error {
+	return d.pool.Transact(ctx, func(tx *sql.Tx) error {
 		// A session with a context has its own Statement, so this does not change the application's value.
-		session := d.db.Session(&gorm.Session{NewDB: true, Context: context.WithoutCancel(ctx)})
+		session := d.db.Session(&gorm.Session{NewDB: true, Context: cutoff.Lifetime(ctx)})
 		session.Statement.ConnPool = tx
 		return work(session)
 	})

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"xcron"
+	"xcron/internal/cutoff"
 )
 
 // New returns a driver whose transactions are [pgx.Tx]. Give the pool at least five connections.
@@ -25,7 +26,19 @@ func (driver) Dialect() xcron.Dialect {
 
 func (d driver) Transact(ctx context.Context, work func(pgx.Tx) error) error {
 	return d.pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
-		return pgx.BeginFunc(context.WithoutCancel(ctx), conn, work)
+		lifetime := cutoff.Lifetime(ctx)
+
+		// Closing the socket also ends a handler's statement that has another context.
+		socket := conn.Conn().PgConn().Conn()
+		unlink := context.AfterFunc(lifetime, func() { socket.Close() })
+		defer func() {
+			if !unlink() {
+				// The pool discards a connection only if pgx knows that it is closed.
+				conn.Conn().Close(lifetime)
+			}
+		}()
+
+		return pgx.BeginFunc(lifetime, conn, work)
 	})
 }
 
