@@ -24,6 +24,14 @@ final class Background {
         return thread;
     }
 
+    /** Returns a daemon thread that inherits no thread-local values, because they may select the caller's shard. */
+    static Thread outside(Runnable work) {
+        Thread thread = new Thread(null, work, "xcron", 0, false);
+        thread.setContextClassLoader(Thread.currentThread().getContextClassLoader());
+        thread.setDaemon(true);
+        return thread;
+    }
+
     /**
      * Repeats the work until the returned executor is shut down. Of consecutive failures, only the first is a warning.
      */

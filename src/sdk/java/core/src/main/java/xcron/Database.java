@@ -11,26 +11,14 @@ public interface Database {
         T run(Connection tx) throws Exception;
     }
 
-    /** Runs the work in a new transaction. Commits if the work returns, and rolls back if it throws. */
+    /**
+     * Runs the work in a new transaction. Commits if the work returns, and rolls back if it throws. Give the beginning
+     * and the end a {@link Deadline}.
+     */
     <T> T transaction(Work<T> work) throws Exception;
 
     /** Returns a database that uses plain JDBC transactions on connections from {@code source}. */
     static Database of(DataSource source) {
-        return new Database() {
-            @Override
-            public <T> T transaction(Work<T> work) throws Exception {
-                try (Connection tx = source.getConnection()) {
-                    tx.setAutoCommit(false);
-                    try {
-                        T result = work.run(tx);
-                        tx.commit();
-                        return result;
-                    } catch (Exception | Error e) {
-                        tx.rollback();
-                        throw e;
-                    }
-                }
-            }
-        };
+        return new JdbcDatabase(source);
     }
 }

@@ -1,14 +1,11 @@
 package xcron;
 
 import java.sql.Connection;
-import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 
 /** The supported databases, and how each handles locks. MariaDB counts as MySQL. */
 enum Dialect {
@@ -38,19 +35,6 @@ enum Dialect {
         }
     }
 
-    /** Runs a query, and returns the values of its first row. NULL becomes an empty string. */
-    static List<String> firstRow(Connection tx, String sql) throws SQLException {
-        try (PreparedStatement statement = tx.prepareStatement(sql); ResultSet result = statement.executeQuery()) {
-            result.next();
-
-            List<String> values = new ArrayList<>();
-            for (int column = 1; column <= result.getMetaData().getColumnCount(); column++) {
-                values.add(Objects.toString(result.getString(column), ""));
-            }
-            return values;
-        }
-    }
-
     /** Whether the transaction has lost a deadlock or a serialization conflict. 1020 is MariaDB's code for one. */
     static boolean isConflict(SQLException e) {
         return "40001".equals(e.getSQLState()) || "40P01".equals(e.getSQLState()) || e.getErrorCode() == 1020;
@@ -59,30 +43,17 @@ enum Dialect {
     boolean isLockTimeout(SQLException e) {
         return switch (this) {
             case POSTGRESQL -> "55P03".equals(e.getSQLState());
-            case MYSQL -> e.getErrorCode() == 1205;
+            case MYSQL -> e.getErrorCode() == 1205 || e.getErrorCode() == 3572;
             case SQLITE -> e.getErrorCode() == 5;
         };
     }
 
-    /** Limits each lock wait of the work to a second. SQLite keeps its busy timeout, because it has only one lock. */
-    <T> T withShortLockWait(Connection tx, Database.Work<T> work) throws Exception {
-        if (this == SQLITE) {
-            return work.run(tx);
-        }
-        if (this == POSTGRESQL) {
-            String before = execute(tx, "SHOW lock_timeout");
-            execute(tx, "SET LOCAL lock_timeout = '1s'");
-            // If the work throws, lock_timeout need not be reset here, because the rollback restores it.
-            T result = work.run(tx);
-            execute(tx, "SET LOCAL lock_timeout = '" + before + "'");
-            return result;
-        }
-        String before = execute(tx, "SELECT @@innodb_lock_wait_timeout");
-        execute(tx, "SET SESSION innodb_lock_wait_timeout = 1");
-        try {
-            return work.run(tx);
-        } finally {
-            execute(tx, "SET SESSION innodb_lock_wait_timeout = " + before);
-        }
+    /** Whether a table is missing or denied, and the transaction can still go on. */
+    boolean isUnreadable(SQLException e) {
+        return switch (this) {
+            case POSTGRESQL -> false;
+            case MYSQL -> List.of(1142, 1143, 1146).contains(e.getErrorCode());
+            case SQLITE -> String.valueOf(e.getMessage()).contains("no such table");
+        };
     }
 }

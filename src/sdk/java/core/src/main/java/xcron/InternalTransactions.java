@@ -14,18 +14,13 @@ record InternalTransactions(Database database) implements Database {
 
     @Override
     public <T> T transaction(Work<T> work) throws Exception {
-        Work<T> next = tx -> {
-            if (Dialect.of(tx) == Dialect.POSTGRESQL) {
-                Dialect.execute(tx, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-            }
-            return work.run(tx);
-        };
+        boolean maySetLevel = true;
         for (int attempt = 1;; attempt++) {
             try {
-                return database.transaction(next);
+                return attempt(work, maySetLevel);
             } catch (SQLException e) {
-                if (next != work && TOO_LATE_TO_SET_LEVEL.equals(e.getSQLState())) {
-                    next = work;
+                if (maySetLevel && TOO_LATE_TO_SET_LEVEL.equals(e.getSQLState())) {
+                    maySetLevel = false;
                 } else if (Dialect.isConflict(e) && attempt < ATTEMPTS_MAX) {
                     Thread.sleep(ThreadLocalRandom.current().nextLong(20L * attempt));
                 } else {
@@ -33,5 +28,22 @@ record InternalTransactions(Database database) implements Database {
                 }
             }
         }
+    }
+
+    /** Like {@link #transaction}, for work whose reads of the table must not go to a replica. */
+    <T> T onPrimary(Table<?> table, Work<T> work) throws Exception {
+        return transaction(tx -> {
+            table.stayOnPrimary(tx);
+            return work.run(tx);
+        });
+    }
+
+    private <T> T attempt(Work<T> work, boolean maySetLevel) throws Exception {
+        return database.transaction(tx -> Deadline.within(Deadline.OWN_STEP, tx, () -> {
+            if (maySetLevel && Dialect.of(tx) == Dialect.POSTGRESQL) {
+                Dialect.execute(tx, "SET LOCAL transaction_isolation = 'read committed'");
+            }
+            return work.run(tx);
+        }));
     }
 }

@@ -36,6 +36,9 @@ public final class Receiver {
      */
     private static final Duration ROLLBACK_MAX = Duration.ofSeconds(1);
 
+    /** Matches the names that a shell takes without quotes. */
+    private static final String SHELL_WORD = "[A-Za-z0-9][A-Za-z0-9._:/-]{0,127}";
+
     /** The HTTP response to send to xcron. The body is JSON. */
     public record Reply(int status, String body) { }
 
@@ -110,6 +113,25 @@ public final class Receiver {
         }
     }
 
+    /**
+     * Responds with 404 to a request for a handler that the application does not have. For an authentic callback, the
+     * response names the command that ends the task's failures, because alerts quote it.
+     */
+    public Reply handleUnknown(String name, Map<String, String> requestHeaders, byte[] body) {
+        Map<String, String> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
+        headers.putAll(requestHeaders);
+        if (body.length > BODY_BYTES_MAX || !verifier.accepts(headers, body, Instant.now())) {
+            return reply(404, "this instance has no handler of that name");
+        }
+
+        String task = headers.getOrDefault("xcron-task-id", "");
+        String namespace = headers.getOrDefault("xcron-namespace", "");
+        String command = "xcron task delete " + (task.matches(SHELL_WORD) ? task : "ID")
+                + (namespace.matches(SHELL_WORD) ? " --namespace " + namespace : "");
+        return reply(404, "this application has no handler \"" + Texts.clip(name, 128) + "\". Deploy it again, or run: "
+                + command);
+    }
+
     /** Refuses new jobs, and waits for running ones. Jobs that outlast the grace period are cancelled and reported. */
     public void close(Duration grace) {
         synchronized (this) {
@@ -154,7 +176,8 @@ public final class Receiver {
             Background.LOG.log(Level.ERROR, "run " + run.id() + " of task " + run.task() + " failed" + where, e);
             // Respond with the message only for the SDK's own exceptions. Other messages may hold secrets, and are in
             // the log.
-            return reply(500, e instanceof XcronException ? e.getMessage() : e.getClass().getSimpleName());
+            boolean isOwn = e instanceof XcronException || e instanceof Deadline.Passed;
+            return reply(500, isOwn ? e.getMessage() : e.getClass().getSimpleName());
         } finally {
             context.leave();
         }

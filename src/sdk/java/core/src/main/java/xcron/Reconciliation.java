@@ -27,7 +27,7 @@ final class Reconciliation {
     private static final int READS_AT_ONCE = 8;
 
     private final long beganMs = System.currentTimeMillis();
-    private final Database database;
+    private final InternalTransactions database;
     private final Table<TimerRow> table;
     private final TimerTasks tasks;
     private final Duration every;
@@ -39,7 +39,7 @@ final class Reconciliation {
     private final Set<String> failedKeys = ConcurrentHashMap.newKeySet();
     private volatile String failure;
 
-    Reconciliation(Database database, Table<TimerRow> table, TimerTasks tasks, Duration every,
+    Reconciliation(InternalTransactions database, Table<TimerRow> table, TimerTasks tasks, Duration every,
             Function<TimerRow, Definition> define) {
         this.database = database;
         this.table = table;
@@ -86,7 +86,7 @@ final class Reconciliation {
         }
 
         List<TimerRow> replaced = replaceTasks(lost);
-        boolean hasProgressed = database.transaction(
+        boolean hasProgressed = database.onPrimary(table,
                 tx -> planNextChecks(tx, checked, replaced) || !table.due(tx, beganMs).equals(page));
         tasks.delete(replaced);
         return hasProgressed;

@@ -47,7 +47,7 @@ public final class SqlStore implements RunStore, AutoCloseable {
 
     private final String holder = Texts.randomId();
     private final Set<String> held = ConcurrentHashMap.newKeySet();
-    private final Database database;
+    private final InternalTransactions database;
     private final Duration lease;
     private final ExecutorService upkeep;
 
@@ -135,9 +135,10 @@ public final class SqlStore implements RunStore, AutoCloseable {
             // PostgreSQL rejects every statement after an error, so markDone fails if the handler swallowed one.
             case POSTGRESQL -> handler.handle(run);
             case MYSQL -> {
-                Entry marker = TABLE.lock(tx, new Entry(Table.markerId(Texts.randomId()), "", 0, in(RETENTION)));
+                Entry marker = new Entry(Table.markerId(Texts.randomId()), "", 0, in(RETENTION));
+                Deadline.within(Deadline.CALLER_STATEMENT, tx, () -> TABLE.lock(tx, marker));
                 handler.handle(run);
-                TABLE.removeMarker(tx, marker.id);
+                Deadline.within(Deadline.CALLER_STATEMENT, tx, () -> TABLE.removeMarker(tx, marker.id));
             }
             case SQLITE -> {
                 // Detect a rollback with a savepoint, because writing a marker row would lock the database for the
@@ -158,10 +159,14 @@ public final class SqlStore implements RunStore, AutoCloseable {
         if (!run.jobState().beginCommit()) {
             throw new CancellationException("run " + run.id() + " was cancelled");
         }
-        if (lock(tx, run.id()).holder.equals(DONE)) {
-            throw new XcronException("run " + run.id() + " is already done", null);
-        }
-        TABLE.update(tx, new Entry(run.id(), DONE, 0, in(RETENTION)));
+
+        Deadline.within(Deadline.CALLER_STATEMENT, tx, () -> {
+            if (lock(tx, run.id()).holder.equals(DONE)) {
+                throw new XcronException("run " + run.id() + " is already done", null);
+            }
+            TABLE.update(tx, new Entry(run.id(), DONE, 0, in(RETENTION)));
+            return null;
+        });
     }
 
     @Override
@@ -204,9 +209,9 @@ public final class SqlStore implements RunStore, AutoCloseable {
     /** Renews this process's leases, and deletes a page of expired rows. Returns whether more may be left to delete. */
     private boolean renewAndPrune() throws Exception {
         if (!held.isEmpty()) {
-            database.transaction(this::renew);
+            database.onPrimary(TABLE, this::renew);
         }
-        return database.transaction(this::prune);
+        return database.onPrimary(TABLE, SqlStore::prune);
     }
 
     private Void renew(Connection tx) throws SQLException {
@@ -218,7 +223,8 @@ public final class SqlStore implements RunStore, AutoCloseable {
         return null;
     }
 
-    private boolean prune(Connection tx) throws SQLException {
+    /** Deletes a page of expired rows, and returns whether more may be left. */
+    static boolean prune(Connection tx) throws SQLException {
         // Prune only rows that expired over an hour ago, because a holder may still renew a lease that has just lapsed.
         long beforeMs = in(Duration.ofHours(-1));
         List<String> due = Table.ids(TABLE.due(tx, beforeMs));

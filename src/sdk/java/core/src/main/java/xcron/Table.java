@@ -11,13 +11,14 @@ import java.util.List;
 import java.util.stream.Stream;
 
 /**
- * The SQL statements of doc/timers.md for one table. The first column is the key, {@code id}. The last, {@code
+ * The SQL statements for one table of the SDK. The first column is the key, {@code id}. The last, {@code
  * check_ms}, is when background work should next look at the row.
  */
 final class Table<R extends Table.Row> {
     static final int PAGE_ROWS = 250;
     /** The advisory lock under which all SDKs create their tables on PostgreSQL. */
     private static final long CREATE_LOCK = 517_097_549_678L;
+    private static final String ALWAYS = "1 = 1";
 
     interface Row {
         String id();
@@ -29,6 +30,8 @@ final class Table<R extends Table.Row> {
     interface Reader<R> {
         R read(ResultSet row) throws SQLException;
     }
+
+    record Locked<R>(R row, boolean meetsCondition) { }
 
     private final String name;
     private final List<String> types;
@@ -45,6 +48,10 @@ final class Table<R extends Table.Row> {
         types = List.of((ownColumns + ", check_ms BIGINT").split(", "));
         names = types.stream().map(type -> type.split(" ")[0]).toList();
         columns = "id, " + String.join(", ", names);
+    }
+
+    String name() {
+        return name;
     }
 
     /** Creates the table. Runs no DDL if it exists, because even {@code CREATE INDEX IF NOT EXISTS} blocks writers. */
@@ -81,14 +88,37 @@ final class Table<R extends Table.Row> {
         return "xcron-running-" + token;
     }
 
-    void removeMarker(Connection tx, String id) throws SQLException {
+    Void removeMarker(Connection tx, String id) throws SQLException {
         try (PreparedStatement statement = tx.prepareStatement("DELETE FROM " + name + " WHERE id = ?")) {
             statement.setString(1, id);
             if (statement.executeUpdate() == 0) {
                 throw new XcronException(RollbackGuard.MESSAGE, null);
             }
+            return null;
         } catch (SQLException e) {
+            // The class 08 is a lost connection, which is not the handler's fault.
+            if (String.valueOf(e.getSQLState()).startsWith("08")) {
+                throw e;
+            }
             throw new XcronException(RollbackGuard.MESSAGE, e);
+        }
+    }
+
+    static void requireTransaction(Connection tx) throws SQLException {
+        if (tx.getAutoCommit()) {
+            throw new XcronException("the connection has no transaction, so this would not commit with your writes: "
+                    + "use @Transactional, or turn auto-commit off", null);
+        }
+    }
+
+    /**
+     * Keeps a MySQL transaction on the primary. JDBC only turns auto-commit off, so a proxy may send reads to a replica
+     * until the first write, even those with NOWAIT or SKIP LOCKED. This write locks nothing. START TRANSACTION would
+     * commit an outer transaction, such as that of a test.
+     */
+    void stayOnPrimary(Connection tx) throws SQLException {
+        if (Dialect.of(tx) == Dialect.MYSQL) {
+            run(tx, "DELETE FROM " + name + " WHERE id IS NULL", List.of());
         }
     }
 
@@ -97,19 +127,30 @@ final class Table<R extends Table.Row> {
      * transaction that is writing this id.
      */
     R lock(Connection tx, R row) throws SQLException {
-        if (tx.getAutoCommit()) {
-            throw new XcronException("the connection has no transaction, so this would not commit with your writes: "
-                    + "use @Transactional, or turn auto-commit off", null);
-        }
+        return lock(tx, row, ALWAYS).row;
+    }
+
+    /** Like {@link #lock(Connection, Row)}, and in PostgreSQL tests a condition in the same statement. */
+    Locked<R> lock(Connection tx, R row, String postgresqlCondition) throws SQLException {
+        requireTransaction(tx);
         List<Object> values = Stream.concat(Stream.of(row.id()), row.values().stream()).toList();
         String insert = "INSERT INTO " + name + " (" + columns + ") VALUES (" + markers(values) + ")";
+
         if (Dialect.of(tx) != Dialect.MYSQL) {
             String upsert = insert + " ON CONFLICT (id) DO UPDATE SET check_ms = " + name + ".check_ms";
-            return run(tx, upsert + " RETURNING " + columns, values).get(0);
+            String condition = Dialect.of(tx) == Dialect.POSTGRESQL ? postgresqlCondition : ALWAYS;
+            Reader<Locked<R>> both = result -> new Locked<>(reader.read(result), result.getBoolean(values.size() + 1));
+            return run(tx, upsert + " RETURNING " + columns + ", " + condition, values, both).get(0);
         }
+
         run(tx, insert + " ON DUPLICATE KEY UPDATE check_ms = check_ms", values);
         // FOR UPDATE reads the latest row. A plain SELECT would read the transaction's snapshot, which may be outdated.
-        return read(tx, List.of(row.id()), " FOR UPDATE").get(0);
+        return new Locked<>(read(tx, List.of(row.id()), " FOR UPDATE").get(0), true);
+    }
+
+    /** Fails in MySQL if another transaction has locked the row, or has inserted it and not yet committed. */
+    List<R> lockAtOnce(Connection tx, String id) throws SQLException {
+        return select(tx, "id = ? FOR UPDATE NOWAIT", List.of(id));
     }
 
     List<R> read(Connection tx, List<String> ids, String suffix) throws SQLException {
@@ -191,12 +232,16 @@ final class Table<R extends Table.Row> {
     }
 
     private List<R> run(Connection tx, String sql, List<?> values) throws SQLException {
+        return run(tx, sql, values, reader);
+    }
+
+    private <T> List<T> run(Connection tx, String sql, List<?> values, Reader<T> rowReader) throws SQLException {
         try (PreparedStatement statement = tx.prepareStatement(sql)) {
             bind(statement, values);
-            List<R> rows = new ArrayList<>();
+            List<T> rows = new ArrayList<>();
             try (ResultSet result = statement.execute() ? statement.getResultSet() : null) {
                 while (result != null && result.next()) {
-                    rows.add(reader.read(result));
+                    rows.add(rowReader.read(result));
                 }
             }
             return rows;

@@ -57,7 +57,7 @@ final class TimerSetup {
         return flow == null ? fallback : flow.path("concurrency").asInt(fallback);
     }
 
-    boolean hasReadFlow() {
+    private boolean hasReadFlow() {
         return flow != null;
     }
 

@@ -20,9 +20,13 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
 
     private static final Pattern PLAIN_HANDLER_NAME = Pattern.compile("[A-Za-z0-9._-]{1,40}");
 
-    /** Builds the task of a timer whose row is in the database with this fingerprint. */
-    Definition define(TimerRow timer, String fingerprint, boolean hasHandlerFlows) {
-        Definition task = timer.task().to(url.get(), signWith).with("/callback/body/database", fingerprint);
+    /** Builds the task of a timer whose row is in the database with this stamp, which may be empty. */
+    Definition define(TimerRow timer, String stamp, boolean hasHandlerFlows) {
+        Definition task = timer.task().to(url.get(), signWith);
+        if (!stamp.isEmpty()) {
+            task = task.with("/callback/body/database", stamp);
+        }
+
         String handler = timer.parsed().path("handler").asText();
         if (hasHandlerFlows) {
             task = task.with("/callback/body/handler", handler);

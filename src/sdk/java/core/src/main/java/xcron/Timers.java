@@ -48,10 +48,9 @@ public final class Timers implements Handler, AutoCloseable {
     private final ObsoleteTasks obsolete = new ObsoleteTasks();
     private final Admission admission = new Admission(this::processLimit, Admission.WAIT);
     private final Database database;
-    private final Database internalTransactions;
+    private final InternalTransactions internalTransactions;
     private final Table<TimerRow> table;
-    private final Fingerprints fingerprints;
-    private final DatabaseCheck databaseCheck;
+    private final Stamps stamps;
     private final TimerCallback callback;
     private final TimerSetup setup;
     private final TaskQueue queue;
@@ -84,9 +83,9 @@ public final class Timers implements Handler, AutoCloseable {
         this.quick = quick;
         every = options.reconcileEvery;
 
-        fingerprints = new Fingerprints(options.table);
-        databaseCheck = new DatabaseCheck(database, fingerprints, () -> tasks.url().get(), options.timeout);
-        callback = new TimerCallback(table, fingerprints, this::find);
+        LockProbe locks = new LockProbe(internalTransactions, table);
+        stamps = new Stamps(internalTransactions, locks, () -> tasks.url().get(), options.timeout);
+        callback = new TimerCallback(database, table, locks, handlers);
         setup = new TimerSetup(every);
         queue = new TaskQueue(tasks, setup);
         upkeep = tasks == null ? null
@@ -141,7 +140,7 @@ public final class Timers implements Handler, AutoCloseable {
     public void createTable() throws Exception {
         if (!database.transaction(this::storesNothing)) {
             internalTransactions.transaction(table::create);
-            fingerprints.createTable(internalTransactions);
+            stamps.createTable();
         }
     }
 
@@ -157,7 +156,8 @@ public final class Timers implements Handler, AutoCloseable {
 
     /**
      * Sets or replaces the timer for the key. Takes effect only if {@code tx} commits, and works even while xcron is
-     * down. Throws if {@code tx} is in another database than the one that these timers' callbacks reach.
+     * down. In PostgreSQL, it throws if these timers' callbacks would certainly reach another database than {@code tx}.
+     * Like those of {@link #cancel}, each of its statements fails after a minute at most.
      */
     public void schedule(Connection tx, String key, String handler, Definition when) throws SQLException {
         TimerRow unsent = TimerRow.of(key, handler, when);
@@ -169,20 +169,26 @@ public final class Timers implements Handler, AutoCloseable {
             find(handler).check(new Timer(key, unsent.parsed().path("body")));
         }
 
+        Deadline.within(Deadline.CALLER_STATEMENT, tx, () -> store(tx, unsent));
+    }
+
+    private Void store(Connection tx, TimerRow unsent) throws SQLException {
         Delivery delivery = chooseDelivery(tx, unsent);
         TimerRow timer = delivery == Delivery.AWAITED ? unsent.armed(0, every) : unsent;
         // Lock the row before creating the task, so that an early callback waits for this transaction to end.
-        TimerRow stored = table.lock(tx, timer);
+        Table.Locked<TimerRow> locked = table.lock(tx, timer, StampRows.ARE_READABLE);
+        TimerRow stored = locked.row();
         boolean isNew = stored.token().equals(timer.token());
 
         try {
-            if (tasks != null && !deliver(timer, databaseCheck.verify(tx), delivery)) {
-                timer = unsent;
+            if (delivery != Delivery.LEFT_TO_RECONCILE) {
+                String stamp = locked.meetsCondition() ? stamps.choose(tx, timer.id()) : "";
+                timer = deliver(timer, stamp, delivery) ? timer : unsent;
             }
         } catch (RuntimeException e) {
             // Remove the new row, because the caller may catch this error and still commit.
             if (isNew) {
-                table.delete(tx, key);
+                table.delete(tx, timer.id());
             }
             throw e;
         }
@@ -193,6 +199,7 @@ public final class Timers implements Handler, AutoCloseable {
         if (!isNew) {
             obsolete.add(stored);
         }
+        return null;
     }
 
     /**
@@ -203,10 +210,13 @@ public final class Timers implements Handler, AutoCloseable {
         if (storesNothing(tx)) {
             return false;
         }
-        TimerRow stored = table.lock(tx, TimerRow.blank(key));
-        table.delete(tx, key);
-        obsolete.add(stored);
-        return !stored.token().isEmpty();
+
+        return Deadline.within(Deadline.CALLER_STATEMENT, tx, () -> {
+            TimerRow stored = table.lock(tx, TimerRow.blank(key));
+            table.delete(tx, key);
+            obsolete.add(stored);
+            return !stored.token().isEmpty();
+        });
     }
 
     @Override
@@ -242,14 +252,14 @@ public final class Timers implements Handler, AutoCloseable {
             throw response.busy();
         }
 
-        try {
-            if (!database.transaction(tx -> callback.run(tx, call))) {
+        Runnable freeSlot = needsSlot ? () -> admission.release(handler) : () -> { };
+        Watchdog watchdog = new Watchdog(Watchdog.Limits.DEFAULT, freeSlot);
+        try (watchdog) {
+            if (!callback.run(call, watchdog)) {
                 response.markNoRow();
             }
-        } finally {
-            if (needsSlot) {
-                admission.release(handler);
-            }
+        } catch (Exception e) {
+            throw watchdog.explain(e);
         }
     }
 
@@ -267,11 +277,11 @@ public final class Timers implements Handler, AutoCloseable {
             return;
         }
 
-        String fingerprint = fingerprints.recordCurrent(internalTransactions);
+        String stamp = stamps.refresh();
         setup.runFromRequest(tasks);
         setup.requireFlow(tasks);
 
-        Function<TimerRow, Definition> define = timer -> tasks.define(timer, fingerprint, setup.hasHandlerFlows());
+        Function<TimerRow, Definition> define = timer -> tasks.define(timer, stamp, setup.hasHandlerFlows());
         new Reconciliation(internalTransactions, table, tasks, every, define).run();
     }
 
@@ -309,12 +319,8 @@ public final class Timers implements Handler, AutoCloseable {
     }
 
     /** Sends the timer's task on its way. Returns whether xcron has confirmed it. */
-    private boolean deliver(TimerRow timer, String fingerprint, Delivery delivery) {
-        if (delivery == Delivery.LEFT_TO_RECONCILE) {
-            return false;
-        }
-
-        Definition task = tasks.define(timer, fingerprint, setup.hasHandlerFlows());
+    private boolean deliver(TimerRow timer, String stamp, Delivery delivery) {
+        Definition task = tasks.define(timer, stamp, setup.hasHandlerFlows());
         if (delivery == Delivery.QUEUED) {
             queue.add(task);
             return false;
@@ -338,10 +344,6 @@ public final class Timers implements Handler, AutoCloseable {
 
     private Void maintain() throws Exception {
         setup.runFromLoop(tasks);
-        if (setup.hasReadFlow() && !setup.isOnTestClock()) {
-            databaseCheck.warmUp();
-        }
-
         obsolete.deleteCommitted(internalTransactions, table, tasks);
         return null;
     }

@@ -1,7 +1,6 @@
 package sharded;
 
 import static org.assertj.core.api.Assertions.assertThat;
-import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import com.zaxxer.hikari.HikariDataSource;
 import java.nio.file.Path;
@@ -105,14 +104,14 @@ class RoutingTest {
     }
 
     @Test
-    void anOrderInAnUnlistedShardIsRefusedEvenIfThreadsInheritTheKey() {
-        ThreadLocal<String> region = new InheritableThreadLocal<>();
-        Orders orders = start(routedBy(region::get));
+    void theCallbackOfAnUnlistedShardFails() throws Exception {
+        Orders orders = start(routedBy(Regions.CURRENT::get));
+        orders.timers().unwrap().reconcile();
 
-        region.set("us");
+        Regions.CURRENT.set("us");
+        orders.place(1);
 
-        assertThatThrownBy(() -> orders.place(1)).hasMessageContainingAll("another database", "XcronShards");
-        assertThat(states(us)).isEmpty();
+        assertThat(node.advance(Duration.ofHours(1))).extracting(TestNode.Attempt::status).containsOnly(500);
     }
 
     @Test

@@ -46,6 +46,16 @@ final class Handlers {
         HandlerMethod.forEach(beans, XcronTimer.class, this::addTimer);
     }
 
+    /**
+     * Serves the timers' routes after the last {@code @XcronTimer} was removed. The bean still puts the task of
+     * reconcile, so deleting that task would not end its failures.
+     */
+    void addTimersWithoutHandlers() {
+        if (beans.containsSingleton("xcronTimers")) {
+            beans.getBean(XcronTimers.class).byRoute().forEach(routes::putIfAbsent);
+        }
+    }
+
     private void add(String route, Handler handler) {
         if (!route.matches("[\\w.:-]{1,64}") || route.equals(TIMERS) || routes.putIfAbsent(route, handler) != null) {
             throw new IllegalStateException("\"" + route + "\" is taken, or is not 1 to 64 letters, digits and ._:-");

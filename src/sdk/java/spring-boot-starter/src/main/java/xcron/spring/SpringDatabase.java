@@ -2,18 +2,70 @@ package xcron.spring;
 
 import java.sql.Connection;
 import javax.sql.DataSource;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DataSourceUtils;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import xcron.Database;
+import xcron.Deadline;
 
 /** Transactions of Spring's own manager, which JdbcTemplate, JPA and {@code @Transactional} methods join. */
 record SpringDatabase(DataSource source, PlatformTransactionManager manager) implements Database {
     @Override
     public <T> T transaction(Work<T> work) throws Exception {
-        return transaction(TransactionDefinition.withDefaults(), work);
+        TransactionDefinition definition = TransactionDefinition.withDefaults();
+        if (isInTransaction()) {
+            return transaction(definition, work);
+        }
+        if (!takesBoundConnection()) {
+            return transaction(definition, tx -> withDeadlineForEnd(tx, work));
+        }
+
+        // In MySQL, the manager's first and last steps go to the server too: turning auto-commit off and on.
+        try (Connection connection = source.getConnection(); Deadline deadline = Deadline.start(connection)) {
+            TransactionSynchronizationManager.bindResource(source, new ConnectionHolder(connection));
+            try {
+                return transaction(definition, tx -> deadline.liftedFor(work));
+            } finally {
+                TransactionSynchronizationManager.unbindResource(source);
+            }
+        }
+    }
+
+    private boolean isInTransaction() {
+        return TransactionSynchronizationManager.isActualTransactionActive()
+                || TransactionSynchronizationManager.hasResource(source);
+    }
+
+    /**
+     * Whether the manager can be given a connection. That of JPA refuses one. A subclass or a lazy data source may
+     * choose its database only when the transaction begins.
+     */
+    private boolean takesBoundConnection() {
+        boolean isPlain = manager.getClass() == JdbcTransactionManager.class
+                || manager.getClass() == DataSourceTransactionManager.class;
+        return isPlain && ((DataSourceTransactionManager) manager).getDataSource() == source
+                && !(source instanceof DelegatingDataSource);
+    }
+
+    private static <T> T withDeadlineForEnd(Connection tx, Work<T> work) throws Exception {
+        try {
+            return work.run(tx);
+        } finally {
+            Deadline deadline = Deadline.start(tx);
+            TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+                @Override
+                public void afterCompletion(int status) {
+                    deadline.close();
+                }
+            });
+        }
     }
 
     /**
@@ -26,7 +78,12 @@ record SpringDatabase(DataSource source, PlatformTransactionManager manager) imp
         try {
             result = join(work);
         } catch (Exception | Error e) {
-            manager.rollback(status);
+            try {
+                manager.rollback(status);
+            } catch (RuntimeException failedRollback) {
+                // On a closed connection the rollback fails too, which must not hide the cause.
+                e.addSuppressed(failedRollback);
+            }
             throw e;
         }
         manager.commit(status);

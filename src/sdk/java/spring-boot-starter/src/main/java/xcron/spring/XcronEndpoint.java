@@ -41,25 +41,31 @@ final class XcronEndpoint
     @Override
     public void afterSingletonsInstantiated() {
         handlers = new Handlers(beans, environment, properties);
-        if (handlers.routes.isEmpty()) {
+        // After its last handler was removed, an application with a secret still tells the tasks how to end.
+        if (handlers.routes.isEmpty() && !properties.secret().matches("\\s*(whsec_[A-Za-z0-9+/]{4,}={0,2}[\\s,]*)+")) {
             return;
         }
+
         XcronProperties.require(properties.secret().strip().startsWith("whsec_"),
                 "xcron.secret to the output of `xcron secret " + properties.signWith() + "`");
+        handlers.addTimersWithoutHandlers();
         boolean needsStore = !handlers.routes.values().stream().allMatch(Handler::deduplicates);
         RunStore store = needsStore ? beans.getBean(RunStore.class) : new MemoryStore();
         receiver = new Receiver(properties.secret(), beans.getBean(Xcron.class), store, properties.batchConcurrency());
     }
 
     void serve(HttpServletRequest request, HttpServletResponse response) throws IOException {
-        Handler handler = handlers.routes.get(request.getRequestURI().replaceAll(".*/", ""));
+        String name = request.getRequestURI().replaceAll(".*/", "");
+        Handler handler = handlers.routes.get(name);
         Receiver.Reply reply = new Receiver.Reply(404, "{\"detail\":\"this instance has no handler of that name\"}");
-        if (handler != null) {
+        if (receiver != null) {
             Map<String, String> headers = new HashMap<>();
-            Collections.list(request.getHeaderNames()).forEach(name -> headers.put(name, request.getHeader(name)));
+            Collections.list(request.getHeaderNames()).forEach(key -> headers.put(key, request.getHeader(key)));
             byte[] body = request.getInputStream().readNBytes(Receiver.BODY_BYTES_MAX + 1);
-            reply = receiver.handle(handler, headers, body, response::setHeader);
+            reply = handler == null ? receiver.handleUnknown(name, headers, body)
+                    : receiver.handle(handler, headers, body, response::setHeader);
         }
+
         response.setStatus(reply.status());
         response.setContentType("application/json");
         response.getOutputStream().write(reply.body().getBytes(StandardCharsets.UTF_8));

@@ -63,7 +63,7 @@ public final class XcronShards<K> {
         return routes;
     }
 
-    /** The route of the current shard. An unlisted key gets the first, whose timers refuse any other database. */
+    /** The route of the current shard. An unlisted key gets the first, whose stamps reveal another database. */
     String currentRoute() {
         K key = current.get();
         int index = key == null ? -1 : keys.indexOf(key);

@@ -22,7 +22,8 @@ public class XcronTimers implements AutoCloseable {
 
     /**
      * Sets or replaces the timer for the key. {@code handler} names an {@link XcronTimer}. Works even while xcron is
-     * down. Behind a routing data source, it throws for a database that {@link XcronShards} does not list.
+     * down. Behind a routing data source, list each database in {@link XcronShards}. The timers of any other database
+     * cannot run: either this method throws, or their callbacks fail.
      */
     public void schedule(String key, String handler, Definition when) {
         join(tx -> {

@@ -12,6 +12,12 @@
  * so its writes commit exactly once. Any exception rolls the transaction back. The run also fails if the handler
  * swallows a database error that has ended the transaction, such as a deadlock.
  *
+ * <h2>Failovers</h2>
+ * The SDK's own statements wait ten seconds for a silent database, and those in your transactions a minute. Two kinds
+ * of call are beyond its reach: in MySQL with JPA, the beginning of a transaction and the return to auto-commit; and
+ * with MariaDB's driver, a handler's own statement. Their slots are freed, but their connections stay taken until TCP
+ * gives up. Set the driver's {@code socketTimeout} to end them sooner.
+ *
  * <h2>Logs</h2>
  * If the application has SLF4J, each handler's thread has {@code xcron_task} and {@code xcron_run} in its MDC. To find
  * your log lines by run, set <code>logging.pattern.correlation=[%X{xcron_task} %X{xcron_run}]</code>.
