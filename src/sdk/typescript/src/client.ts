@@ -5,7 +5,12 @@ import { sharingMode } from "./sharing.js";
 import { Runs, Tasks } from "./tasks.js";
 import { env, isEdgeRuntime } from "./util.js";
 
-/** A client for the `/v1` API. It holds no connection of its own, so there is nothing to close. */
+/**
+ * A client for the `/v1` API. It holds no connection of its own, so there is nothing to close.
+ *
+ * It retries and fails over by itself, among the endpoints that you list. It sends the writes to one task in the order
+ * of your calls, even if you do not await them. That excludes calls through `request`, and by default edge runtimes.
+ */
 export class Xcron {
   readonly tasks: Tasks;
   readonly runs: Runs;
@@ -33,7 +38,7 @@ export class Xcron {
     this.alerts = new PatchableCollection(sender, "alerts");
   }
 
-  /** Calls any route. It adds the client's namespace if the route takes one. */
+  /** Calls any route. It adds the client's namespace if the route takes one. To have a write retried, set `safety`. */
   request<T = unknown>(method: Method, path: string, options?: RequestOptions): Promise<T> {
     return this.#sender.send(method, path, options);
   }

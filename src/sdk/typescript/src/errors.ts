@@ -77,6 +77,25 @@ export class DatabaseSetupError extends XcronError {
   override name = "DatabaseSetupError";
 }
 
+/** The database has not responded in time, and the connection was discarded where the adapter can do that. */
+export class DeadlineError extends XcronError {
+  constructor(limitMs: number) {
+    super(`the database did not respond within ${limitMs / 1_000} s`);
+  }
+}
+
+/** The symbol is global because a bundler may load the SDK twice. */
+const HAS_REMEDY = Symbol.for("xcron.hasRemedy");
+
+/** Marks an error whose message ends in a command for a person. The receiver responds with all of it, and nothing else. */
+export function withRemedy(error: Error): Error {
+  return Object.defineProperty(error, HAS_REMEDY, { value: true });
+}
+
+export function hasRemedy(error: unknown): boolean {
+  return isRecord(error) && HAS_REMEDY in error;
+}
+
 /** A lock blocks a callback for now. The receiver responds 409 and logs nothing, because xcron will retry. */
 export class BusyError extends XcronError {
   /** The receiver checks this name rather than the class, because a bundler may load the SDK twice. */

@@ -1,6 +1,6 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { BODY_BYTES_MAX, type Endpoint, TOO_LARGE } from "./receiver.js";
-import { readBody } from "./util.js";
+import { concat } from "./util.js";
 
 /** `express.raw()` leaves the bytes in `body`; NestJS and Firebase keep them in `rawBody`. */
 type Incoming = IncomingMessage & { body?: unknown; rawBody?: unknown };
@@ -24,8 +24,6 @@ async function serve(endpoint: Endpoint, request: Incoming, response: ServerResp
   }
   const body = await bytesOf(request);
   const reply = body ? await endpoint(headers, body) : TOO_LARGE;
-  // Discard the rest of an oversized body. Destroying the request would also lose the 413 response.
-  if (!body) request.resume();
 
   response.writeHead(reply.status, { ...reply.headers, "content-type": "application/json" }).end(reply.body);
 }
@@ -37,5 +35,30 @@ async function bytesOf(request: Incoming): Promise<Uint8Array | undefined> {
     const remedy = "mount this route before express.json(), or in NestJS set `rawBody: true`";
     throw new Error(`a parser has consumed the bytes that xcron signed: ${remedy}`);
   }
-  return readBody(request.iterator({ destroyOnReturn: false }), BODY_BYTES_MAX);
+  return readRequest(request);
+}
+
+/** Returns `undefined` as soon as the body is too large. Events cost much less than the stream's iterator. */
+function readRequest(request: Incoming): Promise<Uint8Array | undefined> {
+  return new Promise((resolve, reject) => {
+    const parts: Uint8Array[] = [];
+    let size = 0;
+
+    const onAbort = (): void => reject(new Error("the request was aborted"));
+    if (request.readableEnded) resolve(new Uint8Array());
+    else if (request.destroyed) onAbort();
+
+    // The rest of an oversized body is read and dropped. Destroying the request would also lose the 413 response.
+    request.on("data", (chunk: Uint8Array) => {
+      size += chunk.length;
+      if (size <= BODY_BYTES_MAX) parts.push(chunk);
+      else resolve(undefined);
+    });
+    request.on("end", () => resolve(concat(parts)));
+    request.on("error", reject);
+    request.on("close", () => {
+      if (!request.readableEnded) onAbort();
+    });
+    request.resume();
+  });
 }

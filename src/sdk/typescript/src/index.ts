@@ -24,7 +24,7 @@ export type { Endpoint, Handler, HandlerOptions, ReceiverOptions, Reply } from "
 export type { Alerts, Calendars, Channels, Flows } from "./resources.js";
 export type { Run } from "./run.js";
 export type { CallOptions, ClientOptions, Method, RequestOptions } from "./sender.js";
-export type { Database, Dialect } from "./sql.js";
+export type { Database, Dialect, OwnTransaction } from "./sql.js";
 export type { SqlStoreOptions } from "./sql-store.js";
 export type { Claim, RunStore } from "./store.js";
 export type { ConditionalOptions, DeleteOptions, DryRun, EditOptions, PutOptions, Runs, Tasks } from "./tasks.js";

@@ -17,8 +17,11 @@ type ReportResponse = Schemas["ReportResponse"];
 
 export interface Job<Body = unknown> extends Run<Body> {
   /**
-   * Aborts when the run is cancelled or has timed out, or the receiver closes. If the handler has accessed this signal,
-   * an abort fails the job even if the handler returns normally.
+   * Aborts when a heartbeat learns of a cancellation or timeout, or the receiver closes. Heartbeats go on until the
+   * handler ends. If it returns normally after an abort, the job is reported as:
+   * - succeeded, if the handler never used this signal;
+   * - failed, if it saw that `aborted` was true;
+   * - failed and `in_doubt`, if it only passed the signal to other code, which may have stopped early.
    */
   readonly signal: AbortSignal;
   /**

@@ -4,7 +4,7 @@ import type { Run } from "./run.js";
 
 /**
  * Added to every `Run` and `Job` that a handler receives. It is a separate type, so that a `Run` or `Job` that a test
- * constructs needs no `log`.
+ * constructs needs no `log`. Give the parameter of a separate handler function the type `Job & RunLog` or `Run & RunLog`.
  */
 export interface RunLog {
   /**

@@ -1,8 +1,9 @@
 // Adapters that run timers and the SQL store in an ORM's own transactions, so that a handler can use its models.
 // The types describe only the methods that are called, so the SDK depends on none of these packages.
+import { closeConnection } from "./deadlines.js";
 import { XcronError } from "./errors.js";
-import type { Database, Value } from "./sql.js";
-import { AutocommitGuard } from "./sql-guards.js";
+import type { Database, OwnTransaction, Value } from "./sql.js";
+import { Autocommit, AutocommitGuard } from "./sql-guards.js";
 import { endsWithin, sleep } from "./util.js";
 
 /**
@@ -12,6 +13,19 @@ import { endsWithin, sleep } from "./util.js";
 type ServerDialect = "postgresql" | "mysql";
 type Work<Tx> = (tx: Tx) => Promise<unknown>;
 type Guard<Tx> = NonNullable<Database<Tx>["guard"]>;
+
+/** The parts of Knex and of its transactions through which a connection can be reached. */
+interface KnexExtras {
+  isTransaction?: boolean;
+  client?: { acquireConnection(): Promise<unknown>; releaseConnection(connection: unknown): unknown };
+}
+
+interface QueryRunner<Tx> {
+  manager: { transaction(work: Work<Tx>): Promise<unknown> };
+  isTransactionActive: boolean;
+  connect(): Promise<unknown>;
+  release(): unknown;
+}
 
 /** The longest delay that `setTimeout` supports. */
 const NO_TIMEOUT_MS = 2 ** 31 - 1;
@@ -90,11 +104,26 @@ export function fromKnex<Tx extends { raw(statement: string, values: Value[]): P
   knex: { transaction(work: Work<Tx>): Promise<unknown> },
   dialect: ServerDialect,
 ): Database<Tx> {
-  return adapter(
+  async function transaction(work: Work<Tx>, own?: OwnTransaction): Promise<unknown> {
+    const { client } = knex as KnexExtras;
+    if (!own || !client || isOuterTransaction(knex)) return knex.transaction(work);
+
+    const connection = await client.acquireConnection();
+    const configurable = knex as { transaction(work: Work<Tx>, config: object): Promise<unknown> };
+    const release = (): unknown => client.releaseConnection(connection);
+    return holding(connection, own, release, () => configurable.transaction(work, { connection }));
+  }
+
+  function discard(tx: Tx): void {
+    const { isTransaction, client } = tx as KnexExtras;
+    if (isTransaction) client?.acquireConnection().then(closeConnection, () => undefined);
+  }
+
+  const database = adapter<Tx>(
     knex,
     dialect,
     async (tx, statement, values) => rowsOf(await tx.raw(statement.replaceAll(/\$\d+/g, "?"), values), dialect),
-    (work) => knex.transaction(work),
+    transaction,
     (tx, handler) => {
       const guard = new AutocommitGuard((statement) => tx.raw(statement, []));
       endGuardFirst(tx, "commit", guard);
@@ -102,6 +131,13 @@ export function fromKnex<Tx extends { raw(statement: string, values: Value[]): P
       return guard.around(() => handler(tx));
     },
   );
+
+  return {
+    ...database,
+    discard,
+    hasPool: () => !isOuterTransaction(knex),
+    isTransaction: (tx) => (tx as KnexExtras).isTransaction || undefined,
+  };
 }
 
 /** Knex returns the connection to its pool as soon as a handler commits or rolls back, although a handler must not. */
@@ -120,12 +156,49 @@ export function fromTypeOrm<Tx extends { query(statement: string, values: Value[
   source: { manager: Tx; transaction(work: Work<Tx>): Promise<unknown> },
   dialect: ServerDialect,
 ): Database<Tx> {
-  return adapter(
-    source.manager,
-    dialect,
-    (tx, statement, values) => tx.query(statement, values),
-    (work) => source.transaction(work),
-  );
+  const runnerOf = (tx: Tx): QueryRunner<Tx> | undefined => (tx as { queryRunner?: QueryRunner<Tx> }).queryRunner;
+
+  async function transaction(work: Work<Tx>, own?: OwnTransaction): Promise<unknown> {
+    // An application may have replaced `transaction`, for example to select a tenant.
+    const isPlain = own && !Object.hasOwn(source, "transaction") && !isOuterTransaction(source.manager);
+    const runner = isPlain ? (source as { createQueryRunner?(): QueryRunner<Tx> }).createQueryRunner?.() : undefined;
+    if (!own || !runner) return source.transaction(work);
+
+    const connection = await runner.connect();
+    return holding(connection, own, () => runner.release(), () => runner.manager.transaction(work));
+  }
+
+  return {
+    ...adapter<Tx>(source.manager, dialect, (tx, statement, values) => tx.query(statement, values), transaction),
+    discard: (tx) => void runnerOf(tx)?.connect().then(closeConnection, () => undefined),
+    hasPool: () => !isOuterTransaction(source.manager),
+    isTransaction: (tx) => runnerOf(tx)?.isTransactionActive || undefined,
+  };
+}
+
+/** Runs an ORM's transaction on a connection that was taken beforehand, so that it can be discarded at any step. */
+async function holding(
+  connection: unknown,
+  own: OwnTransaction,
+  release: () => unknown,
+  transaction: () => Promise<unknown>,
+): Promise<unknown> {
+  let released: Promise<unknown> | undefined;
+  const releaseOnce = (): Promise<unknown> => (released ??= Promise.allSettled([release()]));
+
+  // The ORM's transaction may never end, because `mysql2` does not fail the statements of a destroyed connection.
+  own.onConnect(() => {
+    if (released) return;
+    closeConnection(connection);
+    // Knex notices the closed socket only in the next turn of the event loop.
+    void sleep(0).then(releaseOnce);
+  });
+
+  try {
+    return await transaction();
+  } finally {
+    await releaseOnce();
+  }
 }
 
 /** Adapts postgres.js (the package `postgres`), for timers and the SQL store. */
@@ -145,7 +218,7 @@ function adapter<Tx>(
   client: unknown,
   dialect: ServerDialect,
   query: Database<Tx>["query"],
-  transaction: (work: Work<Tx>) => Promise<unknown>,
+  transaction: (work: Work<Tx>, own?: OwnTransaction) => Promise<unknown>,
   mysqlGuard?: Guard<Tx>,
 ): Database<Tx> {
   if (!["postgresql", "mysql"].includes(dialect)) {
@@ -154,8 +227,11 @@ function adapter<Tx>(
 
   const defaultGuard: Guard<Tx> = (tx, handler) =>
     new AutocommitGuard((statement) => query(tx, statement, [])).around(() => handler(tx));
-  const guard: Guard<Tx> = (tx, handler) =>
-    isOuterTransaction(client) ? handler(tx) : (mysqlGuard ?? defaultGuard)(tx, handler);
+  const autocommit = new Autocommit();
+  const guard: Guard<Tx> = async (tx, handler) => {
+    const needsGuard = !isOuterTransaction(client) && (await autocommit.isOn((statement) => query(tx, statement, [])));
+    return needsGuard ? (mysqlGuard ?? defaultGuard)(tx, handler) : handler(tx);
+  };
 
   return {
     dialect,

@@ -1,7 +1,7 @@
 // Verifies and deduplicates callbacks, and passes their runs to handlers. Independent of any web framework.
 import { runBatch } from "./batch.js";
 import { summary } from "./diagnosis.js";
-import { describe, throwIfErrorResponse } from "./errors.js";
+import { describe, hasRemedy, throwIfErrorResponse } from "./errors.js";
 import { type Job, type JobHandler, parseReportSettings, Reporter, RunningJob, type ReportSettings } from "./job.js";
 import { createLog, type OnLog, type RunLog, withLog } from "./log.js";
 import { isUnprovenTest, parseBatch, parseRun, type Run } from "./run.js";
@@ -13,7 +13,7 @@ import { atLeast, env, isRecord, sleep } from "./util.js";
 interface Settings {
   /** How far a callback's timestamp may be from this clock. Default: 5 minutes. */
   toleranceMs?: number | undefined;
-  /** Records handled runs, so that duplicates are dropped. Default: a `MemoryStore`. */
+  /** Records handled runs, so that duplicates are dropped. Default: a `MemoryStore`. Across processes, use `SqlStore`. */
   store?: RunStore | undefined;
   /**
    * The URLs of the nodes to which long jobs report. The origins in a callback's headers are never used, because they
@@ -70,7 +70,10 @@ export interface Reply {
   background?: Promise<void>;
 }
 
-/** A callback route that a framework adapter serves. `body` must be the bytes as received. */
+/**
+ * A callback route that a framework adapter serves. `body` must be the bytes as received. An adapter of your own
+ * responds with the reply's `status`, `headers` and `body`.
+ */
 export type Endpoint = (headers: Headers, body: Uint8Array) => Promise<Reply>;
 
 /** The size of the largest request body that xcron sends: a full batch. */
@@ -167,7 +170,8 @@ export class Receiver {
 
   /**
    * Creates an endpoint for long jobs, which responds 202. If xcron grants this process the sole right to run the job,
-   * `handler` runs in the background with heartbeats, and its result is reported.
+   * `handler` runs in the background with heartbeats, and its result is reported. The task must set
+   * `callback.completion`. A handler that blocks the event loop stops its heartbeats and its live output.
    */
   job<Body = unknown>(handler: (job: Job<Body> & RunLog) => unknown, { testCalls }: HandlerOptions = {}): Endpoint {
     const origins = this.#settings.reportOrigins ?? env("XCRON_API");
@@ -192,7 +196,7 @@ export class Receiver {
 
   /**
    * Refuses new callbacks, and waits for handlers and reports.
-   * After `graceMs` it aborts the signals of jobs, waits for their handlers, and tries each report one last time.
+   * After `graceMs` (10 s) it aborts the signals of jobs, waits for their handlers, and tries each report one last time.
    * A job that goes on for 5 seconds more is reported as failed then, in case the process is killed.
    */
   async close(graceMs = 10_000): Promise<void> {
@@ -254,7 +258,8 @@ export class Receiver {
 
       this.#log(error, run);
       // Reveal the error, for the run's history, only if the sender's signature was verified.
-      return reply(500, this.#verifier ? summary(error, 512) : "the handler failed");
+      if (!this.#verifier) return reply(500, "the handler failed");
+      return reply(500, hasRemedy(error) ? describe(error) : summary(error, 512));
     }
     return reply(200, "done");
   }

@@ -6,6 +6,7 @@ const TEST_ID_PREFIX = "7e577e577e577e57";
 
 /**
  * One attempt of one run. The signature covers `id` and the body. In a batch, it covers every field but `namespace`.
+ * Put everything that your handler relies on, such as an order's id, in the body.
  */
 export interface Run<Body = unknown> {
   /** The `webhook-id`, which the API calls `fire_id`. It is the same in every attempt. */

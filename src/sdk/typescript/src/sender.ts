@@ -13,11 +13,14 @@ import type { Problem } from "./types.js";
 import { atLeast, backoff, baseUrls, decode, endsWithin, isRecord, parseJson, readBody, sleep } from "./util.js";
 
 export interface ClientOptions {
-  /** The URL of one node or several. Default: `XCRON_API`, or `http://127.0.0.1:8000`. */
+  /** The URL of one node, or several, as a list or with commas. Default: `XCRON_API`, or `http://127.0.0.1:8000`. */
   endpoints?: string | readonly string[] | undefined;
   /** The API token. Default: `XCRON_TOKEN`. */
   token?: string | undefined;
-  /** The namespace of all calls. Default: `XCRON_NAMESPACE`, or the token's namespace, or `default`. */
+  /**
+   * The namespace of all calls. Default: `XCRON_NAMESPACE`, or the token's namespace, or `default`. Set it if only some
+   * calls name the token's namespace, because the client would treat those as writes to different tasks.
+   */
   namespace?: string | undefined;
   /** The timeout of each attempt, including reading its response. Default: 10,000. */
   timeoutMs?: number | undefined;
@@ -35,7 +38,10 @@ export interface ClientOptions {
    * the calls.
    */
   shareRequests?: boolean | undefined;
-  /** Replaces the global `fetch`, for example to use a proxy. It must not retry. */
+  /**
+   * Replaces the global `fetch`, for example to use a proxy. It must not retry. For a private certificate authority,
+   * setting `NODE_EXTRA_CA_CERTS` is enough.
+   */
   fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
 }
 

@@ -1,4 +1,5 @@
 // Standard Webhooks signatures: https://www.standardwebhooks.com
+import { hasValidHmac } from "./crypto.js";
 import { atLeast, concat, encode } from "./util.js";
 
 /** A callback is not authentic. */
@@ -11,7 +12,6 @@ export class SignatureError extends Error {
  * while a secret is rotated.
  */
 const SIGNATURES_MAX = 8;
-const HMAC = { name: "HMAC", hash: "SHA-256" };
 
 export class Verifier {
   readonly #secrets: Uint8Array<ArrayBuffer>[];
@@ -51,11 +51,7 @@ export class Verifier {
       .filter((entry) => entry.startsWith("v1,"));
     const signatures = entries.slice(0, SIGNATURES_MAX).flatMap((entry) => fromBase64(entry.slice(3)) ?? []);
     for (const secret of this.#secrets) {
-      const key = await crypto.subtle.importKey("raw", secret, HMAC, false, ["verify"]);
-      for (const signature of signatures) {
-        // `subtle.verify` compares in constant time, which prevents timing attacks.
-        if (await crypto.subtle.verify(HMAC, key, signature, signed)) return;
-      }
+      if (await hasValidHmac(secret, signed, signatures)) return;
     }
     throw new SignatureError("no signature matches the secret");
   }

@@ -3,7 +3,7 @@ import { describe } from "./errors.js";
 import { isRecord } from "./util.js";
 
 /** Each list has PostgreSQL's SQLSTATE first, then MySQL's error numbers, then the codes of SQLite or Prisma. */
-export const LOCK_TIMEOUT = ["55P03", "1205", "SQLITE_BUSY"];
+export const LOCK_TIMEOUT = ["55P03", "1205", "3572", "SQLITE_BUSY"];
 export const WRITE_CONFLICT = ["40001", "40P01", "1020", "1213", "P2034"];
 export const MISSING_TABLE = ["42P01", "1146"];
 export const ACCESS_DENIED = ["42501", "1142", "1143"];

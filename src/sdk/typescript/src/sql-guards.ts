@@ -1,10 +1,26 @@
 // MySQL ends a transaction at a deadlock, and SQLite at errors such as a full disk. If a handler catches such an error,
 // its later statements would each commit by themselves, and the retry would repeat them. These guards prevent that.
 import { XcronError } from "./errors.js";
+import { textOf } from "./table.js";
 import { isRecord } from "./util.js";
 
-export const AUTOCOMMIT_OFF = "SET @xcron_autocommit = @@autocommit, autocommit = 0";
-export const AUTOCOMMIT_RESTORE = "SET autocommit = @xcron_autocommit";
+// Proxies track these two literal statements. At a variable, ProxySQL would pin the connection to one server.
+export const AUTOCOMMIT_OFF = "SET autocommit = 0";
+export const AUTOCOMMIT_ON = "SET autocommit = 1";
+
+/** Remembers whether the connections of a MySQL pool have autocommit on. */
+export class Autocommit {
+  #isOn: boolean | undefined;
+
+  async isOn(query: (statement: string) => unknown): Promise<boolean> {
+    if (this.#isOn !== undefined) return this.#isOn;
+
+    const rows = await query("SHOW SESSION VARIABLES LIKE 'autocommit'");
+    const [row] = Array.isArray(rows) ? (rows as unknown[]) : [];
+    this.#isOn = !isRecord(row) || !Object.values(row).some((cell) => textOf(cell) === "OFF");
+    return this.#isOn;
+  }
+}
 
 /** The SQLite connections on which a handler is running. */
 const guardedConnections = new WeakSet();
@@ -46,7 +62,7 @@ export class AutocommitGuard {
 
   async #commit(): Promise<void> {
     try {
-      await this.execute(AUTOCOMMIT_RESTORE);
+      await this.execute(AUTOCOMMIT_ON);
     } catch (error) {
       await Promise.allSettled([this.#rollback()]);
       throw error;
@@ -62,7 +78,7 @@ export class AutocommitGuard {
     await this.execute("SET SESSION TRANSACTION READ ONLY");
     try {
       await this.execute("ROLLBACK");
-      await this.execute(AUTOCOMMIT_RESTORE);
+      await this.execute(AUTOCOMMIT_ON);
       await this.execute("ROLLBACK AND CHAIN");
     } finally {
       await this.execute("SET SESSION TRANSACTION READ WRITE");

@@ -5,7 +5,7 @@
 //   isolation the handler's `markDone` would then conflict with that write.
 // - `lease:RUN` is the lease that the holder renews meanwhile.
 // - `NAMESPACE/TASK` has the highest generation (fencing token) of the task.
-// - `xcron-database-FINGERPRINT` belongs to the timers, and never expires.
+// - `xcron-database-STAMP` belongs to the timers.
 import { XcronError } from "./errors.js";
 import type { Run } from "./run.js";
 import type { Database } from "./sql.js";
@@ -140,7 +140,7 @@ export class SqlStore<Tx> implements RunStore {
       await idle(hasMore ? 50 : this.#leaseMs / 3);
       try {
         if (this.#held.size > 0) await this.#table.runInternal((tx) => this.#renew(tx));
-        hasMore = await this.#table.runInternal((tx) => this.#prune(tx));
+        hasMore = await this.#table.runInternal((tx) => pruneExpired(this.#table, tx));
       } catch (error) {
         hasMore = false;
         if (this.#held.size > 0) console.error("xcron: the leases of runs were not renewed:", error);
@@ -154,18 +154,17 @@ export class SqlStore<Tx> implements RunStore {
       if (holder === this.#holder) await this.#table.update(tx, entry(id, holder, this.#leaseMs));
     }
   }
+}
 
-  /** Deletes a page of expired rows, and returns whether there may be more. */
-  async #prune(tx: Tx): Promise<boolean> {
-    const table = this.#table;
-    // Prune only rows that expired over an hour ago, because a holder may still renew a lease that has just lapsed.
-    const beforeMs = Date.now() - HOUR_MS;
-    const ids = (await table.due(tx, beforeMs, PAGE_ROWS)).map(({ id }) => id);
-    // Keep runs with a live lease. A long job's own row expires while the job runs, because only the lease is renewed.
-    const leases = (await table.read(tx, ids.map(leaseOf))).filter(({ check_ms }) => check_ms >= beforeMs);
-    const unleased = ids.filter((id) => !leases.some((lease) => lease.id === leaseOf(id)));
-    const expired = await table.tryLock(tx, unleased);
-    for (const { id, check_ms } of expired) if (check_ms < beforeMs) await table.delete(tx, id);
-    return ids.length === PAGE_ROWS && expired.length > 0;
-  }
+/** Deletes a page of expired rows, and returns whether there may be more. */
+export async function pruneExpired<Tx>(table: Table<Tx, Entry>, tx: Tx): Promise<boolean> {
+  // Prune only rows that expired over an hour ago, because a holder may still renew a lease that has just lapsed.
+  const beforeMs = Date.now() - HOUR_MS;
+  const ids = (await table.due(tx, beforeMs, PAGE_ROWS)).map(({ id }) => id);
+  // Keep runs with a live lease. A long job's own row expires while the job runs, because only the lease is renewed.
+  const leases = (await table.read(tx, ids.map(leaseOf))).filter(({ check_ms }) => check_ms >= beforeMs);
+  const unleased = ids.filter((id) => !leases.some((lease) => lease.id === leaseOf(id)));
+  const expired = await table.tryLock(tx, unleased);
+  for (const { id, check_ms } of expired) if (check_ms < beforeMs) await table.delete(tx, id);
+  return ids.length === PAGE_ROWS && expired.length > 0;
 }

@@ -1,12 +1,18 @@
 // Runs the SQL statements for the SDK's tables, as described in doc/timers.md, on the application's own connections.
-import { BusyError, DatabaseSetupError, XcronError } from "./errors.js";
-import type { Database, Value } from "./sql.js";
-import { hasCode, ISOLATION_ALREADY_SET, LOCK_TIMEOUT, mentions, MISSING_TABLE, WRITE_CONFLICT } from "./sql-errors.js";
-import { decode, sleep } from "./util.js";
+import { type Begin, runStatement, supervise, type Watchdog } from "./deadlines.js";
+import { DatabaseSetupError } from "./errors.js";
+import type { Database, Pipeline, Value } from "./sql.js";
+import { hasCode, ISOLATION_ALREADY_SET, mentions, MISSING_TABLE, WRITE_CONFLICT } from "./sql-errors.js";
+import { decode, isRecord, sleep } from "./util.js";
 
 /** The key of PostgreSQL's advisory lock that all SDKs hold while they create a table: "xcron" in ASCII. */
 const CREATE_LOCK = 517097549678;
 const CONFLICT_RETRIES_MAX = 5;
+/** The limit for each step of creating a table. At startup, an ORM may still be loading, or the database waking up. */
+const CREATE_STEP_MAX_MS = 60_000;
+
+/** A row as the adapter returns it. */
+type Cells = Record<string, unknown>;
 
 /** The columns that every SDK table has. `check_ms` is when background work should next look at the row. */
 interface Keyed {
@@ -19,6 +25,8 @@ export class Table<Tx, Row extends Keyed> {
   readonly #columns: string;
   readonly #assignments: string;
   #setsIsolation: boolean;
+  /** Whether the adapter has been seen to report how many rows a statement changed. */
+  #countsRows = false;
 
   constructor(
     readonly database: Database<Tx>,
@@ -37,25 +45,25 @@ export class Table<Tx, Row extends Keyed> {
     this.#setsIsolation = database.dialect === "postgresql";
   }
 
-  /** Like `database.transaction`, but fails if that resolves before `work` has, as Knex does after `tx.rollback()`. */
-  async transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
-    const results: T[] = [];
-    await this.database.transaction(async (tx) => results.push(await work(tx)));
-    if (results.length === 0) throw new XcronError("the transaction was committed or rolled back before its work ended");
-    return results.at(-1) as T;
+  /** Like `database.transaction`, with a deadline for each step. */
+  transaction<T>(work: (tx: Tx, watchdog: Watchdog) => Promise<T>, pipeline?: Pipeline, stepMaxMs?: number): Promise<T> {
+    const begin: Begin<Tx> = (inner, own) => this.database.transaction(inner, { ...own, pipeline });
+    return supervise(this.database, begin, work, stepMaxMs);
   }
 
   /**
    * Runs a transaction that holds only the SDK's own statements, and repeats it after a conflict.
    * In PostgreSQL it uses READ COMMITTED, because serializable reads here could abort the application's transactions.
    */
-  async runInternal<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
+  async runInternal<T>(work: (tx: Tx) => Promise<T>, stepMaxMs?: number): Promise<T> {
+    const isolated = async (tx: Tx): Promise<T> => {
+      if (this.#setsIsolation) await this.run(tx, "SET LOCAL transaction_isolation = 'read committed'");
+      return work(tx);
+    };
+
     for (let retries = 0; ; retries++) {
       try {
-        return await this.transaction(async (tx) => {
-          if (this.#setsIsolation) await this.#run(tx, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-          return work(tx);
-        });
+        return await this.transaction(isolated, undefined, stepMaxMs);
       } catch (error) {
         if (retries === CONFLICT_RETRIES_MAX) throw error;
         // The isolation level cannot be set if the adapter has already run a query, so stop trying.
@@ -67,8 +75,9 @@ export class Table<Tx, Row extends Keyed> {
   }
 
   /** Like `runInternal`, for work that only reads, and therefore need not wait for SQLite's write lock. */
-  runReadOnly<T>(work: (tx: Tx) => Promise<T>): Promise<T> {
-    return this.database.readOnlyTransaction?.(work) ?? this.runInternal(work);
+  runReadOnly<T>(work: (tx: Tx) => Promise<T>, stepMaxMs?: number): Promise<T> {
+    const begin = this.database.readOnlyTransaction?.bind(this.database);
+    return begin ? supervise(this.database, begin, work, stepMaxMs) : this.runInternal(work, stepMaxMs);
   }
 
   /**
@@ -82,11 +91,13 @@ export class Table<Tx, Row extends Keyed> {
       mysql: `FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '${this.name}'`,
       sqlite: `FROM sqlite_master WHERE name = '${this.name}'`,
     }[dialect];
-    if ((await this.runReadOnly((tx) => this.#run(tx, `SELECT 1 AS found ${exists}`))).length > 0) return;
+    const found = await this.runReadOnly((tx) => this.run(tx, `SELECT 1 AS found ${exists}`), CREATE_STEP_MAX_MS);
+    if (found.length > 0) return;
+
     await this.runInternal(async (tx) => {
-      if (dialect === "postgresql") await this.#run(tx, `SELECT 1 AS locked FROM pg_advisory_xact_lock(${CREATE_LOCK})`);
-      for (const statement of this.#schema()) await this.#run(tx, statement);
-    });
+      if (dialect === "postgresql") await this.run(tx, `SELECT 1 AS locked FROM pg_advisory_xact_lock(${CREATE_LOCK})`);
+      for (const statement of this.#schema()) await this.run(tx, statement);
+    }, CREATE_STEP_MAX_MS);
   }
 
   /**
@@ -94,29 +105,38 @@ export class Table<Tx, Row extends Keyed> {
    * separately.
    */
   async requireTransaction(tx: Tx): Promise<void> {
+    if (await this.hasTransaction(tx)) return;
+
+    throw new DatabaseSetupError(
+      "the connection has no transaction, so this would not commit with your writes: use database.transaction()",
+    );
+  }
+
+  async hasTransaction(tx: Tx): Promise<boolean> {
+    const known = this.database.isTransaction?.(tx);
+    if (known !== undefined) return known;
+
     const fails = (statement: string, expected: RegExp): Promise<boolean> =>
-      this.#run(tx, statement).then(
+      this.run(tx, statement).then(
         () => false,
         (error: unknown) => {
           if (mentions(error, expected)) return true;
           throw error;
         },
       );
-    if (this.database.isTransaction) {
-      if (this.database.isTransaction(tx)) return;
-    } else if (this.database.dialect === "postgresql") {
+
+    if (this.database.dialect === "postgresql") {
       // LOCK TABLE fails outside a transaction. The probe is harmless, because the next write takes this lock anyway.
-      if (!(await fails(`LOCK TABLE ${this.name} IN ROW EXCLUSIVE MODE`, /25P01|transaction blocks/))) return;
-    } else if (this.database.dialect === "mysql") {
-      await this.#run(tx, "SAVEPOINT xcron");
-      if (!(await fails("RELEASE SAVEPOINT xcron", /ER_SP_DOES_NOT_EXIST|does not exist/))) return;
-    } else {
-      if (await fails("BEGIN", /within a transaction/)) return;
-      await this.#run(tx, "ROLLBACK");
+      return !(await fails(`LOCK TABLE ${this.name} IN ROW EXCLUSIVE MODE`, /25P01|transaction blocks/));
     }
-    throw new DatabaseSetupError(
-      "the connection has no transaction, so this would not commit with your writes: use database.transaction()",
-    );
+    if (this.database.dialect === "mysql") {
+      await this.run(tx, "SAVEPOINT xcron");
+      return !(await fails("RELEASE SAVEPOINT xcron", /ER_SP_DOES_NOT_EXIST|does not exist/));
+    }
+
+    if (await fails("BEGIN", /within a transaction/)) return true;
+    await this.run(tx, "ROLLBACK");
+    return false;
   }
 
   /**
@@ -124,43 +144,38 @@ export class Table<Tx, Row extends Keyed> {
    * transaction that is writing this id.
    */
   async lock(tx: Tx, row: Row): Promise<Row> {
-    const values = [row.id, ...this.#values(row)];
-    const insert = `INSERT INTO ${this.name} (${this.#columns}) VALUES (${markers(values)})`;
-    let rows: Row[];
-    if (this.database.dialect === "mysql") {
-      await this.#run(tx, `${insert} ON DUPLICATE KEY UPDATE check_ms = check_ms`, values);
-      // FOR UPDATE reads the latest row. A plain SELECT would read the transaction's snapshot, which may be outdated.
-      rows = await this.read(tx, [row.id], " FOR UPDATE");
-    } else {
-      const upsert = `${insert} ON CONFLICT (id) DO UPDATE SET check_ms = ${this.name}.check_ms`;
-      rows = await this.#rows(tx, `${upsert} RETURNING ${this.#columns}`, values);
-    }
-    if (!rows[0]) throw new TypeError("a Database's `query` must return an array of rows, as objects");
-    if (rows[0].id === row.id) return rows[0];
-    const remedy = `ALTER TABLE ${this.name} CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin`;
-    throw new DatabaseSetupError(`the database confuses the keys "${row.id}" and "${rows[0].id}". In MySQL, run: ${remedy}`);
+    return (await this.lockAndEvaluate(tx, row)).stored;
   }
 
-  /**
-   * Like `lock`, but throws `BusyError` after waiting one second for the lock, or on a write conflict. Later statements
-   * keep the usual lock timeout.
-   */
-  async lockPromptly(tx: Tx, row: Row): Promise<Row> {
+  /** Like `lock`. In PostgreSQL, the same statement also returns the value of `expression`, which saves a round trip. */
+  async lockAndEvaluate(tx: Tx, row: Row, expression?: string): Promise<{ stored: Row; value: string | undefined }> {
     const { dialect } = this.database;
-    const lock = (): Promise<Row> => this.lock(tx, row).catch(throwAsBusy);
-    if (dialect === "sqlite") return lock();
-    const setting = dialect === "mysql" ? "@@innodb_lock_wait_timeout" : "current_setting('lock_timeout')";
-    const [found] = await this.#run(tx, `SELECT ${setting} AS setting`);
-    const usual = String(Object.values(found ?? {})[0]);
+    const values = [row.id, ...this.#values(row)];
+    const insert = `INSERT INTO ${this.name} (${this.#columns}) VALUES (${markers(values)})`;
+    const extra = dialect === "postgresql" && expression ? `, ${expression} AS extra` : "";
+
+    let found: Cells | undefined;
     if (dialect === "mysql") {
-      await this.#run(tx, "SET SESSION innodb_lock_wait_timeout = 1");
-      return lock().finally(() => this.#run(tx, `SET SESSION innodb_lock_wait_timeout = ${Number(usual)}`));
+      await this.run(tx, `${insert} ON DUPLICATE KEY UPDATE check_ms = check_ms`, values);
+      // FOR UPDATE reads the latest row. A plain SELECT would read the transaction's snapshot, which may be outdated.
+      [found] = await this.run(tx, `SELECT ${this.#columns} FROM ${this.name} WHERE id = ? FOR UPDATE`, [row.id]);
+    } else {
+      const upsert = `${insert} ON CONFLICT (id) DO UPDATE SET check_ms = ${this.name}.check_ms`;
+      [found] = await this.run(tx, `${upsert} RETURNING ${this.#columns}${extra}`, values);
     }
-    // If locking fails, `lock_timeout` needs no reset here, because PostgreSQL's rollback restores it.
-    await this.#run(tx, "SET LOCAL lock_timeout = '1s'");
-    const locked = await lock();
-    await this.#run(tx, "SELECT set_config('lock_timeout', ?, true)", [usual]);
-    return locked;
+    if (!found) throw new TypeError("a Database's `query` must return an array of rows, as objects");
+
+    const stored = this.#parse(found);
+    if (stored.id === row.id) return { stored, value: extra ? textOf(cellOf(found, "extra", values.length)) : undefined };
+
+    const remedy = `ALTER TABLE ${this.name} CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin`;
+    throw new DatabaseSetupError(`the database confuses the keys "${row.id}" and "${stored.id}". In MySQL, run: ${remedy}`);
+  }
+
+  /** Sets PostgreSQL's lock timeout until the transaction ends. Unlike `set_config`, this pins no connection of a proxy. */
+  async setLockTimeout(tx: Tx, duration: string): Promise<void> {
+    if (!/^\w+$/.test(duration)) throw new TypeError(`"${duration}" is not a lock timeout`);
+    await this.run(tx, `SET LOCAL lock_timeout = '${duration}'`);
   }
 
   async read(tx: Tx, ids: string[], suffix = ""): Promise<Row[]> {
@@ -180,7 +195,7 @@ export class Table<Tx, Row extends Keyed> {
   }
 
   async update(tx: Tx, row: Row): Promise<void> {
-    await this.#run(tx, `UPDATE ${this.name} SET ${this.#assignments} WHERE id = ?`, [...this.#values(row), row.id]);
+    await this.run(tx, `UPDATE ${this.name} SET ${this.#assignments} WHERE id = ?`, [...this.#values(row), row.id]);
   }
 
   /** Updates integer columns of many locked rows in one statement. */
@@ -196,34 +211,18 @@ export class Table<Tx, Row extends Keyed> {
     // MySQL would scan a small table, and wait there for the rows that handlers have locked.
     const table = this.database.dialect === "mysql" ? `${this.name} FORCE INDEX (PRIMARY)` : this.name;
     const statement = `UPDATE ${table} SET ${assignments.join(", ")} WHERE id IN (${markers(ids)})`;
-    await this.#run(tx, statement, [...columns.flatMap(() => ids), ...ids]);
-  }
-
-  /**
-   * A shortcut for `lockPromptly` and `replace` that takes one statement instead of five. Returns the row as it was.
-   * Does nothing unless the row has the `expected` values, is not locked, and is in PostgreSQL: InnoDB would take a gap
-   * lock for a missing row.
-   */
-  async tryReplace(tx: Tx, expected: Partial<Row> & { id: string }, row: Row): Promise<Row | undefined> {
-    if (this.database.dialect !== "postgresql") return undefined;
-
-    const conditions = Object.keys(expected).map((column) => `${column} = ?`);
-    const select = `SELECT ${this.#columns} FROM ${this.name} WHERE ${conditions.join(" AND ")} FOR UPDATE SKIP LOCKED`;
-    const update = `UPDATE ${this.name} SET id = ?, ${this.#assignments} FROM found WHERE ${this.name}.id = found.id`;
-    const statement = `WITH found AS (${select}), moved AS (${update} RETURNING 1) SELECT * FROM found`;
-
-    const values = [...Object.values<Value>(expected), row.id, ...this.#values(row)];
-    return (await this.#rows(tx, statement, values).catch(throwAsBusy))[0];
+    await this.run(tx, statement, [...columns.flatMap(() => ids), ...ids]);
   }
 
   /** Overwrites the row `id` with a row that has another id. */
   async replace(tx: Tx, id: string, row: Row): Promise<void> {
     const statement = `UPDATE ${this.name} SET id = ?, ${this.#assignments} WHERE id = ?`;
-    await this.#run(tx, statement, [row.id, ...this.#values(row), id]);
+    const result = await this.#query(tx, statement, [row.id, ...this.#values(row), id]);
+    this.#countsRows = affectedRows(result) === 1;
   }
 
   async delete(tx: Tx, id: string): Promise<void> {
-    await this.#run(tx, `DELETE FROM ${this.name} WHERE id = ?`, [id]);
+    await this.run(tx, `DELETE FROM ${this.name} WHERE id = ?`, [id]);
   }
 
   /** Deletes a row, and returns whether it existed. */
@@ -231,29 +230,42 @@ export class Table<Tx, Row extends Keyed> {
     if (this.database.dialect === "postgresql") {
       // The statement is a SELECT because TypeORM returns the rows of a DELETE in another shape.
       const statement = `WITH deleted AS (DELETE FROM ${this.name} WHERE id = ? RETURNING id) SELECT id FROM deleted`;
-      return (await this.#run(tx, statement, [id])).length > 0;
+      return (await this.run(tx, statement, [id])).length > 0;
     }
+
+    if (this.#countsRows) return affectedRows(await this.#query(tx, `DELETE FROM ${this.name} WHERE id = ?`, [id])) === 1;
 
     const exists = (await this.read(tx, [id])).length > 0;
     if (exists) await this.delete(tx, id);
     return exists;
   }
 
-  /** Returns the values of SQL expressions as text. NULL becomes the empty text. */
-  async evaluate(tx: Tx, expressions: string[]): Promise<string[]> {
-    const columns = expressions.map((expression, index) => `${expression} AS c${index}`);
-    const [row = {}] = await this.#run(tx, `SELECT ${columns.join(", ")}`);
+  /** Returns the value of an SQL expression as text. NULL becomes the empty text. */
+  async evaluate(tx: Tx, expression: string, from = ""): Promise<string> {
+    return firstCell(await this.run(tx, `SELECT ${expression} AS result ${from}`)) ?? "";
+  }
 
-    const cells = Object.values(row);
-    return expressions.map((_, index) => textOf(cells[index] ?? ""));
+  /** Runs a statement whose parameters are written `?`, and returns its rows. */
+  async run(tx: Tx, statement: string, values: Value[] = []): Promise<Cells[]> {
+    const rows = await this.#query(tx, statement, values);
+    return Array.isArray(rows) ? (rows as Cells[]) : [];
+  }
+
+  /** Returns the error of a statement, with the remedy if the table is missing. */
+  explain(cause: unknown): unknown {
+    if (!hasCode(cause, MISSING_TABLE) && !mentions(cause, /42P01|ER_NO_SUCH_TABLE|no such table/)) return cause;
+
+    const schema = this.#schema().join(";\n");
+    return new DatabaseSetupError(`the table ${this.name} is missing. Create it with:\n${schema};`, { cause });
   }
 
   #values(row: Row): Value[] {
     return this.#types.map(([column]) => row[column] as Value);
   }
 
-  #select(tx: Tx, condition: string, values: Value[]): Promise<Row[]> {
-    return this.#rows(tx, `SELECT ${this.#columns} FROM ${this.name} WHERE ${condition}`, values);
+  async #select(tx: Tx, condition: string, values: Value[]): Promise<Row[]> {
+    const rows = await this.run(tx, `SELECT ${this.#columns} FROM ${this.name} WHERE ${condition}`, values);
+    return rows.map((row) => this.#parse(row));
   }
 
   #schema(): string[] {
@@ -264,46 +276,50 @@ export class Table<Tx, Row extends Keyed> {
       : [`${create})`, `CREATE INDEX IF NOT EXISTS ${this.name}_check ON ${this.name} (check_ms)`];
   }
 
-  /** Runs a statement that returns all columns. A driver may rename them, as from `due_ms` to `dueMs` or `DUE_MS`. */
-  async #rows(tx: Tx, statement: string, values: Value[]): Promise<Row[]> {
-    const letters = (name: string): string => name.toLowerCase().replaceAll(/[^a-z]/g, "");
-    return (await this.#run(tx, statement, values)).map((row) => {
-      const cells = Object.entries(row);
-      const columns = [["id", "VARCHAR"] as const, ...this.#types].map(([column, type], position) => {
-        // If the new name is unrecognizable, the column's position identifies it.
-        const cell = cells.find(([name]) => letters(name) === letters(column)) ?? cells[position];
-        const text = textOf(cell?.[1]);
-        const value = type.includes("INT") ? Number(text) : text;
-        if (!cell || Number.isNaN(value)) throw new TypeError(`a Database's \`query\` returned a row without ${column}`);
-        return [column, value];
-      });
-      return Object.fromEntries(columns) as Row;
+  #parse(row: Cells): Row {
+    const columns = [["id", "VARCHAR"] as const, ...this.#types].map(([column, type], position) => {
+      const cell = cellOf(row, column, position);
+      const value = type.includes("INT") ? Number(textOf(cell)) : textOf(cell);
+      if (cell === undefined || Number.isNaN(value)) throw new TypeError(`a Database's \`query\` returned a row without ${column}`);
+      return [column, value];
     });
+    return Object.fromEntries(columns) as Row;
   }
 
-  async #run(tx: Tx, statement: string, values: Value[] = []): Promise<Record<string, unknown>[]> {
+  async #query(tx: Tx, statement: string, values: Value[]): Promise<unknown> {
     let count = 0;
     const text = this.database.dialect === "postgresql" ? statement.replaceAll("?", () => `$${++count}`) : statement;
+
     try {
-      const rows = await this.database.query(tx, text, values);
-      return Array.isArray(rows) ? (rows as Record<string, unknown>[]) : [];
-    } catch (cause) {
-      if (!hasCode(cause, MISSING_TABLE) && !mentions(cause, /42P01|ER_NO_SUCH_TABLE|no such table/)) throw cause;
-      const schema = this.#schema().join(";\n");
-      throw new DatabaseSetupError(`the table ${this.name} is missing. Create it with:\n${schema};`, { cause });
+      return await runStatement(this.database, tx, () => this.database.query(tx, text, values));
+    } catch (error) {
+      throw this.explain(error);
     }
   }
 }
 
+/** Returns the first value of the first row as text, if there is a row. NULL becomes the empty text. */
+export function firstCell([row]: unknown[]): string | undefined {
+  return isRecord(row) ? textOf(Object.values(row)[0] ?? "") : undefined;
+}
+
+/** A driver may rename columns, as from `due_ms` to `dueMs` or `DUE_MS`. As a last resort, the position identifies one. */
+function cellOf(row: Cells, column: string, position: number): unknown {
+  if (column in row) return row[column];
+
+  const letters = (name: string): string => name.toLowerCase().replaceAll(/[^a-z]/g, "");
+  const cells = Object.entries(row);
+  return (cells.find(([name]) => letters(name) === letters(column)) ?? cells[position])?.[1];
+}
+
 /** A BIGINT may come as a string or a bigint, and text with a binary collation as bytes. */
-function textOf(cell: unknown): string {
+export function textOf(cell: unknown): string {
   return cell instanceof Uint8Array ? decode(cell) : String(cell);
 }
 
-/** Rethrows an error, as a `BusyError` if another transaction has caused it. */
-function throwAsBusy(cause: unknown): never {
-  if (!hasCode(cause, [...LOCK_TIMEOUT, ...WRITE_CONFLICT])) throw cause;
-  throw new BusyError("another transaction holds the timer's key", { cause });
+/** Reads the count that `mysql2` returns for a write. */
+function affectedRows(result: unknown): unknown {
+  return isRecord(result) ? result.affectedRows : undefined;
 }
 
 function markers(values: unknown[]): string {

@@ -38,7 +38,10 @@ export interface Attempt {
 const START_TIMEOUT_MS = 60_000;
 const STOP_TIMEOUT_MS = 10_000;
 
-/** A temporary xcron node, and a client for it. The node's clock moves only when you advance it. */
+/**
+ * A temporary xcron node, and a client for it. The node's clock moves only when you advance it. Leave your test runner's
+ * fake timers off, because signatures and heartbeats use real time.
+ */
 export class TestNode extends Xcron {
   readonly #stopNode: () => Promise<void>;
   readonly #bin: string;

@@ -1,7 +1,7 @@
 // Prepares xcron for an application's timers: reads and limits their flow, and puts the task that calls `reconcile`.
 // A request does this itself whenever the background loop has not, because serverless platforms freeze that loop.
 import type { Xcron } from "./client.js";
-import { digest } from "./digest.js";
+import { digest } from "./crypto.js";
 import { describe, isFinal, RejectedError, undefinedIfMissing, UnexpectedResponseError, XcronError } from "./errors.js";
 import type { CallOptions } from "./sender.js";
 import type { ClusterSettings, TimerState } from "./timer-state.js";

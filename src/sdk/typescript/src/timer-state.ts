@@ -26,10 +26,14 @@ export class TimerState {
   hasReconciler = false;
   /** The options of timers, as JSON, that xcron has accepted since the latest setup. */
   readonly acceptedOptions = new BoundedMap<string, true>(100);
-  /** The fingerprints that `schedule` accepts, each until a time in Unix milliseconds. */
-  readonly acceptedDatabases = new BoundedMap<string, number>(ENTRIES_MAX);
+  /** The newest stamp that the callbacks' database is known to have. Empty before the first refresh. */
+  knownStamp = "";
+  /** A stamp that a locking read has not found. The read is not repeated, because a miss takes a gap lock. */
+  missedStamp = "";
+  /** When `schedule` may try to refresh the stamp again after a failure, in Unix milliseconds. */
+  refreshAfterMs = 0;
   /** The lasting faults that have been logged, so that each is logged once. */
-  readonly warnings = new Set<"setup" | "limit" | "record">();
+  readonly warnings = new Set<"setup" | "limit" | "stamp" | "database">();
 
   constructor(readonly admission: Admission) {}
 }

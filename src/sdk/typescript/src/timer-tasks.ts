@@ -1,6 +1,6 @@
 // The database rows of timers, and the xcron tasks that call the application when each timer is due.
 import type { Xcron } from "./client.js";
-import { digest } from "./digest.js";
+import { digest } from "./crypto.js";
 import { undefinedIfMissing, XcronError } from "./errors.js";
 import type { CallOptions } from "./sender.js";
 import type { NewTask, Problem, Schedule, Schemas, Task } from "./types.js";
@@ -36,7 +36,7 @@ export interface Target {
 
 /** What a timer's task depends on, besides its row. */
 export interface TaskContext {
-  /** The fingerprint of the row's database. */
+  /** The stamp of the row's database. Empty if it has none. */
   database: string;
   hasHandlerFlows: boolean;
 }
@@ -80,7 +80,8 @@ export class TimerTasks {
     const suffix = /^[\w.-]{1,40}$/.test(handler) ? handler : await digest(handler);
     const defaults = hasHandlerFlows ? { flow: `${sharedFlow}:${suffix}`, retry: "persistent" } : { flow: sharedFlow };
 
-    const body: Record<string, unknown> = { key: timer.id, token: timer.token, database };
+    const body: Record<string, unknown> = { key: timer.id, token: timer.token };
+    if (database !== "") body.database = database;
     if (hasHandlerFlows) body.handler = handler;
     if (flow) body.own_flow = true;
 

@@ -1,23 +1,25 @@
 // Timers that commit with the application's own writes. doc/design/timers.md has the protocol.
 import type { Xcron } from "./client.js";
-import { isFinal, RejectedError, throwIfErrorResponse, XcronError } from "./errors.js";
-import { Fingerprints } from "./fingerprints.js";
+import { DeadlineError, isFinal, RejectedError, throwIfErrorResponse, withRemedy, XcronError } from "./errors.js";
+import { OutsideConnection } from "./outside.js";
 import { NOTHING_TO_DO } from "./receiver.js";
 import { nextCheckMs, Reconciliation } from "./reconciler.js";
 import type { Run } from "./run.js";
 import type { Database } from "./sql.js";
+import { CAN_READ_STAMPS, Stamps } from "./stamps.js";
 import { Table } from "./table.js";
 import { DeferredTasks, ObsoleteTasks } from "./timer-queues.js";
 import { DEFAULT_CONCURRENCY, TimerSetup } from "./timer-setup.js";
 import { type TimerState, TimerStates } from "./timer-state.js";
-import { blank, type Target, type TaskOptions, type TimerRow, TimerTasks } from "./timer-tasks.js";
+import { blank, type Target, type TaskOptions, type TimerDefinition, type TimerRow, TimerTasks } from "./timer-tasks.js";
 import { type TimerCall, TimerTransaction } from "./timer-transaction.js";
 import type { NewTask } from "./types.js";
 import { atLeast, encode, idle, isEdgeRuntime, isRecord, randomId } from "./util.js";
 
 export interface TimersOptions {
-  /** The URL at which the application serves `receive`, as xcron reaches it. */
+  /** The URL at which the application serves `receive`, as xcron reaches it. Give all instances the same one. */
   url: string | (() => string);
+  /** The name of the secret with which xcron signs the callbacks. */
   signWith: string;
   /** How long `schedule` waits for each xcron node to respond, in milliseconds. Default: 500. */
   timeoutMs?: number | undefined;
@@ -33,7 +35,7 @@ export interface TimersOptions {
   processConcurrency?: number | undefined;
   /** How often xcron calls `reconcile`, which repairs the tasks of overdue timers. Default: 30 seconds. */
   reconcileEveryMs?: number | undefined;
-  /** The table's name. Default: `xcron_timers`. */
+  /** The table's name. Applications that share a database need one each. Default: `xcron_timers`. */
   table?: string | undefined;
   /** Receives errors that are not thrown to a caller, such as those of background work. Default: `console.warn`. */
   onError?: ((error: unknown) => void) | undefined;
@@ -44,13 +46,27 @@ export type ScheduleOptions = TaskOptions & { body?: unknown } & (
     | { at: Date; afterMs?: never }
   );
 
-/** The function that runs when a timer is due. It must write through `tx`, and neither commit nor roll back. */
+/**
+ * The function that runs when a timer is due. It must write through `tx`, and neither commit nor roll back.
+ *
+ * If it catches an error that has rolled the transaction back, the SDK's adapters keep its later writes from committing.
+ * In SQLite, that covers the errors of statements prepared through `tx`.
+ */
 export type TimerHandler<Tx, Body = unknown> = (tx: Tx, timer: { key: string; body: Body }) => unknown;
 
 const DEFINITION_BYTES_MAX = 16_000;
 const COLUMN_TYPES = { token: "VARCHAR(32)", definition: "TEXT", due_ms: "BIGINT", arms: "INTEGER" };
 
-/** Schedules and cancels timers in your transactions. Serve `receiver.handler(timers.receive)` at `url`. */
+/**
+ * Schedules and cancels timers in your transactions. Serve `receiver.handler(timers.receive)` at `url`.
+ * In Node.js, construct it once, or `close()` each one.
+ *
+ * Timers need no background work. If the process was frozen, a `schedule` or a callback renews the setup in xcron, which
+ * takes about four requests once a minute.
+ *
+ * In Cloudflare Workers, construct it either once or for each request: those with the same URL and options share their
+ * setup and their slots. The task of a cancelled timer is not deleted there, so its callback arrives and does nothing.
+ */
 export class Timers<Tx> {
   /**
    * The handler for the timers' callbacks. A timer's database row already prevents duplicates, so the receiver does not
@@ -61,8 +77,7 @@ export class Timers<Tx> {
   readonly #tasks: TimerTasks;
   readonly #states: TimerStates;
   readonly #setup: TimerSetup;
-  readonly #fingerprints: Fingerprints<Tx>;
-  readonly #transaction: TimerTransaction<Tx>;
+  readonly #stamps: Stamps<Tx>;
   readonly #deferred: DeferredTasks;
   readonly #obsolete: ObsoleteTasks<Tx>;
   readonly #timeoutMs: number;
@@ -92,20 +107,17 @@ export class Timers<Tx> {
     this.#tasks = new TimerTasks(client, target, onError);
     this.#states = new TimerStates(() => target().url, JSON.stringify([table, signWith, concurrency, everyMs]));
     this.#setup = new TimerSetup(client, { target, everyMs, timeoutMs, concurrency, onError });
-    this.#fingerprints = new Fingerprints(database, table, this.#states, onError);
+    this.#stamps = new Stamps(new OutsideConnection(this.#table), this.#states, onError);
     this.#deferred = new DeferredTasks(this.#tasks, (error) => this.#handleDeferredFailure(error));
     this.#obsolete = new ObsoleteTasks(this.#table, this.#tasks);
-    this.#transaction = new TimerTransaction(this.#table, this.#fingerprints, async (tx, key, { handler, body }) => {
-      throwIfErrorResponse(await this.#handler(handler)(tx, { key, body }));
-    });
 
     if (this.#worksInBackground) void this.#maintain();
   }
 
-  /** Creates the timers' table and `xcron_runs`, unless they exist. */
+  /** Creates the timers' table and `xcron_runs`, unless they exist. It is safe at every start. */
   async createTable(): Promise<void> {
     await this.#table.create();
-    await this.#fingerprints.createTable();
+    await this.#stamps.createTable();
   }
 
   handler<Body = unknown>(name: string, handler: TimerHandler<Tx, Body>): this {
@@ -114,11 +126,16 @@ export class Timers<Tx> {
     return this;
   }
 
-  /** Sets or replaces the timer for `key`. Takes effect only if `tx` commits, and works even while xcron is down. */
+  /**
+   * Sets or replaces the timer for `key`. Takes effect only if `tx` commits, and works even while xcron is down.
+   * A missing table or transaction, or the wrong database, throws `DatabaseSetupError`.
+   */
   async schedule(tx: Tx, key: string, handler: string, options: ScheduleOptions): Promise<void> {
     const timer = newTimer(key, handler, options);
     // Validate the handler's name, unless this process has no handlers and only schedules timers for others.
-    if (this.#handlers.size > 0) this.#handler(handler);
+    if (this.#handlers.size > 0 && !this.#handlers.has(handler)) {
+      throw new TypeError(`there is no handler "${handler}"; there are: ${[...this.#handlers.keys()].join(", ")}`);
+    }
     await this.#table.requireTransaction(tx);
 
     const state = this.#states.current();
@@ -129,11 +146,12 @@ export class Timers<Tx> {
     if (sending === "now") timer.check_ms = nextCheckMs(timer, this.#everyMs);
 
     // Lock the row before creating the task, so that an early callback waits for this transaction to end.
-    const stored = await this.#table.lock(tx, timer);
+    const { stored, value: canReadStamps = "true" } = await this.#table.lockAndEvaluate(tx, timer, CAN_READ_STAMPS);
     const isNew = stored.token === timer.token;
 
     try {
-      const database = await this.#fingerprints.forSchedule(tx, state);
+      const needsStamp = sending !== "by reconcile" && canReadStamps === "true";
+      const database = needsStamp ? await this.#stamps.forSchedule(tx, key, state) : "";
       const hasHandlerFlows = state.settings?.hasHandlerFlows === true;
       const task = await this.#tasks.define(timer, { database, hasHandlerFlows });
 
@@ -142,7 +160,7 @@ export class Timers<Tx> {
       else timer.check_ms = 0;
     } catch (error) {
       // Remove the new row, because the caller may catch this error and still commit.
-      if (isNew) await this.#table.delete(tx, key);
+      if (isNew && !(error instanceof DeadlineError)) await this.#table.delete(tx, key);
       throw error;
     }
 
@@ -172,7 +190,7 @@ export class Timers<Tx> {
     const state = this.#states.current();
     await this.#setup.inBackground(state);
 
-    const database = await this.#fingerprints.record(state);
+    const database = (await this.#stamps.refresh(state)) ?? "";
     const context = { database, hasHandlerFlows: state.settings?.hasHandlerFlows === true };
     return new Reconciliation(this.#table, this.#tasks, this.#everyMs, context).run();
   }
@@ -199,15 +217,23 @@ export class Timers<Tx> {
     const isWithinLimit = "database" in body && !settings?.isTestClock && !state.warnings.has("limit");
     const needsSlot = body.own_flow !== true && (handler !== undefined || isWithinLimit || settings?.hasHandlerFlows);
 
-    const run = (): Promise<boolean> => this.#transaction.run(call);
+    const handle = (tx: Tx, definition: TimerDefinition): Promise<void> => this.#handle(tx, call, definition);
+    const run = (): Promise<boolean> => new TimerTransaction(this.#table, this.#stamps, call, handle).run();
     const hasRun = await (needsSlot ? state.admission.run(handler ?? "", limit, run) : run());
     return hasRun ? undefined : NOTHING_TO_DO;
   }
 
-  #handler(name: string): TimerHandler<Tx> {
+  async #handle(tx: Tx, { key, token }: TimerCall, { handler: name, body }: TimerDefinition): Promise<void> {
     const handler = this.#handlers.get(name);
-    if (handler) return handler;
-    throw new TypeError(`there is no handler "${name}"; there are: ${[...this.#handlers.keys()].join(", ")}`);
+    if (handler) {
+      throwIfErrorResponse(await handler(tx, { key, body }));
+      return;
+    }
+
+    // Deleting the task would not help, because `reconcile` creates it again. Only a plain key is safe to paste.
+    const row = /^[\w.:/-]+$/.test(key) ? `id = '${key}'` : `token = '${token}'`;
+    const remedy = `Deploy it again, or cancel the timer: DELETE FROM ${this.#table.name} WHERE ${row}`;
+    throw withRemedy(new TypeError(`this application has no timer handler "${name}". ${remedy}`));
   }
 
   /** In SQLite, the caller holds the only write lock, so `schedule` waits for xcron only if it needs the result. */
@@ -285,9 +311,8 @@ function newTimer(key: string, handler: string, { afterMs, at, ...rest }: Schedu
 
 function parseCall({ key, token, database }: Record<string, unknown>): TimerCall {
   const hasToken = typeof token === "string" && token !== "";
-  // An error message puts the fingerprint into a statement for a person to run, so it must be a plain word.
-  const isFingerprint = database === undefined || (typeof database === "string" && /^[\w-]{1,64}$/.test(database));
-  if (!hasToken || !isFingerprint) throw new TypeError("this is not the callback of a timer");
+  const isStamp = database === undefined || (typeof database === "string" && /^[\w-]{1,64}$/.test(database));
+  if (!hasToken || !isStamp) throw new TypeError("this is not the callback of a timer");
 
   return { key: blank(key).id, token, database };
 }

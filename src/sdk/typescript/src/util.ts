@@ -83,8 +83,11 @@ export function concat(parts: Uint8Array[]): Uint8Array<ArrayBuffer> {
   return whole;
 }
 
-export const encode = (text: string): Uint8Array<ArrayBuffer> => new TextEncoder().encode(text);
-export const decode = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
+const encoder = new TextEncoder();
+const decoder = new TextDecoder();
+
+export const encode = (text: string): Uint8Array<ArrayBuffer> => encoder.encode(text);
+export const decode = (bytes: Uint8Array): string => decoder.decode(bytes);
 
 /** Returns `undefined` for anything that is not JSON. */
 export function parseJson(bytes: Uint8Array): unknown {

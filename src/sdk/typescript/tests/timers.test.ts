@@ -146,9 +146,9 @@ async function withOneSlot() {
 test("the Fetch adapter sends the headers of a busy response", async () => {
   const { occupy, endpoint, body, onError } = await withOneSlot();
   await occupy();
-  const [headers] = callback();
+  const [headers, signed] = callback({}, JSON.stringify(body));
 
-  const request = new Request("http://127.0.0.1/", { method: "POST", headers, body: JSON.stringify(body) });
+  const request = new Request("http://127.0.0.1/", { method: "POST", headers, body: signed });
   const response = await fetchHandler(endpoint)(request);
 
   expect([response.status, response.headers.get("xcron-busy")]).toEqual([429, "true"]);

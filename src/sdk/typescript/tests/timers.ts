@@ -4,7 +4,7 @@ import Sqlite from "libsql";
 import { onTestFinished, vi } from "vitest";
 import { type Database, Receiver, sqlite, type Task, Timers, type TimersOptions, Xcron } from "xcron";
 import { expressHandler } from "xcron/express";
-import { callback, serve } from "./support.js";
+import { callback, SECRET, serve } from "./support.js";
 
 export const LATER = { afterMs: 3_600_000 };
 export const inMemory = () => sqlite(new Sqlite(":memory:"));
@@ -24,8 +24,9 @@ export async function openTimers<Tx>(node: { url: string; xcron: Xcron }, databa
   onTestFinished(() => timers.close());
   await timers.createTable();
 
-  const endpoint = new Receiver({ unsigned: true, onError }).handler(timers.receive);
-  listener.mockImplementation(expressHandler(endpoint));
+  const endpoint = new Receiver({ secret: SECRET, onError }).handler(timers.receive);
+  // The node signs with another secret.
+  listener.mockImplementation(expressHandler(new Receiver({ unsigned: true, onError }).handler(timers.receive)));
 
   const place = (key: string, when: Parameters<typeof timers.schedule>[3] = LATER) =>
     database.transaction((tx) => timers.schedule(tx, key, "release", when));

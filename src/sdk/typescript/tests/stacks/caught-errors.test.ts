@@ -1,37 +1,14 @@
 // A handler's writes commit once with every adapter, whatever errors it catches. Each pool has one connection, so a
 // retry also shows whether the first attempt has left its session usable.
-import { PrismaMariaDb } from "@prisma/adapter-mariadb";
-import { PrismaPg } from "@prisma/adapter-pg";
-import { sql } from "drizzle-orm";
-import { drizzle as drizzleMysql } from "drizzle-orm/mysql2";
-import { drizzle as drizzlePg } from "drizzle-orm/node-postgres";
-import { drizzle as drizzlePostgresJs } from "drizzle-orm/postgres-js";
-import knex from "knex";
-import { createPool } from "mysql2/promise";
-import { Pool } from "pg";
-import postgresJs from "postgres";
-import { DataSource } from "typeorm";
-import { describe, expect, onTestFinished, test } from "vitest";
-import { type Database, fromDrizzle, fromKnex, fromPostgresJs, fromPrisma, fromTypeOrm, mysql, postgres } from "xcron";
-import { PrismaClient as MysqlPrisma } from "../conformance/mysql/generated/client.js";
-import { PrismaClient as PgPrisma } from "../conformance/postgresql/generated/client.js";
+import { describe, expect, test } from "vitest";
+import { type Database, fromKnex, fromPrisma } from "xcron";
+import { ignore, MYSQL_ADAPTERS, openKnex, openMysqlPrisma, POSTGRES_ADAPTERS } from "./adapters.js";
 import { sharedMariaDb } from "./mariadb.js";
 import { sharedPostgres } from "./postgres.js";
 import { gate, sharedNode } from "./support.js";
 import { openTimers } from "./timers.js";
 
-type Adapters = Record<string, (url: string) => Database<unknown> | Promise<Database<unknown>>>;
-
 const node = sharedNode();
-const ignore = () => undefined;
-
-function closing<Name extends string, T extends Record<Name, () => unknown>>(method: Name, client: T): T {
-  onTestFinished(async () => void (await client[method]()));
-  return client;
-}
-
-const openKnex = (client: string, connection: string) => closing("destroy", knex({ client, connection, pool: { min: 0, max: 1 } }));
-const openTypeOrm = (type: "mysql" | "postgres", url: string) => closing("destroy", new DataSource({ type, url, poolSize: 1 })).initialize();
 
 /** Calls a timer twice. Its handler inserts an order, after running `disturb` and catching its error the first time. */
 async function callTwice<Tx>(database: Database<Tx>, disturb: (run: (statement: string) => Promise<unknown>, tx: Tx) => Promise<unknown>) {
@@ -56,33 +33,21 @@ const ONCE = { statuses: [500, 200], written: [{ id: "attempt 2" }] };
 
 describe("PostgreSQL", () => {
   const server = sharedPostgres("127.0.0.75");
-  const openPool = (connectionString: string) =>
-    closing("end", new Pool({ connectionString, max: 1 })).on("error", ignore).on("connect", (client) => client.on("error", ignore));
-  const openPostgresJs = (url: string) => closing("end", postgresJs(url, { max: 1 }));
-
-  const adapters: Adapters = {
-    pg: (url) => postgres(openPool(url)),
-    Prisma: (url) => fromPrisma(new PgPrisma({ adapter: new PrismaPg(openPool(url)) }), "postgresql"),
-    Drizzle: (url) => fromDrizzle(drizzlePg({ client: openPool(url) }), "postgresql", sql),
-    Knex: (url) => fromKnex(openKnex("pg", url), "postgresql"),
-    TypeORM: async (url) => fromTypeOrm(await openTypeOrm("postgres", url), "postgresql"),
-    "postgres.js": (url) => fromPostgresJs(openPostgresJs(url)),
-    "Drizzle on postgres.js": (url) => fromDrizzle(drizzlePostgresJs({ client: openPostgresJs(url) }), "postgresql", sql),
-  };
+  const adapters = POSTGRES_ADAPTERS;
 
   test.for(Object.keys(adapters))("%s: a caught error", async (name) => {
-    expect(await callTwice(await adapters[name](server.url), (run) => run("SELECT 1 / 0"))).toEqual(ONCE);
+    expect(await callTwice(await adapters[name](server.url, 1), (run) => run("SELECT 1 / 0"))).toEqual(ONCE);
   });
 
   test.for(Object.keys(adapters))("%s: a caught loss of the connection", async (name) => {
-    const database = await adapters[name](server.url);
+    const database = await adapters[name](server.url, 1);
 
     expect(await callTwice(database, (run) => run("SELECT pg_terminate_backend(pg_backend_pid())"))).toEqual(ONCE);
   });
 
   // postgres.js fails the transaction at once, and reuses the object of its connection while the handler continues.
   test.for(["postgres.js", "Drizzle on postgres.js"])("%s: a write after the pool has reconnected", async (name) => {
-    const database = await adapters[name](server.url);
+    const database = await adapters[name](server.url, 1);
     const reconnected = gate();
     let late: Promise<unknown> | undefined;
 
@@ -98,19 +63,7 @@ describe("PostgreSQL", () => {
 
 describe("MariaDB", () => {
   const server = sharedMariaDb("127.0.0.76");
-  const openPool = (uri: string) => closing("end", createPool({ uri, connectionLimit: 1 }));
-  const openPrisma = (url: string) => {
-    const adapter = new PrismaMariaDb(`${url}?connectionLimit=1&connectTimeout=30000`);
-    return closing("$disconnect", new MysqlPrisma({ adapter, transactionOptions: { maxWait: 60_000 } }));
-  };
-
-  const adapters: Adapters = {
-    mysql2: (url) => mysql(openPool(url)),
-    Prisma: (url) => fromPrisma(openPrisma(url), "mysql"),
-    Drizzle: (url) => fromDrizzle(drizzleMysql({ client: openPool(url) }), "mysql", sql),
-    Knex: (url) => fromKnex(openKnex("mysql2", url), "mysql"),
-    TypeORM: async (url) => fromTypeOrm(await openTypeOrm("mysql", url), "mysql"),
-  };
+  const adapters = MYSQL_ADAPTERS;
 
   async function expectAutocommit<Tx>(database: Database<Tx>) {
     await database.withoutTransaction?.(async (client) => database.query(client, "INSERT INTO orders VALUES ('plain', '')", []));
@@ -131,14 +84,14 @@ describe("MariaDB", () => {
   }
 
   test.for(Object.keys(adapters))("%s: a caught deadlock", async (name) => {
-    const database = await adapters[name](server.url);
+    const database = await adapters[name](server.url, 1);
 
     expect(await callTwice(database, loseDeadlock)).toEqual(ONCE);
     await expectAutocommit(database);
   });
 
   test("Knex: the outer transaction of a test can still roll back", async () => {
-    const db = openKnex("mysql2", server.url);
+    const db = openKnex("mysql2", server.url, 1);
     await openTimers(node, fromKnex(db, "mysql"));
     const outer = await db.transaction();
 
@@ -149,14 +102,14 @@ describe("MariaDB", () => {
   });
 
   test("Knex: a handler that rolls back", async () => {
-    const database = fromKnex(openKnex("mysql2", server.url), "mysql");
+    const database = fromKnex(openKnex("mysql2", server.url, 1), "mysql");
 
     expect(await callTwice(database, async (_, tx) => tx.rollback())).toEqual(ONCE);
     await expectAutocommit(database);
   });
 
   test("Prisma: a handler that still writes at the timeout", async () => {
-    const database = fromPrisma(openPrisma(server.url), "mysql", { timeout: 5_000 });
+    const database = fromPrisma(openMysqlPrisma(server.url, 1), "mysql", { timeout: 5_000 });
 
     const result = await callTwice(database, async (run) => {
       for (let number = 0; number < 100_000; number++) await run(`INSERT INTO orders VALUES ('${number}', 'released')`);
