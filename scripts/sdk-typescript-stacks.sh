@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs every recipe of the TypeScript README against the real packages, and builds their conformance applications.
+# Runs the recipes of the TypeScript SDK against the real packages, and builds their conformance applications.
 # Usage: scripts/sdk-typescript-stacks.sh PROGRAM, after scripts/sdk-typescript.sh has built the SDK's tarball.
 set -euo pipefail
 program=$(realpath -e "${1:?usage: scripts/sdk-typescript-stacks.sh PROGRAM}")
@@ -24,7 +24,7 @@ rm -rf recipes conformance node_modules/xcron
 cp -R "$tools/conformance/node_modules/xcron" node_modules
 cp -R "$sdk/tests/stacks" recipes
 mv recipes/tsconfig.json .
-node "$sdk/scripts/examples.js" "$sdk/README.md" recipes --recipes
+cp -R "$sdk/examples/recipes/." recipes
 cp recipes/postgresjs/orders.ts recipes/next
 cp -R "$apps" conformance
 cp node_modules/xcron/schema/drizzle-*.ts conformance
@@ -45,10 +45,10 @@ tsc
 next build recipes/next
 next build conformance/next
 
-cp "$sdk"/tests/{recipes.pg.test,mariadb,postgres,support,timers,vitest.config}.ts recipes
+cp "$sdk"/tests/{recipes.pg.test,failover,mariadb,postgres,support,timers,vitest.config}.ts recipes
 cd recipes
 if ! command -v mariadbd >/dev/null; then
-    echo "NOT RUN: the TypeScript adapters' tests of caught errors need MariaDB"
-    rm caught-errors.test.ts
+    echo "NOT RUN: the TypeScript adapters' tests of caught errors and deadlines need MariaDB"
+    rm caught-errors.test.ts deadlines.test.ts
 fi
 XCRON_BIN=$program RECIPES=$PWD STACKS='prisma drizzle knex postgresjs nest next' vitest run

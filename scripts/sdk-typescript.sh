@@ -2,7 +2,7 @@
 # Checks the TypeScript SDK: its generated types, eslint, tsc, and the tests against its tarball, installed outside the checkout.
 # Usage: scripts/sdk-typescript.sh [--renew] PROGRAM. With --renew, it only writes the generated types into the checkout.
 # The tools are installed from npm into the target folder, and the tarball is left there.
-# Of the README's recipes, only the one for Knex runs here. scripts/sdk-typescript-stacks.sh runs them all.
+# Of the recipes, only those for pg and Knex run here. scripts/sdk-typescript-stacks.sh runs the others.
 set -euo pipefail
 renew=false arguments=()
 for argument; do
@@ -49,6 +49,9 @@ if ! diff -ru src/generated "$work/generated" >"$work/diff"; then
     echo "The generated types are stale. Run: scripts/renew.sh" >&2 && exit 1
 fi
 
+cp -R examples/shop/. tests/readme
+cp -R examples/recipes/. tests/stacks
+rm -r examples
 node scripts/examples.js README.md tests/readme
 node scripts/examples.js README.md tests/stacks --recipes
 cp -R "$sdk"/../../../{tests/conformance/apps/typescript,tests/deployed/provider.mjs,scripts/benchmarks/clients/*.mjs,tests/upgrade/shop.mjs} .
@@ -60,12 +63,12 @@ cp "$work"/xcron-*.tgz "$tools"
 
 rm -rf "$tools/conformance"
 mkdir "$tools/conformance"
-cp -R typescript/*.cts tests/stacks/{serve.ts,knex} "$tools/conformance"
+cp -R typescript/*.cts tests/stacks/{serve.ts,pg,knex} "$tools/conformance"
 (
     cd "$tools/conformance"
     echo '{"private": true, "type": "module"}' >package.json
     npm install --loglevel error --offline --no-audit --no-fund "$work"/xcron-*.tgz
-    tsc --strict --skipLibCheck --module node16 --types node node.cts serve.ts knex/orders.ts
+    tsc --strict --skipLibCheck --module node16 --types node node.cts serve.ts {pg,knex}/orders.ts
 )
 
 # Enters a folder, and copies that installation of today's SDK into it.

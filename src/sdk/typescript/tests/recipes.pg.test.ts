@@ -1,4 +1,4 @@
-// Runs the README's recipes on the test clock. RECIPES is the folder of the compiled recipes, and STACKS names them.
+// Runs the recipes on the test clock. RECIPES is the folder of the compiled recipes, and STACKS names them.
 import { spawn } from "node:child_process";
 import { expect, onTestFinished, vi } from "vitest";
 import { test } from "xcron/vitest";
@@ -15,7 +15,7 @@ const START_MAX_MS = 300_000;
 vi.setConfig({ testTimeout: 2 * START_MAX_MS });
 const database = sharedPostgres(HOST);
 
-test.for((process.env.STACKS ?? "knex").split(" "))("with %s, the order's state decides", async (stack, { xcron }) => {
+test.for((process.env.STACKS ?? "pg knex").split(" "))("with %s, the order's state decides", async (stack, { xcron }) => {
   const SHOP_URL = `http://${await freeAddress(HOST)}`;
   const node = { XCRON_API: xcron.url, WEBHOOK_SECRET: await xcron.secret("shop") };
   const own = { SHOP_URL, HOST, PORT: new URL(SHOP_URL).port, DATABASE_URL: database.url };

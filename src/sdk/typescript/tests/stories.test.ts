@@ -1,4 +1,4 @@
-// The README's examples, on the test clock.
+// The shop of examples/shop, on the test clock.
 import { getRequestListener } from "@hono/node-server";
 import { expect, vi } from "vitest";
 import { test, type TestNode } from "xcron/vitest";
@@ -42,6 +42,17 @@ test("payments are cleared at 01:00 on business days", async ({ xcron }) => {
   expect(events).toEqual(days.flatMap((due) => [`cleared north ${due}`, `cleared south ${due}`]));
   const runs = await xcron.tasks.history("clearing").toArray();
   expect(runs.map(({ reason }) => reason)).toEqual(["job_succeeded", "job_succeeded"]);
+});
+
+test("a clearing that fails is run again", async ({ xcron }) => {
+  const { scheduleClearing, events } = await openShop(xcron);
+  const { shop } = await import("./readme/shop.js");
+  vi.spyOn(shop, "clear").mockRejectedValueOnce(new Error("the bank is down"));
+  await scheduleClearing([]);
+
+  await xcron.advanceTo("2027-01-04T06:00:00+08:00", { wait: "1m" });
+
+  expect(events).toEqual(["cleared north 2027-01-01", "cleared south 2027-01-01"]);
 });
 
 test("a price changes at 08:00:00 sharp", async ({ xcron }) => {

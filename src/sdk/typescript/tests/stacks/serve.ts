@@ -1,4 +1,4 @@
-// Serves one of the README's database recipes on Express. Usage: node serve.js STACK
+// Serves one of the database recipes on Express. Usage: node serve.js STACK
 import express from "express";
 import { Receiver } from "xcron";
 import { expressHandler } from "xcron/express";
