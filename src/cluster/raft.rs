@@ -34,11 +34,11 @@ mod changes;
 mod checking;
 mod checks;
 mod compact;
+mod delete_barrier;
 mod demand;
 mod departing;
 mod engine;
 mod error;
-mod fence;
 mod fires;
 mod graceful_shutdown;
 mod group;
@@ -82,10 +82,10 @@ mod tests;
 
 pub use crate::compat::compact_logs;
 pub use compact::compact_followed_logs;
-pub use error::{ChangeError, ProposeError, StartError};
-pub use fence::SendFence;
+pub use delete_barrier::DeleteBarrier;
 #[doc(hidden)]
-pub use fence::SendFence as Bar;
+pub use delete_barrier::{DeleteBarrier as Bar, DeleteBarrier as SendFence};
+pub use error::{ChangeError, ProposeError, StartError};
 pub use fires::FireGuard;
 pub use group::{Group, Leadership};
 pub use groups::Groups;

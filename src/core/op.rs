@@ -27,8 +27,11 @@ pub use feature::needs;
 pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
 pub(crate) use lifecycle::Continuation;
 pub use lifecycle::{LifecycleOp, Rearm, Start, Undelete};
+#[doc(hidden)]
+pub use write::ExpectedState as Seen;
 pub use write::{
-    Amend, Backfill, Create, Delete, Passed, Pause, Redrive, Replace, Resume, Run, Seen, SkipNext, Stamp, Touch,
+    Amend, Backfill, Create, Delete, ExpectedState, Passed, Pause, Redrive, Replace, Resume, Run, SkipNext, Stamp,
+    Touch,
 };
 
 use crate::directory::Edit;
@@ -103,7 +106,7 @@ pub enum Op<'a> {
     Lifecycle(LifecycleOp<'a>),
     Calendar(Box<calendar::CalendarOp>),
     /// Another operation, on further terms.
-    With(Box<calendar::Terms>, #[serde(borrow)] Box<Op<'a>>),
+    With(Box<calendar::Preconditions>, #[serde(borrow)] Box<Op<'a>>),
     /// Records the turn that a slow flow has got, so that the next leader keeps its rate.
     Turn(RateLimitSlot),
     Tracking(Box<tracking::TrackingOp>),

@@ -31,14 +31,18 @@ mod templated;
 pub mod testing;
 pub mod tracking;
 
-pub use alerted::{AlertMarks, Alerted, Lasting, RuleId};
+#[doc(hidden)]
+pub use alerted::DurationCondition as Lasting;
+pub use alerted::{AlertMarks, Alerted, DurationCondition, RuleId};
 pub use callback::{BodyForm, Callback, OnResult, SEALED, Success};
 pub use definition::{Bounds, CalendarUse, Definition, Exclusion, Schedule};
 pub use detail::{AttemptDetail, AttemptKey, Captured, StoredReport};
 pub use extract::{Extract, ResultCall};
 pub(crate) use fire::StartedBy;
 pub use fire::{FireKey, LiveFire, Origin, PeriodRun, Phase, RunRef, Trigger};
-pub use handling::{BodyFault, Completion, Handling, SuccessIf};
+#[doc(hidden)]
+pub use handling::RareCallbackOptions as Handling;
+pub use handling::{BodyFault, Completion, RareCallbackOptions, SuccessIf};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};
 pub use job::{EndedJob, JobTerms, LongJob, TaskJobs};
 pub use outcome::{GONE, Outcome, Verdicts};
@@ -50,7 +54,9 @@ pub use policy::Misfire;
 pub use secret::{HIDDEN, is_secret};
 pub(crate) use start::Admission;
 pub use state::{Answered, Counts, Life, TaskState};
-pub use templated::{Fixed, Templated};
+#[doc(hidden)]
+pub use templated::PinnedInputs as Fixed;
+pub use templated::{PinnedInputs, Templated};
 pub use xcron_types::task::{Delivery, Dialect, Method, MisfirePolicy, Overlap, Verdict};
 
 use std::iter;

@@ -15,9 +15,8 @@ use tokio::sync::Notify;
 
 use self::batch::{BatchBytes, WaitingRun};
 use self::outcomes::PendingOutcome;
-use self::throttle::Throttle;
 use crate::features::jobs::{JobCounts, ReportUrls};
-use crate::flows::followers::LimitedQueue;
+use crate::flows::child_flows::LimitedQueue;
 use crate::lane_owners::LaneOwners;
 use crate::metrics::Metrics;
 use crate::outbox::Outbox;
@@ -43,6 +42,7 @@ use xcron_runtime::disk::Space;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::events::Events;
 use xcron_runtime::failure::Failure;
+use xcron_runtime::log_limit::LogLimit;
 use xcron_runtime::metrics::Counter;
 use xcron_runtime::searches::Searches;
 use xcron_runtime::trusted_clock::TrustedClock;
@@ -86,7 +86,6 @@ mod record;
 mod responses;
 mod restored;
 mod slot;
-mod throttle;
 
 /// A task that is due and was taken from the window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,8 +208,8 @@ struct Inner {
     late_runs: late::LateRuns,
     live_outputs: LiveOutputs,
     /// Limits the log lines about failed fires, by target, and about attempts that this node could not make.
-    failure_log_limit: Throttle<Target>,
-    not_tried: Throttle<LocalLimit>,
+    failure_log_limit: LogLimit<Target>,
+    not_tried: LogLimit<&'static str>,
     /// Notified when a limited target has got a fire, or has finished one, and when a namespace has to wait for its rate.
     wanted: Notify,
     /// When [`Dispatcher::keep_quotas`] is called again at the latest, by the monotonic clock.
@@ -271,8 +270,8 @@ impl Dispatcher {
             queues,
             connecting: Mutex::default(),
             recorder: Mutex::default(),
-            failure_log_limit: Throttle::default(),
-            not_tried: Throttle::default(),
+            failure_log_limit: LogLimit::every(record::LOG_PAUSE),
+            not_tried: LogLimit::every(record::LOG_PAUSE),
             wanted: Notify::new(),
             next_turn: Mutex::default(),
             knows_limits: AtomicBool::new(false),

@@ -7,7 +7,7 @@
 //! - Scans for `late` and other alert conditions with a duration: A fixed scan rate for each condition. For `late`,
 //!   namespaces have equal shares. While there is a backlog, each also gets a share for scanning its own tasks
 //!   (`tests/it/alerts.rs`).
-//! - Recovery of persistent runs: Two probes for each of 256 routes of a namespace every 15 s, and waves of at most
+//! - Recovery of persistent runs: Two trial runs for each of 256 routes of a namespace every 15 s, and waves of at most
 //!   1,024 runs (`src/fire/recovery/backlog/tests.rs`).
 //! - Relay of alert events: Stored once for up to 16 sets of rules; 100 mailboxes a second for each namespace
 //!   (`src/core/features/alerts/apply/tests/shared.rs`).

@@ -26,8 +26,8 @@ use tokio::sync::watch;
 use crate::Metrics;
 use crate::dispatch::Dispatcher;
 use crate::features::jobs::JobCounts;
+use crate::flows::child_flows::{LimitedQueue, Stage};
 use crate::flows::flow::Flow;
-use crate::flows::followers::{LimitedQueue, Stage};
 use crate::flows::slots::LedGroups;
 use crate::queues::FireQuotas;
 use xcron_core::directory::Directory;
@@ -35,9 +35,9 @@ use xcron_core::flow::{Ask, Grant, Pace, TELL_US, target_of_flow};
 use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
 
+pub(crate) mod child_flows;
 mod expected;
 mod flow;
-pub(crate) mod followers;
 mod slots;
 
 /// Shortest sleep. Callbacks that may begin in the meantime begin together.

@@ -26,15 +26,15 @@ use xcron_core::quota::FireQuota;
 use xcron_runtime::fast_map::FastMap;
 
 use self::capacity::Capacity;
-use self::followers::Parents;
+use self::child_flows::Parents;
 use self::health::{Health, TrackRecord};
-use self::share::{Share, Standing};
+use self::share::{QueuePosition, Share};
 
 mod allowance;
 mod batches;
 mod busy;
 mod capacity;
-mod followers;
+mod child_flows;
 mod health;
 mod share;
 mod succession;
@@ -83,7 +83,7 @@ struct FlowQueue<K, T> {
     /// When it was last served. Among equal flows the lowest turn is next.
     turn: u64,
     /// As its namespace knows it.
-    standing: Standing,
+    standing: QueuePosition,
     /// Its key in `Queues::idle`.
     idle: Option<u64>,
 }
@@ -121,7 +121,7 @@ pub struct Queues<K, T> {
     limited: BTreeSet<K>,
     /// The flows that have a `concurrency`.
     explicit: BTreeSet<K>,
-    /// The flows of timers that have items (`queues/followers.rs`).
+    /// The flows of timers that have items (`queues/child_flows.rs`).
     followers: BTreeMap<K, Parents<K>>,
 }
 
@@ -182,7 +182,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             capacity: None,
             has_batches: false,
             turn: self.turns,
-            standing: Standing::default(),
+            standing: QueuePosition::default(),
             idle: None,
         });
         if queue.idle.is_some() {
@@ -301,7 +301,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     pub fn limit(&mut self, limited: &BTreeSet<K>) {
         self.limited.clone_from(limited);
         let mut targets = limited.clone();
-        targets.extend(self.limited_followers());
+        targets.extend(self.limited_child_flows());
 
         let freed = self.flow_permits.keys().filter(|target| !targets.contains(target));
         let changed: BTreeSet<K> = freed.copied().chain(targets.iter().copied()).collect();
@@ -481,13 +481,13 @@ fn allowance(quotas: Option<&FireQuotas>, namespace: &str) -> Allowance {
 
 impl<K, T> FlowQueue<K, T> {
     /// Brings its standing up to date.
-    fn stand(&mut self, is_permitted: bool) -> Standing {
+    fn stand(&mut self, is_permitted: bool) -> QueuePosition {
         self.standing = self.standing_now(is_permitted);
         self.standing
     }
 
-    fn standing_now(&self, is_permitted: bool) -> Standing {
-        Standing {
+    fn standing_now(&self, is_permitted: bool) -> QueuePosition {
+        QueuePosition {
             health: self.record.health(),
             permits: self.in_flight + self.connecting,
             turn: self.turn,

@@ -1,8 +1,9 @@
 //! Wakes the parked runs of this node's Raft groups once their receiver works again (doc/design/recovery.md).
 //!
-//! Every 15 seconds, a *round* finds the routes that have parked runs, and probes each. Between rounds, routes that work
-//! again get *waves* of woken runs. `recovery/backlog.rs` chooses the runs. A woken run is simply due, so the dispatcher
-//! applies every limit and pause to it. Nothing here needs to survive a restart, because the index is replicated.
+//! Every 15 seconds, a *round* finds the routes that have parked runs, and sends each a trial run. Between rounds,
+//! routes that work again get *waves* of woken runs. `recovery/backlog.rs` chooses the runs. A woken run is simply due,
+//! so the dispatcher applies every limit and pause to it. Nothing here needs to survive a restart, because the index is
+//! replicated.
 //!
 //! A route is a flow, a host and a path. Paths often contain ids, so segments with a digit are ignored, and the rest
 //! is hashed into one of 16 routes.
@@ -17,7 +18,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::backlog::{Backlog, Cohort};
+use self::backlog::{Backlog, ParkedSet};
 use self::index::{RouteLister, RouteWithParkedRuns};
 use xcron_cluster::raft::{Group, Groups};
 use xcron_core::apply::View;
@@ -32,17 +33,17 @@ use xcron_types::limits::ENTRY_OPS_MAX;
 
 mod backlog;
 mod index;
-mod probes;
 mod scan;
-mod sweep;
+mod trial_runs;
+mod wake;
 
-pub(crate) use sweep::ResponseKind;
+pub(crate) use wake::ResponseKind;
 
-/// Time between two rounds. Three probes in a row may choose badly, and the runs still resume within a minute.
+/// Time between two rounds. Three trial runs in a row may choose badly, and the runs still resume within a minute.
 pub(crate) const ROUND_INTERVAL_MS: u64 = 15_000;
 const WAVE_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of runs among which a probe is chosen, because some may have to rest.
-const PROBE_CANDIDATES: usize = 64;
+/// The number of runs among which a trial run is chosen, because some may have to rest.
+const TRIAL_RUN_CANDIDATES: usize = 64;
 /// Longest wait for the log, so that a group without a majority does not delay the others for long.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -53,7 +54,7 @@ pub(crate) struct Recovery {
     entropy: Arc<dyn Entropy>,
     routes: Mutex<WatchedRoutes>,
     round_state: tokio::sync::Mutex<RoundState>,
-    sweep_started: Notify,
+    wake_started: Notify,
 }
 
 struct WatchedRoute {
@@ -80,26 +81,26 @@ impl RoundState {
 }
 
 impl WatchedRoute {
-    /// Reads the next batch (wave) of this route's failed runs, and records that the caller retries them now. `cohort`
-    /// selects either the runs that have failed even while the receiver worked, or the others.
+    /// Reads the next batch (wave) of this route's failed runs, and records that the caller retries them now.
+    /// `parked_set` selects either the runs that have failed even while the receiver worked, or the others.
     ///
     /// `queued` is how many runs already wait in the route's flow. The more there are, the smaller the wave.
     ///
     /// Returns `None` if the receiver has not recovered, or earlier waves must finish first.
     async fn take_next_wave(
         &self,
-        cohort: Cohort,
+        parked_set: ParkedSet,
         queued: usize,
         groups: &[Group],
         now_ms: u64,
     ) -> Result<Option<Vec<ParkedRun>>, StoreError> {
-        let next_wave = self.backlog.lock().next_wave(cohort, queued);
+        let next_wave = self.backlog.lock().next_wave(parked_set, queued);
         let Some((scan, size)) = next_wave else {
             return Ok(None);
         };
 
         let wave = index::read(groups, self.route, &scan, size).await?;
-        self.backlog.lock().record_wave(cohort, &wave, now_ms);
+        self.backlog.lock().record_wave(parked_set, &wave, now_ms);
         Ok(Some(wave))
     }
 }
@@ -111,7 +112,7 @@ impl Recovery {
             entropy,
             routes: Mutex::default(),
             round_state: tokio::sync::Mutex::default(),
-            sweep_started: Notify::new(),
+            wake_started: Notify::new(),
         }
     }
 
@@ -123,25 +124,25 @@ impl Recovery {
 
         let mut backlog = watched.backlog.lock();
         let should_retry_soon = backlog.note_attempt(position, response, was_parked);
-        if backlog.is_sweeping() {
-            self.sweep_started.notify_one();
+        if backlog.is_waking() {
+            self.wake_started.notify_one();
         }
         should_retry_soon
     }
 
-    pub(crate) fn is_in_succeeding_sweep(&self, route: Route, position: u128) -> bool {
+    pub(crate) fn is_in_succeeding_wake(&self, route: Route, position: u128) -> bool {
         let watched = self.watched_route(route);
-        watched.is_some_and(|watched| watched.backlog.lock().is_in_succeeding_sweep(position))
+        watched.is_some_and(|watched| watched.backlog.lock().is_in_succeeding_wake(position))
     }
 
     /// Completes when it is time for the next waves, which is never while no route is being swept.
     pub(crate) async fn wave_is_due(&self) {
-        let is_sweeping = self
+        let is_waking = self
             .watched_routes()
             .iter()
-            .any(|watched| watched.backlog.lock().is_sweeping());
-        if !is_sweeping {
-            self.sweep_started.notified().await;
+            .any(|watched| watched.backlog.lock().is_waking());
+        if !is_waking {
+            self.wake_started.notified().await;
         }
         tokio::time::sleep(WAVE_INTERVAL).await;
     }
@@ -156,11 +157,11 @@ impl Recovery {
         Ok(None)
     }
 
-    /// Tests whether failing receivers work again, by retrying a few of their runs now as probes. The caller repeats
-    /// this at intervals, and each call is one round.
+    /// Tests whether failing receivers work again, by retrying a few of their runs now as trial runs. The caller
+    /// repeats this at intervals, and each call is one round.
     ///
-    /// The probes are chosen among the parked runs: failed runs whose next retry is far away.
-    pub(crate) async fn probe_receivers(&self, now_ms: u64) -> Result<(), StoreError> {
+    /// The trial runs are chosen among the parked runs: failed runs whose next retry is far away.
+    pub(crate) async fn send_trial_runs(&self, now_ms: u64) -> Result<(), StoreError> {
         let groups = self.led_groups();
         let leaderships = leaderships_of(&groups);
 
@@ -173,12 +174,13 @@ impl Recovery {
         let failing_routes = round_state.lister.list(&groups).await?;
         self.begin_round(&failing_routes, has_new_groups).await?;
 
-        let probes = self.choose_probes(&failing_routes, now_ms).await?;
-        self.wake(probes, now_ms).await;
+        let trial_runs = self.choose_trial_runs(&failing_routes, now_ms).await?;
+        self.wake(trial_runs, now_ms).await;
         Ok(())
     }
 
-    /// Starts watching the `failing_routes` for a recovery, and prepares every watched route for a new round of probes.
+    /// Starts watching the `failing_routes` for a recovery, and prepares every watched route for a new round of trial
+    /// runs.
     async fn begin_round(
         &self,
         failing_routes: &[RouteWithParkedRuns],
@@ -192,19 +194,23 @@ impl Recovery {
     }
 
     /// Chooses the failed runs to retry now as tests: up to two for each route (receiver endpoint).
-    async fn choose_probes(&self, routes: &[RouteWithParkedRuns], now_ms: u64) -> Result<Vec<ParkedRun>, StoreError> {
-        let mut probes = Vec::new();
+    async fn choose_trial_runs(
+        &self,
+        routes: &[RouteWithParkedRuns],
+        now_ms: u64,
+    ) -> Result<Vec<ParkedRun>, StoreError> {
+        let mut trial_runs = Vec::new();
         for route in routes {
             // Suspects have failed even while the receiver worked. They say little about the other runs, so each kind
-            // gets its own probe.
-            for cohort in [Cohort::Untried, Cohort::Suspects] {
-                probes.extend(self.choose_probe(route, cohort, now_ms).await?);
+            // gets its own trial run.
+            for parked_set in [ParkedSet::Untried, ParkedSet::Suspects] {
+                trial_runs.extend(self.choose_trial_run(route, parked_set, now_ms).await?);
             }
         }
-        Ok(probes)
+        Ok(trial_runs)
     }
 
-    /// Prepares a route for a new round of probes. `has_new_groups` means that this node has become the leader of
+    /// Prepares a route for a new round of trial runs. `has_new_groups` means that this node has become the leader of
     /// another Raft group since the last round.
     async fn begin_round_of(&self, route: &WatchedRoute, has_new_groups: bool) -> Result<(), StoreError> {
         self.stop_awaiting_abandoned_runs(route).await?;
@@ -235,8 +241,8 @@ impl Recovery {
             let queued = queue_length_of(route.flow);
             // Untried runs have not been retried since the receiver recovered. Suspects have failed even while it
             // worked, so they get waves of their own.
-            for cohort in [Cohort::Untried, Cohort::Suspects] {
-                if let Some(wave) = route.take_next_wave(cohort, queued, &groups, now_ms).await? {
+            for parked_set in [ParkedSet::Untried, ParkedSet::Suspects] {
+                if let Some(wave) = route.take_next_wave(parked_set, queued, &groups, now_ms).await? {
                     runs.extend(wave);
                     was_any_ready = true;
                 }
@@ -296,28 +302,29 @@ impl Recovery {
     /// Chooses one failed run of a route (a receiver's endpoint) to retry now, as a test of whether the others would
     /// succeed too. Returns `None` if they need no test, or none of them is suitable.
     ///
-    /// `cohort` selects either the runs that have failed even while the receiver worked, or the others.
-    async fn choose_probe(
+    /// `parked_set` selects either the runs that have failed even while the receiver worked, or the others.
+    async fn choose_trial_run(
         &self,
         failing_route: &RouteWithParkedRuns,
-        cohort: Cohort,
+        parked_set: ParkedSet,
         now_ms: u64,
     ) -> Result<Option<ParkedRun>, StoreError> {
         let Some(watched) = self.watched_route(failing_route.route) else {
             return Ok(None);
         };
-        // The backlog remembers the route's earlier probes and their results.
+        // The backlog remembers the route's earlier trial runs and their results.
         let backlog = &watched.backlog;
 
         // Some runs always fail, so the search varies: it starts at the newest run, the oldest, or one in between.
         let random_offset = self.random_run_position();
-        let ranges_to_search = backlog.lock().probe_scans(cohort, random_offset);
+        let ranges_to_search = backlog.lock().trial_run_scans(parked_set, random_offset);
 
         for range in ranges_to_search {
-            let candidates = index::read(&failing_route.groups, failing_route.route, &range, PROBE_CANDIDATES).await?;
-            let probe = backlog.lock().pick_probe(cohort, &candidates, now_ms);
-            if probe.is_some() {
-                return Ok(probe);
+            let candidates =
+                index::read(&failing_route.groups, failing_route.route, &range, TRIAL_RUN_CANDIDATES).await?;
+            let trial_run = backlog.lock().pick_trial_run(parked_set, &candidates, now_ms);
+            if trial_run.is_some() {
+                return Ok(trial_run);
             }
         }
         Ok(None)

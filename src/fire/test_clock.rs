@@ -201,7 +201,7 @@ impl TestClock {
         }
 
         // Retry the failed runs whose receivers work again. The further the clock is from `began_ms`, the less often
-        // receivers are probed, so that a long advance stays fast. The result is the time of the next check.
+        // receivers are tested, so that a long advance stays fast. The result is the time of the next check.
         let next_recovery_ms = self.dispatcher.recover_now(advance.began_ms).await?;
         let may_have_new_retries = next_recovery_ms == Some(self.clock.wall_ms());
         if may_have_new_retries && !events.is_closed() {

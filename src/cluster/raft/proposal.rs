@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use crate::raft::delete_barrier::DeleteBarrier;
 use crate::raft::error::ProposeError;
-use crate::raft::fence::SendFence;
 use xcron_core::op::{self, EncodedOps, Reply};
 use xcron_types::limits::{ENTRY_BYTES_MAX, ENTRY_OPS_MAX};
 
@@ -18,7 +18,7 @@ pub(super) struct Proposal {
     /// Its places among the open proposals of the group.
     pub places: OwnedSemaphorePermit,
     /// The fences of its deletes. They last until it is applied or this node has stopped leading, even if the caller stops waiting.
-    pub fences: Vec<SendFence>,
+    pub fences: Vec<DeleteBarrier>,
     pub reply: oneshot::Sender<Result<Vec<Reply>, ProposeError>>,
 }
 

@@ -5,8 +5,8 @@
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use crate::raft::delete_barrier::DeleteBarrier;
 use crate::raft::error::ProposeError;
-use crate::raft::fence::SendFence;
 use crate::raft::group::Group;
 use crate::raft::proposal::Proposal;
 use xcron_core::op::{EncodedOps, Op, Reply};
@@ -26,12 +26,16 @@ impl Group {
     }
 
     /// Bars the sends of a task under the leadership with this generation. `None` if its firing has not begun yet, or has ended.
-    pub fn bar(&self, generation: u64, key: TaskKey) -> Option<SendFence> {
-        SendFence::set(&self.parts().hook, self.id(), generation, key)
+    pub fn bar(&self, generation: u64, key: TaskKey) -> Option<DeleteBarrier> {
+        DeleteBarrier::set(&self.parts().hook, self.id(), generation, key)
     }
 
     /// Like [`Self::propose_all`], and holds the fences for as long as the operations may still be applied under this leadership.
-    pub async fn propose_barred(&self, ops: EncodedOps, fences: Vec<SendFence>) -> Result<Vec<Reply>, ProposeError> {
+    pub async fn propose_barred(
+        &self,
+        ops: EncodedOps,
+        fences: Vec<DeleteBarrier>,
+    ) -> Result<Vec<Reply>, ProposeError> {
         let places = u32::try_from(ops.count()).unwrap_or(u32::MAX);
         let places = self.0.places.clone().try_acquire_many_owned(places);
         let (parts, began) = (self.parts(), self.parts().clock.monotonic());
@@ -75,7 +79,7 @@ impl Group {
         &self,
         ops: EncodedOps,
         places: OwnedSemaphorePermit,
-        fences: Vec<SendFence>,
+        fences: Vec<DeleteBarrier>,
     ) -> Result<Vec<Reply>, ProposeError> {
         let (reply, answer) = oneshot::channel();
         self.with(|replica| {

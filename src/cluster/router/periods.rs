@@ -17,7 +17,7 @@ use xcron_core::features::calendars::{CalendarCopy, CalendarId};
 use xcron_core::features::periods::form::{retired_calendar_key, show_retired};
 use xcron_core::features::periods::ledger::Unmet;
 use xcron_core::features::periods::list::{list_periods, list_retired};
-use xcron_core::features::periods::needs::{Ancestors, Question, sibling};
+use xcron_core::features::periods::needs::{Ancestors, ParentQuery, sibling};
 use xcron_core::intent::{Intent, Rejection, Request};
 use xcron_core::release::Feature;
 use xcron_core::secondary_index::{self, Facet};
@@ -42,7 +42,7 @@ requests! { |replicas, group|
         to: (Route::Linearizable, id.key()),
         serve: read_periods(group, id, query, replicas.0.clock.wall_ms())?,
     }
-    AskParent(question: Question) -> Option<Unmet> {
+    AskParent(question: ParentQuery) -> Option<Unmet> {
         wire: ([30, 1], [22, 1], Feature::Periods),
         to: (Route::Linearizable, question.parent),
         serve: answer_as_parent(group.store(), question)?,
@@ -135,7 +135,7 @@ fn read_periods(group: &Group, id: &TaskId, query: &str, now_ms: u64) -> Result<
     Ok(serde_json::to_string(&page).expect("plain structs always encode"))
 }
 
-pub fn answer_as_parent(store: &GroupStore, question: &Question) -> Result<Option<Unmet>, StoreError> {
+pub fn answer_as_parent(store: &GroupStore, question: &ParentQuery) -> Result<Option<Unmet>, StoreError> {
     let task = store.task(question.parent)?;
     let state = store.state(question.parent)?;
     Ok(question.answer(task.as_ref().zip(state.as_ref())))
@@ -272,7 +272,7 @@ impl Router {
     /// Asks whether a parent task (one listed in `needs`) has closed a range of periods, meaning that each has
     /// succeeded or was marked as resolved. Returns `Some(None)` if it has, `Some(Some(_))` with the obstacle if it has
     /// not, and `None` if its group does not respond.
-    pub fn ask_parent(&self, question: Question) -> BoxFuture<'_, Option<Option<Unmet>>> {
+    pub fn ask_parent(&self, question: ParentQuery) -> BoxFuture<'_, Option<Option<Unmet>>> {
         Box::pin(async { self.call(AskParent(question)).await.ok() })
     }
 

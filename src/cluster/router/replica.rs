@@ -4,7 +4,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::raft::{Group, Groups, ProposeError, SendFence};
+use crate::raft::{DeleteBarrier, Group, Groups, ProposeError};
 use crate::router::LeaderHints;
 use crate::router::backups::BackupViews;
 use crate::router::flows::FlowLedgers;
@@ -146,7 +146,7 @@ impl Replicas {
                     Box::pin(self.propose(&group, &start)).await?;
                 }
                 let mut fences =
-                    Box::pin(self.set_fences(&group, &[(key, request)], |_| true, &mut fence_deadline)).await;
+                    Box::pin(self.set_delete_barriers(&group, &[(key, request)], |_| true, &mut fence_deadline)).await;
                 let decided = self.decide(&group, request, fences.sends(0)).await?;
                 // A delete that is refused must not hold up the fire while it waits for the barrier.
                 let bar = fences.take(0).filter(|_| matches!(decided, Ok(Decision::Propose(..))));
@@ -253,7 +253,7 @@ impl Replicas {
         &self,
         group: &Group,
         ops: EncodedOps,
-        fences: Vec<SendFence>,
+        fences: Vec<DeleteBarrier>,
     ) -> Result<Vec<Reply>, Refusal> {
         if !ops.fits_entry() {
             let what = format!("the task is {} bytes, too large for a log entry", ops.bytes());

@@ -6,7 +6,7 @@ use crate::apply::fire::{cancel, keep_failed, skip};
 use crate::apply::write::{queue_scheduled_run, skip_paused_due_times};
 use crate::apply::{Batch, LoadedTask, Tally, View};
 use crate::op::tracking::{NextDue, ScheduleChange};
-use crate::op::{Replace, Reply, Seen, Touch};
+use crate::op::{ExpectedState, Replace, Reply, Touch};
 use crate::reason::Reason;
 use crate::task::tracking::KeptDueTime;
 use crate::task::{FireKey, LiveFire, TaskState};
@@ -71,14 +71,14 @@ pub(super) fn state_before_edit<'t>(loaded: &'t mut LoadedTask, edit: &Replace<'
 
 /// Whether the task still has the next due time and number of finished runs that the leader saw when it decided `edit`.
 pub(super) fn has_expected_progress(state: &TaskState, edit: &Replace<'_>) -> bool {
-    edit.seen == Some(Seen::of(state))
+    edit.seen == Some(ExpectedState::of(state))
 }
 
 /// Returns a copy of `edit` that expects the task's current `state`. This is for callers that have dealt with the old
 /// due times themselves, because [`Batch::replace`] refuses an edit whose task has changed.
 pub(super) fn rebase_edit<'a>(edit: &Replace<'a>, state: &TaskState) -> Replace<'a> {
     let mut rebased = edit.clone();
-    rebased.seen = Some(Seen::of(state));
+    rebased.seen = Some(ExpectedState::of(state));
 
     // No due time that has passed during a pause is left to skip.
     rebased.passed = None;

@@ -3,7 +3,7 @@
 
 use crate::apply::fire::{cancel_all, cancel_results, finish_if_done, put_back, skip};
 use crate::apply::{Batch, Tally, TaskChange, View};
-use crate::op::{Create, Delete, Passed, Pause, Replace, Reply, Resume, Run, Seen, Stamp, Touch};
+use crate::op::{Create, Delete, ExpectedState, Passed, Pause, Replace, Reply, Resume, Run, Stamp, Touch};
 use crate::reason::Reason;
 use crate::secondary_index::WITH_PERIOD;
 use crate::stored::extract_as;
@@ -42,7 +42,7 @@ impl<V: View> Batch<'_, V> {
         let stays = replace.seen.is_some();
         let next_ms = replace.passed.map_or(state.next_due_ms, |passed| passed.next_due_ms);
         let is_other = stays && next_ms.is_some_and(|next_ms| next_ms != replace.due_ms);
-        if is_other || replace.seen.is_some_and(|seen| seen != Seen::of(state)) {
+        if is_other || replace.seen.is_some_and(|seen| seen != ExpectedState::of(state)) {
             return Ok(Reply::Changed);
         }
         if !skip_paused_due_times(state, replace.passed, replace.stamp.at_ms, tally) {

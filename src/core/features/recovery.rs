@@ -22,11 +22,11 @@ use crate::task::{TaskState, Trigger};
 
 /// A run whose next attempt is at most this far away resumes soon enough without being woken.
 const UNPARKED_DELAY_MS_MAX: u64 = 30_000;
-/// Minimum time between an attempt of a run and its use as a probe.
-const PROBE_GAP_MS_MIN: u64 = 25_000;
-/// Most probes in one run's life, which keeps the number of its attempts within 16 bits.
-const PROBES_PER_RUN_MAX: u64 = 60_000;
-/// Most routes for one flow and host. Each route is probed, so paths that differ for each task must not get one each.
+/// Minimum time between an attempt of a run and its use as a trial run.
+const TRIAL_RUN_GAP_MS_MIN: u64 = 25_000;
+/// Most trial runs in one run's life, which keeps the number of its attempts within 16 bits.
+const TRIALS_PER_RUN_MAX: u64 = 60_000;
+/// Most routes for one flow and host. Each route is tested, so paths that differ for each task must not get one each.
 const ROUTES_PER_HOST: u64 = 16;
 
 /// The order of one half of the index. The store scans only forwards, so each parked run has a row in both orders.
@@ -127,16 +127,16 @@ pub fn park(
         revision: attempted_run.revision,
         retry_ms,
         not_before_ms,
-        // The leader may also send the run early as a probe, to test whether the endpoint works.
-        probe_from_ms: earliest_probe_ms(failed_attempt, policy).max(not_before_ms),
+        // The leader may also send the run early as a trial run, to test whether the endpoint works.
+        probe_from_ms: earliest_trial_run_ms(failed_attempt, policy).max(not_before_ms),
         was_unavailable: is_unavailable(failed_attempt.reason),
     })
 }
 
-/// The earliest time after `failed_attempt` at which its run may be sent as a probe, to test the endpoint.
-fn earliest_probe_ms(failed_attempt: &Settle, policy: &RetryPolicy) -> u64 {
-    // A run that may be retried for very long needs wider gaps, to stay within its limit of probes.
-    let gap_ms = PROBE_GAP_MS_MIN.max(policy.age_max_ms / PROBES_PER_RUN_MAX);
+/// The earliest time after `failed_attempt` at which its run may be sent as a trial run, to test the endpoint.
+fn earliest_trial_run_ms(failed_attempt: &Settle, policy: &RetryPolicy) -> u64 {
+    // A run that may be retried for very long needs wider gaps, to stay within its limit of trial runs.
+    let gap_ms = TRIAL_RUN_GAP_MS_MIN.max(policy.age_max_ms / TRIALS_PER_RUN_MAX);
     failed_attempt.at_ms + gap_ms
 }
 

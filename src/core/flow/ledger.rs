@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::flow::Pace;
-use crate::flow::seniority::Seniority;
+use crate::flow::seniority::OldestFirst;
 use xcron_types::id::NodeId;
 
 /// Turns begin at most this far ahead, in microseconds. Those of a node that dies are lost: 2 % of ten seconds.
@@ -66,7 +66,7 @@ pub struct FlowLedger {
     recorded: Option<(u64, u64)>,
     /// What each node has, and when it has told so.
     held: BTreeMap<NodeId, (u32, u64)>,
-    seniority: Seniority,
+    seniority: OldestFirst,
 }
 
 impl FlowLedger {
@@ -77,7 +77,7 @@ impl FlowLedger {
             last_us: None,
             recorded: None,
             held: BTreeMap::new(),
-            seniority: Seniority::default(),
+            seniority: OldestFirst::default(),
         }
     }
 

@@ -30,14 +30,14 @@ struct WaitingNode {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seniority {
+pub(super) struct OldestFirst {
     waiting: BTreeMap<NodeId, WaitingNode>,
     /// Whether a free slot is being kept for the first node in the line.
     is_handing_over: bool,
     next_handover_us: u64,
 }
 
-impl Seniority {
+impl OldestFirst {
     /// Takes a node that is asking out of the line, and returns its rank.
     pub(super) fn take_rank(&mut self, node: NodeId, oldest_due_ms: u64, now_us: u64) -> Rank {
         let former = self.waiting.remove(&node);

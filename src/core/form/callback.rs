@@ -11,7 +11,7 @@ use crate::form::range::duration_within;
 use crate::form::{handling, json, sizes, url};
 use crate::target::target_of;
 use crate::task::secret::{self, ASTERISKS};
-use crate::task::{BodyForm, Callback, HIDDEN, Handling, Method, OnResult, Success, Verdicts};
+use crate::task::{BodyForm, Callback, HIDDEN, Method, OnResult, RareCallbackOptions, Success, Verdicts};
 use xcron_types::id::TaskId;
 use xcron_types::json::{Fault, Invalid, RawJson, malformed, must_be};
 use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, BODY_BYTES_MAX, HEADERS_MAX};
@@ -62,8 +62,8 @@ pub fn from_spec(given: api::Callback) -> Result<Callback, Invalid> {
     check_content_type(content_type.as_deref())?;
     let headers = read_headers(headers)?;
 
-    // `Handling` groups the options that few tasks set. It is stored in a box, to keep a callback small.
-    let rare_options = Handling {
+    // `RareCallbackOptions` groups the options that few tasks set. It is stored in a box, to keep a callback small.
+    let rare_options = RareCallbackOptions {
         capture: capture.map(Into::into),
         success_if: success_if
             .map(|given| handling::read_success_if(given, method))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::AuxKey;
-use crate::features::alerts::conditions::Look;
+use crate::features::alerts::conditions::CheckContext;
 use crate::features::alerts::message::EventDigest;
 use crate::features::alerts::rows::{BatchNumber, EventBatch, MailboxId, OutboxId, SendFailure};
 use crate::features::alerts::rules::RuleSet;
@@ -27,7 +27,7 @@ pub enum AlertOp {
     },
     /// Raises an alert event for each time-based rule condition that the task meets, such as being late or running too
     /// long.
-    Inspect(TaskKey, Look),
+    Inspect(TaskKey, CheckContext),
     /// Turns the new events in an outbox (this Raft group's queue of events for one alert rule) into a numbered batch,
     /// unless an earlier batch is still unacknowledged.
     Seal(OutboxId),

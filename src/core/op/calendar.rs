@@ -62,7 +62,7 @@ pub struct Move {
 
 /// A calendar precondition and an initial state that accompany an operation on one task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct Preconditions {
     pub key: TaskKey,
     /// The calendar version from which the operation's due time was computed. The operation is rejected if the calendar
     /// has changed.
@@ -70,3 +70,6 @@ pub struct Terms {
     /// The task's initial state and the time of the request, if the operation creates the task.
     pub outset: Option<(InitialState, u64)>,
 }
+
+#[doc(hidden)]
+pub use self::Preconditions as Terms;

@@ -99,14 +99,14 @@ pub struct RuledReport {
     pub(crate) at_ms: u64,
     /// When the task expires, if nothing is due any more.
     pub(crate) expire_ms: u64,
-    pub(crate) ruling: Ruling,
+    pub(crate) ruling: ReportKind,
     /// The operation that stores the report's content, if there is anything to store.
     pub job: Option<JobOp>,
 }
 
 /// The classification of a job's report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Ruling {
+pub(crate) enum ReportKind {
     /// The report is for an unfinished job, and comes from the worker that claimed it or involves no claim.
     Current,
     /// The report is the first to claim an unfinished job, so its sender gets the job.

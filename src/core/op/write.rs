@@ -60,7 +60,7 @@ pub struct Replace<'a> {
     pub stamp: Stamp,
     /// Set if the progress of the task goes on: `due_ms` was taken from it, or its runs count. It must not have changed since. Otherwise
     /// the runs are counted from 0.
-    pub seen: Option<Seen>,
+    pub seen: Option<ExpectedState>,
 }
 
 /// Replaces the definition of a task whose schedule is over, and leaves it so. Its failed fires can then be sent with the new content.
@@ -80,13 +80,13 @@ pub struct Amend<'a> {
 
 /// The progress of a task when a decision was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seen {
+pub struct ExpectedState {
     pub next_due_ms: Option<u64>,
     /// How many due times of the schedule have an outcome.
     pub ended: u64,
 }
 
-impl Seen {
+impl ExpectedState {
     pub fn of(state: &TaskState) -> Self {
         Self {
             next_due_ms: state.next_due_ms,

@@ -14,8 +14,8 @@ use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, raw_bytes, versioned};
 use crate::target::{flow_of, target_in};
 use crate::task::{
-    BodyForm, Bounds, CalendarUse, Callback, Definition, Delivery, Dialect, Extract, Handling, HistoryLimit, Method,
-    Misfire, MisfirePolicy, OnResult, Overlap, ResultCall, Success, Task, Verdicts,
+    BodyForm, Bounds, CalendarUse, Callback, Definition, Delivery, Dialect, Extract, HistoryLimit, Method, Misfire,
+    MisfirePolicy, OnResult, Overlap, RareCallbackOptions, ResultCall, Success, Task, Verdicts,
 };
 use xcron_schedule::DayChoice;
 use xcron_types::id::TaskId;
@@ -383,8 +383,8 @@ fn bounds(sections: &Sections<'_>) -> Result<Bounds, RecordError> {
     })
 }
 
-fn put_handling(sections: &mut Sections<'_>, handling: Option<&Handling>) {
-    if let Some(Handling {
+fn put_handling(sections: &mut Sections<'_>, handling: Option<&RareCallbackOptions>) {
+    if let Some(RareCallbackOptions {
         capture,
         success_if,
         completion,
@@ -400,9 +400,9 @@ fn put_handling(sections: &mut Sections<'_>, handling: Option<&Handling>) {
     }
 }
 
-fn handling(sections: &Sections<'_>) -> Result<Option<Box<Handling>>, RecordError> {
+fn handling(sections: &Sections<'_>) -> Result<Option<Box<RareCallbackOptions>>, RecordError> {
     let capture = |stored| ordinal("capture", Some(stored), &Capture::ALL.map(|(_, capture)| capture));
-    let handling = Handling {
+    let handling = RareCallbackOptions {
         capture: sections.get(WHAT, CAPTURE)?.map(capture).transpose()?,
         success_if: sections.get(WHAT, SUCCESS_IF)?,
         completion: sections.get(WHAT, COMPLETION)?,

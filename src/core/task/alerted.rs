@@ -12,13 +12,13 @@ pub struct RuleId(pub [u8; 8]);
 
 /// A time-based alert condition, which is reported only once however long it lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Lasting {
+pub enum DurationCondition {
     Late(FireKey),
     Running(FireKey),
     NoSuccess,
 }
 
-impl Lasting {
+impl DurationCondition {
     pub fn fire(self) -> Option<FireKey> {
         match self {
             Self::Late(fire) | Self::Running(fire) => Some(fire),
@@ -31,7 +31,7 @@ impl Lasting {
 pub struct AlertMarks {
     /// The rules that have alerted and must still report a recovery, each with the time-based conditions that it has
     /// reported.
-    pub rules: BTreeMap<RuleId, Vec<Lasting>>,
+    pub rules: BTreeMap<RuleId, Vec<DurationCondition>>,
     /// The time of the task's last success. Saved when a run does not succeed, because the state keeps only a few
     /// outcomes.
     pub no_success_since_ms: Option<u64>,
@@ -48,7 +48,7 @@ impl Alerted {
 
     /// The time-based conditions that `rule` has reported for this task. `None` if the rule has not alerted since the
     /// last recovery.
-    pub fn by(&self, rule: RuleId) -> Option<&[Lasting]> {
+    pub fn by(&self, rule: RuleId) -> Option<&[DurationCondition]> {
         self.0.as_ref()?.rules.get(&rule).map(Vec::as_slice)
     }
 

@@ -2,7 +2,7 @@
 
 use std::iter;
 
-use crate::task::handling::{Completion, Handling, SuccessIf};
+use crate::task::handling::{Completion, RareCallbackOptions, SuccessIf};
 use crate::task::outcome::{GONE, Verdicts};
 use crate::task::secret::{self, HIDDEN};
 use xcron_types::task::{Capture, Method};
@@ -32,8 +32,8 @@ pub struct Callback {
     pub on_result: Option<OnResult>,
     /// The name of the secret that signs the requests. `None`: they are not signed.
     pub sign_with: Option<String>,
-    /// Set it with [`Handling::boxed`].
-    pub handling: Option<Box<Handling>>,
+    /// Set it with [`RareCallbackOptions::boxed`].
+    pub handling: Option<Box<RareCallbackOptions>>,
 }
 
 /// A call that tells the client of the outcome of each fire.

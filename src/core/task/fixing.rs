@@ -1,6 +1,6 @@
 //! Pins the values of a run's placeholders at its first attempt, so that all retries use the same values.
 
-use crate::task::templated::{Fixed, RunKey};
+use crate::task::templated::{PinnedInputs, RunKey};
 use crate::task::{FireKey, Outcome, Phase, TaskState, Trigger, Verdict};
 
 impl Outcome {
@@ -22,23 +22,23 @@ impl TaskState {
 
     /// The inputs for a run's placeholders, such as `{{last_success}}`. They are fixed at the run's first attempt, so
     /// that retries send the same values. Before that attempt, returns the current inputs.
-    pub fn fixed(&self, fire: FireKey) -> Fixed {
+    pub fn fixed(&self, fire: FireKey) -> PinnedInputs {
         self.inputs_from_first_attempt(fire)
             .unwrap_or_else(|| self.current_inputs(fire))
     }
 
     /// The placeholder inputs that were pinned at the run's first attempt. `None` if none are stored.
-    fn inputs_from_first_attempt(&self, fire: FireKey) -> Option<Fixed> {
+    fn inputs_from_first_attempt(&self, fire: FireKey) -> Option<PinnedInputs> {
         self.templated.pinned(key_across_retries(fire))
     }
 
     /// The placeholder inputs that the run gets if its first attempt is made now.
-    fn current_inputs(&self, fire: FireKey) -> Fixed {
+    fn current_inputs(&self, fire: FireKey) -> PinnedInputs {
         // Business days come from the calendar as it was at the due time. A backfill's due time is in the past, so it
         // uses the calendar as it was when the backfill was queued.
         let calendar_ms = self.backfill_queued_ms(fire).unwrap_or(fire.due_ms);
 
-        Fixed {
+        PinnedInputs {
             revision: self.revision_in_run_id(fire),
             last_success_ms: self.last_success_ms(),
             calendar_ms,
@@ -88,14 +88,14 @@ impl TaskState {
 
     /// Stores the placeholder `inputs` of the run `fire`, in place of any that it had. Keeps those of other runs only
     /// if they can still be retried.
-    fn store_inputs(&mut self, fire: FireKey, inputs: Fixed) {
+    fn store_inputs(&mut self, fire: FireKey, inputs: PinnedInputs) {
         let run = key_across_retries(fire);
         let other_runs_to_keep = self.retryable_runs_except(run);
         self.templated.pin(run, inputs, &other_runs_to_keep);
     }
 
     /// The placeholder inputs with which an attempt was sent under `revision`.
-    fn inputs_of_attempt(&self, fire: FireKey, revision: u32) -> Fixed {
+    fn inputs_of_attempt(&self, fire: FireKey, revision: u32) -> PinnedInputs {
         let mut inputs = self.fixed(fire);
 
         // The task may have been edited while the attempt was in flight. Keep the revision that was sent.

@@ -12,7 +12,7 @@ use xcron_types::text_file::BYTE_ORDER_MARK;
 
 /// The fields of a callback that few tasks set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Handling {
+pub struct RareCallbackOptions {
     /// Which responses to store. `None` uses the node's setting `fire.capture`.
     pub capture: Option<Capture>,
     pub success_if: Option<SuccessIf>,
@@ -23,7 +23,7 @@ pub struct Handling {
     pub is_template: bool,
 }
 
-impl Handling {
+impl RareCallbackOptions {
     /// Boxes the options, or returns `None` if all have their defaults, so that equivalent tasks compare equal.
     pub fn boxed(self) -> Option<Box<Self>> {
         (self != Self::default()).then(|| Box::new(self))

@@ -11,7 +11,7 @@ pub struct Templated(pub(super) Option<Box<TemplateInputs>>);
 pub(super) struct TemplateInputs {
     pub(super) last_success_ms: Option<u64>,
     /// The pinned placeholder inputs of each run that is unfinished or can still be retried manually.
-    pub(super) runs: Vec<(RunKey, Fixed)>,
+    pub(super) runs: Vec<(RunKey, PinnedInputs)>,
 }
 
 /// Identifies a run together with its manual retries (redrives), under any revision: the due time, plus the trigger and
@@ -20,7 +20,7 @@ pub(super) type RunKey = (u64, Option<(u8, u32)>);
 
 /// The inputs of a run's placeholders other than its due time, pinned at the run's first attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fixed {
+pub struct PinnedInputs {
     /// The task revision at the run's first attempt, from which the run's id is derived.
     pub revision: u32,
     /// The due time of the task's last successful run. `None` before the first success.
@@ -31,14 +31,14 @@ pub struct Fixed {
 
 impl Templated {
     /// The inputs that [`Self::pin`] has stored for `run`, if any.
-    pub(super) fn pinned(&self, run: RunKey) -> Option<Fixed> {
+    pub(super) fn pinned(&self, run: RunKey) -> Option<PinnedInputs> {
         let pinned_runs = &self.0.as_ref()?.runs;
         let (_, inputs) = pinned_runs.iter().find(|(key, _)| *key == run)?;
         Some(*inputs)
     }
 
     /// Stores the `inputs` of `run`, and forgets those of all runs that are not in `runs_to_keep`.
-    pub(super) fn pin(&mut self, run: RunKey, inputs: Fixed, runs_to_keep: &[RunKey]) {
+    pub(super) fn pin(&mut self, run: RunKey, inputs: PinnedInputs, runs_to_keep: &[RunKey]) {
         let pinned_runs = &mut self.0.get_or_insert_default().runs;
         pinned_runs.retain(|(key, _)| runs_to_keep.contains(key));
         pinned_runs.push((run, inputs));

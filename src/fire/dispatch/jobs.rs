@@ -125,8 +125,8 @@ impl Dispatcher {
             return;
         };
 
-        // `admit` returns `None` to suppress this line, and otherwise the number of lines that it has suppressed.
-        if let Some(left_out) = self.0.failure_log_limit.admit(state.target, parts.clock.monotonic_ms()) {
+        // `line` returns `None` to suppress this line, and otherwise the number of lines that it has suppressed.
+        if let Some(left_out) = self.0.failure_log_limit.line(state.target, parts.clock.monotonic()) {
             tracing::warn!(
                 task = task.id.as_str(),
                 due = rfc3339_ms(fire.due_ms),

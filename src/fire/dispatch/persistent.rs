@@ -16,7 +16,7 @@ use xcron_storage::store::StoreError;
 const EARLY_RETRY_MS: u64 = 10_000;
 
 impl Dispatcher {
-    /// Whether the attempt belongs to a sweep whose other runs succeed, which shows that the receiver works again.
+    /// Whether the attempt belongs to a wake whose other runs succeed, which shows that the receiver works again.
     pub(super) fn is_recovering(&self, run: Queued, task: &LoadedTask, attempt: DueAttempt) -> bool {
         if !task.retry.is_persistent() || attempt.attempt == 1 {
             return false;
@@ -24,7 +24,7 @@ impl Dispatcher {
 
         let route = route_of(task.id.namespace(), &task.state, &task.url);
         let position = position_of(run.key, attempt.fire);
-        self.0.recovery.is_in_succeeding_sweep(route, position)
+        self.0.recovery.is_in_succeeding_wake(route, position)
     }
 
     /// Reports how an attempt ended to the recovery logic, which retries failed runs early once their receiver works
@@ -81,7 +81,7 @@ impl Dispatcher {
 
     /// Retries failed runs ahead of their backoff once their receiver works again. Runs until the store fails.
     ///
-    /// At a fixed interval, a round of probes retries single runs to test the failing receivers. A receiver that works
+    /// At a fixed interval, a round of trial runs tests the failing receivers. A receiver that works
     /// again then gets its remaining runs, a portion (wave) at a time.
     async fn recover_in_real_time(&self) -> Result<Infallible, StoreError> {
         let interval = Duration::from_millis(ROUND_INTERVAL_MS);
@@ -91,7 +91,7 @@ impl Dispatcher {
                 biased;
                 () = &mut next_round => {
                     if let Some(now_ms) = self.now_ms_if_runs_may_start() {
-                        self.0.recovery.probe_receivers(now_ms).await?;
+                        self.0.recovery.send_trial_runs(now_ms).await?;
                     }
                     next_round.set(tokio::time::sleep(interval));
                 }
@@ -119,29 +119,30 @@ impl Dispatcher {
             return Ok(Some(now_ms));
         }
 
-        self.probe_receivers_if_due(now_ms, advance_began_ms).await
+        self.send_trial_runs_if_due(now_ms, advance_began_ms).await
     }
 
-    /// On the test clock, probes the failing receivers if that is due. A probe retries one run, to find out whether its
+    /// On the test clock, tests the failing receivers if that is due. A trial run shows whether its
     /// receiver works again.
     ///
     /// `advance_began_ms` is the time from which the test clock is being fast-forwarded. The further it has moved
-    /// since then, the rarer the probes become, so that a long advance stays fast.
+    /// since then, the rarer the trial runs become, so that a long advance stays fast.
     ///
     /// Returns when to check again, or `None` if no failed run is waiting for a receiver.
-    async fn probe_receivers_if_due(&self, now_ms: u64, advance_began_ms: u64) -> Result<Option<u64>, StoreError> {
-        let Some(last_probe_ms) = self.0.recovery.last_round_ms_if_any_parked().await? else {
-            // No run is waiting (parked), so there is nothing to probe.
+    async fn send_trial_runs_if_due(&self, now_ms: u64, advance_began_ms: u64) -> Result<Option<u64>, StoreError> {
+        let Some(last_trial_run_ms) = self.0.recovery.last_round_ms_if_any_parked().await? else {
+            // No run is waiting (parked), so there is nothing to test.
             return Ok(None);
         };
 
-        let next_probe_ms = last_probe_ms + test_clock_probe_interval_ms(last_probe_ms, advance_began_ms);
-        if now_ms < next_probe_ms {
-            return Ok(Some(next_probe_ms));
+        let next_trial_run_ms =
+            last_trial_run_ms + test_clock_trial_run_interval_ms(last_trial_run_ms, advance_began_ms);
+        if now_ms < next_trial_run_ms {
+            return Ok(Some(next_trial_run_ms));
         }
 
-        self.0.recovery.probe_receivers(now_ms).await?;
-        // `probe_receivers` only makes the probes due. The clock must not move on before they are sent.
+        self.0.recovery.send_trial_runs(now_ms).await?;
+        // `send_trial_runs` only makes the trial runs due. The clock must not move on before they are sent.
         Ok(Some(now_ms))
     }
 
@@ -185,12 +186,13 @@ fn bring_retry_forward(log_record: &mut Settle, failed_at_ms: u64, not_before_ms
     }
 }
 
-/// The time between two probes of the failing receivers while a user's test advances the test clock. It grows to a
-/// quarter of the time advanced so far: 8 hours into an advance, the next probe comes 2 hours later.
+/// The time between two tests of the failing receivers while a user's test advances the test clock. It grows to a
+/// quarter of the time advanced so far: 8 hours into an advance, the next trial run comes 2 hours later.
 ///
-/// A test usually repairs its receiver between two advances, so frequent probes during one advance would only slow it.
-fn test_clock_probe_interval_ms(last_probe_ms: u64, advance_began_ms: u64) -> u64 {
-    let advanced_ms = last_probe_ms.saturating_sub(advance_began_ms);
+/// A test usually repairs its receiver between two advances, so frequent trial runs during one advance would only slow
+/// it.
+fn test_clock_trial_run_interval_ms(last_trial_run_ms: u64, advance_began_ms: u64) -> u64 {
+    let advanced_ms = last_trial_run_ms.saturating_sub(advance_began_ms);
     ROUND_INTERVAL_MS.max(advanced_ms / 4)
 }
 

@@ -15,7 +15,7 @@ use xcron_core::due::DueAttempt;
 use xcron_core::features::jobs::ACCEPTED;
 use xcron_core::features::overdue::gone;
 use xcron_core::intent::passed;
-use xcron_core::op::calendar::Terms;
+use xcron_core::op::calendar::Preconditions;
 use xcron_core::op::{AttemptResult, Claim, EncodedOps, FireRef, Op, Reply, Resume, Settle, Stamp};
 use xcron_core::reason::Reason;
 use xcron_core::retry::{TargetAnswer, Tried, Wish};
@@ -27,6 +27,9 @@ use xcron_schedule::Timetable;
 use xcron_types::id::{FireId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::FAILED_TASKS_MAX;
+
+/// Shortest time between two log lines about the same target or local resource.
+pub(super) const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 /// Delay before a proposal is repeated.
 const PROPOSE_AGAIN_DELAY: Duration = Duration::from_millis(200);
@@ -178,8 +181,8 @@ impl Dispatcher {
         ) {
             return;
         }
-        let now_ms = self.0.parts.clock.monotonic_ms();
-        let Some(left_out) = self.0.failure_log_limit.admit(task.state.target, now_ms) else {
+        let now = self.0.parts.clock.monotonic();
+        let Some(left_out) = self.0.failure_log_limit.line(task.state.target, now) else {
             return;
         };
         // Without path and query, which may contain secrets.
@@ -200,8 +203,8 @@ impl Dispatcher {
     /// Logs that this node lacks a resource for callbacks, with a limit.
     pub(super) fn log_not_tried(&self, limit: LocalLimit) {
         self.0.parts.metrics.not_tried.inc(limit.name());
-        let now_ms = self.0.parts.clock.monotonic_ms();
-        if let Some(left_out) = self.0.not_tried.admit(limit, now_ms) {
+        let now = self.0.parts.clock.monotonic();
+        if let Some(left_out) = self.0.not_tried.line(limit.name(), now) {
             tracing::warn!(
                 lacks = limit.name(),
                 left_out,
@@ -305,7 +308,7 @@ impl Dispatcher {
             expire_ms: now_ms.saturating_add(task.retention_ms),
         });
         if let calendar @ Some(_) = task.calendar() {
-            let terms = Terms {
+            let terms = Preconditions {
                 key: fire.key,
                 calendar,
                 outset: None,

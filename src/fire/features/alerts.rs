@@ -1,7 +1,7 @@
 //! Runs one background alerting task for each group that this node leads.
 //!
 //! - `alerts/relay.rs` syncs the group's rules and forwards its events.
-//! - `alerts/sweep.rs` checks time-based conditions.
+//! - `alerts/scan.rs` checks time-based conditions.
 //! - `alerts/overdue.rs` finds overdue work.
 //! - `alerts/send.rs` sends the messages.
 //!
@@ -19,8 +19,8 @@ use xcron_storage::store::StoreError;
 mod leader;
 pub(crate) mod overdue;
 mod relay;
+mod scan;
 mod send;
-mod sweep;
 
 pub use leader::AlertParts;
 
@@ -52,7 +52,7 @@ fn leader_loop(shared: Arc<Shared>, group: LedGroup) -> LeaderLoop {
 
 /// Runs a Raft group's three alert loops while there are alert rules, and otherwise waits for a rule to be created.
 ///
-/// `sweep` raises events for time-based conditions. `relay` forwards events to the group that is responsible for their
+/// `scan` raises events for time-based conditions. `relay` forwards events to the group that is responsible for their
 /// namespace. `send` delivers those that arrive in this group to chats, webhooks and mail.
 async fn run_alert_loops(leader: &Leader) -> Result<Infallible, StoreError> {
     let mut relay = relay::Relay::new(leader);
@@ -68,7 +68,7 @@ async fn run_alert_loops(leader: &Leader) -> Result<Infallible, StoreError> {
                 // Only this loop can end without an error: when no rule is left. That cancels the other two.
                 ended = Box::pin(relay.run_while_rules_exist()) => ended?,
                 Err(error) = Box::pin(send::run(leader)) => return Err(error),
-                Err(error) = Box::pin(sweep::run(leader)) => return Err(error),
+                Err(error) = Box::pin(scan::run(leader)) => return Err(error),
             }
         }
 

@@ -1,15 +1,15 @@
 //! Runs one background calendar task for each group that this node leads.
 //!
-//! The task copies new calendar versions into the group, recomputes due times after a change (`calendars/sweep.rs`),
-//! and raises expiry alerts (`calendars/expiry.rs`). Progress is stored in the group's rows, so a new leader continues
-//! where the old one stopped.
+//! The task copies new calendar versions into the group, recomputes due times after a change
+//! (`calendars/reschedule.rs`), and raises expiry alerts (`calendars/expiry.rs`). Progress is stored in the group's
+//! rows, so a new leader continues where the old one stopped.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::features::calendars::sweep::Progress;
+use crate::features::calendars::reschedule::Progress;
 use crate::features::task_page::{FIRST_PAGE, TaskPage};
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::KnownDirectory;
@@ -27,7 +27,7 @@ use xcron_storage::store::StoreError;
 use xcron_types::id::TaskKey;
 
 mod expiry;
-mod sweep;
+mod reschedule;
 
 /// How often a leader looks at the calendars that have changed lately.
 const TICK: Duration = Duration::from_secs(1);
@@ -81,7 +81,7 @@ fn leader_loop(parts: Arc<CalendarParts>, group: LedGroup) -> LeaderLoop {
 /// Whether any task of the group still needs its next due time recomputed after a calendar change.
 pub(crate) async fn has_pending_moves(group: &Group) -> Result<bool, StoreError> {
     for (_, copy) in alert_rows::<CalendarCopy>(group.store(), ALL_ROWS).await? {
-        if sweep::has_outdated_tasks(group.store(), version_of(&copy))? {
+        if reschedule::has_outdated_tasks(group.store(), version_of(&copy))? {
             return Ok(true);
         }
     }
@@ -111,7 +111,7 @@ impl Leader {
     async fn work(&self) -> Result<Infallible, StoreError> {
         // The directory holds the cluster-wide settings, including the calendars. Each group stores copies of those.
         let mut directory_updates = self.parts.directory.clone();
-        let mut rescheduler = sweep::Rescheduler::default();
+        let mut rescheduler = reschedule::Rescheduler::default();
         let mut warnings = expiry::ExpiryWarnings::default();
 
         loop {

@@ -2,8 +2,8 @@
 //! parent tasks (listed in `needs`) that periods wait for, and counts failed and missed periods. After a restore from
 //! a backup, it marks unfinished periods as in doubt, because their work may already be done.
 //!
-//! Child tasks that wait for the same dates of a parent share one query (`Question`), and are read again only when its
-//! result changes.
+//! Child tasks that wait for the same dates of a parent share one query (`ParentQuery`), and are read again only when
+//! its result changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -24,7 +24,7 @@ use xcron_cluster::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
 use xcron_core::features::periods::due::review;
 use xcron_core::features::periods::ledger::{RestoredLedgers, Unmet};
-use xcron_core::features::periods::needs::{Judged, ParentAnswers, Question, judge};
+use xcron_core::features::periods::needs::{DependencyCheck, ParentAnswers, ParentQuery, judge};
 use xcron_core::op::Op;
 use xcron_core::secondary_index::{BLOCKED, Facet, UNCHECKED, WITH_OPEN_PERIOD, WITH_PERIOD};
 use xcron_core::task::TaskView;
@@ -76,7 +76,7 @@ struct Leader {
     shared: Arc<Shared>,
     group: LedGroup,
     /// The parent queries being polled and the child tasks waiting on each, by namespace.
-    watched_questions: BTreeMap<String, BTreeMap<Question, WatchedQuestion>>,
+    watched_questions: BTreeMap<String, BTreeMap<ParentQuery, WatchedQuestion>>,
     /// Times at which child tasks must be checked again, even if no parent has changed.
     rechecks: BTreeSet<(u64, TaskKey)>,
     silent_parents: SilentParents,
@@ -218,12 +218,12 @@ impl Leader {
     ///
     /// Maps each question to the dependency that is still unmet, or to `None` if nothing is unmet. A question without a
     /// response is left out, until its parent has been silent for so long that it counts as unreachable.
-    async fn ask_parents(&mut self, questions: Vec<Question>) -> ParentAnswers {
+    async fn ask_parents(&mut self, questions: Vec<ParentQuery>) -> ParentAnswers {
         let parts = &self.shared.parts;
         // Stop tracking the silence of parents that have not been asked for a while.
         self.silent_parents.forget_unasked(parts.trusted_clock.best_ms());
 
-        let ask_parent = |question: Question| async move {
+        let ask_parent = |question: ParentQuery| async move {
             let reply = parts.router.ask_parent(question.clone()).await;
             (question, reply)
         };
@@ -254,7 +254,7 @@ impl Leader {
     ///
     /// A task asks its parent questions such as "have you finished 2 March?". A question is watched, and so repeated,
     /// while its answer keeps a task waiting.
-    fn select_questions_to_repeat(&mut self, round: u64) -> Vec<Question> {
+    fn select_questions_to_repeat(&mut self, round: u64) -> Vec<ParentQuery> {
         let mut questions = Vec::new();
         for namespace_questions in self.watched_questions.values_mut() {
             let mut oldest_first = Vec::from_iter(namespace_questions);
@@ -288,7 +288,7 @@ impl Leader {
 
     /// Removes the questions to parent tasks for which `should_stop` holds from those that are polled. Returns the
     /// child tasks that were waiting for their answers.
-    fn stop_watching(&mut self, should_stop: impl Fn(&Question, &WatchedQuestion) -> bool) -> BTreeSet<TaskKey> {
+    fn stop_watching(&mut self, should_stop: impl Fn(&ParentQuery, &WatchedQuestion) -> bool) -> BTreeSet<TaskKey> {
         let mut children = BTreeSet::new();
         for namespace_questions in self.watched_questions.values_mut() {
             let removed = namespace_questions.extract_if(.., |question, watched| should_stop(question, watched));
@@ -339,7 +339,7 @@ impl Leader {
 
     /// Schedules the further checks that a task needs after the `decision` about its waiting periods, even if none of
     /// its parent tasks makes progress.
-    fn schedule_rechecks(&mut self, key: TaskKey, decision: &Judged) {
+    fn schedule_rechecks(&mut self, key: TaskKey, decision: &DependencyCheck) {
         let has_silent_parent = !decision.unanswered.is_empty();
         if has_silent_parent {
             // Try again in the next round.
@@ -358,7 +358,7 @@ impl Leader {
         &mut self,
         namespace: &str,
         child: TaskKey,
-        questions: BTreeSet<Question>,
+        questions: BTreeSet<ParentQuery>,
         answers: &ParentAnswers,
     ) {
         for question in questions {
@@ -398,7 +398,7 @@ impl Leader {
     }
 
     /// Keeps asking a parent task the `question`, so that `child` is checked again when the `answer` changes.
-    fn watch_question(&mut self, namespace: &str, child: TaskKey, question: Question, answer: Option<Unmet>) {
+    fn watch_question(&mut self, namespace: &str, child: TaskKey, question: ParentQuery, answer: Option<Unmet>) {
         let namespace_questions = self.watched_questions.entry(namespace.to_owned()).or_default();
         let watched = namespace_questions.entry(question).or_insert(WatchedQuestion {
             answer,
@@ -474,7 +474,7 @@ fn read_task(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError
 }
 
 /// Returns the questions that the task's parents must still answer before its waiting periods can be decided.
-fn unanswered_questions(view: &TaskView, answers: &ParentAnswers, now_ms: u64) -> BTreeSet<Question> {
+fn unanswered_questions(view: &TaskView, answers: &ParentAnswers, now_ms: u64) -> BTreeSet<ParentQuery> {
     judge(&view.task, &view.state, answers, now_ms).unanswered
 }
 
@@ -486,7 +486,7 @@ fn decide_periods(
     TaskView { task, state }: &TaskView,
     answers: &ParentAnswers,
     now_ms: u64,
-) -> Result<Judged, StoreError> {
+) -> Result<DependencyCheck, StoreError> {
     let mut judged = judge(task, state, answers, now_ms);
     judged.op = review(task, state, RestoredLedgers::read(group.store().as_ref())?, now_ms).or(judged.op);
     Ok(judged)

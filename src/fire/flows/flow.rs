@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::Metrics;
+use crate::flows::child_flows::{LimitedQueue, Stage, demand_on_earlier_limit, share};
 use crate::flows::expected::UpcomingRuns;
-use crate::flows::followers::{LimitedQueue, Stage, demand_on_earlier_limit, share};
 use crate::flows::slots::{LedGroups, RateSlots, SelfGrants, fallback_slot};
 use crate::flows::{Iteration, Ledgers};
 use crate::queues::TargetLoad;
@@ -43,7 +43,7 @@ pub(super) struct Flow {
     last_slot_used_us: Option<u64>,
     /// When this limit applies, among the several that a run may be under.
     pub(super) stage: Stage,
-    /// For each queue, the runs that have passed this limit and wait for the next (`flows/followers.rs`).
+    /// For each queue, the runs that have passed this limit and wait for the next (`flows/child_flows.rs`).
     slot_holders_by_queue: BTreeMap<Target, usize>,
     /// Which of the queues under this limit gets the next permit.
     round_robin_index: usize,

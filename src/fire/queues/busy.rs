@@ -13,8 +13,8 @@ use crate::queues::{FlowQueue, Queues};
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Sets the flows that have a `concurrency`.
     pub(crate) fn set_explicit(&mut self, flows: BTreeSet<K>) {
-        let followers = self.followers.keys();
-        let before: Vec<_> = followers
+        let child_flows = self.followers.keys();
+        let before: Vec<_> = child_flows
             .map(|flow| (*flow, self.has_configured_concurrency(*flow)))
             .collect();
         self.explicit = flows;
@@ -26,13 +26,13 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
     }
 
-    pub(super) fn restart_estimate(&mut self, follower: K) {
-        let capacity = if self.has_configured_concurrency(follower) {
+    pub(super) fn restart_estimate(&mut self, child_flow: K) {
+        let capacity = if self.has_configured_concurrency(child_flow) {
             None
         } else {
             Some(Capacity::default())
         };
-        self.change(follower, |queue| queue.capacity = capacity);
+        self.change(child_flow, |queue| queue.capacity = capacity);
     }
 
     /// Whether the flow, or the flow `timers-HASH` above it, has a `concurrency`.

@@ -110,7 +110,7 @@ impl HeldPermits {
     }
 
     /// Counts a flow's permits as they are `after` a change, instead of as they were `before`.
-    fn recount_flow(&mut self, before: Standing, after: Standing) {
+    fn recount_flow(&mut self, before: QueuePosition, after: QueuePosition) {
         self.by_health[before.health as usize] -= before.permits;
         self.by_health[after.health as usize] += after.permits;
     }
@@ -118,7 +118,7 @@ impl HeldPermits {
 
 /// The properties of a flow that determine its position in the wait queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct QueuePosition {
     pub(super) health: Health,
     pub(super) permits: usize,
     pub(super) turn: u64,
@@ -127,7 +127,7 @@ pub(super) struct Standing {
     pub(super) has_priority: bool,
 }
 
-impl Standing {
+impl QueuePosition {
     fn class(self) -> Class {
         let priority = if self.has_priority {
             Priority::High
@@ -188,7 +188,7 @@ impl<K: Copy + Ord + Hash> Share<K> {
     /// started a request. `before` and `after` say how many permits it holds, and whether it waits for another.
     ///
     /// Flows wait for permits within their host, and hosts within the namespace. The key type `K` identifies both.
-    pub(super) fn update(&mut self, host_key: K, flow: K, before: Standing, after: Standing) {
+    pub(super) fn update(&mut self, host_key: K, flow: K, before: QueuePosition, after: QueuePosition) {
         // A new host joins the round robin at the same position as its first flow.
         let host = self.hosts.entry(host_key).or_insert_with(|| Host::new(after.turn));
 
@@ -290,7 +290,7 @@ impl<K: Copy + Ord> Host<K> {
 
     /// Updates this host's wait queues and permit counts after the state of one of its flows has changed from `before`
     /// to `after`.
-    fn update_flow(&mut self, flow: K, before: Standing, after: Standing) {
+    fn update_flow(&mut self, flow: K, before: QueuePosition, after: QueuePosition) {
         if before.wants_permit {
             let old_queue = self.waiting_flows.queue_mut(before.class());
             old_queue.remove(&before.waiter(flow));

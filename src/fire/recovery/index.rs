@@ -9,7 +9,7 @@ use xcron_core::target::Target;
 use xcron_core::task::parked::{ParkedRun, Route};
 use xcron_storage::store::StoreError;
 
-/// Most routes of one namespace that a node probes in one round. Further routes take turns.
+/// Most routes of one namespace that a node tests in one round. Further routes take turns.
 pub(super) const ROUTES_PER_NAMESPACE_MAX: usize = 256;
 
 /// A route that has parked runs.

@@ -1,8 +1,8 @@
-//! Lets a delete block a task's further requests by setting a *fence*, and find out whether a request may already have
-//! been sent (doc/design/tasks.md#the-delete-verdict).
+//! Lets a delete block a task's further requests by setting a *delete barrier*, and find out whether a request may
+//! already have been sent (doc/design/tasks.md#the-delete-verdict).
 //!
-//! An attempt's pre-send check and a delete's fence both take the window's lock. Either the attempt sees the fence and
-//! sends nothing, or the delete sees that the attempt is in flight.
+//! An attempt's pre-send check and a delete's barrier both take the window's lock. Either the attempt sees the barrier
+//! and sends nothing, or the delete sees that the attempt is in flight.
 
 use std::collections::{BTreeMap, btree_map};
 
@@ -15,7 +15,7 @@ use xcron_types::limits::UNRECORDED_TASKS_MAX;
 pub(super) struct Sends {
     /// For each task, the number of deletes in progress that block its requests. The limits on concurrent calls and
     /// Raft proposals bound the size of this map.
-    fences: BTreeMap<TaskKey, usize>,
+    barriers: BTreeMap<TaskKey, usize>,
     /// Any run that was due up to this time may have been sent without its attempt being recorded, for example by an
     /// earlier leader. `None` until this node trusts its clock and so can determine the time.
     maybe_sent_to_ms: Option<u64>,
@@ -49,13 +49,13 @@ impl Sends {
 }
 
 impl Window {
-    /// Takes over the fences (blocks on the requests of tasks that are being deleted) from `former`, the window that
+    /// Takes over the barriers (blocks on the requests of tasks that are being deleted) from `former`, the window that
     /// this one replaces, if both belong to the same leadership. Attempts made under `former` are treated like an
     /// earlier leader's: they may have been sent without being recorded.
     pub fn continue_bars(&mut self, former: &mut Self) {
         self.sends.maybe_sent_to_ms = None;
         if former.generation == self.generation {
-            self.sends.fences = std::mem::take(&mut former.sends.fences);
+            self.sends.barriers = std::mem::take(&mut former.sends.barriers);
         }
     }
 
@@ -68,7 +68,7 @@ impl Window {
     /// Final step of the pre-send check: returns whether the request for `due_ms` may be sent. If so, the request
     /// counts as in flight until the ticket is released.
     pub fn pass(&mut self, ticket: &Ticket, due_ms: u64) -> bool {
-        let may_send = self.may_start(ticket) && !self.sends.fences.contains_key(&ticket.work.key);
+        let may_send = self.may_start(ticket) && !self.sends.barriers.contains_key(&ticket.work.key);
         if may_send && let Some(busy) = self.busy.get_mut(&ticket.work) {
             busy.sent_due_ms = busy.sent_due_ms.max(Some(due_ms));
         }
@@ -101,12 +101,12 @@ impl Window {
         }
     }
 
-    /// Sets a fence that blocks the task's requests during a delete, even if the task is not in the window. Returns
-    /// which attempts may have been sent without being recorded. Returns `None` and sets no fence until
+    /// Sets a barrier that blocks the task's requests during a delete, even if the task is not in the window. Returns
+    /// which attempts may have been sent without being recorded. Returns `None` and sets no barrier until
     /// `note_earlier_leaders` has been called.
     pub fn bar(&mut self, key: TaskKey) -> Option<Unrecorded> {
         let group_ms = self.sends.maybe_sent_to_ms?;
-        *self.sends.fences.entry(key).or_default() += 1;
+        *self.sends.barriers.entry(key).or_default() += 1;
         let busy = self.busy.get(&Work { key, is_result: false });
         if busy.is_some_and(|busy| busy.sent_due_ms.is_some()) {
             return Some(Unrecorded::InFlight);
@@ -115,13 +115,13 @@ impl Window {
         Some(Unrecorded::DueUntil(group_ms.max(task_ms)))
     }
 
-    /// Removes one fence, the block on the task's requests that `bar` set for a delete. An attempt blocked by the fence
-    /// was postponed, and is retried automatically.
+    /// Removes one barrier, the block on the task's requests that `bar` set for a delete. An attempt blocked by the
+    /// barrier was postponed, and is retried automatically.
     pub fn lift(&mut self, key: TaskKey) {
-        if let btree_map::Entry::Occupied(mut fences) = self.sends.fences.entry(key) {
-            *fences.get_mut() -= 1;
-            if *fences.get() == 0 {
-                fences.remove();
+        if let btree_map::Entry::Occupied(mut barriers) = self.sends.barriers.entry(key) {
+            *barriers.get_mut() -= 1;
+            if *barriers.get() == 0 {
+                barriers.remove();
             }
         }
     }

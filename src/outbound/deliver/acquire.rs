@@ -15,7 +15,7 @@ use xcron_types::limits::TARGET_QUEUE_MS_MAX;
 use crate::deliver::clients::Clients;
 use crate::deliver::connection::Connection;
 use crate::deliver::connector::Connector;
-use crate::deliver::endpoint::{Endpoint, Permit, Probe, RequestSlot};
+use crate::deliver::endpoint::{Endpoint, Permit, RequestSlot, TrialConnection};
 use crate::deliver::failure::{Failure, Fault};
 use crate::deliver::limiter::{Outcome, RequestClass};
 use crate::deliver::link::Link;
@@ -108,8 +108,8 @@ impl Acquiring<'_> {
                 Ok(SlotResult::Connected(link, permit))
             }
             // The concurrency limit is reached. Test whether the target could take more, and then queue again.
-            RequestSlot::ProbeForFreeWorker(probe) => {
-                self.probe_for_free_worker(probe).await;
+            RequestSlot::Trial(trial) => {
+                self.try_connection(trial).await;
                 Ok(SlotResult::NoConnection)
             }
         }
@@ -137,28 +137,28 @@ impl Acquiring<'_> {
     }
 
     /// Tests whether the target has a free worker, by checking whether it accepts one more connection. Reports the
-    /// result to `probe`.
+    /// result to `trial`.
     ///
     /// The test runs in the background if the pool has room for its socket. Otherwise this attempt waits for the test
     /// before it connects, so that the test and the attempt together hold only one socket at a time.
-    async fn probe_for_free_worker(&self, probe: Probe) {
+    async fn try_connection(&self, trial: TrialConnection) {
         let connector = self.clients.connector().clone();
         let uri = self.site.uri.clone();
         let reservation = self.clients.pool().reserve_connection();
 
-        let probing = Box::pin(async move {
+        let trying = Box::pin(async move {
             let time_limit = Duration::from_millis(TARGET_QUEUE_MS_MAX);
             let was_accepted = timeout(time_limit, target_accepts_connection(connector, uri)).await;
-            probe.finish(was_accepted.unwrap_or(false));
+            trial.finish(was_accepted.unwrap_or(false));
         });
 
         if let Some(reservation) = reservation {
             tokio::spawn(async move {
-                probing.await;
+                trying.await;
                 drop(reservation);
             });
         } else {
-            probing.await;
+            trying.await;
         }
     }
 

@@ -13,7 +13,7 @@ use xcron_runtime::clock::Clock;
 
 use crate::deliver::HeldAttempts;
 use crate::deliver::endpoint::state::{State, Waiter};
-use crate::deliver::limiter::{InFlightLimits, Limiter, Outcome, PROBE_INTERVAL, Precedence, RequestClass, Ticket};
+use crate::deliver::limiter::{InFlightLimits, Limiter, Outcome, Precedence, RequestClass, TRIAL_INTERVAL, Ticket};
 use crate::deliver::link::Link;
 
 mod state;
@@ -41,13 +41,13 @@ enum QueueDecision {
     LimitReached,
 }
 
-/// An attempt's permission to leave the target's queue: to send on an open connection, to connect, or to probe.
+/// An attempt's permission to leave the target's queue: to send on an open connection, to connect, or for a trial.
 pub(super) enum RequestSlot {
     Send(Link, Permit),
     Connect(Permit),
     /// The attempt opens an empty connection to test whether the target has a free worker, and then waits in the queue
     /// again.
-    ProbeForFreeWorker(Probe),
+    Trial(TrialConnection),
 }
 
 /// A request's permit under the target's concurrency limit. Dropping the permit reports the outcome and admits the next
@@ -96,26 +96,26 @@ impl Drop for Permit {
     }
 }
 
-/// An empty connection that tests whether the target has a free worker. See [`Limiter::begin_probe`].
-pub(super) struct Probe {
+/// An empty connection that tests whether the target has a free worker. See [`Limiter::begin_trial`].
+pub(super) struct TrialConnection {
     endpoint: Arc<Endpoint>,
     position: u64,
     was_accepted: bool,
 }
 
-impl Probe {
+impl TrialConnection {
     pub(super) fn finish(mut self, was_accepted: bool) {
         self.was_accepted = was_accepted;
     }
 }
 
-impl Drop for Probe {
+impl Drop for TrialConnection {
     fn drop(&mut self) {
         let now = self.endpoint.clock.monotonic();
         let mut state = self.endpoint.state.lock();
         state
             .limiter
-            .finish_probe(self.was_accepted.then_some(self.position), now);
+            .finish_trial(self.was_accepted.then_some(self.position), now);
         self.endpoint.serve_waiters(state);
     }
 }
@@ -266,10 +266,10 @@ impl Endpoint {
         });
 
         loop {
-            // The queue is normally served when a request ends. Also serve it once per `PROBE_INTERVAL`, so that a
+            // The queue is normally served when a request ends. Also serve it once per `TRIAL_INTERVAL`, so that a
             // waiter can be sent to test for spare capacity even if no request ends.
             self.serve_waiters(self.state.lock());
-            if let Ok(slot) = timeout(PROBE_INTERVAL, &mut slot_receiver).await {
+            if let Ok(slot) = timeout(TRIAL_INTERVAL, &mut slot_receiver).await {
                 // The channel cannot be closed: the queue keeps our sender for as long as we are waiting.
                 return slot.expect("only a waiter that has left is dropped");
             }
@@ -370,20 +370,26 @@ impl Endpoint {
         request_class: RequestClass,
         now: Duration,
     ) -> QueueDecision {
-        match self.begin_probe(state, request_class, now) {
-            Some(probe) => QueueDecision::Grant(RequestSlot::ProbeForFreeWorker(probe)),
+        match self.begin_trial(state, request_class, now) {
+            Some(trial) => QueueDecision::Grant(RequestSlot::Trial(trial)),
             None => QueueDecision::LimitReached,
         }
     }
 
-    /// Starts a probe if one is due. A target with TLS needs none, because each handshake shows that a worker is free.
-    fn begin_probe(self: &Arc<Self>, state: &mut State, request_class: RequestClass, now: Duration) -> Option<Probe> {
+    /// Starts a trial connection if one is due. A target with TLS needs none, because each handshake shows that a
+    /// worker is free.
+    fn begin_trial(
+        self: &Arc<Self>,
+        state: &mut State,
+        request_class: RequestClass,
+        now: Duration,
+    ) -> Option<TrialConnection> {
         if self.has_tls {
             return None;
         }
 
-        let position = state.limiter.begin_probe(request_class, now)?;
-        Some(Probe {
+        let position = state.limiter.begin_trial(request_class, now)?;
+        Some(TrialConnection {
             endpoint: self.clone(),
             position,
             was_accepted: false,

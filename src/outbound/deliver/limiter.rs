@@ -42,8 +42,8 @@ const QUEUE_SAMPLES_MIN: u64 = 3;
 const BURST_START_REQUESTS: u64 = 2;
 /// After this long without a request, a load limit that was cut returns to its initial value.
 const LOAD_LIMIT_RECOVERY_TIME: Duration = Duration::from_secs(10);
-/// The pause before each probe, an empty connection that tests whether the target has a free worker.
-pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(20);
+/// The pause before each trial connection, which is empty and tests whether the target has a free worker.
+pub(super) const TRIAL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A request's rank in the queue for its target, from the lowest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -146,7 +146,7 @@ pub(super) struct Limiter {
     admitted_since_idle: u64,
     /// The shortest response time on a new connection since this limiter was last idle.
     quickest_on_new_connection: Duration,
-    next_probe: Duration,
+    next_trial: Duration,
 }
 
 impl Limiter {
@@ -221,7 +221,7 @@ impl Limiter {
         self.consecutive_delayed_responses = 0;
         self.admitted_since_idle = 0;
         self.quickest_on_new_connection = Duration::MAX;
-        self.next_probe = self.next_probe.max(now + PROBE_INTERVAL);
+        self.next_trial = self.next_trial.max(now + TRIAL_INTERVAL);
         self.begin_round(now);
     }
 
@@ -259,26 +259,26 @@ impl Limiter {
         self.slow_start_limit = self.slow_start_limit.max(2 * requests);
     }
 
-    /// Starts a probe if one is due and only the slow-start limit holds a request back. Returns the probe's position in
-    /// the sequence of connections.
+    /// Starts a trial connection if one is due and only the slow-start limit holds a request back. Returns the trial
+    /// connection's position in the sequence of connections.
     ///
-    /// A probe is an empty connection, which a server closes as soon as a worker accepts it. Without TLS, this is the
+    /// A trial connection is empty, so a server closes it as soon as a worker accepts it. Without TLS, this is the
     /// only way to detect free workers before the first response.
-    pub(super) fn begin_probe(&mut self, request_class: RequestClass, now: Duration) -> Option<u64> {
-        if now < self.next_probe || !self.fits_load_limit(request_class, 0) {
+    pub(super) fn begin_trial(&mut self, request_class: RequestClass, now: Duration) -> Option<u64> {
+        if now < self.next_trial || !self.fits_load_limit(request_class, 0) {
             return None;
         }
 
-        self.next_probe = Duration::MAX;
+        self.next_trial = Duration::MAX;
         Some(self.connected_count + 1)
     }
 
-    /// Ends a probe for a free worker, and raises the slow-start limit to reflect the connections that the server
-    /// accepted at once. `position` comes from [`Self::begin_probe`], or is `None` if the server did not close the
-    /// probe.
-    pub(super) fn finish_probe(&mut self, position: Option<u64>, now: Duration) {
+    /// Ends a trial connection for a free worker, and raises the slow-start limit to reflect the connections that the
+    /// server accepted at once. `position` comes from [`Self::begin_trial`], or is `None` if the server did not close
+    /// the trial connection.
+    pub(super) fn finish_trial(&mut self, position: Option<u64>, now: Duration) {
         self.raise_slow_start_limit_for(position.unwrap_or(0).saturating_sub(self.finished_count));
-        self.next_probe = now + PROBE_INTERVAL;
+        self.next_trial = now + TRIAL_INTERVAL;
     }
 
     /// Stops counting a request as in flight, and adjusts the concurrency limits according to its outcome.
@@ -364,7 +364,7 @@ impl Limiter {
     /// lowers it, and evidence that the server handles several requests at once raises it.
     fn adjust_slow_start_limit(&mut self, ticket: Ticket, took: Duration) {
         const SLOWDOWN_MAX: u32 = 4;
-        const TIMING_NOISE: Duration = PROBE_INTERVAL;
+        const TIMING_NOISE: Duration = TRIAL_INTERVAL;
 
         self.quickest_on_new_connection = self.quickest_on_new_connection.min(took);
         if took > SLOWDOWN_MAX * self.quickest_on_new_connection + TIMING_NOISE {

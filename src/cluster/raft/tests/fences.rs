@@ -1,5 +1,5 @@
-//! Tests that a Raft proposal keeps its `SendFence` guards, which block the callbacks of tasks that are being deleted,
-//! even if its caller stops waiting, and releases them when the leadership ends.
+//! Tests that a Raft proposal keeps its `DeleteBarrier` guards, which block the callbacks of tasks that are being
+//! deleted, even if its caller stops waiting, and releases them when the leadership ends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::FutureExt;
 
 use crate::raft::testing::{Cluster, GROUP, eventually};
-use crate::raft::{AppliedHook, SendFence};
+use crate::raft::{AppliedHook, DeleteBarrier};
 use xcron_core::apply::{Changes, GroupState};
 use xcron_core::op::{EncodedOps, Op};
 use xcron_types::id::{GroupId, TaskKey};
@@ -29,7 +29,7 @@ async fn a_bar_outlasts_a_caller_that_stops_waiting_and_ends_with_the_leadership
     let group = cluster.copy(cluster.leader().await);
     let (lifted, key) = (Arc::new(Lifted::default()), TaskKey([1; 16]));
     let hook: Arc<dyn AppliedHook> = lifted.clone();
-    let fences = SendFence::set(&hook, GROUP, 1, key).into_iter().collect();
+    let fences = DeleteBarrier::set(&hook, GROUP, 1, key).into_iter().collect();
     cluster.net.only(|_, _, _| false);
     let ops = EncodedOps::one(&Op::Expire { key, at_ms: 0 });
     drop(group.propose_barred(ops, fences).now_or_never());

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use tokio::sync::Mutex;
 
-use crate::raft::{Group, SendFence};
+use crate::raft::{DeleteBarrier, Group};
 use crate::router::read::READS_MAX;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
-use crate::router::replica::lifecycle::{SendFences, SharedDeadline};
+use crate::router::replica::lifecycle::{DeleteBarriers, SharedDeadline};
 use crate::router::replica::search::SearchBudget;
 use crate::router::replica::{before_freeze, fail_if_frozen};
 use xcron_core::intent::{Decision, Request, Undecided, Written, decide_unread, decide_with};
@@ -24,7 +24,7 @@ use xcron_types::id::{GroupId, TaskKey};
 struct EntryPart {
     ops: EncodedOps,
     writes: Vec<(usize, Written)>,
-    fences: Vec<SendFence>,
+    fences: Vec<DeleteBarrier>,
 }
 
 /// The writes of one group, and the results so far.
@@ -82,7 +82,7 @@ impl Replicas {
         for _ in 0..READS_MAX {
             let is_open = |place: usize| batch.results[place].is_none();
             let fences = self
-                .set_fences(&group, &batch.requests, is_open, &mut fence_deadline)
+                .set_delete_barriers(&group, &batch.requests, is_open, &mut fence_deadline)
                 .await;
             let (entries, needs_barrier) = batch.decide(self, &group, fences, &mut *spent.lock().await).await;
             let proposed = entries.into_iter().map(async |entry| {
@@ -116,7 +116,7 @@ impl GroupBatch<'_> {
         &mut self,
         replicas: &Replicas,
         group: &Group,
-        mut fences: SendFences,
+        mut fences: DeleteBarriers,
         spent: &mut SearchBudget,
     ) -> (Vec<EntryPart>, bool) {
         let (mut moment, limits) = (replicas.moment(), replicas.limits());
@@ -214,7 +214,7 @@ impl GroupBatch<'_> {
 }
 
 /// Adds an operation to the last entry, or to a new one if that is full.
-fn add(entries: &mut Vec<EntryPart>, op: &Op<'_>, write: (usize, Written), bar: Option<SendFence>) {
+fn add(entries: &mut Vec<EntryPart>, op: &Op<'_>, write: (usize, Written), bar: Option<DeleteBarrier>) {
     let last = entries.last_mut().expect("there is at least one entry");
     if let Some(ops) = last.ops.push(op) {
         entries.push(EntryPart {

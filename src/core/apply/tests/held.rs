@@ -1,7 +1,7 @@
 //! The calls of clients beside a task's schedule: pause, resume, run, touch.
 
 use super::*;
-use crate::op::Seen;
+use crate::op::ExpectedState;
 
 fn pause(until_ms: Option<u64>) -> Op<'static> {
     pause_at(50, until_ms)
@@ -246,7 +246,7 @@ fn a_kept_due_must_still_be_the_next_one() {
     };
     let kept = |next_due_ms, ended| {
         Op::Replace(Replace {
-            seen: Some(Seen {
+            seen: Some(ExpectedState {
                 next_due_ms: Some(next_due_ms),
                 ended,
             }),
@@ -265,7 +265,7 @@ fn renamed(model: &Model, revision: u32, due_ms: u64) -> Op<'static> {
         panic!("a replacement")
     };
     Op::Replace(Replace {
-        seen: Some(Seen::of(&model.state_of("a"))),
+        seen: Some(ExpectedState::of(&model.state_of("a"))),
         ..replace
     })
 }

@@ -9,7 +9,7 @@ use crate::features::alerts::apply::alerted::{
 };
 use crate::features::alerts::apply::evaluate::{OutcomeCheck, SelectedRules, TaskFindings};
 use crate::features::alerts::apply::excerpt::{ExcerptSource, calendar_expiry_excerpt};
-use crate::features::alerts::conditions::{self, Finding, Look};
+use crate::features::alerts::conditions::{self, CheckContext, Finding};
 use crate::features::alerts::event;
 use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind, EventRun};
 use crate::features::alerts::rows::{Outbox, OutboxId};
@@ -18,7 +18,7 @@ use crate::features::calendars::CalendarCopy;
 use crate::op::Reply;
 use crate::op::alert::AlertOp;
 use crate::reason::Reason;
-use crate::task::{Alerted, FireKey, GONE, Lasting, Life, Outcome, RuleId, Task, TaskState, Verdict};
+use crate::task::{Alerted, DurationCondition, FireKey, GONE, Life, Outcome, RuleId, Task, TaskState, Verdict};
 use xcron_types::id::TaskKey;
 
 mod alerted;
@@ -85,7 +85,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Raises an event for each rule's time limit that the task exceeds, such as the limit for a late start. Returns
     /// whether there was any.
-    fn check_time_limits(&mut self, key: TaskKey, check: Look) -> Result<bool, V::Error> {
+    fn check_time_limits(&mut self, key: TaskKey, check: CheckContext) -> Result<bool, V::Error> {
         self.raise_time_based_alerts(key, check.at_ms, |rule, state, created_ms| {
             rule.overdue(key, state, check, created_ms)
         })
@@ -364,12 +364,13 @@ impl<V: View> Batch<'_, V> {
     /// late". Returns whether there was any.
     ///
     /// `exceeded_limits(rule, state, task_created_ms)` returns one `(limit, elapsed_ms)` for each limit of `rule` that
-    /// is exceeded. A [`Lasting`] says which limit: a run that is 7 minutes late gives `(Lasting::Late(run), 420_000)`.
+    /// is exceeded. A [`DurationCondition`] says which limit: a run that is 7 minutes late gives
+    /// `(DurationCondition::Late(run), 420_000)`.
     fn raise_time_based_alerts(
         &mut self,
         key: TaskKey,
         at_ms: u64,
-        exceeded_limits: impl Fn(&GroupRule, &TaskState, u64) -> Vec<(Lasting, u64)>,
+        exceeded_limits: impl Fn(&GroupRule, &TaskState, u64) -> Vec<(DurationCondition, u64)>,
     ) -> Result<bool, V::Error> {
         self.load_task_for_alerts(key)?;
         let rules = self.alert_rules()?;
@@ -458,10 +459,10 @@ fn ended_run(key: TaskKey, outcome: &Outcome) -> EventRun {
 }
 
 /// Describes the run that is too late or too slow. `None` if the exceeded `limit` concerns the task as a whole.
-fn run_exceeding_limit(key: TaskKey, state: &TaskState, limit: Lasting) -> Option<EventRun> {
+fn run_exceeding_limit(key: TaskKey, state: &TaskState, limit: DurationCondition) -> Option<EventRun> {
     match limit {
-        Lasting::Late(run) | Lasting::Running(run) => Some(unfinished_run(key, state, run)),
-        Lasting::NoSuccess => None,
+        DurationCondition::Late(run) | DurationCondition::Running(run) => Some(unfinished_run(key, state, run)),
+        DurationCondition::NoSuccess => None,
     }
 }
 

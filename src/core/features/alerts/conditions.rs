@@ -8,7 +8,7 @@ use crate::features::alerts::rule::Conditions;
 use crate::features::periods::ledger::Entry;
 use crate::reason::Reason;
 use crate::task::{
-    Definition, FireKey, Lasting, Life, MisfirePolicy, Outcome, Overlap, Phase, TaskState, Trigger, Verdict,
+    Definition, DurationCondition, FireKey, Life, MisfirePolicy, Outcome, Overlap, Phase, TaskState, Trigger, Verdict,
 };
 use xcron_types::limits::ALERT_DURATION_MS_MIN;
 
@@ -30,11 +30,11 @@ impl Finding {
         Self { kind, elapsed_ms: None }
     }
 
-    pub fn lasting(overdue: Lasting, elapsed_ms: u64) -> Self {
+    pub fn lasting(overdue: DurationCondition, elapsed_ms: u64) -> Self {
         let kind = match overdue {
-            Lasting::Late(_) => EventKind::Late,
-            Lasting::Running(_) => EventKind::RunningTooLong,
-            Lasting::NoSuccess => EventKind::NoSuccess,
+            DurationCondition::Late(_) => EventKind::Late,
+            DurationCondition::Running(_) => EventKind::RunningTooLong,
+            DurationCondition::NoSuccess => EventKind::NoSuccess,
         };
         Self {
             kind,
@@ -65,10 +65,11 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
 /// `earlier_alerts` says what the rule has reported since the task last recovered:
 /// - `None`: nothing.
 /// - `Some([])`: something other than a time limit, such as a failure.
-/// - `Some([Lasting::Late(run)])`: that `run` started late. Each [`Lasting`] names one exceeded time limit.
+/// - `Some([DurationCondition::Late(run)])`: that `run` started late. Each [`DurationCondition`] names one exceeded
+///   time limit.
 pub fn at_outcome(
     alert_on: &Conditions,
-    earlier_alerts: Option<&[Lasting]>,
+    earlier_alerts: Option<&[DurationCondition]>,
     state: &TaskState,
     outcome: &Outcome,
     task_created_ms: u64,
@@ -92,12 +93,12 @@ pub fn at_outcome(
 }
 
 /// Returns a finding for each time limit in `alert_on` that a run has exceeded by starting late or running too long.
-/// Leaves out the limits that are `already_reported`, such as `Lasting::Late(run)`.
+/// Leaves out the limits that are `already_reported`, such as `DurationCondition::Late(run)`.
 ///
 /// The periodic checks miss a run that ends between two of them, so each run is checked once more when it ends.
 fn limits_exceeded_by_ended_run(
     alert_on: &Conditions,
-    already_reported: &[Lasting],
+    already_reported: &[DurationCondition],
     state: &TaskState,
     outcome: &Outcome,
     task_created_ms: u64,
@@ -129,7 +130,7 @@ fn reaches_failure_threshold(when: &Conditions, state: &TaskState) -> bool {
 }
 
 /// Whether every run that was reported as late, slow or overdue has ended.
-fn has_recovered(state: &TaskState, reported: &[Lasting]) -> bool {
+fn has_recovered(state: &TaskState, reported: &[DurationCondition]) -> bool {
     let mut reported_runs = reported.iter().filter_map(|condition| condition.fire());
     !reported_runs.any(|fire| is_open(state, fire)) && !has_reported_work(state)
 }
@@ -147,7 +148,7 @@ fn has_reported_work(state: &TaskState) -> bool {
 
 /// The circumstances of a leader's check of a task for time-based alert conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Look {
+pub struct CheckContext {
     /// The time of the check, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// Whether a request of the task is in flight. The leader supplies this, because the stored state shows it only for
@@ -155,21 +156,24 @@ pub struct Look {
     pub is_sending: bool,
 }
 
+#[doc(hidden)]
+pub use self::CheckContext as Look;
+
 /// Checks a task against an alert rule's time `limits`: for starting a run, for finishing a job, and for going without
 /// a success.
 ///
 /// Returns each exceeded limit with the measured time in milliseconds, except those that are `already_reported`. For
-/// example, a run that is 7 minutes late gives `(Lasting::Late(run), 420_000)`. Time before `task_created_ms` does not
-/// count against the task.
+/// example, a run that is 7 minutes late gives `(DurationCondition::Late(run), 420_000)`. Time before `task_created_ms`
+/// does not count against the task.
 ///
 /// `leader_snapshot` says when the leader looked at the task, and whether it was sending a request for it then.
 pub fn overdue(
     limits: &Conditions,
-    already_reported: &[Lasting],
+    already_reported: &[DurationCondition],
     state: &TaskState,
-    leader_snapshot: Look,
+    leader_snapshot: CheckContext,
     task_created_ms: u64,
-) -> Vec<(Lasting, u64)> {
+) -> Vec<(DurationCondition, u64)> {
     // A task is `Pending` for as long as it may still run.
     let has_task_ended = state.life != Life::Pending;
     if has_task_ended {
@@ -198,12 +202,12 @@ pub fn overdue(
 /// Collects the time limits of one alert rule that one task exceeds at `now_ms`.
 struct TimeLimitChecker<'a> {
     limits: &'a Conditions,
-    already_reported: &'a [Lasting],
+    already_reported: &'a [DurationCondition],
     state: &'a TaskState,
     task_created_ms: u64,
     now_ms: u64,
     /// Each exceeded limit, with the measured time in milliseconds.
-    exceeded: Vec<(Lasting, u64)>,
+    exceeded: Vec<(DurationCondition, u64)>,
 }
 
 impl TimeLimitChecker<'_> {
@@ -212,7 +216,7 @@ impl TimeLimitChecker<'_> {
         let state = self.state;
         for run in unstarted(state) {
             if let Some(late_ms) = lateness_ms(state, run, self.now_ms, self.task_created_ms) {
-                self.record_if_exceeded(Lasting::Late(run), late_ms);
+                self.record_if_exceeded(DurationCondition::Late(run), late_ms);
             }
         }
     }
@@ -225,7 +229,7 @@ impl TimeLimitChecker<'_> {
             if let Some(start_ms) = attempt_start_ms(state, run, FIRST_ATTEMPT)
                 && let Some(late_ms) = lateness_ms(state, run, start_ms, self.task_created_ms)
             {
-                self.record_if_exceeded(Lasting::Late(run), late_ms);
+                self.record_if_exceeded(DurationCondition::Late(run), late_ms);
             }
         }
     }
@@ -236,7 +240,7 @@ impl TimeLimitChecker<'_> {
         for job in state.jobs.running() {
             let run = job.fire;
             let running_ms = self.now_ms.saturating_sub(job.accepted_ms);
-            self.record_if_exceeded(Lasting::Running(run), running_ms);
+            self.record_if_exceeded(DurationCondition::Running(run), running_ms);
         }
     }
 
@@ -249,12 +253,12 @@ impl TimeLimitChecker<'_> {
         // For a task that has never succeeded, count from its creation.
         let since_ms = no_success_since_ms(self.state).max(self.task_created_ms);
         if self.state.is_recurring() && self.now_ms > success_deadline_ms(self.state, since_ms, limit_ms) {
-            self.record_if_exceeded(Lasting::NoSuccess, self.now_ms.saturating_sub(since_ms));
+            self.record_if_exceeded(DurationCondition::NoSuccess, self.now_ms.saturating_sub(since_ms));
         }
     }
 
     /// Records `limit` if `elapsed_ms` is more than the rule allows for it, and the rule has not reported that yet.
-    fn record_if_exceeded(&mut self, limit: Lasting, elapsed_ms: u64) {
+    fn record_if_exceeded(&mut self, limit: DurationCondition, elapsed_ms: u64) {
         if is_unreported_breach(self.limits, self.already_reported, limit, elapsed_ms) {
             self.exceeded.push((limit, elapsed_ms));
         }
@@ -265,16 +269,17 @@ impl TimeLimitChecker<'_> {
 /// an edit has made the schedule coarser than the task's period, so that the wait itself is the fault.
 pub(crate) fn without_success(
     when: &Conditions,
-    reported: &[Lasting],
+    reported: &[DurationCondition],
     state: &TaskState,
     at_ms: u64,
     created_ms: u64,
-) -> Option<(Lasting, u64)> {
+) -> Option<(DurationCondition, u64)> {
     let since_ms = no_success_since_ms(state).max(created_ms);
     let elapsed_ms = at_ms.saturating_sub(since_ms);
 
-    let is_met = state.life == Life::Pending && is_unreported_breach(when, reported, Lasting::NoSuccess, elapsed_ms);
-    is_met.then_some((Lasting::NoSuccess, elapsed_ms))
+    let is_met =
+        state.life == Life::Pending && is_unreported_breach(when, reported, DurationCondition::NoSuccess, elapsed_ms);
+    is_met.then_some((DurationCondition::NoSuccess, elapsed_ms))
 }
 
 /// The time of the task's last success. If that is no longer in the state, the earliest time since which the task is
@@ -299,11 +304,16 @@ pub fn is_open(state: &TaskState, fire: FireKey) -> bool {
     state.next_due_ms.map(FireKey::scheduled) == Some(fire) || state.live.iter().any(|live| live.fire == fire)
 }
 
-fn is_unreported_breach(when: &Conditions, reported: &[Lasting], condition: Lasting, elapsed_ms: u64) -> bool {
+fn is_unreported_breach(
+    when: &Conditions,
+    reported: &[DurationCondition],
+    condition: DurationCondition,
+    elapsed_ms: u64,
+) -> bool {
     let limit_ms = match condition {
-        Lasting::Late(_) => when.late_ms,
-        Lasting::Running(_) => when.running_longer_than_ms,
-        Lasting::NoSuccess => when.no_success_for_ms,
+        DurationCondition::Late(_) => when.late_ms,
+        DurationCondition::Running(_) => when.running_longer_than_ms,
+        DurationCondition::NoSuccess => when.no_success_for_ms,
     };
     limit_ms.is_some_and(|limit_ms| elapsed_ms > limit_ms) && !reported.contains(&condition)
 }
@@ -340,10 +350,14 @@ fn runs(state: &TaskState) -> impl Iterator<Item = &Outcome> {
 
 /// Measures how late an ended run started and how long it ran, in milliseconds. Each measure is paired with the kind of
 /// time limit that an alert rule can set for it. A measure that the run does not have is left out.
-fn timings(state: &TaskState, outcome: &Outcome, task_created_ms: u64) -> impl Iterator<Item = (Lasting, u64)> + use<> {
+fn timings(
+    state: &TaskState,
+    outcome: &Outcome,
+    task_created_ms: u64,
+) -> impl Iterator<Item = (DurationCondition, u64)> + use<> {
     let run = outcome.fire;
-    let lateness = ended_run_lateness_ms(state, outcome, task_created_ms).map(|ms| (Lasting::Late(run), ms));
-    let duration = last_attempt_duration_ms(state, outcome).map(|ms| (Lasting::Running(run), ms));
+    let lateness = ended_run_lateness_ms(state, outcome, task_created_ms).map(|ms| (DurationCondition::Late(run), ms));
+    let duration = last_attempt_duration_ms(state, outcome).map(|ms| (DurationCondition::Running(run), ms));
     lateness.into_iter().chain(duration)
 }
 

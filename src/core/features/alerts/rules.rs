@@ -5,11 +5,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::directory::Directory;
-use crate::features::alerts::conditions::{self, Look};
+use crate::features::alerts::conditions::{self, CheckContext};
 use crate::features::alerts::rule::{Conditions, Rule};
 use crate::flow::parts_of;
 use crate::secondary_index;
-use crate::task::{Lasting, RuleId, TaskState};
+use crate::task::{DurationCondition, RuleId, TaskState};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 
 /// All alert rules in the cluster, in the form in which each Raft group stores its own copy. Stored, so the encoding is
@@ -111,7 +111,13 @@ impl GroupRule {
     }
 
     /// Evaluates [`conditions::overdue`] for this rule. Empty if the rule does not match the task.
-    pub fn overdue(&self, key: TaskKey, state: &TaskState, look: Look, created_ms: u64) -> Vec<(Lasting, u64)> {
+    pub fn overdue(
+        &self,
+        key: TaskKey,
+        state: &TaskState,
+        look: CheckContext,
+        created_ms: u64,
+    ) -> Vec<(DurationCondition, u64)> {
         if !self.matches(key, state) {
             return Vec::new();
         }
@@ -121,7 +127,13 @@ impl GroupRule {
 
     /// Evaluates this rule's `no_success_for` without waiting for the task's next due time. Returns nothing if the rule
     /// does not match the task.
-    pub fn without_success(&self, key: TaskKey, state: &TaskState, at_ms: u64, created_ms: u64) -> Vec<(Lasting, u64)> {
+    pub fn without_success(
+        &self,
+        key: TaskKey,
+        state: &TaskState,
+        at_ms: u64,
+        created_ms: u64,
+    ) -> Vec<(DurationCondition, u64)> {
         if !self.matches(key, state) {
             return Vec::new();
         }

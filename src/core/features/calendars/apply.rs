@@ -3,7 +3,7 @@
 use crate::apply::fire::finish_if_done;
 use crate::apply::{Batch, View};
 use crate::features::calendars::{CalendarCopy, CalendarId};
-use crate::op::calendar::{CalendarOp, CalendarUpdate, Move, SeenCalendar, Terms};
+use crate::op::calendar::{CalendarOp, CalendarUpdate, Move, Preconditions, SeenCalendar};
 use crate::op::{Op, Reply};
 use crate::task::{InitialState, Life, PauseState, TaskState};
 use xcron_schedule::Calendar;
@@ -133,8 +133,8 @@ impl<V: View> Batch<'_, V> {
     /// - `calendar` is the calendar version from which the leader computed the due time. If the calendar no longer has
     ///   that version, `op` is rejected with [`Reply::Changed`].
     /// - `outset` is the initial state of a new task, such as a pause.
-    pub(crate) fn apply_with_terms(&mut self, terms: &Terms, op: &Op<'_>) -> Result<Reply, V::Error> {
-        let Terms {
+    pub(crate) fn apply_with_terms(&mut self, terms: &Preconditions, op: &Op<'_>) -> Result<Reply, V::Error> {
+        let Preconditions {
             key,
             calendar: required_calendar,
             outset: initial_state,

@@ -10,7 +10,7 @@ use crate::apply::testing::MemoryGroup;
 use crate::flow::RateLimitSlot;
 use crate::form::read::whole;
 use crate::op::Op;
-use crate::op::calendar::{CalendarOp, CalendarUpdate, SeenCalendar, Terms};
+use crate::op::calendar::{CalendarOp, CalendarUpdate, Preconditions, SeenCalendar};
 use crate::stored::{decode_state, decode_task, encode_state, encode_task};
 use crate::target::Target;
 use crate::task::testing::{task, view};
@@ -207,7 +207,7 @@ fn the_operations_are_frozen() {
         runs: 5,
         last_success_ms: Some(6),
     };
-    let terms = Terms {
+    let terms = Preconditions {
         key,
         calendar: Some(seen),
         outset: Some((outset, 7)),

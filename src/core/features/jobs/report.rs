@@ -11,7 +11,7 @@ use crate::features::jobs::standing::unfinished_run;
 use crate::features::jobs::start::mark_job_running;
 use crate::op::Reply;
 use crate::op::job::JobTicket;
-use crate::op::tracking::{RuledReport, Ruling, WorkerUpdate};
+use crate::op::tracking::{ReportKind, RuledReport, WorkerUpdate};
 use crate::reason::Reason;
 use crate::task::tracking::Execution;
 use crate::task::{FireKey, Phase, TaskState};
@@ -37,13 +37,13 @@ impl<V: View> Batch<'_, V> {
         }
 
         match report.ruling {
-            Ruling::Current => self.apply_ordinary_report(report),
-            Ruling::WinsClaim => {
+            ReportKind::Current => self.apply_ordinary_report(report),
+            ReportKind::WinsClaim => {
                 // Storing the report starts the job if necessary, and only a running job can be claimed.
                 self.store_report_content(report)?;
                 self.grant_claim(report)
             }
-            Ruling::Late(worker_update) => {
+            ReportKind::Late(worker_update) => {
                 // The job has ended, for example by a timeout, but its worker still reports. If the task has a record
                 // of that worker, note whether it is still working.
                 if let Some(update) = worker_update {
@@ -53,13 +53,13 @@ impl<V: View> Batch<'_, V> {
                 }
                 self.apply_late_report(report)
             }
-            Ruling::StartedBeforeRestore => {
+            ReportKind::StartedBeforeRestore => {
                 // This cluster was restored from a backup, and the old cluster started the job after that backup.
                 adopt_job_of_old_cluster(state, ticket, report.at_ms, metrics);
                 self.store_report_content(report)?;
                 Ok(Reply::Done)
             }
-            Ruling::Refused => {
+            ReportKind::Refused => {
                 // The sender did not get the claim. The leader strips the heartbeat or result from such a report, so
                 // this call normally stores nothing.
                 self.store_report_content(report)?;

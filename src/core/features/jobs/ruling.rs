@@ -7,7 +7,7 @@ use crate::features::jobs::{
     JobDefaults, JobStanding, JobWatch, decide_report, is_heartbeat, response, task_expiry_ms,
 };
 use crate::op::job::{JobOp, JobTicket};
-use crate::op::tracking::{ReportSender, RuledReport, Ruling, TrackingOp, WorkerUpdate};
+use crate::op::tracking::{ReportKind, ReportSender, RuledReport, TrackingOp, WorkerUpdate};
 use crate::task::tracking::{Execution, ExecutionStatus};
 use crate::task::{AttemptKey, LiveFire, LongJob, StoredReport, TaskState, TaskView};
 use xcron_types::jobs::{ClaimResponse, ReportResponse};
@@ -83,16 +83,16 @@ pub fn decide_claimed<E>(
 }
 
 /// Whether a report that is classified as `ruling` may be stored with the job that `ticket` identifies.
-fn may_store_report(state: &TaskState, ticket: &JobTicket, ruling: Ruling) -> bool {
+fn may_store_report(state: &TaskState, ticket: &JobTicket, ruling: ReportKind) -> bool {
     match ruling {
         // The sender runs the job, or wins it with this report.
-        Ruling::Current | Ruling::WinsClaim => true,
+        ReportKind::Current | ReportKind::WinsClaim => true,
         // Another worker has the job, so the report is ignored. Or this cluster was restored from a backup and has yet
         // to adopt the job, after which the leader decides on the report again.
-        Ruling::Refused | Ruling::StartedBeforeRestore => false,
+        ReportKind::Refused | ReportKind::StartedBeforeRestore => false,
         // The sender's own job has ended. If the ticket still leads to an unfinished job, that is another worker's
         // rerun, which this report must not change.
-        Ruling::Late(_) => !JobStanding::of(state, ticket).is_unfinished(),
+        ReportKind::Late(_) => !JobStanding::of(state, ticket).is_unfinished(),
     }
 }
 
@@ -103,17 +103,17 @@ fn claim_response(
     ticket: &JobTicket,
     sender: ReportSender,
     report: &StoredReport,
-    ruling: Ruling,
+    ruling: ReportKind,
 ) -> Option<ClaimResponse> {
     let is_sender_unwanted = match ruling {
         // The claim has yet to be granted, or a restored cluster has yet to adopt the job.
-        Ruling::WinsClaim | Ruling::StartedBeforeRestore => return None,
+        ReportKind::WinsClaim | ReportKind::StartedBeforeRestore => return None,
         // The sender is running the job.
-        Ruling::Current => false,
+        ReportKind::Current => false,
         // The sender did not get the claim.
-        Ruling::Refused => true,
+        ReportKind::Refused => true,
         // The sender's job has ended.
-        Ruling::Late(worker) => must_late_worker_stop(worker, report),
+        ReportKind::Late(worker) => must_late_worker_stop(worker, report),
     };
 
     // `response` ignores claims. It tells the worker to stop only if the job itself is unwanted, as after a
@@ -124,7 +124,7 @@ fn claim_response(
     job_response.cancel = must_stop;
 
     // The job's current worker gets its token even if it must stop. Any other worker gets one only if it may go on.
-    let is_current_worker = ruling == Ruling::Current;
+    let is_current_worker = ruling == ReportKind::Current;
     let fencing_token = if is_current_worker || !must_stop {
         fencing_token_of(state, ticket, sender)
     } else {
@@ -152,16 +152,21 @@ fn fencing_token_of(state: &TaskState, ticket: &JobTicket, sender: ReportSender)
 
 /// Whether a report changes what the task knows about a worker, or resolves an open failure of the task. Such a report
 /// needs a log entry even if its content is not stored.
-fn changes_workers_or_failures(state: &TaskState, ticket: &JobTicket, report: &StoredReport, ruling: Ruling) -> bool {
+fn changes_workers_or_failures(
+    state: &TaskState,
+    ticket: &JobTicket,
+    report: &StoredReport,
+    ruling: ReportKind,
+) -> bool {
     match ruling {
         // The sender becomes the job's owner, or a restored cluster adopts the job from the old one.
-        Ruling::WinsClaim | Ruling::StartedBeforeRestore => true,
+        ReportKind::WinsClaim | ReportKind::StartedBeforeRestore => true,
         // An ordinary report has no effect besides its content, and a refused report is ignored.
-        Ruling::Current | Ruling::Refused => false,
+        ReportKind::Current | ReportKind::Refused => false,
         // The job has ended, and the task has no record of the worker that sent the report.
-        Ruling::Late(None) => resolves_open_failure(state, ticket, report),
+        ReportKind::Late(None) => resolves_open_failure(state, ticket, report),
         // The job has ended, but the task still has a record of the worker.
-        Ruling::Late(Some(update)) => {
+        ReportKind::Late(Some(update)) => {
             resolves_open_failure(state, ticket, report)
                 || changes_worker_status(state, update)
                 || brings_new_result(state, ticket, report)
@@ -234,7 +239,7 @@ fn start_of_overlong_silence_ms(worker: &Execution, now_ms: u64) -> Option<u64> 
 pub fn job_of_sender(view: &TaskView, ticket: JobTicket, sender: ReportSender, now_ms: u64) -> Option<&LongJob> {
     let ticket = ticket_for_current_state(view, ticket, sender);
     match classify_report(&view.state, &ticket, sender, None, now_ms) {
-        Ruling::Current => view.state.jobs.get(ticket.fire),
+        ReportKind::Current => view.state.jobs.get(ticket.fire),
         _ => None,
     }
 }
@@ -249,7 +254,7 @@ pub fn late_execution_of_sender(
     now_ms: u64,
 ) -> Option<&Execution> {
     let ticket = ticket_for_current_state(view, ticket, sender);
-    let Ruling::Late(Some(worker)) = classify_report(&view.state, &ticket, sender, None, now_ms) else {
+    let ReportKind::Late(Some(worker)) = classify_report(&view.state, &ticket, sender, None, now_ms) else {
         return None;
     };
 
@@ -266,7 +271,7 @@ pub(crate) fn classify_report(
     sender: ReportSender,
     has_succeeded: Option<bool>,
     at_ms: u64,
-) -> Ruling {
+) -> ReportKind {
     let standing = JobStanding::of(state, ticket);
     if standing.is_unfinished() {
         return classify_report_on_unfinished_job(state, ticket, sender, has_succeeded, at_ms);
@@ -280,7 +285,7 @@ pub(crate) fn classify_report(
     // A cluster that was restored from a backup does not know the jobs that the old cluster started after that backup.
     // Their workers are still running, so it takes those jobs over.
     if sender.is_from_before_restore && can_adopt_job(state, ticket, standing) {
-        return Ruling::StartedBeforeRestore;
+        return ReportKind::StartedBeforeRestore;
     }
 
     classify_late_report_without_claim(state, ticket, sender, has_succeeded, at_ms)
@@ -294,24 +299,24 @@ fn classify_late_report_without_claim(
     sender: ReportSender,
     has_succeeded: Option<bool>,
     at_ms: u64,
-) -> Ruling {
+) -> ReportKind {
     // Claims are optional. A worker that wants one puts its own id in its reports, as `claimant`.
     let wants_claim = sender.claimant.is_some();
     let is_heartbeat = has_succeeded.is_none();
 
     // The worker is asking to run the job, and it is too late for that.
     if wants_claim && is_heartbeat {
-        return Ruling::Refused;
+        return ReportKind::Refused;
     }
 
     let Some(job_worker) = find_worker_of_attempt(state, ticket) else {
         // The task has no record of who ran the job.
         let no_worker_update = None;
-        return Ruling::Late(no_worker_update);
+        return ReportKind::Late(no_worker_update);
     };
     let was_claimed_by_other = job_worker.record.claim.is_some();
     if wants_claim && was_claimed_by_other {
-        return Ruling::Refused;
+        return ReportKind::Refused;
     }
 
     // Nothing tells the sender apart from the worker that ran the job, so treat them as the same.
@@ -323,37 +328,37 @@ fn classify_late_report_without_claim(
 ///
 /// `has_succeeded` is the result in a final report, or `None` for a heartbeat.
 ///
-/// [`Ruling::Current`] means that the report applies to the job in the normal way.
+/// [`ReportKind::Current`] means that the report applies to the job in the normal way.
 fn classify_report_on_unfinished_job(
     state: &TaskState,
     ticket: &JobTicket,
     sender: ReportSender,
     has_succeeded: Option<bool>,
     at_ms: u64,
-) -> Ruling {
+) -> ReportKind {
     let uses_claims = sender.claimant.is_some();
     if !uses_claims {
-        return Ruling::Current;
+        return ReportKind::Current;
     }
 
     let Some(owner) = owner_of_running_job(state, ticket) else {
         // Nobody owns the job yet. A final report needs no claim, because it ends the job.
         let is_final_report = has_succeeded.is_some();
         return if is_final_report {
-            Ruling::Current
+            ReportKind::Current
         } else {
-            Ruling::WinsClaim
+            ReportKind::WinsClaim
         };
     };
     if owner.claimant() == sender.claimant {
-        return Ruling::Current;
+        return ReportKind::Current;
     }
 
     // Another worker owns the job. The sender may be a former owner, for example if it went silent and the job was
     // rerun. Its report then counts as late.
     match find_sender_by_claim(state, ticket, sender) {
         Some(former_owner) => late_ruling(state, ticket, former_owner, has_succeeded, at_ms),
-        None => Ruling::Refused,
+        None => ReportKind::Refused,
     }
 }
 
@@ -379,13 +384,13 @@ fn late_ruling(
     worker: KnownWorker<'_>,
     has_succeeded: Option<bool>,
     at_ms: u64,
-) -> Ruling {
+) -> ReportKind {
     let KnownWorker { record, index } = worker;
     let status = match has_succeeded {
         Some(_) => ExecutionStatus::Ended,
         None => status_after_late_heartbeat(state, ticket, record, at_ms),
     };
-    Ruling::Late(Some(WorkerUpdate { index, status }))
+    ReportKind::Late(Some(WorkerUpdate { index, status }))
 }
 
 /// The current and recent workers of the task's jobs, oldest first.

@@ -14,12 +14,12 @@ use crate::apply::testing::MemoryGroup;
 use crate::apply::{Changes, TimerKind, View, timers_of};
 use crate::auxiliary::AuxRow;
 use crate::due::{DueAttempt, Rules, due_attempts};
-use crate::op::{Create, Delete, FireRef, Op, Pause, Redrive, Replace, Reply, Run, Seen, Settle};
+use crate::op::{Create, Delete, ExpectedState, FireRef, Op, Pause, Redrive, Replace, Reply, Run, Settle};
 use crate::secondary_index::{Facet, facets_of};
 use crate::stored::encode_task;
 use crate::target::Target;
 use crate::task::testing::{cron, once, task};
-use crate::task::{AttemptDetail, Completion, Definition, Handling, JobTerms, Overlap, Task, Verdict};
+use crate::task::{AttemptDetail, Completion, Definition, JobTerms, Overlap, RareCallbackOptions, Task, Verdict};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{JOBS_ENDED_KEPT, RUNNING_MESSAGE_BYTES_MAX};
 
@@ -82,9 +82,9 @@ impl Leader {
             heartbeat_ms: Some(HEARTBEAT),
             rerun,
         });
-        definition.callback.handling = Handling {
+        definition.callback.handling = RareCallbackOptions {
             completion,
-            ..Handling::default()
+            ..RareCallbackOptions::default()
         }
         .boxed();
         let task = task("clearing", definition);
@@ -283,7 +283,7 @@ impl Leader {
             target: state.target,
             passed: None,
             stamp: self.stamp(),
-            seen: keeps_schedule.then(|| Seen::of(&state)),
+            seen: keeps_schedule.then(|| ExpectedState::of(&state)),
         }));
         assert_eq!(reply, Reply::Done);
     }

@@ -21,16 +21,19 @@ use xcron_types::limits::ANCESTORS_MAX;
 /// Asks whether a parent task (one listed in `needs`) has closed all its periods for the dates `from..to`, meaning that
 /// each has succeeded or was marked as resolved. Sent between nodes, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Question {
+pub struct ParentQuery {
     pub parent: TaskKey,
     from: Day,
     to: Day,
 }
 
-/// The parents' responses, by question. `None` means that the parent task has closed every period in the range.
-pub type ParentAnswers = BTreeMap<Question, Option<Unmet>>;
+#[doc(hidden)]
+pub use self::ParentQuery as Question;
 
-impl Question {
+/// The parents' responses, by question. `None` means that the parent task has closed every period in the range.
+pub type ParentAnswers = BTreeMap<ParentQuery, Option<Unmet>>;
+
+impl ParentQuery {
     /// Checks whether `parent` has finished the dates `self.from..self.to`, for which a child task is waiting. Returns
     /// the parent's oldest unfinished period in that range, or `None` if the child may start.
     pub fn answer(&self, parent: Option<(&Task, &TaskState)>) -> Option<Unmet> {
@@ -91,17 +94,20 @@ fn parent_due_ms(parent: &Task, dates: &Dates<'_>, ledger: &PeriodLedger, index:
 /// The result of checking a child task's waiting periods against the responses received from its parents so far.
 #[derive(Debug, Default)]
 #[non_exhaustive]
-pub struct Judged {
+pub struct DependencyCheck {
     /// Questions that must still be sent to parents. The other fields are incomplete until this set is empty.
-    pub unanswered: BTreeSet<Question>,
+    pub unanswered: BTreeSet<ParentQuery>,
     pub op: Option<Op<'static>>,
     /// Questions whose responses block a period. Check the child again when one of these responses changes, or at
     /// `alert_ms`.
-    pub blocked_by: BTreeSet<Question>,
+    pub blocked_by: BTreeSet<ParentQuery>,
     pub alert_ms: Option<u64>,
 }
 
-impl Judged {
+#[doc(hidden)]
+pub use self::DependencyCheck as Judged;
+
+impl DependencyCheck {
     /// Asks the caller to check the child again no later than `at_ms`.
     fn check_again_by(&mut self, at_ms: u64) {
         if self.alert_ms.is_none_or(|earliest_ms| at_ms < earliest_ms) {
@@ -116,8 +122,8 @@ impl Judged {
 ///
 /// 1. If `answers` lacks a parent's answer, the result lists the questions to send.
 /// 2. Once `answers` is complete, the result has the operation that stores any changes.
-pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u64) -> Judged {
-    let mut next_steps = Judged::default();
+pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u64) -> DependencyCheck {
+    let mut next_steps = DependencyCheck::default();
     let Some((ledger, rule)) = state.ledger.as_deref().zip(task.definition.period.as_deref()) else {
         return next_steps;
     };
@@ -207,7 +213,11 @@ impl<'a> ParentChecker<'a> {
     ///
     /// `next_steps` collects what the caller must do next: which parents to ask about their progress, and when to check
     /// again.
-    fn check_waiting_periods(&self, ledger: &PeriodLedger, next_steps: &mut Judged) -> Vec<(u32, ParentStatus)> {
+    fn check_waiting_periods(
+        &self,
+        ledger: &PeriodLedger,
+        next_steps: &mut DependencyCheck,
+    ) -> Vec<(u32, ParentStatus)> {
         let waiting_for_parents = ledger.unmet();
 
         let mut changed_statuses = Vec::new();
@@ -229,7 +239,7 @@ impl<'a> ParentChecker<'a> {
     ///
     /// `next_steps` collects what the caller must do next: which parents to ask about their progress, and when to check
     /// again.
-    fn check_period(&self, entry: &Entry, end: Day, next_steps: &mut Judged) -> ParentStatus {
+    fn check_period(&self, entry: &Entry, end: Day, next_steps: &mut DependencyCheck) -> ParentStatus {
         let Some(blocker) = self.check_parents(entry.from, end, next_steps) else {
             return ParentStatus::Met;
         };
@@ -258,12 +268,12 @@ impl<'a> ParentChecker<'a> {
     /// Finds the period of a parent task that blocks the days `from..to`. If several do, returns the one due first.
     ///
     /// Also notes in `next_steps`, the caller's to-do list, which parents have yet to answer and which are unfinished.
-    fn check_parents(&self, from: Day, to: Day, next_steps: &mut Judged) -> Option<Blocker<'a>> {
+    fn check_parents(&self, from: Day, to: Day, next_steps: &mut DependencyCheck) -> Option<Blocker<'a>> {
         let mut earliest: Option<Blocker<'a>> = None;
 
         for parent in self.parents {
             // A question asks one parent whether it has finished these dates.
-            let question = Question {
+            let question = ParentQuery {
                 parent: parent.key,
                 from,
                 to,
@@ -289,7 +299,7 @@ impl<'a> ParentChecker<'a> {
         earliest
     }
 
-    fn look_up_answer(&self, question: &Question) -> ParentProgress<'a> {
+    fn look_up_answer(&self, question: &ParentQuery) -> ParentProgress<'a> {
         match self.answers.get(question) {
             None => ParentProgress::NotAnsweredYet,
             Some(None) => ParentProgress::Finished,

@@ -59,7 +59,7 @@ fn a_run_rests_for_three_timeouts() {
 }
 
 #[test]
-fn probes_do_not_lengthen_the_backoff() {
+fn trial_runs_do_not_lengthen_the_backoff() {
     assert_eq!(next_attempt_ms(500, NoAnswer::Refused, 100_000), Some(301_000));
 }
 

@@ -7,7 +7,7 @@ use crate::intent::decide::{
     validated_new_definition,
 };
 use crate::intent::{Arming, Condition, Rejection};
-use crate::op::{Create, LifecycleOp, Op, Rearm, Seen, Start};
+use crate::op::{Create, ExpectedState, LifecycleOp, Op, Rearm, Start};
 use crate::stored;
 use crate::target::{Target, target_in};
 use crate::task::lifecycle::Restarts;
@@ -84,9 +84,9 @@ impl RestartEffect {
 
     /// The progress that the task must still have when the restart is applied, because the runs to keep were chosen
     /// from it. `None` if no run is kept.
-    fn expected_progress(self, state: &TaskState) -> Option<Seen> {
+    fn expected_progress(self, state: &TaskState) -> Option<ExpectedState> {
         match self {
-            Self::MoveNextRun | Self::KeepDueRuns => Some(Seen::of(state)),
+            Self::MoveNextRun | Self::KeepDueRuns => Some(ExpectedState::of(state)),
             Self::CancelAllRuns => None,
         }
     }

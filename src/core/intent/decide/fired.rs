@@ -22,7 +22,7 @@ use xcron_types::tasks::Fired;
 const NEAR_MS: u64 = 60_000;
 
 /// The leader's knowledge of a task's requests that the stored state may lack. The leader blocks further sends for the
-/// task (sets a fence) before it reads the state.
+/// task (sets a delete barrier) before it reads the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sends {
     /// The generation (a counter that rises with each new leader) of the leader that blocked the task's further sends.

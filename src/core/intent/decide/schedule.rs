@@ -7,7 +7,7 @@ use crate::apply::View;
 use crate::intent::decide::{Decided, Decider, Decision, Undecided, success_response};
 use crate::intent::{Intent, Rejection};
 use crate::op::tracking::{NextDue, ScheduleChange};
-use crate::op::{Op, Seen};
+use crate::op::{ExpectedState, Op};
 use crate::spent::skip_spent_due_times;
 use crate::task::{Bounds, Definition, FireKey, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::Timetable;
@@ -111,7 +111,7 @@ impl<V: View> Decider<'_, V> {
 
         // `replace` stores the new definition. It is refused if a run comes due or finishes before it is applied,
         // because the plan is then outdated.
-        let expected_progress = Some(Seen::of(state));
+        let expected_progress = Some(ExpectedState::of(state));
         let replace = self.replacement(old, definition, plan.new_due_ms, expected_progress, state)?;
         let response = success_response(replace.revision);
         let op = Op::ChangeSchedule(replace, Box::new(effect_on_runs));

@@ -9,7 +9,7 @@ use crate::form::invalid::malformed;
 use crate::intent::decide::{Decider, Decision, Undecided, update_then_decide_again};
 use crate::intent::{Intent, Rejection};
 use crate::op::Op;
-use crate::op::calendar::{CalendarOp, SeenCalendar, Terms};
+use crate::op::calendar::{CalendarOp, Preconditions, SeenCalendar};
 use crate::op::tracking::TrackingOp;
 use crate::task::{Definition, InitialState, Task, TaskState};
 use xcron_schedule::{Calendar, Timetable};
@@ -189,7 +189,7 @@ impl<V: View> Decider<'_, V> {
         calendar: Option<SeenCalendar>,
         initial_state: Option<&InitialState>,
     ) -> Op<'static> {
-        let extras = Terms {
+        let extras = Preconditions {
             key: self.key,
             calendar,
             outset: initial_state.map(|state| (state.clone(), self.received_ms)),

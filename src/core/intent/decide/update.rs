@@ -24,7 +24,7 @@ use crate::intent::decide::{
     Decided, Decider, Decision, Undecided, check_precondition, definition_to_store, success_response,
 };
 use crate::intent::{Condition, Intent, Rejection};
-use crate::op::{Amend, Op, Replace, Seen};
+use crate::op::{Amend, ExpectedState, Op, Replace};
 use crate::stored;
 use crate::target::target_in;
 use crate::task::{Definition, Life, Schedule, Task, TaskState, Trigger};
@@ -124,7 +124,7 @@ impl<V: View> Decider<'_, V> {
         old: &Task,
         state: &TaskState,
         is_named: bool,
-    ) -> Result<(u64, Option<Seen>), Undecided<V::Error>> {
+    ) -> Result<(u64, Option<ExpectedState>), Undecided<V::Error>> {
         let stays = self.is_same_schedule(definition, old)?;
         let begins_again = is_named && matches!(definition.schedule, Schedule::After { .. });
         let kept_ms = if stays && !begins_again {
@@ -133,7 +133,7 @@ impl<V: View> Decider<'_, V> {
             None
         };
         match kept_ms {
-            Some(due_ms) => Ok((due_ms, Some(Seen::of(state)))),
+            Some(due_ms) => Ok((due_ms, Some(ExpectedState::of(state)))),
             None => self.next_due(definition, old, state),
         }
     }
@@ -162,7 +162,7 @@ impl<V: View> Decider<'_, V> {
         definition: &Definition,
         old: &Task,
         state: &TaskState,
-    ) -> Result<(u64, Option<Seen>), Undecided<V::Error>> {
+    ) -> Result<(u64, Option<ExpectedState>), Undecided<V::Error>> {
         let runs_max = u64::from(definition.bounds.runs_max);
         let stays = self.is_same_schedule(definition, old)?;
         let counts_on = runs_max != 0 && stays;
@@ -175,10 +175,16 @@ impl<V: View> Decider<'_, V> {
             Undecided::Rejected(Rejection::BadSchedule(_)) if stays => Rejection::Finished.into(),
             other => other,
         })?;
-        Ok((due_ms, counts_on.then(|| Seen::of(state))))
+        Ok((due_ms, counts_on.then(|| ExpectedState::of(state))))
     }
 
-    fn replace(&self, old: Task, definition: &Definition, due: (u64, Option<Seen>), state: &TaskState) -> Decided<V> {
+    fn replace(
+        &self,
+        old: Task,
+        definition: &Definition,
+        due: (u64, Option<ExpectedState>),
+        state: &TaskState,
+    ) -> Decided<V> {
         let (due_ms, expected_progress) = due;
         let replace = self.replacement(old, definition, due_ms, expected_progress, state)?;
         let written = success_response(replace.revision);
@@ -196,7 +202,7 @@ impl<V: View> Decider<'_, V> {
         old: Task,
         definition: &Definition,
         due_ms: u64,
-        expected_progress: Option<Seen>,
+        expected_progress: Option<ExpectedState>,
         state: &TaskState,
     ) -> Result<Replace<'static>, Rejection> {
         let passed = self.due_times_passed_in_pause(&old, state)?;

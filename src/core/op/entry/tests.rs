@@ -5,8 +5,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::directory::Edit;
 use crate::op::{
-    Amend, AttemptResult, Backfill, Claim, Create, Delete, FireRef, Passed, Pause, Redrive, Replace, Reschedule,
-    Resume, Run, Seen, Settle, SkipNext, Skipped, Stamp, Touch,
+    Amend, AttemptResult, Backfill, Claim, Create, Delete, ExpectedState, FireRef, Passed, Pause, Redrive, Replace,
+    Reschedule, Resume, Run, Settle, SkipNext, Skipped, Stamp, Touch,
 };
 use crate::reason::Reason;
 use crate::target::Target;
@@ -73,7 +73,7 @@ fn replace() -> Op<'static> {
         target,
         passed,
         stamp,
-        seen: Some(Seen {
+        seen: Some(ExpectedState {
             next_due_ms: Some(4),
             ended: 9,
         }),

@@ -4,7 +4,7 @@
 use crate::release::Feature;
 use crate::task::callback::Callback;
 use crate::task::definition::{Bounds, Definition, Exclusion, Schedule};
-use crate::task::handling::Handling;
+use crate::task::handling::RareCallbackOptions;
 use crate::task::secret;
 use xcron_schedule::is_classic;
 use xcron_types::task::Dialect;
@@ -116,12 +116,14 @@ impl Callback {
         let secrets_feature = Feature::SecretMarks.used_if(has_secrets);
 
         // The optional settings include response capture, long jobs and placeholders.
-        let settings_feature = optional_settings.as_deref().map_or(Feature::Base, Handling::feature);
+        let settings_feature = optional_settings
+            .as_deref()
+            .map_or(Feature::Base, RareCallbackOptions::feature);
         Feature::newest([secrets_feature, settings_feature])
     }
 }
 
-impl Handling {
+impl RareCallbackOptions {
     /// The newest feature that these callback options use. A node's release must have that feature to read them.
     fn feature(&self) -> Feature {
         let Self {

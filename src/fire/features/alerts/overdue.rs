@@ -2,7 +2,7 @@
 //! time. The search raises the alerts, and keeps the counts for the health report and the metric of overdue work.
 //!
 //! Several indexes list tasks that may be overdue. Each is scanned again and again, with the same budget of
-//! tasks per second as the scans in `sweep.rs`. A million stuck timers make one scan take minutes, so meanwhile the
+//! tasks per second as the scans in `scan.rs`. A million stuck timers make one scan take minutes, so meanwhile the
 //! leader also reads the oldest due runs, the recurring tasks, and the tasks of each namespace that has an alert rule
 //! for overdue work.
 
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::features::alerts::leader::Leader;
-use crate::features::alerts::sweep::{NamespaceScans, STEP_INTERVAL, read_index_page, recurring_tasks};
+use crate::features::alerts::scan::{IndexScan, NamespaceScans, STEP_INTERVAL, read_index_page, recurring_tasks};
 use crate::features::earliest;
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::survey::{GroupSurvey, IndexPosition, SurveyedTask, Surveys, WorkCandidate, WorkIndex};
@@ -48,21 +48,20 @@ const TOO_RECENT_TO_BE_OVERDUE_MS: u64 = 999;
 
 /// The repeated scan of one index that lists unfinished work. It reads one page in each step of the search, and pauses
 /// at the end of the index.
-struct IndexScan {
+struct PacedScan {
     index: WorkIndex,
-    /// Where the next page starts. `None` during the pause between two scans.
-    position: Option<IndexPosition>,
+    pages: IndexScan<IndexPosition>,
     /// The step in which the current scan began, or in which the next one begins.
     first_step: u64,
     /// When the current scan began.
     began_ms: u64,
 }
 
-impl IndexScan {
+impl PacedScan {
     fn new(index: WorkIndex) -> Self {
         Self {
             index,
-            position: None,
+            pages: IndexScan::new(),
             first_step: 0,
             began_ms: 0,
         }
@@ -73,7 +72,7 @@ impl IndexScan {
     }
 
     fn has_more_pages(&self) -> bool {
-        self.position.is_some()
+        self.pages.is_unfinished()
     }
 
     fn is_slow(&self, step_number: u64) -> bool {
@@ -87,17 +86,16 @@ impl IndexScan {
         now_ms: u64,
         limit: usize,
     ) -> Result<Vec<WorkCandidate>, StoreError> {
-        let is_first_page = self.position.is_none();
+        let is_first_page = !self.has_more_pages();
         if is_first_page {
             self.began_ms = now_ms;
         }
 
         // The cutoff is fixed for the whole scan, so that runs that come due meanwhile cannot prolong it for ever.
         let due_before_ms = self.began_ms.saturating_sub(TOO_RECENT_TO_BE_OVERDUE_MS);
-        let from = self.position.take().unwrap_or_default();
-        let (entries, next_page) = self.index.read(store, &from, due_before_ms, limit)?;
-        self.position = next_page;
-        Ok(entries)
+        self.pages.next_page(now_ms, |from| {
+            self.index.read(store, &from.unwrap_or_default(), due_before_ms, limit)
+        })
     }
 
     /// Pauses after a scan that has ended in step `step_number`. A longer scan gets a longer pause.
@@ -120,7 +118,7 @@ struct Search<'l> {
 /// bounded number of tasks.
 pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
     let mut search = Search::new(leader);
-    let mut scans: Vec<_> = WorkIndex::scanned().map(IndexScan::new).collect();
+    let mut scans: Vec<_> = WorkIndex::scanned().map(PacedScan::new).collect();
 
     tokio::time::sleep(start_delay(leader.group.id())).await;
     loop {
@@ -170,7 +168,7 @@ impl<'l> Search<'l> {
 
     /// Runs one iteration (step) of the search for overdue work. Checks the next page of each index, and some further
     /// tasks that the scans could miss. Then raises the alerts and updates the metric.
-    async fn take_step(&mut self, scans: &mut [IndexScan]) -> Result<(), StoreError> {
+    async fn take_step(&mut self, scans: &mut [PacedScan]) -> Result<(), StoreError> {
         self.advance_step_number();
         let Some(context) = self.time_and_settings_if_ready(scans) else {
             return Ok(());
@@ -205,7 +203,7 @@ impl<'l> Search<'l> {
 
     /// Returns the time and the cluster settings by which this step judges what is overdue. Returns `None` if the clock
     /// is not trusted, all scans are pausing, or the settings are not loaded yet.
-    fn time_and_settings_if_ready(&self, scans: &[IndexScan]) -> Option<OverdueContext> {
+    fn time_and_settings_if_ready(&self, scans: &[PacedScan]) -> Option<OverdueContext> {
         let parts = &self.leader.shared.parts;
         let now_ms = parts.trusted_clock.wall_ms()?;
         if scans.iter().all(|scan| scan.is_pausing(self.step_number)) {
@@ -237,7 +235,7 @@ impl<'l> Search<'l> {
 
     /// Checks the tasks on the next page of an index for overdue work, and collects their findings for the health
     /// report. Pauses the scan after the last page.
-    async fn check_next_page(&self, scan: &mut IndexScan, checker: &mut TaskChecker<'_>) -> Result<(), StoreError> {
+    async fn check_next_page(&self, scan: &mut PacedScan, checker: &mut TaskChecker<'_>) -> Result<(), StoreError> {
         let store = self.leader.group.store();
         let entries = scan.read_next_page(store, checker.context.now_ms, self.tasks_per_step())?;
 
@@ -265,7 +263,7 @@ impl<'l> Search<'l> {
     /// too late. The search calls this in each of its steps, about once a second.
     fn choose_spot_checks(
         &mut self,
-        scans: &[IndexScan],
+        scans: &[PacedScan],
         checker: &TaskChecker<'_>,
     ) -> Result<Vec<TaskKey>, StoreError> {
         let limit = self.tasks_per_step().div_ceil(SPOT_CHECK_DIVISOR);
@@ -351,7 +349,7 @@ impl<'l> Search<'l> {
 
 /// Adds the `findings` of the page that `scan` has just read to those of its earlier pages. After the last page, they
 /// all replace the findings of the previous scan of that index.
-fn add_page_findings(results: &mut GroupSurvey, scan: &IndexScan, findings: Vec<HealthFinding>) {
+fn add_page_findings(results: &mut GroupSurvey, scan: &PacedScan, findings: Vec<HealthFinding>) {
     let found_so_far = results.partial.entry(scan.index).or_default();
     for finding in findings {
         found_so_far.add(finding);

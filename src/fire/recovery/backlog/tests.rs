@@ -45,7 +45,7 @@ impl Model {
             self.parked.remove(&run.position());
             self.requests.push(run.fire.due_ms);
             let mut response = receiver(run.fire.due_ms);
-            if response == ResponseKind::Full && !self.backlog.is_in_succeeding_sweep(run.position()) {
+            if response == ResponseKind::Full && !self.backlog.is_in_succeeding_wake(run.position()) {
                 response = ResponseKind::Unavailable;
             }
             run.was_unavailable = response == ResponseKind::Unavailable;
@@ -61,18 +61,18 @@ impl Model {
     fn play(&mut self, rounds: usize, mut receiver: impl FnMut(u64) -> ResponseKind) {
         for _ in 0..rounds {
             self.backlog.begin_round();
-            for cohort in Cohort::ALL {
+            for parked_set in ParkedSet::ALL {
                 let random = (self.requests.len() as u128).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
-                let scans = self.backlog.probe_scans(cohort, random);
+                let scans = self.backlog.trial_run_scans(parked_set, random);
                 let candidates: Vec<_> = scans.iter().flat_map(|scan| self.read(scan, 1)).collect();
-                let probe = self.backlog.pick_probe(cohort, &candidates, 0);
-                self.send(Vec::from_iter(probe), &mut receiver);
+                let trial_run = self.backlog.pick_trial_run(parked_set, &candidates, 0);
+                self.send(Vec::from_iter(trial_run), &mut receiver);
             }
 
-            for cohort in Cohort::ALL {
-                while let Some((scan, size)) = self.backlog.next_wave(cohort, 0) {
+            for parked_set in ParkedSet::ALL {
+                while let Some((scan, size)) = self.backlog.next_wave(parked_set, 0) {
                     let wave = self.read(&scan, size);
-                    self.backlog.record_wave(cohort, &wave, 0);
+                    self.backlog.record_wave(parked_set, &wave, 0);
                     self.send(wave, &mut receiver);
                 }
             }
@@ -115,7 +115,7 @@ fn an_outage_costs_one_request_in_each_round() {
 }
 
 #[test]
-fn after_the_probe_the_runs_go_oldest_first() {
+fn after_the_trial_run_the_runs_go_oldest_first() {
     let mut model = Model::with(0..5_000);
     model.play(1, |_| ResponseKind::Success);
     assert_eq!(model.requests[1..], (0..4_999).collect::<Vec<_>>());
@@ -185,14 +185,19 @@ fn the_runs_of_a_gained_group_are_not_taken_for_suspects() {
 }
 
 #[test]
-fn a_full_queue_limits_a_sweep_to_a_few_runs() {
+fn a_full_queue_limits_a_wake_to_a_few_runs() {
     let mut model = Model::with(0..100);
     model.deliver_a_new_run();
     model.backlog.begin_round();
 
-    let (scan, size) = model.backlog.next_wave(Cohort::Untried, 1_000).expect("a first wave");
-    model.backlog.record_wave(Cohort::Untried, &model.read(&scan, size), 0);
-    assert_eq!((size, model.backlog.next_wave(Cohort::Untried, 1_000)), (4, None));
+    let (scan, size) = model
+        .backlog
+        .next_wave(ParkedSet::Untried, 1_000)
+        .expect("a first wave");
+    model
+        .backlog
+        .record_wave(ParkedSet::Untried, &model.read(&scan, size), 0);
+    assert_eq!((size, model.backlog.next_wave(ParkedSet::Untried, 1_000)), (4, None));
 }
 
 #[test]
@@ -207,10 +212,10 @@ fn a_receiver_that_is_mostly_full_gets_the_whole_backlog_in_one_round() {
 }
 
 #[test]
-fn a_sweep_ends_if_the_receiver_stays_full() {
+fn a_wake_ends_if_the_receiver_stays_full() {
     let mut model = Model::with(0..5_000);
     model.play(1, crashing_after(10, ResponseKind::Full));
-    assert!(!model.backlog.is_sweeping());
+    assert!(!model.backlog.is_waking());
     assert!(model.requests.len() < 1_000, "{}", model.requests.len());
 }
 

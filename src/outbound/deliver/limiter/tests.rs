@@ -22,7 +22,7 @@ struct Scenario {
     workers: usize,
     handler: Handler,
     /// Whether a reverse proxy in front of the workers accepts every connection at once. Without one, the limiter's
-    /// probes (empty test connections) wait for a worker, as requests do.
+    /// trial connections wait for a worker, as requests do.
     has_proxy: bool,
     lost_percent: u64,
 }
@@ -45,7 +45,7 @@ const PARALLEL: Scenario = Scenario {
 enum Event {
     Wake(usize),
     Finish(usize, Ticket, Outcome),
-    ProbeClosed(usize, u64),
+    TrialClosed(usize, u64),
 }
 
 #[derive(Default)]
@@ -100,13 +100,13 @@ impl Model {
         let now = Duration::from_millis(self.now_ms);
         while *left > 0 && limiter.in_flight < IN_FLIGHT_MAX {
             if !limiter.has_room(request_class) {
-                if let Some(position) = limiter.begin_probe(request_class, now) {
+                if let Some(position) = limiter.begin_trial(request_class, now) {
                     let ms = if scenario.has_proxy {
                         0
                     } else {
                         self.work(scenario.workers, 0)
                     };
-                    self.after(ms, Event::ProbeClosed(node, position));
+                    self.after(ms, Event::TrialClosed(node, position));
                     self.after(ms + 20, Event::Wake(node));
                 }
                 return;
@@ -157,12 +157,12 @@ impl Scenario {
             while let Some((now_ms, events)) = model.events.pop_first() {
                 model.now_ms = now_ms;
                 for event in events {
-                    let (Event::Wake(node) | Event::Finish(node, ..) | Event::ProbeClosed(node, _)) = event;
+                    let (Event::Wake(node) | Event::Finish(node, ..) | Event::TrialClosed(node, _)) = event;
                     let (limiter, now) = (&mut limiters[node], Duration::from_millis(now_ms));
                     match event {
                         Event::Wake(_) => {}
                         Event::Finish(_, ticket, outcome) => limiter.finish(ticket, outcome, now),
-                        Event::ProbeClosed(_, position) => limiter.finish_probe(Some(position), now),
+                        Event::TrialClosed(_, position) => limiter.finish_trial(Some(position), now),
                     }
                     model.send(self, node, limiter, &mut left[node]);
                 }

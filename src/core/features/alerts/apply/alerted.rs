@@ -4,7 +4,7 @@
 use crate::features::alerts::conditions;
 use crate::features::alerts::message::EventKind;
 use crate::features::alerts::rules::{GroupRule, RuleSet};
-use crate::task::{AlertMarks, Lasting, Outcome, RuleId, TaskState, Verdict};
+use crate::task::{AlertMarks, DurationCondition, Outcome, RuleId, TaskState, Verdict};
 use xcron_types::id::TaskKey;
 
 /// Updates the task's record of which rules have alerted, after `outcome` has raised the events in `raised`.
@@ -52,10 +52,10 @@ fn last_success_to_save(key: TaskKey, state: &TaskState, outcome: &Outcome, rule
 
 /// Removes the reported conditions that `outcome` has ended from each rule's list in `record`.
 fn forget_conditions_ended_by(outcome: &Outcome, record: &mut AlertMarks) {
-    let has_ended = |condition: &Lasting| match condition {
+    let has_ended = |condition: &DurationCondition| match condition {
         // A run that has an outcome is no longer late or running.
-        Lasting::Late(run) | Lasting::Running(run) => *run == outcome.fire,
-        Lasting::NoSuccess => outcome.verdict == Verdict::Delivered,
+        DurationCondition::Late(run) | DurationCondition::Running(run) => *run == outcome.fire,
+        DurationCondition::NoSuccess => outcome.verdict == Verdict::Delivered,
     };
     for reported in record.rules.values_mut() {
         reported.retain(|condition| !has_ended(condition));
@@ -86,7 +86,7 @@ pub(super) fn forget_failure_alerts(state: &mut TaskState) {
 }
 
 /// Records that `rule` has reported `condition`, so that it does not report it again.
-pub(super) fn mark_reported(state: &mut TaskState, rule: RuleId, condition: Lasting) {
+pub(super) fn mark_reported(state: &mut TaskState, rule: RuleId, condition: DurationCondition) {
     // Forget the runs that are no longer pending, for example because a client moved the due time.
     let mut reported = state.alerted.by(rule).unwrap_or_default().to_vec();
     reported.retain(|earlier| earlier.fire().is_none_or(|fire| conditions::is_open(state, fire)));

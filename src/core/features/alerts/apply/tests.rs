@@ -10,7 +10,7 @@ use super::*;
 use crate::apply::testing::MemoryGroup;
 use crate::auxiliary::AuxRow;
 use crate::directory::Directory;
-use crate::features::alerts::conditions::Look;
+use crate::features::alerts::conditions::CheckContext;
 use crate::features::alerts::message::{AlertMessage, EventDigest};
 use crate::features::alerts::rows::{
     BatchNumber, Collected, EventBatch, KeptMessage, Mailbox, MailboxId, SendFailure, SentMessages,
@@ -220,7 +220,7 @@ fn every_op(batch: EventBatch, mailbox: &MailboxId, message: FireId, failure: Se
         },
         AlertOp::Inspect(
             TaskKey([3; 16]),
-            Look {
+            CheckContext {
                 at_ms: 1,
                 is_sending: true,
             },
@@ -280,7 +280,11 @@ fn the_stored_bytes_are_frozen() {
         marks.no_success_since_ms = Some(1);
         marks.rules = [(
             rule,
-            vec![Lasting::Late(fire), Lasting::Running(fire), Lasting::NoSuccess],
+            vec![
+                DurationCondition::Late(fire),
+                DurationCondition::Running(fire),
+                DurationCondition::NoSuccess,
+            ],
         )]
         .into();
     });

@@ -9,7 +9,7 @@ use crate::task::Schedule;
 use crate::task::job::{JobTerms, LongJob};
 
 fn inspect(group: &mut MemoryGroup, at_ms: u64) -> Vec<EventKind> {
-    let look = Look {
+    let look = CheckContext {
         at_ms,
         is_sending: false,
     };
@@ -234,7 +234,7 @@ fn a_late_start_that_no_sweep_has_seen_is_reported_with_the_outcome() {
 #[test]
 fn a_run_is_not_late_while_it_is_sent_or_paused_or_before_its_task_exists() {
     let mut group = group_with(late(1_000), hourly());
-    let look = Look {
+    let look = CheckContext {
         at_ms: DUE + HOUR,
         is_sending: true,
     };
@@ -277,14 +277,14 @@ fn a_job_that_runs_too_long_is_reported_once() {
             &when,
             reported,
             &state,
-            Look {
+            CheckContext {
                 at_ms,
                 is_sending: false,
             },
             0,
         )
     };
-    let reported = [Lasting::Running(fire)];
+    let reported = [DurationCondition::Running(fire)];
     assert_eq!(overdue(&[], DUE + HOUR), []);
     assert_eq!(overdue(&[], DUE + 2 * HOUR), [(reported[0], 2 * HOUR)]);
     assert_eq!(overdue(&reported, DUE + 3 * HOUR), []);

@@ -1,10 +1,10 @@
-//! A sweep wakes parked runs one after the other, for as long as enough of them succeed. Pure.
+//! A *wake* makes parked runs due one after the other, for as long as enough of them succeed. Pure.
 //!
-//! Each woken run costs one credit, and each success earns four, so the failures of a sweep are bounded by its
-//! successes. A sweep starts with the oldest run. If its credit runs out, those runs may be ones that always fail, so it
+//! Each woken run costs one credit, and each success earns four, so the failures of a wake are bounded by its
+//! successes. A wake starts with the oldest run. If its credit runs out, those runs may be ones that always fail, so it
 //! continues with the neighbours of the run whose success started it: first the newer ones, then the older ones.
 //!
-//! A 429 between successes costs no credit, because the receiver is only full. The sweep comes back to such runs when it
+//! A 429 between successes costs no credit, because the receiver is only full. The wake comes back to such runs when it
 //! has tried the others.
 
 use std::ops::Range;
@@ -22,7 +22,7 @@ const UNAVAILABLE_STREAK_MAX: usize = 32;
 /// After this many waves in a row with 429s and no success, a 429 means that the receiver is unavailable. The flow's
 /// pauses after busy responses stretch these waves to about ten seconds.
 const REFUSED_WAVES_MAX: usize = 32;
-/// A sweep may always have this many runs queued or in flight, so that a steady load of new runs cannot starve it.
+/// A wake may always have this many runs queued or in flight, so that a steady load of new runs cannot starve it.
 const WOKEN_MIN: usize = 4;
 
 /// How an attempt has ended.
@@ -31,12 +31,12 @@ pub(crate) enum ResponseKind {
     Success,
     /// The receiver handled the request, and responded with an error.
     ErrorResponse,
-    /// The receiver has responded with 429 while [`Sweep::is_succeeding`].
+    /// The receiver has responded with 429 while [`Wake::is_succeeding`].
     Full,
     Unavailable,
 }
 
-/// What a sweep has counted of its retries and their results.
+/// What a wake has counted of its retries and their results.
 #[derive(Debug, Default)]
 struct RetryCounts {
     successes: usize,
@@ -52,15 +52,15 @@ struct RetryCounts {
 }
 
 #[derive(Debug)]
-pub(super) struct Sweep {
-    /// The runs that the sweep wakes next.
+pub(super) struct Wake {
+    /// The runs to wake next.
     pub(super) scan: Scan,
     /// The scans that follow if the credit runs out, in reverse order.
     fallbacks: Vec<Scan>,
     /// Whether `scan` is still the one that started with the oldest run.
     pub(super) is_first_scan: bool,
     credit: usize,
-    /// The positions of all runs that the sweep may wake.
+    /// The positions of all runs that may be woken.
     positions: Range<DueOrder>,
     /// The oldest run that has found the receiver full, and that no scan is going to wake again.
     oldest_refused: Option<DueOrder>,
@@ -71,12 +71,12 @@ pub(super) struct Sweep {
     pub(super) oldest_failure_since_success: Option<DueOrder>,
 }
 
-impl Sweep {
-    /// Starts a sweep, which retries a receiver's failed runs ahead of their backoff, from the oldest on.
+impl Wake {
+    /// Starts a wake, which retries a receiver's failed runs ahead of their backoff, from the oldest on.
     ///
     /// - `positions` is the range of those runs. A position sorts runs by their due time.
     /// - `success_position` is that of the run whose success has suggested that the receiver works again.
-    /// - `credit` is the number of runs that the sweep may retry without a further success.
+    /// - `credit` is the number of runs that the wake may retry without a further success.
     pub(super) fn new(positions: Range<DueOrder>, success_position: DueOrder, credit: usize) -> Self {
         Self {
             // These ranges are tried if the oldest runs keep failing.
@@ -93,14 +93,14 @@ impl Sweep {
         }
     }
 
-    /// Returns a sweep that spends this one's spare credit on the runs before its start.
+    /// Returns a wake that spends this one's spare credit on the runs before its start.
     pub(super) fn follow_up_on_older_runs(&self) -> Self {
         let older_runs = 0..self.positions.start;
         let nearest_to_successes = self.positions.start;
         Self::new(older_runs, nearest_to_successes, self.spare_credit())
     }
 
-    /// The number of runs to wake now. `woken` of the sweep's runs have no result yet, and `queued` runs of any kind
+    /// The number of runs to wake now. `woken` of the wake's runs have no result yet, and `queued` runs of any kind
     /// wait for the flow's limits. Waves keep that queue short, because newly due runs join its end.
     pub(super) fn next_wave_size(&mut self, woken: usize, queued: usize) -> usize {
         if self.is_exhausted() {
@@ -133,10 +133,10 @@ impl Sweep {
         self.counts.next_wave_bonus += 2;
     }
 
-    /// Records the result of one of the sweep's early retries. A success allows more retries, and too many signs of a
+    /// Records the result of one of the wake's early retries. A success allows more retries, and too many signs of a
     /// new outage stop them.
     ///
-    /// `position` is the run's place in order of due time. After a failure, the next sweep may have to start there.
+    /// `position` is the run's place in order of due time. After a failure, the next wake may have to start there.
     pub(super) fn note_result(&mut self, position: DueOrder, response: ResponseKind) {
         self.stop_if_receiver_is_down_again(response);
 
@@ -147,7 +147,7 @@ impl Sweep {
         }
     }
 
-    /// Counts the retries in a row that have found the receiver unavailable. After too many, takes away the sweep's
+    /// Counts the retries in a row that have found the receiver unavailable. After too many, takes away the wake's
     /// credit, which is the number of further runs that it may retry.
     fn stop_if_receiver_is_down_again(&mut self, response: ResponseKind) {
         if response == ResponseKind::Unavailable {
@@ -188,7 +188,7 @@ impl Sweep {
         self.note_possible_outage(position);
     }
 
-    /// If no success follows, the failure at `position` may belong to a new outage, and the next sweep starts there.
+    /// If no success follows, the failure at `position` may belong to a new outage, and the next wake starts there.
     fn note_possible_outage(&mut self, position: DueOrder) {
         let oldest = self.oldest_failure_since_success.unwrap_or(position);
         self.oldest_failure_since_success = Some(oldest.min(position));
@@ -207,7 +207,7 @@ impl Sweep {
         self.credit == 0 || self.scan.positions.is_empty()
     }
 
-    /// The credit that successes have earned, and that the sweep has not spent.
+    /// The credit that successes have earned, and that the wake has not spent.
     pub(super) fn spare_credit(&self) -> usize {
         self.credit.min(self.counts.successes * CREDIT_PER_SUCCESS)
     }

@@ -1,20 +1,20 @@
-//! Marks the flows of transactional timers. Such a *follower* obeys the limits of `timers-HASH` and of its host as well as
-//! its own. `flows/followers.rs` shares their flow permits with it.
+//! Marks the flows of transactional timers. Such a *child flow* obeys the limits of `timers-HASH` and of its host as
+//! well as its own. `flows/child_flows.rs` shares their flow permits with it.
 
 use std::hash::Hash;
 
 use crate::queues::Queues;
 
-/// The other flows whose limits apply to a follower.
+/// The other flows whose limits apply to a child flow.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Parents<K> {
-    /// The flow `timers-HASH`, which may be the follower itself.
+    /// The flow `timers-HASH`, which may be the child flow itself.
     pub(super) timers: K,
     pub(super) host: K,
 }
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
-    /// Makes a flow that has items a follower, until it is idle. Call this before any of its new items can start.
+    /// Makes a flow that has items a child flow, until it is idle. Call this before any of its new items can start.
     pub(crate) fn inherit_limits(&mut self, flow: K, timers: K) {
         let Some(host) = self.by_flow.get(&flow).map(|queue| queue.owner.host) else {
             return;
@@ -47,15 +47,15 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         all.filter(|limit| self.limited.contains(limit))
     }
 
-    /// The followers to which any limit applies.
-    pub(crate) fn limited_followers(&self) -> impl Iterator<Item = K> {
-        let followers = self.followers.keys().copied();
-        followers.filter(|flow| self.limits_of(*flow).next().is_some())
+    /// The child flows to which any limit applies.
+    pub(crate) fn limited_child_flows(&self) -> impl Iterator<Item = K> {
+        let child_flows = self.followers.keys().copied();
+        child_flows.filter(|flow| self.limits_of(*flow).next().is_some())
     }
 
     /// All flows whose items need a flow permit.
     pub(crate) fn needing_permits(&self) -> impl Iterator<Item = K> {
-        let others = self.limited_followers().filter(|flow| !self.limited.contains(flow));
+        let others = self.limited_child_flows().filter(|flow| !self.limited.contains(flow));
         self.limited.iter().copied().chain(others)
     }
 }
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_of_a_limited_host_starts_only_with_a_permit() {
+    fn a_child_flow_of_a_limited_host_starts_only_with_a_permit() {
         let mut queues = with_one_timer(&[HOST]);
         assert_eq!(queues.pop_at(Duration::ZERO), None);
 
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_follower_keeps_only_its_own_limit() {
+    fn an_idle_child_flow_keeps_only_its_own_limit() {
         for (limited, needs_permit) in [(&[HOST][..], false), (&[HOST, TIMERS], true)] {
             let mut queues = with_one_timer(limited);
             queues.retain(|()| false);

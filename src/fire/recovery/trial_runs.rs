@@ -25,16 +25,16 @@ const CYCLE: [Choice; 6] = [
 ];
 
 #[derive(Debug, Default)]
-pub(super) struct Probes {
-    /// The place of the next probe in [`CYCLE`].
+pub(super) struct TrialRuns {
+    /// The place of the next trial run in [`CYCLE`].
     turn: usize,
     oldest: u128,
     newest: u128,
     rotation_from: u128,
 }
 
-impl Probes {
-    /// The scan whose first run should be the next probe among `positions`.
+impl TrialRuns {
+    /// The scan whose first run should be the next trial run among `positions`.
     pub(super) fn next_scan(&self, positions: Range<u128>, random: u128) -> Scan {
         let from = match CYCLE[self.turn] {
             Choice::Newest => return Scan::newest_first(positions),

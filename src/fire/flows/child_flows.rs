@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_followers_rate_clears_only_a_few_runs_ahead() {
+    fn a_child_flows_rate_clears_only_a_few_runs_ahead() {
         let backlog = TargetLoad { wanting: 500, held: 0 };
         let pace = Pace {
             rate: Some("50/s".parse().expect("a rate")),

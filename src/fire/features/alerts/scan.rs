@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use crate::features::alerts::leader::Leader;
 use crate::features::task_page::{FIRST_PAGE, TaskPage};
 use xcron_core::apply::View;
-use xcron_core::features::alerts::conditions::Look;
+use xcron_core::features::alerts::conditions::CheckContext;
 use xcron_core::features::alerts::rule::Conditions;
 use xcron_core::features::alerts::rules::{GroupRule, RuleSet};
 use xcron_core::features::alerts::shared::SharedOp;
@@ -41,7 +41,7 @@ const TASKS_AT_ONCE: usize = 32;
 type CandidatePage<P> = (Vec<TaskKey>, Option<P>);
 
 /// Progress of the repeated scan of one index. `P` is a position in that index.
-struct IndexScan<P> {
+pub(super) struct IndexScan<P> {
     /// Where the scan resumes. `None` between passes.
     next: Option<P>,
     /// When the scan last read a page of the index. `None` before the first page.
@@ -49,7 +49,7 @@ struct IndexScan<P> {
 }
 
 impl<P> IndexScan<P> {
-    const fn new() -> Self {
+    pub(super) const fn new() -> Self {
         Self {
             next: None,
             last_step_ms: None,
@@ -82,13 +82,22 @@ impl<P> IndexScan<P> {
             return Ok(Vec::new());
         }
 
-        let (keys, next) = read(self.next.take())?;
-        self.next = next;
-        self.last_step_ms = Some(now_ms);
-        Ok(keys)
+        self.next_page(now_ms, read)
     }
 
-    fn is_unfinished(&self) -> bool {
+    /// Reads the next page now. After the last page, the next call starts over.
+    pub(super) fn next_page<T>(
+        &mut self,
+        now_ms: u64,
+        read: impl FnOnce(Option<P>) -> Result<(Vec<T>, Option<P>), StoreError>,
+    ) -> Result<Vec<T>, StoreError> {
+        let (entries, next) = read(self.next.take())?;
+        self.next = next;
+        self.last_step_ms = Some(now_ms);
+        Ok(entries)
+    }
+
+    pub(super) fn is_unfinished(&self) -> bool {
         self.next.is_some()
     }
 }
@@ -341,9 +350,9 @@ fn alert_op_for(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> R
 }
 
 /// Records what only the leader knows about a task: the time of the check, and whether a request is in flight.
-fn observe_task(leader: &Leader, key: TaskKey, at_ms: u64) -> Look {
+fn observe_task(leader: &Leader, key: TaskKey, at_ms: u64) -> CheckContext {
     let is_sending = has_request_in_flight(leader, key);
-    Look { at_ms, is_sending }
+    CheckContext { at_ms, is_sending }
 }
 
 /// Whether the task exceeds a time limit of some rule, such as "late by 20 s", which that rule has not reported yet.
@@ -352,7 +361,7 @@ fn exceeds_unreported_limit(
     rules: &RuleSet,
     key: TaskKey,
     state: &TaskState,
-    observation: Look,
+    observation: CheckContext,
 ) -> Result<bool, StoreError> {
     let has_new_alert = |rule: &GroupRule, created_ms| {
         let newly_exceeded_limits = rule.overdue(key, state, observation, created_ms);

@@ -10,7 +10,7 @@ use xcron_types::id::{GroupId, TaskKey};
 /// Blocks one task's callbacks: until this guard is dropped, the Raft leader that created it starts no callback request
 /// for the task. The block applies only to that period of leadership (`generation`).
 #[derive(Debug)]
-pub struct SendFence {
+pub struct DeleteBarrier {
     hook: Arc<dyn AppliedHook>,
     group: GroupId,
     generation: u64,
@@ -18,7 +18,7 @@ pub struct SendFence {
     unrecorded: Unrecorded,
 }
 
-impl SendFence {
+impl DeleteBarrier {
     pub(super) fn set(hook: &Arc<dyn AppliedHook>, group: GroupId, generation: u64, key: TaskKey) -> Option<Self> {
         hook.bar(group, generation, key).map(|unrecorded| Self {
             hook: hook.clone(),
@@ -48,7 +48,7 @@ impl SendFence {
     }
 }
 
-impl Drop for SendFence {
+impl Drop for DeleteBarrier {
     fn drop(&mut self) {
         self.hook.lift(self.group, self.generation, self.key);
     }
