@@ -43,7 +43,7 @@ def topics_of(mode: str) -> set[str]:
         topics.discard("fallback")
     if APP == "django":
         # These tests need a database but no application, so they run with one stack only.
-        topics.add("python_sql")
+        topics |= {"python_sql", "python_deadlines"} if mode == "full" else {"python_sql"}
     if DATABASE == "sqlite":
         # A hung handler holds SQLite's only write lock, so no other handler can run.
         topics.remove("capacity")
@@ -52,7 +52,7 @@ def topics_of(mode: str) -> set[str]:
 
 def pytest_ignore_collect(collection_path):
     topic = collection_path.stem.removeprefix("test_")
-    if topic.startswith("python_"):
+    if topic.startswith("python_") and topic != "python_deadlines":
         topic = "python_sql"
     if collection_path.match("test_*.py") and topic not in topics_of(os.environ["CONFORMANCE_MODE"]):
         return True

@@ -38,6 +38,8 @@ def test_hung_handlers_cannot_take_the_whole_pool(
     with World() as world:
         world.open_one_process(tmp_path, TIMERS_CONCURRENCY="1").start_apps()
         eventually(lambda: world.timers_limit() == 1)
+        # On older nodes, only a callback with a stamp needs a slot, and in SQLite the first timer may have none.
+        world.reconcile()
         second = callback_body(world, "second")
 
         pool.submit(world.call_timers, **callback_body(world, "first", then={"name": "hung", "gate": str(gate)}))
