@@ -131,6 +131,7 @@ pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, 
 
     notes.extend(callback_notes(callback, language));
     notes.extend(task.retry.and_then(|policy| unreachable_max_age_note(policy, language)));
+    notes.extend(missing_rerun_note(task, language));
     notes.extend(crate::features::periods::notes::of_definition(task, language));
 
     if let Some(flow) = &task.flow
@@ -158,6 +159,19 @@ fn unreachable_max_age_note(policy: RetryPolicy, language: Language) -> Option<S
 
     let note = language.t("A run ends after {} attempts, within about {}, long before `retry.max_age`. To retry until that age, set `retry.persistent`.");
     Some(note.with(policy.attempts_max).with(duration(total_ms)).into())
+}
+
+/// Warns if a long job has a `retry` policy but no `rerun`. The author may expect a failed job to be retried, but the
+/// policy then ends when the receiver accepts the job.
+fn missing_rerun_note(task: &Definition, language: Language) -> Option<String> {
+    let completion = task.callback.completion()?;
+    let has_retries = task.retry?.attempts_max != 1;
+    if completion.rerun || !has_retries {
+        return None;
+    }
+
+    let note = language.t("`retry` applies only until the job is accepted: a job that then fails is not run again. If it is safe to repeat, set `callback.completion.rerun` (--job-rerun).");
+    Some(note.into())
 }
 
 /// The sum of the delays between all attempts of a run, without jitter.
@@ -256,6 +270,26 @@ mod tests {
                 has_note,
                 "{retry}: {notes}"
             );
+        }
+    }
+
+    #[test]
+    fn only_a_long_job_with_retries_and_no_rerun_has_a_note() {
+        let job = json!({"timeout": "2h"});
+        for (retry, completion, has_note) in [
+            (json!("persistent"), &job, true),
+            (json!({"max_attempts": 3}), &job, true),
+            (json!({"max_attempts": 1}), &job, false),
+            (Value::Null, &job, false),
+            (json!("persistent"), &json!({"timeout": "2h", "rerun": true}), false),
+            (json!("persistent"), &Value::Null, false),
+        ] {
+            let callback = json!({"url": "http://h/", "completion": completion});
+            let task = json!({"schedule": {"every": "1d"}, "callback": callback, "retry": retry});
+            let definition = crate::form::read::whole(task.to_string().as_bytes(), "default", 0).expect("valid");
+
+            let notes = without_effect(&definition, |_| true, Language::English).concat();
+            assert_eq!(notes.contains("is not run again"), has_note, "{task}: {notes}");
         }
     }
 
