@@ -139,7 +139,7 @@ async fn a_hung_job_is_overdue_at_its_tasks_next_due_time() {
     setup.types("clock advance --by 24h --wait 100ms", 0, "");
     assert_eq!(findings_of_kind(&setup, "overdue").await.len(), 0);
     setup.types("clock advance --by 61m --wait 100ms", 0, "");
-    setup.types("check --strict --details", 1, "set `overdue_after`");
+    setup.types("check --strict --details", 1, "raise `overdue_after`");
 }
 
 #[tokio::test(flavor = "multi_thread")]

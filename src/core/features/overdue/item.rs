@@ -12,8 +12,8 @@ use xcron_types::id::{DEFAULT, TaskId};
 pub(crate) const RETRY_MANY: &str = "task retry --all --dry-run";
 
 const QUEUED: &str = "waiting for its flow's limits, a busy receiver, an earlier run or a response; if that is meant to \
-                      take this long, set `overdue_after`";
-const RUNNING: &str = "the job is still running; if it is meant to take this long, set `overdue_after`";
+                      take this long, raise `overdue_after`";
+const RUNNING: &str = "the job is still running; if it is meant to take this long, raise `overdue_after`";
 
 /// A run or period that is due but unfinished. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
