@@ -545,7 +545,8 @@ impl Follower {
     /// Stops appending to the active backup series if its files are missing or damaged. A series is a full snapshot,
     /// which messages call its "base", and a log of later writes. The follower then starts a new series.
     ///
-    /// Reads the last log file on every call, but lists all files only once per `FILE_LISTING_INTERVAL`.
+    /// Reads the last log file on every call. Once per `FILE_LISTING_INTERVAL`, also lists all files, and records the
+    /// log's length for a restore to check.
     async fn close_active_series_if_damaged(&mut self) -> anyhow::Result<()> {
         let Some(series) = &self.progress.active_series else {
             return Ok(());
@@ -555,6 +556,7 @@ impl Follower {
             let has_missing_files = series.location.lacks_files(series.log_file_count).await?;
             is_intact = !has_missing_files;
             self.progress.files_checked_at = Some(self.clock.monotonic());
+            series.location.record_log_length(series.log_file_count).await?;
         }
 
         if !is_intact {

@@ -21,6 +21,7 @@ use anyhow::Context;
 
 use crate::error::{BackupError, FailureKind};
 use crate::key::Keys;
+use crate::location::lengths::length_record_name;
 use crate::location::log_name;
 use crate::manifest::Manifest;
 use crate::output::notify;
@@ -188,7 +189,11 @@ impl Summary {
 async fn read_last_upload_ms(series: &BackupSeries) -> anyhow::Result<u64> {
     // Log files are numbered from 1, so the log's length is the number of its last file.
     let last_file_name = log_name(series.length);
-    let upload_ms = series.location.stored_ms(&last_file_name).await?;
+    let upload_ms = match series.location.stored_ms(&last_file_name).await? {
+        // A history must not look older because its last files were lost.
+        None => series.location.stored_ms(&length_record_name(series.length)).await?,
+        stored_ms => stored_ms,
+    };
     Ok(upload_ms.unwrap_or(series.start.began_ms))
 }
 

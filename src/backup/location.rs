@@ -3,6 +3,7 @@
 //! The manifest is written last, and never over another one. Without it there is no backup. A continuous backup adds
 //! `series.json`, and numbered objects in `log/`. Only "not found" means that a file is absent: any other error of the store is returned.
 
+pub(crate) mod lengths;
 mod write_mode;
 
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ use xcron_core::backup::log::{ChainLink, LogObject, LogRead};
 
 use crate::error::{BackupError, FailureKind, usage};
 use crate::key::BackupKey;
+use crate::location::lengths::LENGTHS;
 use crate::location::write_mode::WriteMode;
 use crate::manifest::{MANIFEST, Manifest, SERIES};
 use crate::output::notify;
@@ -380,23 +382,19 @@ impl Location {
             .collect())
     }
 
-    async fn log_numbers(&self) -> anyhow::Result<BTreeSet<u64>> {
+    async fn file_numbers(&self, folder: &str) -> anyhow::Result<BTreeSet<u64>> {
         Ok(self
-            .files("log")
+            .files(folder)
             .await?
             .iter()
             .filter_map(|name| name.parse().ok())
             .collect())
     }
 
-    /// The highest number in the log, which begins at 1.
-    pub(crate) async fn log_length(&self) -> anyhow::Result<u64> {
-        Ok(self.log_numbers().await?.pop_last().unwrap_or(0))
-    }
-
     /// Whether the base or the first `length` objects of the log lack a file. The files are only listed, not read.
     pub(crate) async fn lacks_files(&self, length: u64) -> anyhow::Result<bool> {
-        let (manifest, parts, log) = tokio::try_join!(self.read(MANIFEST), self.files("parts"), self.log_numbers())?;
+        let (manifest, parts, log) =
+            tokio::try_join!(self.read(MANIFEST), self.files("parts"), self.file_numbers("log"))?;
         let has_base = manifest
             .and_then(|file| Manifest::decode(&file).ok())
             .is_some_and(|base| base.parts.iter().all(|name| parts.contains(name)));
@@ -471,6 +469,7 @@ impl Location {
         if let Some(directory) = self.local_directory() {
             let _ = std::fs::remove_dir(format!("{directory}/parts"));
             let _ = std::fs::remove_dir(format!("{directory}/log"));
+            let _ = std::fs::remove_dir(format!("{directory}/{LENGTHS}"));
             let _ = std::fs::remove_dir(directory);
         }
         Ok(())
@@ -508,17 +507,16 @@ pub fn log_name(number: u64) -> String {
     format!("log/{number:08}")
 }
 
-/// Deletes a backup's manifest, snapshot parts, numbered log files and `series.json`.
+/// Deletes a backup's manifest, snapshot parts, numbered log files, records of the log's length and `series.json`.
 async fn delete_backup_files(store: &impl ObjectStore) -> object_store::Result<()> {
     let mut files = store.list_with_delimiter(Some(&"parts".into())).await?.objects;
 
-    // A file in `log/` whose name is not a number is not ours, and stays.
-    let log_files = store.list_with_delimiter(Some(&"log".into())).await?.objects;
-    files.extend(
-        log_files
-            .into_iter()
-            .filter(|file| file.location.filename().is_some_and(|name| name.parse::<u64>().is_ok())),
-    );
+    // In these folders, a file whose name is not a number is not ours, and stays.
+    for folder in [LENGTHS, "log"] {
+        let mut listed = store.list_with_delimiter(Some(&folder.into())).await?.objects;
+        listed.retain(|file| file.location.filename().is_some_and(|name| name.parse::<u64>().is_ok()));
+        files.extend(listed);
+    }
 
     let delete_if_present = async |path| match store.delete(&path).await {
         Err(object_store::Error::NotFound { .. }) => Ok(()),

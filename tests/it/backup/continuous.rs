@@ -173,6 +173,30 @@ async fn a_bad_object_is_named_and_the_offered_point_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_fails_if_the_last_log_objects_are_missing() {
+    let (shop, _node) = Shop::open().await;
+    let mut follower = shop.follow();
+    shop.saved().await;
+    let series = shop.series().remove(0);
+    let recorded = eventually("the log's length is recorded", async || {
+        let mut names = fs::read_dir(series.join("lengths")).ok()?.flatten();
+        names.find_map(|file| file.file_name().to_str()?.parse::<u64>().ok())
+    })
+    .await;
+    follower.kill().await.expect("it ends");
+
+    for number in recorded.. {
+        if fs::remove_file(series.join(format!("log/{number:08}"))).is_err() {
+            break;
+        }
+    }
+
+    let place = Place::new();
+    let restore = format!("backup restore {} --data {}", shop.backup, place.data().display());
+    ends(&restore, 1, &format!("log/{recorded:08}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_key_begins_a_new_series_and_the_old_one_is_pruned() {
     let (shop, _node) = Shop::open().await;
     let follower = shop.follow();
