@@ -8,7 +8,7 @@ use clap::Subcommand;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use crate::exit::{CliError, Exit};
-use crate::online::{Online, segment};
+use crate::online::{Api, Online, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, rows};
 use crate::secret::{SecretFile, cluster_secret};
@@ -122,7 +122,12 @@ async fn execute(Args { command, online, show }: Args) -> anyhow::Result<()> {
         Command::Revoke { name } => {
             let api = online.api()?;
             let request = api.sdk().revoke_token(segment(&name, "token")?);
+            let warning = later_tokens_warning(&api, &name).await;
             let response = api.narrowed(request).raw().await?;
+            if let Some(warning) = warning {
+                complain(&warning);
+            }
+
             let message = format!("revoked token {name}; all nodes reject it within a second");
             show.done(&name, &response.body, &message)
         }
@@ -134,6 +139,50 @@ async fn execute(Args { command, online, show }: Args) -> anyhow::Result<()> {
             show.done(&token, &body, &token)
         }
     }
+}
+
+/// Names the tokens that the token `name` may have created, because revoking it leaves them valid. No creator is stored,
+/// so these are all later tokens within its reach. `None` if there are none.
+async fn later_tokens_warning(api: &Api, name: &str) -> Option<String> {
+    const NAMES_SHOWN: usize = 10;
+    const ADVICE: &str = "If it has leaked, revoke every token in 'xcron token list' that you do not know";
+
+    if api.prints_curl_commands() {
+        return None;
+    }
+    let Ok(list) = api.narrowed(api.auxiliary_client().list_tokens()).await else {
+        return Some(format!(
+            "warning: any tokens that {name} has created stay valid. {ADVICE}"
+        ));
+    };
+
+    // Within a namespace, the prefix `namespace:` may be omitted.
+    let prefixed = format!(":{name}");
+    let exact = list.tokens.iter().find(|token| token.name == name);
+    let revoked = exact.or_else(|| list.tokens.iter().find(|token| token.name.ends_with(&prefixed)))?;
+    if revoked.scope != Scope::Admin.name() {
+        return None;
+    }
+
+    let mut names = Vec::new();
+    for token in &list.tokens {
+        let is_within_reach = revoked.namespace.is_none() || token.namespace == revoked.namespace;
+        if is_within_reach && token.created_at >= revoked.created_at && token.name != revoked.name {
+            names.push(token.name.clone());
+        }
+    }
+    if names.is_empty() {
+        return None;
+    }
+
+    if names.len() > NAMES_SHOWN {
+        let others = names.split_off(NAMES_SHOWN).len();
+        names.push(format!("and {others} more"));
+    }
+    let names = names.join(", ");
+    Some(format!(
+        "warning: {name} may have created these tokens, which stay valid: {names}. {ADVICE}"
+    ))
 }
 
 /// Explains an `error` that leaves open whether the token `name` was created. No idempotency key helps there, because a

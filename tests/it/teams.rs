@@ -111,6 +111,19 @@ async fn an_admin_of_a_namespace_makes_no_wider_token_and_sets_no_quota() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn revoking_an_admin_token_names_the_tokens_that_it_may_have_created() {
+    let place = Place::new();
+    let node = place.node().start().await;
+    run(&node, "", "token create earlier --scope read --namespace a");
+    let (token, _) = admin(&node, "a").await;
+    run(&node, &token, "token create planted --scope write");
+    admin(&node, "b").await;
+
+    let (code, _, errors) = xcron(&format!("token revoke a-admin --api {}", node.address()), &[]);
+    assert!(code == 0 && errors.contains("which stay valid: a:planted."), "{errors}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_tokens_of_others_look_like_those_that_do_not_exist() {
     let place = Place::new();
     let node = place.node().start().await;
