@@ -6,6 +6,7 @@ A timer's lateness runs from its due time to its handler's first statement. `bus
 import math
 import statistics
 import time
+from collections.abc import Callable
 
 from benchmarks.cases.sdks import go_client, typescript_client
 from benchmarks.orders import Orders
@@ -143,30 +144,43 @@ def drain_beside_peer(trial: Trial, client: str, peer: str, peer_client: str) ->
     count = scaled(trial, 20_000)
     figures = drain(trial, client, count, work_ms=0)
 
-    explicit = {}
-    peer_rates = {}
+    peer_rates = {f"{peer}-{workers} jobs/s": drain_peer(trial, peer_client, count, workers, "each") for workers in CONCURRENCIES}
+    return figures | peer_rates | {f"default/{peer}": figures["timers/s"] / max(peer_rates.values())}
+
+
+def drain_with_limits(trial: Trial, client: str, peer: str, peer_client: str) -> Figures:
+    count = scaled(trial, 20_000)
+    figures = drain(trial, client, count, work_ms=0)
+
+    rates = []
+    peer_rates = []
     for limit in CONCURRENCIES:
         limited = drain(trial, client, count, work_ms=0, concurrency=limit)
-        explicit[limit] = limited["timers/s"]
-        peer_rates[limit] = drain_peer(trial, peer_client, count, limit, "each")
-        figures |= prefixed(f"limit-{limit}", limited) | {f"{peer}-{limit} jobs/s": peer_rates[limit]}
+        figures |= prefixed(f"limit-{limit}", limited)
+        rates.append(limited["timers/s"])
+        peer_rates.append(drain_peer(trial, peer_client, count, limit, "batch"))
 
-    best_workers = max(peer_rates, key=lambda workers: peer_rates[workers])
-    figures[f"at-least-once {peer} jobs/s"] = drain_peer(trial, peer_client, count, best_workers, "batch")
-    figures["default/best limit"] = figures["timers/s"] / max(explicit.values())
-    figures[f"default/{peer}"] = figures["timers/s"] / peer_rates[best_workers]
+    return figures | {"default/best limit": figures["timers/s"] / max(rates), f"at-least-once {peer} jobs/s": max(peer_rates)}
+
+
+def for_each_sdk(trial: Trial, measure: Callable[[Trial, str, str, str], Figures]) -> Figures:
+    figures: Figures = {}
+    if trial.arguments.sdk != "go":
+        client = typescript_client(trial.program, "timers.mjs")
+        figures |= measure(trial, client, "pg-boss", typescript_client(trial.program, "boss.mjs"))
+    if trial.arguments.sdk != "typescript":
+        figures |= prefixed("Go", measure(trial, go_client("shop"), "River", go_client("river")))
     return figures
 
 
 def timers_drain(trial: Trial) -> Figures:
-    """Drains 20,000 timers of one update in one instance: by default, with explicit limits, and with pg-boss or River."""
-    figures: Figures = {}
-    if trial.arguments.sdk != "go":
-        client = typescript_client(trial.program, "timers.mjs")
-        figures |= drain_beside_peer(trial, client, "pg-boss", typescript_client(trial.program, "boss.mjs"))
-    if trial.arguments.sdk != "typescript":
-        figures |= prefixed("Go", drain_beside_peer(trial, go_client("shop"), "River", go_client("river")))
-    return figures
+    """Drains 20,000 timers of one update in one instance, beside pg-boss or River with the same guarantee."""
+    return for_each_sdk(trial, drain_beside_peer)
+
+
+def timers_limits(trial: Trial) -> Figures:
+    """Like `timers-drain`, beside explicit limits, and beside peers that complete jobs outside the transaction."""
+    return for_each_sdk(trial, drain_with_limits)
 
 
 def timers_sync(trial: Trial) -> Figures:
@@ -177,7 +191,7 @@ def timers_sync(trial: Trial) -> Figures:
         return figures | spread("price late", shop.orders.lateness("price"))
 
 
-ROWS = [timers_steady, timers_scale, timers_price, timers_hung, timers_pool, timers_drain, timers_sync]
+ROWS = [timers_steady, timers_scale, timers_price, timers_hung, timers_pool, timers_drain, timers_limits, timers_sync]
 
 
 def timers(trial: Trial) -> Figures:
