@@ -117,3 +117,12 @@ if DATABASE != "sqlite":
 
         assert shop.run(lambda *_: has_probed.wait(PATIENCE))
         assert (results, shop.keys()) == ([True], [])
+
+    def test_a_slow_handler_survives_a_probe_at_another_writer(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+        probes = threading.Semaphore(0)
+        monkeypatch.setattr("xcron._deadlines.UNWATCHED_SECS", 0)
+        monkeypatch.setattr(Transactions, "is_locked", lambda *_: probes.release())
+        monkeypatch.setattr("xcron._sql.Rows.has_several_writers", lambda _: True)
+
+        # A second probe shows that the first has spared the handler.
+        assert shop.run(lambda *_: probes.acquire(timeout=PATIENCE) and probes.acquire(timeout=PATIENCE))

@@ -158,6 +158,12 @@ class Rows:
         self.delete("")
         return self.read(ids)
 
+    def has_several_writers(self) -> bool:
+        """Whether the server is a node of Galera, or of Group Replication with several primaries."""
+        galera = "Variable_name = 'wsrep_on' AND Value = 'ON'"
+        group = "Variable_name = 'group_replication_single_primary_mode' AND Value = 'OFF'"
+        return self.dialect == "mysql" and bool(self.run(f"SHOW VARIABLES WHERE ({galera}) OR ({group})"))
+
     def due(self, before_ms: int, limit: int) -> list[Row]:
         select = f"SELECT {self._columns} FROM {{table}} WHERE check_ms < ? ORDER BY check_ms LIMIT {limit}"
         return self.run(select, before_ms)

@@ -349,7 +349,10 @@ class Timers:
         # A connection outside the callback's context may reach another tenant's database, where nothing is locked.
         if stamp and not self._database.run_internal(lambda rows: has_stamp(rows, stamp)):
             return False
-        return not self._database.is_locked(MARKER_PREFIX + timer.token)
+        if self._database.is_locked(MARKER_PREFIX + timer.token):
+            return False
+        # The test may have reached another writer, which does not see the handler's lock.
+        return not self._database.run_internal(Rows.has_several_writers)
 
     def _waits_for_xcron(self, rows: Rows, setup: Setup, timer: TimerRow, options: bytes) -> bool:
         if setup.is_down:
