@@ -28,8 +28,15 @@ pub(crate) fn node(bodies: Vec<Option<&'static str>>) -> (Api, Receiver<String>)
             drop(sender.send(head[0].replace(" HTTP/1.1", "")));
 
             if let Some(body) = body {
+                // The client finds the next page by this header.
+                let has_next_page = body.contains("next_page_token");
+                let link = if has_next_page {
+                    "link: </next>; rel=\"next\"\r\n"
+                } else {
+                    ""
+                };
                 let response = format!(
-                    "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+                    "HTTP/1.1 200 OK\r\n{link}connection: close\r\ncontent-length: {}\r\n\r\n{body}",
                     body.len()
                 );
                 stream.get_mut().write_all(response.as_bytes()).expect("writable");
