@@ -2,6 +2,7 @@ package xcron
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 )
 
@@ -15,6 +16,10 @@ const (
 	// lockInOtherData means that the connection has reached a database without the other transaction's stamp.
 	lockInOtherData
 )
+
+// showSeveralWriters returns a row in Galera, and in Group Replication with several primaries.
+const showSeveralWriters = "SHOW VARIABLES WHERE (Variable_name = 'wsrep_on' AND Value = 'ON') " +
+	"OR (Variable_name = 'group_replication_single_primary_mode' AND Value = 'OFF')"
 
 // errProbed rolls back the transaction of a probe, which may have inserted a row.
 var errProbed = errors.New("the probe has its result")
@@ -52,5 +57,13 @@ func (st *stamps) probeIn(s session, id, stamp string) (lockState, error) {
 	if s.db.dialect.isLockTimeout(err) {
 		return lockHeld, nil
 	}
-	return lockFree, err
+	if err != nil || s.db.dialect != MySQL {
+		return lockFree, err
+	}
+
+	// With several writers, the probe may have reached one that does not see the lock.
+	if err := s.scan(showSeveralWriters, nil, new(string), new(string)); err != sql.ErrNoRows {
+		return lockUnknown, err
+	}
+	return lockFree, nil
 }

@@ -6,6 +6,10 @@ import java.sql.SQLException;
 
 /** Tests, on a connection of the SDK's own, whether another transaction has locked a row. Not for SQLite. */
 record LockProbe(InternalTransactions database, Table<TimerRow> table) {
+    /** Returns a row in Galera, and in Group Replication with several primaries. */
+    private static final String SHOW_SEVERAL_WRITERS = "SHOW VARIABLES WHERE (Variable_name = 'wsrep_on' AND "
+            + "Value = 'ON') OR (Variable_name = 'group_replication_single_primary_mode' AND Value = 'OFF')";
+
     enum State {
         UNKNOWN, HELD, FREE,
         /** The probe has reached a database without the other transaction's stamp. */
@@ -46,10 +50,12 @@ record LockProbe(InternalTransactions database, Table<TimerRow> table) {
         try {
             if (dialect == Dialect.MYSQL) {
                 table.lockAtOnce(tx, id);
-            } else {
-                Dialect.execute(tx, "SET LOCAL lock_timeout = '50ms'");
-                table.lock(tx, TimerRow.blank(id));
+                // With several writers, the probe may have reached one that does not see the lock.
+                return Dialect.execute(tx, SHOW_SEVERAL_WRITERS) == null ? State.FREE : State.UNKNOWN;
             }
+
+            Dialect.execute(tx, "SET LOCAL lock_timeout = '50ms'");
+            table.lock(tx, TimerRow.blank(id));
             return State.FREE;
         } catch (SQLException e) {
             if (dialect.isLockTimeout(e)) {
