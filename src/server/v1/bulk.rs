@@ -393,17 +393,31 @@ struct Work {
 
 impl Work {
     async fn run(&self, matching: Matching) -> (OperationStatus, Option<String>) {
-        let pages_at_once = match self.action {
-            Action::Uniform(..) => 1,
-            Action::Update(_) => UPDATED_PAGES_AT_ONCE,
+        let result = match self.action {
+            Action::Uniform(..) => self.act_on_pages(matching, 1).await,
+            Action::Update(_) => self.update_groups(matching).await,
         };
-        let pages = stream::try_unfold(matching, |matching| self.next_page(matching));
-        let result = pages.try_for_each_concurrent(pages_at_once, |tasks| self.act(tasks).map(Ok));
 
-        match result.await {
+        match result {
             Ok(()) => (OperationStatus::Done, None),
             Err(error) => (OperationStatus::Failed, Some(error.message)),
         }
+    }
+
+    /// Works on several groups concurrently, so that a group that is electing a leader does not hold up the others.
+    async fn update_groups(&self, matching: Matching) -> Result<(), ApiError> {
+        let parts = matching.split_by_group(self.api.tasks.group_count());
+        let pages_per_part = (UPDATED_PAGES_AT_ONCE / parts.len().max(1)).max(1);
+
+        stream::iter(parts.into_iter().map(Ok))
+            .try_for_each_concurrent(UPDATED_PAGES_AT_ONCE, |part| self.act_on_pages(part, pages_per_part))
+            .await
+    }
+
+    async fn act_on_pages(&self, matching: Matching, pages_at_once: usize) -> Result<(), ApiError> {
+        stream::try_unfold(matching, |matching| self.next_page(matching))
+            .try_for_each_concurrent(pages_at_once, |tasks| self.act(tasks).map(Ok))
+            .await
     }
 
     /// Reads the next tasks, and retries temporary failures.

@@ -24,21 +24,23 @@ use xcron_core::task::{Definition, Life, TaskView};
 use xcron_types::common::PageQuery;
 use xcron_types::id::{GroupId, Namespace, TaskId, TaskKey};
 use xcron_types::json::{Timestamp, one_of};
-use xcron_types::limits::{DETAILED_TASKS_MAX, LIST_PAGE_BYTES_MAX, NAME_CHARS_MAX};
+use xcron_types::limits::{DETAILED_TASKS_MAX, LIST_PAGE_BYTES_MAX, NAME_CHARS_MAX, SORTED_TASKS_MAX};
 use xcron_types::periods::PeriodFilter;
-use xcron_types::problem::Code;
 use xcron_types::tasks::{self, Health, KindFilter, ListDetails, ListOrder, StatusFilter};
 use xcron_types::v1::{TaskInfo, TaskPage};
 
 mod count;
 mod details;
+mod matching;
 mod scan;
 mod sorted;
 
+pub(super) use matching::Matching;
+
 /// After this time a page is sent with the tasks that it has. Few tasks may match, or some groups may not respond.
 const PAGE_TIME: Duration = Duration::from_secs(1);
-/// The most tasks that a bulk operation reads at once.
-const MATCHING_PAGE: usize = 250;
+/// Up to this many recurring tasks are sorted in memory without a look at the due index.
+const FEW_RECURRING_TASKS: usize = 1_000;
 
 pub(super) fn routes() -> Routes {
     Routes::default().route(&LIST, list).merge(count::routes())
@@ -166,16 +168,31 @@ async fn find(api: &ApiState, filter: &Filter, from: Position, page_size: usize)
         Position::Stored(from) => stored(api, filter, from, page_size).await,
         Position::Created(from) => sorted::by_creation(api, filter, from, page_size).await,
         Position::Name(name, key) => sorted::by_name(api, filter, (name, key), page_size).await,
-        Position::Due(from) => {
-            let page = due(api, filter, from, page_size).await;
-            // In the due index, a few recurring tasks can lie among millions of one-shots.
-            let is_sparse = page.next.is_some() && page.tasks.len() < page_size.div_ceil(2);
-            if is_sparse && filter.is_periodic == Some(true) {
-                return Ok(sorted::by_start(api, filter, from, page_size).await.unwrap_or(page));
-            }
-            Ok(page)
+        Position::Due(from) if filter.is_periodic == Some(true) => {
+            Ok(recurring_by_due(api, filter, from, page_size).await)
+        }
+        Position::Due(from) => Ok(due(api, filter, from, page_size).await),
+    }
+}
+
+/// In the due index, a few recurring tasks can lie among millions of one-shots and retries. Reading all recurring tasks
+/// and sorting them is then much cheaper.
+async fn recurring_by_due(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> StoredPage {
+    // Only the first page tries this, so that paging through many recurring tasks pays for the failed try once.
+    if filter.first() == Position::Due(from) {
+        let sorting = sorted::by_start(api, filter, from, page_size, FEW_RECURRING_TASKS);
+        if let Some(Ok(page)) = within(Some(PAGE_TIME), sorting).await {
+            return page;
         }
     }
+
+    let page = due(api, filter, from, page_size).await;
+    let is_sparse = page.next.is_some() && page.tasks.len() < page_size.div_ceil(2);
+    if !is_sparse {
+        return page;
+    }
+    let sorted = sorted::by_start(api, filter, from, page_size, SORTED_TASKS_MAX).await;
+    sorted.unwrap_or(page)
 }
 
 async fn due(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> StoredPage {
@@ -451,39 +468,6 @@ impl Position {
             }
             _ => None,
         }
-    }
-}
-
-/// Reads all tasks that match a filter, one page at a time.
-pub(super) struct Matching {
-    filter: Filter,
-    /// Where the next page begins; `None` at the end.
-    next: Option<Position>,
-}
-
-impl Matching {
-    pub(super) fn new(namespace: Namespace, filter: tasks::Filter) -> Result<Self, ApiError> {
-        let filter = Filter::new(namespace, filter)?;
-        let next = Some(filter.first());
-        Ok(Self { filter, next })
-    }
-
-    pub(super) fn is_over(&self) -> bool {
-        self.next.is_none()
-    }
-
-    /// The next tasks; `None` at the end. After an error the same tasks can be read again.
-    pub(super) async fn next(&mut self, api: &ApiState) -> Result<Option<Vec<TaskView>>, ApiError> {
-        let Some(from) = self.next.clone() else {
-            return Ok(None);
-        };
-        let page = find(api, &self.filter, from, MATCHING_PAGE).await?;
-        if let Some(Missing { group, reason }) = page.missing.first() {
-            let message = format!("could not read the tasks of group {}: {reason}", group.0);
-            return Err(ApiError::new(Code::Unavailable, message));
-        }
-        self.next = page.next;
-        Ok(Some(page.tasks.into_iter().map(|(_, view)| view).collect()))
     }
 }
 

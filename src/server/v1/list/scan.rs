@@ -62,7 +62,7 @@ pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut v
     scanned
 }
 
-fn start_of_group(number: u16) -> Cursor {
+pub(super) fn start_of_group(number: u16) -> Cursor {
     Cursor {
         group: GroupId(number),
         row: Vec::new(),

@@ -22,12 +22,27 @@ pub(super) async fn by_creation(api: &ApiState, filter: &Filter, from: DueCursor
             key: view.task.id.key(),
         })
     };
-    read_sorted_page(api, filter, from, page_size, sort_key, Position::Created).await
+    read_sorted_page(
+        api,
+        filter,
+        from,
+        page_size,
+        SORTED_TASKS_MAX,
+        sort_key,
+        Position::Created,
+    )
+    .await
 }
 
-pub(super) async fn by_start(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> PageResult {
+pub(super) async fn by_start(
+    api: &ApiState,
+    filter: &Filter,
+    from: DueCursor,
+    page_size: usize,
+    read_max: usize,
+) -> PageResult {
     let sort_key = |view: &TaskView| filter.position_in_due_order(view);
-    read_sorted_page(api, filter, from, page_size, sort_key, Position::Due).await
+    read_sorted_page(api, filter, from, page_size, read_max, sort_key, Position::Due).await
 }
 
 pub(super) async fn by_name(api: &ApiState, filter: &Filter, from: (String, TaskKey), page_size: usize) -> PageResult {
@@ -39,11 +54,11 @@ pub(super) async fn by_name(api: &ApiState, filter: &Filter, from: (String, Task
         Some((name.to_lowercase(), task.id.key()))
     };
     let position = |(name, key)| Position::Name(name, key);
-    read_sorted_page(api, filter, from, page_size, sort_key, position).await
+    read_sorted_page(api, filter, from, page_size, SORTED_TASKS_MAX, sort_key, position).await
 }
 
 /// Returns the page of tasks that starts at the sort key `from`. Scans all tasks that match the filter, but holds only
-/// one page in memory.
+/// one page in memory. Fails if there are more than `read_max` tasks to scan.
 ///
 /// Omits the tasks for which `sort_key_of` returns `None`. `to_position` converts a sort key for use in a page token.
 async fn read_sorted_page<P: Ord>(
@@ -51,6 +66,7 @@ async fn read_sorted_page<P: Ord>(
     filter: &Filter,
     from: P,
     page_size: usize,
+    read_max: usize,
     sort_key_of: impl Fn(&TaskView) -> Option<P>,
     to_position: fn(P) -> Position,
 ) -> PageResult {
@@ -62,7 +78,7 @@ async fn read_sorted_page<P: Ord>(
             page.offer(sort_key, task);
         }
     };
-    let mut scanned = scan(api, filter, SORTED_TASKS_MAX, offer_to_page).await;
+    let mut scanned = scan(api, filter, read_max, offer_to_page).await;
 
     // Fail if any group is unreadable, because its tasks could belong on any page.
     if let Some((_, failed)) = scanned.failed.pop() {
@@ -70,7 +86,7 @@ async fn read_sorted_page<P: Ord>(
     }
     if scanned.has_more {
         return Err(ApiError::malformed(format!(
-            "`order={}` sorts at most {SORTED_TASKS_MAX} tasks; narrow the list with `kind=periodic`, `label`, `target` or `failed=true`",
+            "`order={}` sorts at most {read_max} tasks; narrow the list with `kind=periodic`, `label`, `target` or `failed=true`",
             filter.order
         )));
     }
