@@ -230,7 +230,7 @@ impl Dev {
 
         let client = self.nodes.start_on_test_clock(demo.start_of_past()?).await?;
         demo.record_past(&client).await?;
-        self.nodes.stop().await;
+        self.nodes.leave_test_clock().await?;
 
         self.recorded_demo = Some(demo);
         Ok(print("done\n")?)

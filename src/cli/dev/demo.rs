@@ -26,12 +26,12 @@ use xcron_types::v1::TouchRequest;
 const PRICE_CHANGE_COUNT: u32 = 400;
 /// Number of order timeouts (one-shot tasks that release an unpaid order) that are pending when the demo starts. After
 /// that, it creates another every `ORDER_INTERVAL`, and deletes most a little later, as if the order had been paid.
-const INITIAL_ORDER_COUNT: u64 = 60;
+const INITIAL_ORDER_COUNT: u64 = 30;
 const ORDER_INTERVAL: Duration = Duration::from_secs(2);
 const PAYMENT_DEADLINE_SECS: u64 = 30 * 60;
 const PAID_AFTER_ORDERS: u64 = 20;
 /// One in this many orders stays unpaid.
-const ORDERS_PER_UNPAID: u64 = 15;
+const ORDERS_PER_UNPAID: u64 = 30;
 
 pub struct Demo {
     services: Services,

@@ -30,6 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STOP: Duration = Duration::from_secs(15);
 /// Where a node that founds a cluster keeps the secret, in its data directory.
 const SECRET: &str = "secret";
+/// Where a node keeps the latest time that it has trusted, in its data directory.
+const TRUSTED_TIME: &str = "trusted-time";
 /// Attempts to find a port that is free for both TCP and UDP.
 const PORT_ATTEMPTS_MAX: usize = 100;
 /// Linux gives none of these ports to an outgoing connection, so a node finds its own free again after a restart.
@@ -191,6 +193,18 @@ impl DevNodes {
         let probe = Client::builder().endpoint(&api.to_string()).retries(0).build()?;
         self.ready_for(1, &probe).await?;
         Ok(client)
+    }
+
+    /// Stops the node of [`Self::start_on_test_clock`], so that it can be started on the real clock.
+    pub async fn leave_test_clock(&mut self) -> anyhow::Result<()> {
+        self.stop().await;
+
+        // The node saves its time only every few seconds, which is days on the test clock. It would take the real time
+        // for a clock jump, and hold its runs.
+        match std::fs::remove_file(self.nodes[0].data.join(TRUSTED_TIME)) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     /// Tells a node that waits to found the cluster.

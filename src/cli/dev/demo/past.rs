@@ -2,7 +2,7 @@
 //! So every run in the dashboard's history was really sent, responded to and stored.
 //!
 //! Each due time costs a stop of the clock. To start in seconds, the shop's tasks are added in stages, the most frequent
-//! ones last, and the last day's runs are due on the quarter hour.
+//! ones last, and the last day's runs are due on the half hour.
 
 use anyhow::Context;
 use futures_util::TryStreamExt;
@@ -14,10 +14,10 @@ use xcron_client::Client;
 use xcron_types::clock::AdvanceRequest;
 use xcron_types::json::{Duration, Timestamp};
 
-const CLEARING_DAYS: i64 = 14;
-const PRICE_CHANGE_COUNT: u32 = 40;
-const QUARTER_HOUR_SECS: u64 = 15 * 60;
-/// How many orders are released in each quarter of an hour, by the shop's hour of the day.
+const CLEARING_DAYS: i64 = 10;
+const PRICE_CHANGE_COUNT: u32 = 20;
+const HALF_HOUR_SECS: u64 = 30 * 60;
+/// How many orders are released in each half hour, by the shop's hour of the day.
 const RELEASES_BY_HOUR: [u64; 24] = [
     4, 2, 1, 0, 0, 0, 1, 2, 4, 6, 7, 8, 10, 9, 7, 6, 6, 7, 8, 10, 12, 13, 10, 7,
 ];
@@ -98,12 +98,12 @@ impl Demo {
 
         let now_secs = now.as_millis() / 1_000;
         let end_secs = timestamp(&self.started)?.as_millis() / 1_000;
-        for quarter in now_secs / QUARTER_HOUR_SECS + 1..=end_secs / QUARTER_HOUR_SECS {
-            let due_secs = quarter * QUARTER_HOUR_SECS;
+        for half_hour in now_secs / HALF_HOUR_SECS + 1..=end_secs / HALF_HOUR_SECS {
+            let due_secs = half_hour * HALF_HOUR_SECS;
             let due = jiff::Timestamp::from_second(due_secs.try_into()?)?;
             let hour = due.to_zoned(start.time_zone().clone()).hour();
             // The arbitrary addition keeps the chart from looking like a staircase.
-            let releases = RELEASES_BY_HOUR[usize::from(hour.unsigned_abs())] + quarter * quarter % 7 % 3;
+            let releases = RELEASES_BY_HOUR[usize::from(hour.unsigned_abs())] + half_hour * half_hour % 7 % 3;
 
             for _ in 0..releases {
                 let mut timer = order_timeout(shop, timers.len() as u64, 0);

@@ -117,8 +117,8 @@ impl Endpoint {
         let due: Timestamp = header(head, DUE).parse().ok()?;
         let minutes_before_start = self.state.started_ms.saturating_sub(due.as_millis()) / MINUTE_MS;
         match minutes_before_start {
-            0..30 => Some((500, r#"{"error": "connection pool exhausted", "database": "stock-db"}"#)),
-            540..585 => Some((502, r#"{"error": "no healthy upstream"}"#)),
+            0..60 => Some((500, r#"{"error": "connection pool exhausted", "database": "stock-db"}"#)),
+            540..600 => Some((502, r#"{"error": "no healthy upstream"}"#)),
             _ => None,
         }
     }

@@ -91,13 +91,13 @@ pub(super) async fn create_schedules(client: &Client, services: &Services) -> an
     client.put_flow(warehouse, &serde_json::from_value(limits)?).await?;
 
     // With `last_success`, a run covers the work of earlier ones that have failed, and so closes their failures.
-    let mut stock_sync = cron_task("Stock sync", "warehouse", "*/15 * * * *", warehouse, "/sync");
+    let mut stock_sync = cron_task("Stock sync", "warehouse", "*/30 * * * *", warehouse, "/sync");
     stock_sync["callback"]["body"] = json!({"changed_since": "{{last_success}}"});
     stock_sync["callback"]["template"] = json!(true);
     put(client, STOCK_SYNC, &stock_sync).await?;
 
     for (id, name, team, cron, origin) in [
-        ("rates", "Exchange rates", "payments", "*/15 * * * *", ledger),
+        ("rates", "Exchange rates", "payments", "*/30 * * * *", ledger),
         ("search-index", "Search index", "catalog", "30 * * * *", shop),
         ("sales-report", "Sales report", "catalog", "0 9 * * MON", shop),
         ("newsletter", "Newsletter", "catalog", "0 10 * * FRI", shop),
@@ -115,7 +115,7 @@ pub(super) async fn create_poller(client: &Client, ledger: &str) -> anyhow::Resu
     let poller = json!({
         "name": "Payment events",
         "labels": {"team": "payments"},
-        "schedule": {"every": "10s", "fixed_delay": true},
+        "schedule": {"every": "15s", "fixed_delay": true},
         "callback": {"url": format!("{ledger}/poll"), "completion": {"timeout": "1m"}},
     });
     put(client, "payment-events", &poller).await
