@@ -167,14 +167,9 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<CheckResult> {
         report => report?,
     };
 
-    // Next to one namespace's findings, the figures of the cluster would pass for those of the namespace.
-    let is_narrowed = report.namespace.is_some() && api.has_namespace_flag();
     let mut figures = ClusterFigures::default();
     // The figures of the cluster need a token for all namespaces.
-    if report.namespace.is_none()
-        || args.late_p99.is_some()
-        || (!is_narrowed && api.sdk().whoami().await?.namespace.is_none())
-    {
+    if report.namespace.is_none() || args.late_p99.is_some() || api.sdk().whoami().await?.namespace.is_none() {
         let (status, activity) = (api.sdk().cluster().into_future(), api.sdk().activity().into_future());
         let (status, activity) = tokio::try_join!(status, activity)?;
         let late_ms = activity.minute.p99_ms.unwrap_or(0);
@@ -185,12 +180,10 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<CheckResult> {
                 .push(HealthFinding::new(FindingKind::Cluster, None, line));
         }
 
+        figures.nodes = Some(status.nodes.iter().filter(|node| node.alive).count());
+        figures.pending = Some(activity.pending);
+        figures.waiting = Some(activity.waiting);
         figures.late_p99_ms = Some(late_ms);
-        if !is_narrowed {
-            figures.nodes = Some(status.nodes.iter().filter(|node| node.alive).count());
-            figures.pending = Some(activity.pending);
-            figures.waiting = Some(activity.waiting);
-        }
     }
 
     let level = match report.findings.iter().map(|finding| finding.severity).min() {

@@ -271,11 +271,6 @@ impl Api {
         }
     }
 
-    /// Whether `--namespace` is given. See [`Self::narrowed`] for why the variable does not count.
-    pub(super) fn has_namespace_flag(&self) -> bool {
-        self.flagged_namespace.is_some()
-    }
-
     /// The namespace, if a flag or the environment names one.
     pub(super) fn requested_namespace(&self) -> Option<&str> {
         self.namespace.as_ref().map(Namespace::as_str)

@@ -7,6 +7,7 @@ mod files;
 mod join;
 mod join_file;
 mod node;
+mod retry;
 mod running;
 mod tokens;
 mod zone;
@@ -162,7 +163,7 @@ fn describe_node(machine: &Machine, url: &str) -> serde_json::Value {
 /// Warns of each feature that a production cluster usually needs, but that the user has not configured.
 fn warn_of_missing_features(args: &SetupArgs, alerting: &Alerting) {
     if args.backup.is_none() {
-        complain("warning: this cluster has no backup: see doc/backup.md");
+        complain("warning: this cluster has no backup: see doc/operate/backup.md");
     }
     alerting.warn_of_gaps();
     if args.allow_targets.is_none() {

@@ -13,7 +13,8 @@ use crate::online::Api;
 use crate::output::Format;
 use crate::setup::files::{NewFiles, conflict, has_data, is_locked};
 use crate::setup::join_file::{JoinFile, OwnNode, PEER_PORT_OFFSET};
-use crate::setup::node::{Machine, NewNode, Services, retry_while_unavailable, systemctl};
+use crate::setup::node::{Machine, NewNode, Services, systemctl};
+use crate::setup::retry::retry_while_unavailable;
 use crate::setup::running::{GET_CURRENT_FILE, RunningCluster};
 use crate::setup::zone;
 use xcron_server::config::{Config, load_file};
@@ -157,7 +158,7 @@ fn report_no_cluster(file: &JoinFile, own_node: &OwnNode, replace: Option<&str>)
 
     complain(&format!(
         "{problem}: using the settings in the join file, which may be out of date.\n  \
-         If the whole cluster was lost, join every machine, then run 'xcron cluster init --from-backup' (doc/backup.md)."
+         If the whole cluster was lost, join every machine, then run 'xcron cluster init --from-backup' (doc/operate/backup.md)."
     ));
     // A list that lacks this machine was written for an earlier set of machines, so it may lack others too.
     if !file.hosts.contains(&own_node.host) {

@@ -7,12 +7,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::json;
 
-use crate::exit::{Exit, usage};
+use crate::exit::usage;
 use crate::installed::{DIRECTORY, SETTINGS, variables};
 use crate::online::{Api, Online, operator_token};
 use crate::output::Format;
@@ -20,6 +19,7 @@ use crate::profile::{Profile, Profiles};
 use crate::setup::alerting::Alerting;
 use crate::setup::files::{NewFiles, Readers};
 use crate::setup::join_file::{HEADER_KEYS_FILE, JoinFile, LOCATION, OwnNode, PEER_PORT_OFFSET, parse_host};
+use crate::setup::retry::retry_while_unavailable;
 use crate::setup::tokens::new_admin_token;
 use crate::setup::{certificates, zone};
 use xcron_backup::follow;
@@ -28,8 +28,6 @@ use xcron_types::text_file::{self, Comments};
 
 /// The name under which the cluster's URL and admin token are saved as a profile of the CLI.
 pub(super) const PROFILE_NAME: &str = "production";
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
-pub(super) const POLLS_MAX: u32 = 80;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Machine {
@@ -111,16 +109,6 @@ pub(super) fn renew(directory: &Path, format: Format) -> anyhow::Result<()> {
         path.display()
     );
     format.result(&text, &json!({ "certificate": path.to_string_lossy(), "days": days }))
-}
-
-pub(super) async fn retry_while_unavailable<T>(call: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    for _ in 0..POLLS_MAX {
-        match call().await {
-            Err(error) if Exit::of_error(&error) == Exit::Unavailable => tokio::time::sleep(POLL_INTERVAL).await,
-            result => return result,
-        }
-    }
-    call().await
 }
 
 /// The services to start on a newly installed machine.

@@ -5,7 +5,7 @@
 
 use crate::exit::Exit;
 use crate::online::Api;
-use crate::setup::node::{POLL_INTERVAL, POLLS_MAX, retry_while_unavailable};
+use crate::setup::retry::{POLL_INTERVAL, POLLS_MAX, retry_while_unavailable};
 use crate::token::may_exist;
 use xcron_client::Error;
 use xcron_types::problem::Code;
