@@ -66,7 +66,7 @@ async fn the_explanation_names_the_limit_only_for_a_task_that_is_due() {
     let later = json!({"id": "later", "flow": "shop", "schedule": {"after": "1h"}, "callback": callback});
     call(&mut node.client(), Method::POST, "/v1/tasks", later).await;
     hold_burst(&node, &callback).await;
-    let expected = format!("adaptive limit: the task's node sends this target {FIRST_WAVE} requests at a time");
+    let expected = format!("adaptive limit, which is {FIRST_WAVE} at a time");
     eventually("the explanation names the limit", async || {
         let explanation = get(&node, "/v1/tasks/t9/explain").await;
         explanation.to_string().contains(&expected).then_some(())

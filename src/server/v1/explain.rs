@@ -235,7 +235,7 @@ async fn adaptive_limit(api: &ApiState, view: &TaskView, language: Language) -> 
     }
 
     let told = language.t(
-        "Runs of its flow are waiting for the adaptive limit: the task's node sends this target {} requests at a time. A `concurrency` on the flow replaces that limit.",
+        "Runs of its flow are waiting for the adaptive limit, which is {} at a time on the task's node. The limit starts low, and falls when the target is slow or responds with 429. If you know the target's capacity, set `concurrency` on the flow.",
     );
     Some(told.with(most).into())
 }
