@@ -151,7 +151,10 @@ impl FollowedLog {
         if new.opened.mtime() < self.started_secs - CLOCK_SKEW_SECS {
             return Ok(new.opened.len());
         }
-        let Some(previous) = self.files.last().filter(|_| !self.is_overwritten) else {
+        if self.is_overwritten {
+            return Ok(0);
+        }
+        let Some(previous) = self.files.last() else {
             return Ok(0);
         };
 

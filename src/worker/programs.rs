@@ -220,7 +220,10 @@ impl ProgramChecker<'_> {
         }
 
         // In `#!/usr/bin/env bash`, the real interpreter is the second word.
-        let real = words.next().filter(|_| interpreter.ends_with("/env"))?;
+        if !interpreter.ends_with("/env") {
+            return None;
+        }
+        let real = words.next()?;
         let is_missing = !real.starts_with('-') && self.look_up(real).is_none();
         is_missing.then(|| format!("needs the interpreter {real:?}, which is not in the job's PATH"))
     }

@@ -33,7 +33,9 @@ impl Dispatcher {
             .observe(took.saturating_sub(learned.waited));
         let mut queues = self.0.queues.lock();
         // After a busy response, `slow_down` lowers the flow's limit instead of its breaker.
-        if let Some(reaction) = reaction(&answer, attempt.attempt).filter(|_| !learned.is_busy) {
+        if !learned.is_busy
+            && let Some(reaction) = reaction(&answer, attempt.attempt)
+        {
             queues.record_reaction(target, reaction, began);
         }
         if let Some(signal) = load_signal(&answer, learned) {
