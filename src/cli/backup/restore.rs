@@ -296,7 +296,7 @@ async fn check_node_has_no_cluster(api: &Api) -> anyhow::Result<()> {
         status.cluster
     );
     Err(CliError::new(Exit::Conflict, text)
-        .next("'xcron cluster status' shows it. To replace it, see doc/backup.md")
+        .next("'xcron cluster status' shows it. To replace it, see doc/operate/backup.md")
         .into())
 }
 

@@ -1,4 +1,4 @@
-//! `xcron import --undelete`: undoes the deletes of the exported tasks (doc/undo-delete.md).
+//! `xcron import --undelete`: undoes the deletes of the exported tasks (doc/operate/emergencies.md#undo-a-bulk-delete).
 //!
 //! Each task is one atomic request, so an interrupted command leaves no task half revived, and can be repeated.
 //!
