@@ -1,5 +1,5 @@
-//! `/failed`: the open failures (failed runs that no retry has repaired, and that nobody has resolved), grouped by target and reason. `/runs` shows the same groups at
-//! its top.
+//! `/failed`: the open failures, grouped by target and reason. A failure is open until a retry succeeds or somebody
+//! resolves it. `/runs` shows the same groups at its top.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
