@@ -233,7 +233,7 @@ story("move it to 02:00 and see the diff", "write", async ({ page, click, sees, 
 
 test("a new schedule names the run that it cancels, which stays open until it is resolved", async () => {
   const post = (path, body) => fetch(`${baseURL}/v1/tasks${path}`, { method: "POST", body: JSON.stringify(body) });
-  const { callback } = await api("/v1/tasks/stock-sync");
+  const callback = { url: "http://127.0.0.1:9/" };
   const retry = { max_attempts: 3, initial_delay: "1h", max_delay: "1h" };
   await post("", { id: "audit", schedule: { cron: "0 1 * * *", timezone: "UTC" }, callback, retry });
   await post("/audit/backfill", { from: "2026-01-01T00:00:00Z", to: "2026-01-02T00:00:00Z" });
