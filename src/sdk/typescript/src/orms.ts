@@ -136,7 +136,7 @@ export function fromKnex<Tx extends { raw(statement: string, values: Value[]): P
     ...database,
     discard,
     hasPool: () => !isOuterTransaction(knex),
-    isTransaction: (tx) => (tx as KnexExtras).isTransaction || undefined,
+    isKnownTransaction: (tx) => (tx as KnexExtras).isTransaction === true,
   };
 }
 
@@ -172,7 +172,7 @@ export function fromTypeOrm<Tx extends { query(statement: string, values: Value[
     ...adapter<Tx>(source.manager, dialect, (tx, statement, values) => tx.query(statement, values), transaction),
     discard: (tx) => void runnerOf(tx)?.connect().then(closeConnection, () => undefined),
     hasPool: () => !isOuterTransaction(source.manager),
-    isTransaction: (tx) => runnerOf(tx)?.isTransactionActive || undefined,
+    isKnownTransaction: (tx) => runnerOf(tx)?.isTransactionActive === true,
   };
 }
 

@@ -5,6 +5,10 @@ import { hasCode, LOCK_TIMEOUT } from "./sql-errors.js";
 import type { Table } from "./table.js";
 import { blank, type TimerRow } from "./timer-tasks.js";
 
+const SHOW_SEVERAL_WRITERS =
+  "SHOW VARIABLES WHERE (Variable_name = 'wsrep_on' AND Value = 'ON')" +
+  " OR (Variable_name = 'group_replication_single_primary_mode' AND Value = 'OFF')";
+
 export class OutsideConnection<Tx> {
   readonly #context = new CapturedContext();
 
@@ -44,6 +48,14 @@ export class OutsideConnection<Tx> {
       if (hasCode(error, LOCK_TIMEOUT)) return true;
       throw error;
     }
+  }
+
+  /** Whether the server is a node of Galera, or of Group Replication with several primaries. */
+  async hasSeveralWriters(): Promise<boolean> {
+    if (this.table.database.dialect !== "mysql") return false;
+
+    const rows = await this.run(() => this.table.runInternal((tx) => this.table.run(tx, SHOW_SEVERAL_WRITERS)));
+    return rows.length > 0;
   }
 
   async #lockAtOnce(tx: Tx, id: string): Promise<void> {

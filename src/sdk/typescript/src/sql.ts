@@ -19,8 +19,10 @@ export interface Database<Tx> {
   discard?(tx: Tx): void;
   /** Runs `work`, which only reads committed rows. Provide this if `transaction` begins by taking a write lock. */
   readOnlyTransaction?<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
-  /** Whether `tx` is a transaction rather than a pool. Without an answer, the SDK asks the database. */
-  isTransaction?(tx: Tx): boolean | undefined;
+  /** Whether `tx` is a transaction rather than a pool. Without this method, the SDK asks the database. */
+  isTransaction?(tx: Tx): boolean;
+  /** For a driver that cannot always tell: `true` if `tx` is certainly a transaction. Otherwise the SDK asks the database. */
+  isKnownTransaction?(tx: Tx): boolean;
   /** Whether each `transaction` has its own connection. Without this method, the SDK asks through `withoutTransaction`. */
   hasPool?(): boolean;
   /**
@@ -126,7 +128,7 @@ export function postgres<Tx extends PostgresClient = PostgresClient>(pool: {
     withoutTransaction: (work, own) => withClient((tx) => work(tx), own),
     discard: closeConnection,
     // Any other status proves nothing, because a BEGIN may still be queued.
-    isTransaction: (tx) => ((tx as PostgresExtras).getTransactionStatus?.() === "T" ? true : undefined),
+    isKnownTransaction: (tx) => (tx as PostgresExtras).getTransactionStatus?.() === "T",
   };
 }
 

@@ -1,4 +1,4 @@
-// Runs the SQL statements for the SDK's tables, as described in doc/timers.md, on the application's own connections.
+// Runs the SQL statements for the SDK's tables, as described in doc/reference/timers.md, on the application's own connections.
 import { type Begin, runStatement, supervise, type Watchdog } from "./deadlines.js";
 import { DatabaseSetupError } from "./errors.js";
 import type { Database, Pipeline, Value } from "./sql.js";
@@ -113,8 +113,8 @@ export class Table<Tx, Row extends Keyed> {
   }
 
   async hasTransaction(tx: Tx): Promise<boolean> {
-    const known = this.database.isTransaction?.(tx);
-    if (known !== undefined) return known;
+    if (this.database.isTransaction) return this.database.isTransaction(tx);
+    if (this.database.isKnownTransaction?.(tx)) return true;
 
     const fails = (statement: string, expected: RegExp): Promise<boolean> =>
       this.run(tx, statement).then(

@@ -208,6 +208,9 @@ export class TimerTransaction<Tx> {
 
     if (!(await outside.run(() => outside.isSeparate(id))) || (await outside.isLocked(id))) return false;
 
+    // The test may have reached another writer, which does not see the handler's lock.
+    if (await outside.hasSeveralWriters()) return false;
+
     // Without the stamp, the SDK's own connection may have reached another tenant's database.
     return this.call.database === undefined || this.stamps.isReachable(this.call.database);
   }
