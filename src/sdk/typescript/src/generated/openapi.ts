@@ -3892,6 +3892,8 @@ export interface components {
         NodeDraining: {
             /** @description Always true. */
             draining: boolean;
+            /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
+            notes?: string[];
         };
         /** @description The response of `/healthz` and `/readyz`. */
         NodeHealth: {
