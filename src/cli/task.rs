@@ -196,6 +196,8 @@ enum Command {
     /// Close open failures without sending anything
     #[command(mut_arg("dry_run", |flag| flag.help("List the runs without resolving them")))]
     #[command(mut_arg("in_doubt", |flag| flag.hide(true)))]
+    #[command(mut_arg("label", |flag| flag.help("With --since, only runs of tasks with this label, such as team=billing")))]
+    #[command(mut_arg("target", |flag| flag.help("With --since, only runs whose callback has this scheme, host and port")))]
     #[command(mut_arg("run", |ids| ids.required_unless_present("expired")))]
     Resolve {
         /// Close the namespace's failures whose tasks have expired, of which only a count is left
@@ -269,21 +271,13 @@ impl Command {
             Self::Resume(tasks) => act(show, &tasks.ids, "resumed", |id| sdk.tasks().resume(id)).await,
             Self::Run { tasks, wait, period } => run_now(api, show, tasks, period.request(), wait).await,
             Self::Touch { tasks, at, after } => {
-                let touch = async |id: &str| {
-                    let at = schedule::in_zone_of(api, Some(id), at).await?;
-                    let mut touch = TouchRequest::default();
-                    touch.at = at;
-                    touch.after = after;
-
-                    let response = sdk.tasks().touch(id, &touch).raw().await?;
-                    written::report_notes(&response.body);
-                    show.done(id, &response.body, &format!("rescheduled {id}"))?;
-                    if show.is_for_people() {
-                        written::print_next_run(api, show, id).await;
-                    }
-                    Ok(())
+                let touch_one = async |id: &str| {
+                    let mut request = TouchRequest::default();
+                    request.at = schedule::in_zone_of(api, Some(id), at).await?;
+                    request.after = after;
+                    touch(api, show, id, &request).await
                 };
-                for_each(&tasks.ids, touch).await
+                for_each(&tasks.ids, touch_one).await
             }
             Self::SkipNext(tasks) => {
                 act(show, &tasks.ids, "skipped the next run of", |id| {
@@ -314,6 +308,17 @@ impl Command {
             },
         }
     }
+}
+
+async fn touch(api: &Api, show: Show, id: &str, request: &TouchRequest) -> anyhow::Result<()> {
+    let response = api.sdk().tasks().touch(id, request).raw().await?;
+    written::report_notes(&response.body);
+    show.done(id, &response.body, &format!("rescheduled {id}"))?;
+
+    if show.is_for_people() {
+        written::print_next_run(api, show, id).await;
+    }
+    Ok(())
 }
 
 async fn pause(

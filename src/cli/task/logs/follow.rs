@@ -36,6 +36,7 @@ pub(super) async fn follow(
     writer: OutputWriter,
 ) -> anyhow::Result<()> {
     let mut run = wait_for_run_to_start(client, id, fire_id).await?;
+    let is_between_runs = fire_id.is_none() && run.outcome.is_some();
     // `run.log` lists the run's attempts. Printing starts at the latest one, so earlier output is not shown.
     let latest_attempt = run.log.last().map_or(1, |last| last.attempt);
     let mut printer = AttemptPrinter::new(writer, &run, latest_attempt);
@@ -86,6 +87,9 @@ pub(super) async fn follow(
 
     if run.is_job_running_or_stopping() {
         complain("the job has not confirmed that it stopped, so its output may be incomplete");
+    }
+    if is_between_runs {
+        complain("this run had already ended; add --across-runs to wait for later runs");
     }
     Ok(())
 }
