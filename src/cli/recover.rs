@@ -26,6 +26,7 @@ Never restart another node with its old data: its tasks would run twice.";
 /// Arguments of `xcron recover`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(super) struct Args {
     /// Make the node of this directory the only voter of every group, in a cluster with a new id
     #[arg(long, required = true)]
@@ -65,7 +66,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         let mut result = json!({
             "dry_run": args.dry_run,
             "old_cluster": format!("{:032x}", survey.cluster),
-            "missing_groups": Vec::from_iter(survey.missing().iter().map(|group| group.0)),
+            "missing_groups": survey.missing().iter().map(|group| group.0).collect::<Vec<_>>(),
             "has_directory": survey.holds(GroupId::DIRECTORY),
         });
         if args.dry_run {

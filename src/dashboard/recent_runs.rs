@@ -7,7 +7,6 @@ use crate::charts::{Bar, Chart};
 use crate::error::PageError;
 use crate::format::{elapsed, lines};
 use crate::status::{is_run, tone};
-use crate::task::{Fire, took_ms};
 use crate::times::Times;
 use crate::visit::Visit;
 use xcron_types::failures::TrackedOutcome;
@@ -15,6 +14,8 @@ use xcron_types::fires::{Attempt, FireInProgress, FirePage};
 use xcron_types::job_output::{LiveOutput, tail};
 use xcron_types::json::Timestamp;
 use xcron_types::task::Verdict;
+
+pub(crate) type Fire = xcron_types::fires::Fire<TrackedOutcome>;
 use xcron_types::tokens::Scope;
 use xcron_types::v1::TaskInfo;
 
@@ -145,4 +146,12 @@ fn append_output(text: &mut String, times: &Times, attempt: &Attempt, output: Op
         let started = times.absolute(attempt.started_at);
         writeln!(text, "── {started}\n{}", output.trim_end_matches('\n')).expect("a string takes any text");
     }
+}
+
+/// A run's duration, from the start of its first attempt to its outcome. `None` if it had no attempt.
+pub(crate) fn took_ms(fire: &Fire) -> Option<u64> {
+    let first = fire.log.first()?;
+    let until_outcome_ms = fire.outcome.at.as_millis().saturating_sub(first.started_at.as_millis());
+    // The outcome's time is coarser than the attempt's own measurement, and stands still on a test clock.
+    Some(until_outcome_ms.max(first.took_ms))
 }

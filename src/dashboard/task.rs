@@ -19,7 +19,7 @@ use crate::language::Locale;
 use crate::list::List;
 use crate::month::{Month, WEEK, weeks};
 use crate::periods::{Periods, UNCLOSED_ROWS};
-use crate::recent_runs::RecentRuns;
+use crate::recent_runs::{Fire, RecentRuns, took_ms};
 use crate::status::{is_run, runs_of, tone};
 use crate::times::{Times, zone_of};
 use crate::visit::{PageResult, Visit};
@@ -33,8 +33,6 @@ use xcron_types::periods::RunPeriod;
 use xcron_types::task::{Trigger, Verdict};
 use xcron_types::tokens::Scope;
 use xcron_types::v1::{Delivery, Fired, PauseRequest, RunCounts, TaskInfo, TaskStatus};
-
-pub(crate) type Fire = xcron_types::fires::Fire<TrackedOutcome>;
 
 const HISTORY_ROWS: usize = 10;
 const OPEN_FAILURE_ROWS: usize = 5;
@@ -196,14 +194,6 @@ impl<'a> TaskDetails<'a> {
         }
         Some(format!("{} {}", task_times.clock(at), task_times.zone_name()))
     }
-}
-
-/// A run's duration, from the start of its first attempt to its outcome. `None` if it had no attempt.
-pub(crate) fn took_ms(fire: &Fire) -> Option<u64> {
-    let first = fire.log.first()?;
-    let until_outcome_ms = fire.outcome.at.as_millis().saturating_sub(first.started_at.as_millis());
-    // The outcome's time is coarser than the attempt's own measurement, and stands still on a test clock.
-    Some(until_outcome_ms.max(first.took_ms))
 }
 
 fn quote(log: &[Attempt]) -> String {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::cluster::tables::count_or_unknown;
 use crate::complain;
@@ -11,6 +11,7 @@ use crate::online::Api;
 use crate::output::{Show, print_notes};
 use xcron_client::Client;
 use xcron_cluster::admin::zone_warning_for_drain;
+use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::cluster::{ClusterStatus, NamedStatus};
 use xcron_types::widened::Notes;
 
@@ -133,13 +134,14 @@ impl DrainState {
 
 /// Polls until the draining node has left, and prints each change in its progress.
 async fn wait_until_left(client: &Client, show: Show, id: &str) -> anyhow::Result<()> {
+    let clock = SystemClock::default();
     let mut is_empty = false;
-    let mut seen_draining_at = Instant::now();
+    let mut seen_draining_at = clock.monotonic();
     let mut printed_line = String::new();
 
     loop {
         sleep(DRAIN_POLL_INTERVAL).await;
-        let is_in_doubt_too_long = seen_draining_at.elapsed() > DRAIN_DOUBT_MAX;
+        let is_in_doubt_too_long = clock.monotonic().saturating_sub(seen_draining_at) > DRAIN_DOUBT_MAX;
 
         let (led_groups, replicas) = match client.cluster().await.map(|status| DrainState::of(&status, id)) {
             Ok(DrainState::Left) => break,
@@ -159,7 +161,7 @@ async fn wait_until_left(client: &Client, show: Show, id: &str) -> anyhow::Resul
             Ok(DrainState::Interrupted) | Err(_) => continue,
         };
         is_empty = replicas == Some(0);
-        seen_draining_at = Instant::now();
+        seen_draining_at = clock.monotonic();
 
         let replicas = count_or_unknown(replicas);
         let line = format!("node {id} is draining: leads {led_groups} groups, holds {replicas} replicas\n");

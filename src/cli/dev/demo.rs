@@ -16,8 +16,9 @@ use jiff::tz::TimeZone;
 use jiff::{ToSpan, Zoned};
 use tokio::time::sleep;
 
+use self::jobs::CLEARING;
 use self::services::Services;
-use self::tasks::{CLEARING, PIPELINE, SALE_HOUR, STOCK_SYNC, ZONE, new_task, order_timeout};
+use self::tasks::{PIPELINE, SALE_HOUR, STOCK_SYNC, ZONE, new_task, order_timeout};
 use xcron_client::Client;
 use xcron_runtime::clock::Clock;
 use xcron_types::failures::RetryRunsRequest;

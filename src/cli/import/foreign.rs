@@ -126,11 +126,7 @@ impl Foreign {
 
         if api.prints_curl_commands() {
             // Standard output has nothing but the commands.
-            for (kind, entries) in [("note", &found.notes), ("not imported", &found.not_imported)] {
-                for (place, text) in entries {
-                    complain(&format!("{kind}: {place}: {text}"));
-                }
-            }
+            report_remarks(&found);
             return create(api, &found, &updates, false, format).await;
         }
 
@@ -311,6 +307,15 @@ impl Foreign {
         }
         api.refuse_curl()?;
         worker::url(self.to.as_deref(), api).map(Some)
+    }
+}
+
+/// Prints the notes, and what was not imported, to standard error.
+fn report_remarks(found: &ParsedJobs) {
+    for (kind, entries) in [("note", &found.notes), ("not imported", &found.not_imported)] {
+        for (place, text) in entries {
+            complain(&format!("{kind}: {place}: {text}"));
+        }
     }
 }
 

@@ -33,9 +33,9 @@ pub(super) fn json(parsed: &ParsedJobs, updates: &Updates, accepted: usize, is_d
     json!({
         "dry_run": is_dry_run,
         "accepted": accepted,
-        "tasks": Vec::from_iter(parsed.jobs.iter().map(task)),
-        "notes": Vec::from_iter(parsed.notes.iter().map(remark)),
-        "not_imported": Vec::from_iter(parsed.not_imported.iter().map(remark)),
+        "tasks": parsed.jobs.iter().map(task).collect::<Vec<_>>(),
+        "notes": parsed.notes.iter().map(remark).collect::<Vec<_>>(),
+        "not_imported": parsed.not_imported.iter().map(remark).collect::<Vec<_>>(),
     })
 }
 

@@ -98,8 +98,8 @@ impl Undelete {
         let mut results = std::pin::pin!(requests.buffered(TASKS_AT_ONCE));
 
         let mut report = Report {
-            is_dry_run,
             format,
+            is_dry_run,
             ..Report::default()
         };
         while let Some(result) = results.next().await {

@@ -75,6 +75,9 @@ mod tests {
         assert_eq!(new_admin_token(&api, "admin").await.expect("a token"), "second");
 
         let (create, revoke) = ("POST /v1/tokens", "DELETE /v1/tokens/admin");
-        assert_eq!(Vec::from_iter(requests.try_iter()), [create, revoke, revoke, create]);
+        assert_eq!(
+            requests.try_iter().collect::<Vec<_>>(),
+            [create, revoke, revoke, create]
+        );
     }
 }

@@ -14,6 +14,7 @@ use xcron_types::id::TaskKey;
 
 mod held;
 mod namespace;
+mod recurring;
 pub(super) mod sample;
 
 pub(super) use namespace::count_of;

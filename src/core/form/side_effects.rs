@@ -121,7 +121,7 @@ impl Removals {
                 Some(_) if requested.is_some() => {}
                 _ if old == "[]" => {}
                 _ if self.quoted == Quoted::Values => {
-                    self.texts.push(format!("`{path}` (was {})", old.trim_matches('"')))
+                    self.texts.push(format!("`{path}` (was {})", old.trim_matches('"')));
                 }
                 _ => self.texts.push(format!("`{path}`")),
             }

@@ -309,8 +309,8 @@ async fn following_across_runs_prints_each_run_between_two_polls_once() {
     let printed = follower.printed();
     let history = job.run("task history t --limit 100 -o json");
     assert_eq!(
-        Vec::from_iter(printed.lines().map(fire_id)),
-        Vec::from_iter(history.lines().rev().map(fire_id))
+        printed.lines().map(fire_id).collect::<Vec<_>>(),
+        history.lines().rev().map(fire_id).collect::<Vec<_>>()
     );
 }
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::tasks::CLEARING;
 use xcron_client::Client;
 use xcron_types::job_output::OutputUpdate;
 use xcron_types::jobs::{ReportRequest, ReportStatus};
 use xcron_types::json::Timestamp;
 
+pub(super) const CLEARING: &str = "clearing";
 const BATCHES: u32 = 120;
 const BATCH_TIME: Duration = Duration::from_secs(3);
 /// A live clearing job begins with this many batches done, so that the dashboard shows some progress at once.

@@ -8,8 +8,9 @@ use anyhow::Context;
 use futures_util::TryStreamExt;
 use jiff::{ToSpan, Zoned};
 
-use super::tasks::{self, CLEARING, SALE_HOUR, order_timeout};
-use super::{Demo, jobs};
+use crate::dev::demo::Demo;
+use crate::dev::demo::jobs::{self, CLEARING};
+use crate::dev::demo::tasks::{self, SALE_HOUR, order_timeout};
 use xcron_client::Client;
 use xcron_types::clock::AdvanceRequest;
 use xcron_types::json::{Duration, Timestamp};

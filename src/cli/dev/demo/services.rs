@@ -13,7 +13,7 @@ use hyper::http::request::Parts;
 use hyper::{Request, Response};
 use parking_lot::Mutex;
 
-use super::jobs;
+use crate::dev::demo::jobs;
 use xcron_bench::receiver::{Receive, serve};
 use xcron_client::{Client, JobHeaders};
 use xcron_server::node::listen;

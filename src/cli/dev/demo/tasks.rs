@@ -3,14 +3,14 @@
 use jiff::civil::Date;
 use serde_json::{Value, json};
 
-use super::services::Services;
+use crate::dev::demo::jobs::CLEARING;
+use crate::dev::demo::services::Services;
 use xcron_client::Client;
 use xcron_types::v1::{BatchItem, PauseRequest, TaskSpec};
 
 pub(super) const ZONE: &str = "Asia/Shanghai";
 /// The hour of the day, in `ZONE`, at which the prices change.
 pub(super) const SALE_HOUR: i8 = 8;
-pub(super) const CLEARING: &str = "clearing";
 pub(super) const STOCK_SYNC: &str = "stock-sync";
 /// The tasks of [`create_pipeline`], each after those that it needs.
 pub(super) const PIPELINE: [&str; 4] = ["bank-a", "bank-b", "card-clearing", "card-statement"];

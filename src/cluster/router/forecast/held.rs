@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::router::forecast::forecast_from_timers;
-use crate::router::forecast::sample::recurring_keys_if_few;
+use crate::router::forecast::recurring::recurring_keys_if_few;
 use crate::router::refusal::Refusal;
 use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::forecast::Forecast;

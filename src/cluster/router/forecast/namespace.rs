@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::router::forecast::held::stand_in_timer;
-use crate::router::forecast::sample::recurring_keys_if_few;
+use crate::router::forecast::recurring::recurring_keys_if_few;
 use crate::router::forecast::{SCAN_ROWS, forecast_from_timers};
 use crate::router::refusal::Refusal;
 use xcron_core::apply::{DueEntry, View, timers_of};

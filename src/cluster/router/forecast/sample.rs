@@ -8,21 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::router::call::Router;
 use crate::router::dues::Missing;
+use crate::router::forecast::recurring::recurring_keys_if_few;
 use crate::router::forecast::{SCAN_ROWS, forecast_from_pages, forecast_from_timers, held};
 use crate::router::refusal::Refusal;
 use crate::router::rpc::{Route, requests};
 use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::forecast::{DayCount, Forecast};
 use xcron_core::release::Feature;
-use xcron_core::secondary_index::{self, Facet};
 use xcron_storage::store::{Due, GroupStore, Scanned, StoreError};
 use xcron_types::id::{GroupId, TaskKey};
 
 /// A group with fewer due index entries than this in the forecast day counts them all, without sampling.
 const SMALL_DAY_ROWS: usize = 64;
-/// If a group has this many recurring tasks or more, they are sampled with the other tasks instead of being counted
-/// separately.
-const RECURRING_MAX: usize = 500;
 /// The forecast samples no further Raft group once it has read this many due index entries in total.
 const SAMPLE_ROWS: usize = 20_000;
 const COUNTS_AT_ONCE: usize = 4;
@@ -41,13 +38,6 @@ requests! { |replicas, group|
         to: (Route::Leader, id),
         serve: count_rest(group.store(), *from_ms).await?,
     }
-}
-
-/// Returns the keys of all recurring tasks in the group, or `None` if there are too many to read at once.
-pub(super) fn recurring_keys_if_few(store: &GroupStore) -> Result<Option<BTreeSet<TaskKey>>, Refusal> {
-    let rows = store.with_facet_bounded(Facet::Label(secondary_index::periodic()), &[], RECURRING_MAX)?;
-    let all = rows.filter(|rows| rows.found.len() < RECURRING_MAX && rows.stopped_at.is_none());
-    Ok(all.map(|rows| rows.found.into_iter().map(|(_, key)| key).collect()))
 }
 
 /// Counts those of a group's runs in the day from `from_ms` that are cheap to count. That is all of them if there are
