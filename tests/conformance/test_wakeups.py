@@ -1,4 +1,4 @@
-"""The task that wakes a timer, and the responses to its callback, as doc/design/timers.md specifies them."""
+"""The task that wakes a timer, and the responses to its callback, as tests/conformance/protocol.md specifies them."""
 
 import re
 import time

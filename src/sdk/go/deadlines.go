@@ -2,7 +2,7 @@ package xcron
 
 // After a failover, the old server's connections can stay silent for as long as TCP retries. So each step of the SDK's
 // own transactions has a deadline, at which the transaction is cut off: its caller stops waiting, its contexts end, and
-// it never begins to commit. See "Deadlines" in the manual's design/timers.md.
+// it never begins to commit. See "Deadlines" in tests/conformance/protocol.md.
 
 import (
 	"context"

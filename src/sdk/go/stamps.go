@@ -2,7 +2,7 @@ package xcron
 
 // A stamp is a random value that the SDKs add to xcron_runs from time to time. A task carries a stamp of its row's
 // database, so that a callback to another database is not taken for a cancellation. Stamps sort by their time, and ""
-// stands for none. See "The right database" in the manual's design/timers.md.
+// stands for none. See "The right database" in tests/conformance/protocol.md.
 
 import (
 	"context"

@@ -12,7 +12,7 @@ import (
 
 type timerHandler func(ctx context.Context, tx any, key string, body json.RawMessage) error
 
-// timers implements the protocol in the manual's design/timers.md.
+// timers implements the protocol in tests/conformance/protocol.md.
 type timers struct {
 	config Config
 	db     *database

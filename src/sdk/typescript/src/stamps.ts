@@ -1,4 +1,5 @@
-// Tells a cancelled timer from one whose callback has reached the wrong database. doc/design/timers.md has the protocol.
+// Tells a cancelled timer from one whose callback has reached the wrong database.
+// tests/conformance/protocol.md has the protocol.
 //
 // A *stamp* is a row with a time and a random number, which the SDK adds to its database now and then. A timer's task
 // carries the newest stamp that its transaction saw. A replica or a restore has that row too, but another shard does not.

@@ -1,4 +1,4 @@
-// Timers that commit with the application's own writes. doc/design/timers.md has the protocol.
+// Timers that commit with the application's own writes. tests/conformance/protocol.md has the protocol.
 import type { Xcron } from "./client.js";
 import { DeadlineError, isFinal, RejectedError, throwIfErrorResponse, withRemedy, XcronError } from "./errors.js";
 import { OutsideConnection } from "./outside.js";

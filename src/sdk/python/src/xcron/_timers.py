@@ -1,4 +1,4 @@
-"""Timers that commit with the application's own writes. doc/design/timers.md has the protocol."""
+"""Timers that commit with the application's own writes. tests/conformance/protocol.md has the protocol."""
 
 import inspect
 import json

@@ -10,7 +10,7 @@ import java.util.regex.Pattern;
 
 /**
  * The form of stamps, and their rows in xcron_runs. A stamp is a random value that identifies a database's data. Stamps
- * sort by their time, and "" stands for none. See "The right database" in doc/design/timers.md.
+ * sort by their time, and "" stands for none. See "The right database" in tests/conformance/protocol.md.
  */
 final class StampRows {
     /** Whether PostgreSQL lets the stamps be read. It must be asked first, because an error aborts the transaction. */

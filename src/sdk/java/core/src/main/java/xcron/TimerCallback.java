@@ -7,7 +7,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 
-/** The transaction of a timer's callback. See "Locks" in doc/design/timers.md. */
+/** The transaction of a timer's callback. See "Locks" in tests/conformance/protocol.md. */
 record TimerCallback(Database database, Table<TimerRow> table, LockProbe locks,
         Map<String, Timers.TimerHandler> handlers) {
     /** How long a callback waits for its key. A longer wait would tie up a connection that the application needs. */

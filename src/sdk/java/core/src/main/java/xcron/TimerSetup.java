@@ -12,7 +12,8 @@ import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BooleanSupplier;
 
 /**
- * Reads the timers' flow, sets its limit and puts the task of {@code reconcile}, as "Setup" in doc/design/timers.md
+ * Reads the timers' flow, sets its limit and puts the task of {@code reconcile}, as "Setup" in
+ * tests/conformance/protocol.md
  * describes. A background loop normally does that. If a platform has frozen the loop, the next request does it.
  */
 final class TimerSetup {

@@ -15,7 +15,7 @@ import java.util.function.Supplier;
 
 /**
  * Timers that commit or roll back with your own database writes. This object is also the {@link Handler} for their
- * callbacks. doc/design/timers.md describes the protocol.
+ * callbacks. tests/conformance/protocol.md describes the protocol.
  */
 public final class Timers implements Handler, AutoCloseable {
     /** Does the work of a due timer. The handler must write through {@code tx}, and neither commit nor roll back. */
