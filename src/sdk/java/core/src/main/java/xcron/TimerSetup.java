@@ -13,8 +13,8 @@ import java.util.function.BooleanSupplier;
 
 /**
  * Reads the timers' flow, sets its limit and puts the task of {@code reconcile}, as "Setup" in
- * tests/conformance/protocol.md
- * describes. A background loop normally does that. If a platform has frozen the loop, the next request does it.
+ * tests/conformance/protocol.md describes. A background loop normally does that. If a platform has frozen the loop,
+ * the next request does it.
  */
 final class TimerSetup {
     private static final int DEFAULT_CONCURRENCY = 3;
