@@ -80,11 +80,11 @@ async fn a_flow_that_is_named_like_a_host_gets_a_hint() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_check_of_a_namespace_has_no_figures_of_the_cluster() {
+async fn the_check_of_a_namespace_keeps_the_figures_that_monitors_read() {
     let fixture = Fixture::start().await;
     fixture.create("t", "");
 
-    says(&fixture, "check --namespace empty", 0, "| overdue=0 open_failures=0");
+    says(&fixture, "check --namespace empty", 0, "| nodes=1 pending=");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -37,7 +37,7 @@ fn a_kept_secret_goes_to_no_other_host_or_kind() {
         "http://r.example/a",
     ] {
         let refused = robot(elsewhere, "***", Some(&old)).expect_err(elsewhere);
-        assert!(refused.message.starts_with("`secret` is \"***\""), "{refused}");
+        assert!(refused.message.starts_with("`secret` needs its value"), "{refused}");
     }
     assert!(read_channel(r#"{"kind":"webhook","url":"***"}"#, Some(&old)).is_err());
     assert!(robot("***", "new", None).is_err());
