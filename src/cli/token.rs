@@ -2,13 +2,15 @@
 //!
 //! The operator token is derived from the cluster secret, so it needs the secret's file and no node.
 
+mod leaked;
+
 use std::process::ExitCode;
 
 use clap::Subcommand;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use crate::exit::{CliError, Exit};
-use crate::online::{Api, Online, segment};
+use crate::online::{Online, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, rows};
 use crate::secret::{SecretFile, cluster_secret};
@@ -25,6 +27,7 @@ Examples:
   xcron token create billing --scope write --namespace billing
   xcron token list
   xcron token revoke deploy
+  xcron token revoke admin --leaked --dry-run
   xcron token whoami";
 
 #[derive(Debug, clap::Args)]
@@ -57,6 +60,12 @@ enum Command {
     Revoke {
         /// The token's name
         name: String,
+        /// Also revoke every token that this admin token may have created: all later ones within its reach, except yours
+        #[arg(long)]
+        leaked: bool,
+        /// Only list the tokens that --leaked would revoke
+        #[arg(long, requires = "leaked")]
+        dry_run: bool,
     },
     /// Show the name and scope of the current token
     Whoami,
@@ -119,10 +128,14 @@ async fn execute(Args { command, online, show }: Args) -> anyhow::Result<()> {
             let response = api.narrowed(api.sdk().list_tokens()).raw().await?;
             show.table(&rows(&response.body, "tokens")?, &TOKENS)
         }
-        Command::Revoke { name } => {
+        Command::Revoke { name, leaked, dry_run } => {
             let api = online.api()?;
             let request = api.sdk().revoke_token(segment(&name, "token")?);
-            let warning = later_tokens_warning(&api, &name).await;
+            if leaked {
+                return leaked::revoke(&api, &name, dry_run, show).await;
+            }
+
+            let warning = leaked::warning(&api, &name).await;
             let response = api.narrowed(request).raw().await?;
             if let Some(warning) = warning {
                 complain(&warning);
@@ -141,54 +154,12 @@ async fn execute(Args { command, online, show }: Args) -> anyhow::Result<()> {
     }
 }
 
-/// Names the tokens that the token `name` may have created, because revoking it leaves them valid. No creator is stored,
-/// so these are all later tokens within its reach. `None` if there are none.
-async fn later_tokens_warning(api: &Api, name: &str) -> Option<String> {
-    const NAMES_SHOWN: usize = 10;
-    const ADVICE: &str = "If it has leaked, revoke every token in 'xcron token list' that you do not know";
-
-    if api.prints_curl_commands() {
-        return None;
-    }
-    let Ok(list) = api.narrowed(api.auxiliary_client().list_tokens()).await else {
-        return Some(format!(
-            "warning: any tokens that {name} has created stay valid. {ADVICE}"
-        ));
-    };
-
-    // Within a namespace, the prefix `namespace:` may be omitted.
-    let prefixed = format!(":{name}");
-    let exact = list.tokens.iter().find(|token| token.name == name);
-    let revoked = exact.or_else(|| list.tokens.iter().find(|token| token.name.ends_with(&prefixed)))?;
-    if revoked.scope != Scope::Admin.name() {
-        return None;
-    }
-
-    let mut names = Vec::new();
-    for token in &list.tokens {
-        let is_within_reach = revoked.namespace.is_none() || token.namespace == revoked.namespace;
-        if is_within_reach && token.created_at >= revoked.created_at && token.name != revoked.name {
-            names.push(token.name.clone());
-        }
-    }
-    if names.is_empty() {
-        return None;
-    }
-
-    if names.len() > NAMES_SHOWN {
-        let others = names.split_off(NAMES_SHOWN).len();
-        names.push(format!("and {others} more"));
-    }
-    let names = names.join(", ");
-    Some(format!(
-        "warning: {name} may have created these tokens, which stay valid: {names}. {ADVICE}"
-    ))
-}
-
 /// Explains an `error` that leaves open whether the token `name` was created. No idempotency key helps there, because a
 /// node cannot show a token twice.
 pub(super) fn may_exist(name: &str, error: anyhow::Error) -> anyhow::Error {
     let text = format!("the token {name} may have been created, although nobody holds it");
-    let advice = format!("run 'xcron token revoke {name}', and repeat the command");
+    let advice = format!(
+        "if 'xcron token list -o wide' shows that it was created just now, run 'xcron token revoke {name}'. Then repeat the command"
+    );
     error.context(CliError::new(Exit::Unavailable, text).next(advice))
 }

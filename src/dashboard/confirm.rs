@@ -288,7 +288,7 @@ fn non_task_wording(visit: &Visit, action: &str, name: &str) -> Option<Wording> 
         },
         "revoke" => Wording {
             title: visit.t("Revoke token {}?").with(name),
-            effect: visit.t("Programs that use it lose access at once. This cannot be undone."),
+            effect: visit.t("Programs that use it lose access at once. This cannot be undone. If an admin token has leaked, use xcron token revoke --leaked instead, which also revokes the tokens that it may have created."),
             button: visit.t("Revoke"),
         },
         "pause-flow" => Wording {

@@ -124,6 +124,24 @@ async fn revoking_an_admin_token_names_the_tokens_that_it_may_have_created() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn revoking_a_leaked_token_ends_the_access_that_it_has_passed_on() {
+    let place = Place::new();
+    let node = place.node().start().await;
+    let earlier = run(&node, "", "token create earlier --scope admin --namespace a");
+    let (leaked, _) = admin(&node, "a").await;
+    let child = run(&node, &leaked, "token create child --scope admin");
+    run(&node, child.trim(), "token create grandchild --scope write");
+    run(&node, &leaked, "token revoke child");
+    admin(&node, "b").await;
+
+    let planned = run(&node, earlier.trim(), "token revoke a-admin --leaked --dry-run");
+    assert_eq!(planned, "dry run: would revoke a:grandchild, a-admin\n");
+
+    run(&node, earlier.trim(), "token revoke a-admin --leaked");
+    assert_eq!(run(&node, "", "token list -o id"), "b-admin\nearlier\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_tokens_of_others_look_like_those_that_do_not_exist() {
     let place = Place::new();
     let node = place.node().start().await;

@@ -89,6 +89,7 @@ const LINES: &str = "\
     token create t --scope read
     token list
     token whoami
+    token revoke t --leaked --dry-run
     token revoke t
     token operator --secret-file secret
     key generate
