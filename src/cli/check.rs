@@ -285,20 +285,7 @@ fn names(report: &HealthReport, kind: FindingKind, heading: &str) -> Option<Stri
     };
     let mut found = report.findings.iter().filter(|finding| finding.kind == kind);
     let named: Vec<String> = found.by_ref().take(TASKS_NAMED).map(name).collect();
-
-    // The report sums up the tasks that it does not list in one finding for each namespace, without their number.
-    let others: Vec<&HealthFinding> = found.collect();
-    let is_about_tasks = matches!(
-        kind,
-        FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying
-    );
-    let more = match others.len() {
-        0 => String::new(),
-        count if is_about_tasks && others.iter().any(|other| other.task.is_none()) => {
-            format!(" and at least {count} more")
-        }
-        count => format!(" and {count} more"),
-    };
+    let more = found.next().map_or("", |_| " and more");
     (!named.is_empty()).then(|| format!("{heading}: {}{more}", plain(&named.join(", "))))
 }
 
@@ -312,27 +299,5 @@ fn sentence(finding: &HealthFinding) -> String {
     match &finding.namespace {
         Some(namespace) => format!("Namespace {namespace}: {message}"),
         None => message,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_tasks_that_are_not_named_are_counted() {
-        let finding = |task: Option<String>| {
-            let mut finding = HealthFinding::new(FindingKind::OpenFailures, None, "failed");
-            finding.task = task;
-            finding
-        };
-        let mut findings: Vec<_> = (1..=7).map(|number| finding(Some(format!("t{number}")))).collect();
-
-        let listed = summary(&HealthReport::new(None, findings.clone()));
-        assert_eq!(listed, "open failures: t1, t2, t3, t4, t5 and 2 more");
-
-        findings.push(finding(None));
-        let summed_up = summary(&HealthReport::new(None, findings));
-        assert!(summed_up.ends_with("t5 and at least 3 more"), "{summed_up}");
     }
 }

@@ -75,16 +75,10 @@ pub(super) fn run(Args { mut flags, format }: Args) -> anyhow::Result<ExitCode> 
         Err(error) => return Ok(refuse(&error)),
     };
 
-    // The node may be running. Then its lock and its ports are no problem.
-    let is_running =
-        DataDirectory::is_in(&config.data) && matches!(DataDirectory::open(&config.data), Err(IdentityError::InUse(_)));
-    if is_running && !is_installed {
-        let data = config.data.display();
-        Warning(format!(
-            "a node is running in {data}; a second one needs another --data"
-        ))
-        .print("data", format)?;
-    }
+    // The installed node may be running. Then its lock and its ports are no problem.
+    let is_running = is_installed
+        && DataDirectory::is_in(&config.data)
+        && matches!(DataDirectory::open(&config.data), Err(IdentityError::InUse(_)));
     examine(&config, is_running, format)
 }
 

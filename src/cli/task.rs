@@ -155,7 +155,7 @@ enum Command {
         #[command(flatten)]
         tasks: Selection,
         /// Follow the run of one task, print its response or output, and exit with 1 unless it succeeds
-        #[arg(long, conflicts_with_all = ["labels", "prefix", "status", "health"])]
+        #[arg(long, conflicts_with_all = ["labels", "prefix", "status"])]
         wait: bool,
         #[command(flatten)]
         period: periods::RunFlags,
@@ -366,6 +366,9 @@ async fn run_now(
     waits: bool,
 ) -> anyhow::Result<()> {
     if tasks.is_filter() {
+        if waits {
+            complain("warning: --wait has no effect beside --health, because it follows only one task");
+        }
         return tasks.apply(api, show, BulkAction::Run, None).await;
     }
     retry::warn_of_open(api, &tasks.ids).await;

@@ -156,6 +156,12 @@ pub trait ClusterCalls: Send + Sync + 'static {
     /// The id of the cluster.
     fn id(&self) -> u128;
 
+    /// The id of the node that serves these calls.
+    #[doc(hidden)]
+    fn own_node(&self) -> Option<NodeId> {
+        None
+    }
+
     /// The state of the cluster, as this node sees it.
     fn status(&self) -> BoxFuture<'_, ClusterStatus>;
 
@@ -223,6 +229,10 @@ pub trait ClusterCalls: Send + Sync + 'static {
 impl ClusterCalls for Cluster {
     fn id(&self) -> u128 {
         self.0.cluster
+    }
+
+    fn own_node(&self) -> Option<NodeId> {
+        Some(self.0.node)
     }
 
     fn status(&self) -> BoxFuture<'_, ClusterStatus> {

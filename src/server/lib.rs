@@ -154,8 +154,6 @@ pub struct ApiState {
     pub searches: Searches,
     /// The setting of the same name; 0: no limit.
     pub requests_per_second: u32,
-    /// The id of this node.
-    pub node: xcron_types::id::NodeId,
 }
 
 impl fmt::Debug for ApiState {

@@ -451,7 +451,6 @@ impl Node {
             pace: self.dispatcher.pace().clone(),
             searches: self.dispatcher.searches().clone(),
             requests_per_second: self.config.requests_per_second,
-            node: self.groups.node(),
         }
     }
 

@@ -436,7 +436,6 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         pace: Arc::default(),
         searches: xcron_runtime::searches::Searches::default(),
         requests_per_second: 0,
-        node: 1,
     };
     (open(app(state)), readiness)
 }

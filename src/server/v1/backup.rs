@@ -111,7 +111,9 @@ async fn read_log(
             saved_ms,
             restorable_ms,
         })));
-        marks.push(Edit::follower_node(&NodeHex(api.node).to_string()));
+        if let Some(node) = api.cluster.own_node() {
+            marks.push(Edit::follower_node(&NodeHex(node).to_string()));
+        }
         marks.push(Edit::lineage(&directory.lineage().held_by(&cluster, began_ms)));
     }
     for mark in marks {

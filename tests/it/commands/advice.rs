@@ -88,6 +88,18 @@ async fn the_check_of_a_namespace_keeps_the_figures_that_monitors_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_bulk_run_warns_that_it_does_not_wait() {
+    let fixture = Fixture::start().await;
+
+    says(
+        &fixture,
+        "task run --health failing --wait --yes",
+        0,
+        "--wait has no effect",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_import_says_to_paste_its_corrected_lines() {
     let fixture = Fixture::start().await;
     let path = fixture.place.path("crontab");
@@ -101,12 +113,12 @@ async fn an_import_says_to_paste_its_corrected_lines() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_accepts_the_directory_and_the_port_of_a_running_node() {
+async fn doctor_fails_for_a_directory_in_which_a_second_node_could_not_start() {
     let fixture = Fixture::start().await;
     let address = &fixture.user.variables[0].1;
 
     let doctor = format!("doctor --data {} --listen {address}", fixture.place.data().display());
-    says(&fixture, &doctor, 0, "a node is running in");
+    says(&fixture, &doctor, 1, "PROBLEM");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,7 +29,6 @@ fn api_of(node: &Node) -> crate::ApiState {
         pace: node.dispatcher.pace().clone(),
         searches: node.dispatcher.searches().clone(),
         requests_per_second: 0,
-        node: node.groups.node(),
         tasks: node.router.clone(),
         alerts: node.router.clone(),
         calendars: node.router.clone(),
