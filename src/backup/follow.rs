@@ -556,7 +556,9 @@ impl Follower {
             let has_missing_files = series.location.lacks_files(series.log_file_count).await?;
             is_intact = !has_missing_files;
             self.progress.files_checked_at = Some(self.clock.monotonic());
-            series.location.record_log_length(series.log_file_count).await?;
+            if is_intact {
+                series.location.record_log_length(series.log_file_count).await?;
+            }
         }
 
         if !is_intact {
