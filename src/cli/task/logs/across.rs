@@ -105,7 +105,11 @@ impl TaskFollower<'_> {
         let listed = attempts_by_start(runs);
         let mut still_live = BTreeMap::new();
 
-        for (key, (run, attempt)) in &listed {
+        // Among attempts that began in one millisecond, as on the test clock, an earlier poll has seen the older one.
+        let mut in_order: Vec<_> = listed.iter().collect();
+        in_order.sort_by_key(|(key, _)| (key.started_ms, !self.live.contains_key(key)));
+
+        for (key, (run, attempt)) in in_order {
             if self.printed.contains(key) {
                 continue;
             }
