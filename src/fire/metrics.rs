@@ -61,7 +61,7 @@ declare! {
         outcomes: Outcomes = "outcomes", "verdict";
         /// Next run times that were corrected to match their schedules.
         dues_corrected: Counter = "dues_corrected";
-        /// Tasks with failed runs that can be redriven.
+        /// Tasks with failed runs that can be retried.
         tasks_failed: Gauge = "tasks_failed";
         /// Tasks that are due within the time in the label `within`. A node reads at most 8,192 timers for this count.
         due_soon: Gauges = "tasks_due_soon", "within";

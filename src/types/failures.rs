@@ -129,7 +129,7 @@ impl ResolvedBy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct OpenQuery {
-    /// List all open failures, including runs that were cancelled or are being redriven. Failures whose details a task
+    /// List all open failures, including runs that were cancelled or are being retried. Failures whose details a task
     /// no longer keeps appear as one entry, with `attempts` 0 and their number in `dues`. Defaults to `false`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
@@ -149,7 +149,7 @@ pub struct OpenQuery {
 #[non_exhaustive]
 #[schemars(deny_unknown_fields)]
 pub struct ResolveRequest {
-    /// Why the runs need no redrive, such as who did their work by hand.
+    /// Why the runs need no retry, such as who did their work by hand.
     #[schemars(length(min = 1, max = NOTE_CHARS_MAX))]
     pub note: String,
     /// The runs to resolve. Cannot be combined with a filter.

@@ -195,7 +195,7 @@ pub struct FailedFire<O = Outcome> {
     pub task: String,
     /// The task's namespace.
     pub namespace: String,
-    /// The scheme, host and port of the task's callback, to which a redrive goes. Absent from nodes of release 0.1.0.
+    /// The scheme, host and port of the task's callback, to which a retry goes. Absent from nodes of release 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// How the run ended.
@@ -207,11 +207,11 @@ pub struct FailedFire<O = Outcome> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct RedriveRequest {
-    /// The runs to redrive. Cannot be combined with a filter.
+    /// The runs to retry. Cannot be combined with a filter.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = REDRIVES_MAX))]
     pub fires: Option<Vec<FireRef>>,
-    /// Redrive the runs that failed at or after this time.
+    /// Retry the runs that failed at or after this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
     /// Only runs of tasks that have this label.
@@ -227,7 +227,7 @@ pub struct RedriveRequest {
     /// The `next_page_token` of the previous response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
-    /// Only list the runs that would be redriven. Defaults to `false`.
+    /// Only list the runs that would be retried. Defaults to `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dry_run: Option<bool>,
 }
@@ -242,14 +242,14 @@ pub struct FireRef {
     pub fire_id: String,
 }
 
-/// The result of a redrive.
+/// The result of retrying failed runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RedriveResponse {
-    /// The number of runs redriven; 0 in a dry run.
+    /// The number of runs retried; 0 in a dry run.
     pub redriven: usize,
-    /// The runs that were redriven, or in a dry run would be.
+    /// The runs that were retried, or in a dry run would be.
     pub fires: Vec<FireRef>,
-    /// The runs that could not be redriven.
+    /// The runs that could not be retried.
     pub refused: Vec<RefusedFire>,
     /// The `page_token` of the next request; null if no runs are left.
     pub next_page_token: Option<String>,
@@ -258,7 +258,7 @@ pub struct RedriveResponse {
     pub incomplete: Vec<MissingGroup>,
 }
 
-/// A run that could not be redriven.
+/// A run that could not be retried.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusedFire {
     /// The run.

@@ -276,7 +276,7 @@ pub const WORKER_CONNECTIONS_MAX: usize = 128;
 pub const WORKER_RUNS_MAX: usize = 1_000;
 /// Most report URLs that a worker keeps for one run: the newest.
 pub const WORKER_REPORT_URLS_MAX: usize = 4;
-/// How many runs a worker remembers to recognise repeats, and for how long in milliseconds: as long as they can be redriven.
+/// How many runs a worker remembers to recognise repeats, and for how long in milliseconds: as long as they can be retried.
 pub const WORKER_REMEMBERED_MAX: usize = 20_000;
 pub const WORKER_REMEMBERED_MS: u64 = 14 * 24 * 60 * 60 * 1_000;
 /// Most failed fires of a task that can be listed and sent again: the newest.

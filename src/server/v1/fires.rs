@@ -112,7 +112,7 @@ fn in_progress(OpenFire { live, revision, .. }: &OpenFire, id: &TaskId, log: Vec
 static FAILED: Operation = Operation {
     id: "listFailed",
     summary: "List failed runs",
-    description: "The failed runs of all tasks that are neither redriven nor resolved, in the order in which they failed.",
+    description: "The failed runs of all tasks that are neither retried nor resolved, in the order in which they failed.",
     problems: &[READS],
     ..Operation::get("/v1/fires")
 };

@@ -42,7 +42,7 @@ pub(super) fn routes() -> Routes {
 
 static REDRIVE: Operation = Operation {
     id: "redrive",
-    summary: "Redrive failed runs",
+    summary: "Retry failed runs",
     description: "Sends failed runs again with their original `webhook-id`. A run that is named by its id and waits for its next attempt gets that attempt now. Each run succeeds or is refused on its own.",
     problems: &[&[Code::Unknown]],
     examples: &[r#"{"since":"2026-01-01T00:00:00Z","dry_run":true}"#],
@@ -89,7 +89,7 @@ static RESOLVE: Operation = Operation {
     id: "resolveFires",
     summary: "Resolve open failures",
     description: "Closes open failures without sending anything, because their work was done in another way or is not needed. They \
-                  cannot be redriven afterwards. Each run succeeds or is refused on its own.",
+                  cannot be retried afterwards. Each run succeeds or is refused on its own.",
     problems: &[&[Code::Unknown]],
     examples: &[r#"{"since":"2026-01-01T00:00:00Z","note":"cleared by hand","dry_run":true}"#],
     ..Operation::post("/v1/fires:resolve")

@@ -141,8 +141,8 @@ codes! {
         "The task has no run that is running or waiting for a retry, or none with this `fire_id`."
         "Read the task: the run may have ended, or its first request may still be in progress.";
     NotFailed: 409 "not_failed" "Failed run not found"
-        "The task has no failed run with this id, or the run was already redriven."
-        "`GET /v1/fires` lists the failed runs that can be redriven.";
+        "The task has no failed run with this id, or the run was already retried."
+        "`GET /v1/fires` lists the failed runs that can be retried.";
     AlreadySent: 409 "already_sent" "Callback may have been sent"
         "The delete had `if_unsent`, and the callback was or may have been sent. The task goes on with any retries."
         "Let the receiver decide, or delete the task without `if_unsent`.";

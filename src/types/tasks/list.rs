@@ -50,7 +50,7 @@ pub struct Filter {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"periodic")]
     pub kind: Option<KindFilter>,
-    /// Only tasks with failed runs that have not been redriven. Must be `true` if given.
+    /// Only tasks with failed runs that have not been retried. Must be `true` if given.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub failed: Option<bool>,

@@ -40,10 +40,10 @@ pub struct Outcome {
     /// Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub open: bool,
-    /// Whether the run is being redriven (sent again), with no new outcome yet. Absent if false.
+    /// Whether the run is being retried after its failure, with no new outcome yet. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub redriving: bool,
-    /// Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false.
+    /// Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_doubt: bool,
     /// Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false.

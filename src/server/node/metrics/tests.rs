@@ -90,7 +90,7 @@ HELP xcron_outcomes Runs that reached a final outcome.
 TYPE xcron_outcomes counter
 HELP xcron_dues_corrected Next run times that were corrected to match their schedules.
 TYPE xcron_dues_corrected counter
-HELP xcron_tasks_failed Tasks with failed runs that can be redriven.
+HELP xcron_tasks_failed Tasks with failed runs that can be retried.
 TYPE xcron_tasks_failed gauge
 HELP xcron_breakers_open Unresponsive targets with queued or in-flight runs.
 TYPE xcron_breakers_open gauge

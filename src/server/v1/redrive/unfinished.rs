@@ -28,7 +28,7 @@ pub(super) fn routes() -> Routes {
 static RETRY: Operation = Operation {
     id: "retryRuns",
     summary: "Retry all unfinished runs",
-    description: "Redrives the matching open failures, and makes the next attempt of the matching waiting runs due now. Each run \
+    description: "Retries the matching open failures, and makes the next attempt of the matching waiting runs due now. Each run \
                   keeps its `webhook-id`. Repeat the request with `next_page_token` until that is null.",
     problems: &[&[Code::Unknown]],
     examples: &[r#"{"label":"team=billing","dry_run":true}"#],

@@ -25,7 +25,7 @@ pub(super) static REQUEST: Operation = Operation {
     id: "getRequest",
     summary: "Show the request of a run",
     description: "The task's present callback, with the values that its placeholders have for this run, and without secrets. A \
-                  redrive sends exactly this. `last_success` is known only for runs that are in progress or open failures.",
+                  retry sends exactly this. `last_success` is known only for runs that are in progress or open failures.",
     problems: &[READS, &[Code::TaskNotFound, Code::NotFailed]],
     ..Operation::get("/v1/tasks/{id}/request")
 };
