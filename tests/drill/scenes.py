@@ -27,9 +27,10 @@ HOST_NUMBERS = itertools.count(1)
 def guide_command(guide: str, start: str) -> str:
     """The arguments of the guide's command that begins with `xcron START`."""
     lines = (ROOT / "doc/guides" / f"{guide}.md").read_text().splitlines()
+    commands = (line.removeprefix("$ ") for line in lines)
     return next(
-        line for line in lines if line.startswith(f"$ xcron {start}")
-    ).removeprefix("$ xcron ")
+        command for command in commands if command.startswith(f"xcron {start}")
+    ).removeprefix("xcron ")
 
 
 class Scene:
@@ -170,7 +171,7 @@ class OnTestClock(Scene):
         ):
             self.xcron(self.clearing_command(start))
         self.xcron(f"channel set chat --kind slack --url {self.chat.origin}/hook")
-        self.xcron(guide_command("clearing", "alert set"))
+        self.xcron(guide_command("alerts", "alert set"))
 
     def advance(self, by: timedelta) -> None:
         """Moves the clock, and waits for the message that the review at its end may have queued."""

@@ -16,7 +16,7 @@ import xcron
 HERE = Path(__file__).parent
 TUTORIAL = next(
     path
-    for path in [HERE.parent / "start/tutorial.md", *(up / "doc/start/tutorial.md" for up in HERE.parents)]
+    for path in [HERE.parent / "tutorial.md", *(up / "doc/start/tutorial.md" for up in HERE.parents)]
     if path.exists()
 )
 FILES = dict(re.findall(r"```\w+\n# (\S+)\n(.*?)```", TUTORIAL.read_text(), re.DOTALL))
