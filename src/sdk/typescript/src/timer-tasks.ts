@@ -144,7 +144,7 @@ export class TimerTasks {
   async redrive(fires: Schemas["FireRef"][]): Promise<void> {
     if (fires.length === 0) return;
     const [refused] = (await this.client.runs.redrive({ fires }, IN_BACKGROUND)).refused;
-    if (refused) this.onError(new XcronError(`the task ${refused.task} was not redriven: ${refused.detail}`));
+    if (refused) this.onError(new XcronError(`the task ${refused.task} was not retried: ${refused.detail}`));
   }
 
   /** Whether a task's callback reaches this application. A node shows the secrets in a URL as `***`. */

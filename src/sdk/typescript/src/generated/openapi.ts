@@ -839,7 +839,7 @@ export interface paths {
         };
         /**
          * List failed runs
-         * @description The failed runs of all tasks that are neither redriven nor resolved, in the order in which they failed.
+         * @description The failed runs of all tasks that are neither retried nor resolved, in the order in which they failed.
          */
         get: operations["listFailed"];
         put?: never;
@@ -860,7 +860,7 @@ export interface paths {
         get?: never;
         put?: never;
         /**
-         * Redrive failed runs
+         * Retry failed runs
          * @description Sends failed runs again with their original `webhook-id`. A run that is named by its id and waits for its next attempt gets that attempt now. Each run succeeds or is refused on its own.
          */
         post: operations["redrive"];
@@ -881,7 +881,7 @@ export interface paths {
         put?: never;
         /**
          * Resolve open failures
-         * @description Closes open failures without sending anything, because their work was done in another way or is not needed. They cannot be redriven afterwards. Each run succeeds or is refused on its own.
+         * @description Closes open failures without sending anything, because their work was done in another way or is not needed. They cannot be retried afterwards. Each run succeeds or is refused on its own.
          */
         post: operations["resolveFires"];
         delete?: never;
@@ -921,7 +921,7 @@ export interface paths {
         put?: never;
         /**
          * Retry all unfinished runs
-         * @description Redrives the matching open failures, and makes the next attempt of the matching waiting runs due now. Each run keeps its `webhook-id`. Repeat the request with `next_page_token` until that is null.
+         * @description Retries the matching open failures, and makes the next attempt of the matching waiting runs due now. Each run keeps its `webhook-id`. Repeat the request with `next_page_token` until that is null.
          */
         post: operations["retryRuns"];
         delete?: never;
@@ -1606,7 +1606,7 @@ export interface paths {
         };
         /**
          * Show the request of a run
-         * @description The task's present callback, with the values that its placeholders have for this run, and without secrets. A redrive sends exactly this. `last_success` is known only for runs that are in progress or open failures.
+         * @description The task's present callback, with the values that its placeholders have for this run, and without secrets. A retry sends exactly this. `last_success` is known only for runs that are in progress or open failures.
          */
         get: operations["getRequest"];
         put?: never;
@@ -3164,7 +3164,7 @@ export interface components {
             fire_id: string | null;
             /** @description The status of the last response, or `null` if there was none. */
             http_status: number | null;
-            /** @description Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false. */
+            /** @description Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false. */
             in_doubt?: boolean;
             /** @description The task's namespace. */
             namespace: string;
@@ -3174,7 +3174,7 @@ export interface components {
             period?: string | null;
             /** @description The reason for the verdict, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
-            /** @description Whether the run is being redriven (sent again), with no new outcome yet. Absent if false. */
+            /** @description Whether the run is being retried after its failure, with no new outcome yet. Absent if false. */
             redriving?: boolean;
             /** @description How the failure was closed. A task keeps its latest 32 resolutions. */
             resolution?: components["schemas"]["FailureResolution"] | null;
@@ -3184,7 +3184,7 @@ export interface components {
             sent: boolean;
             /** @description Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false. */
             stopping?: boolean;
-            /** @description The scheme, host and port of the task's callback, to which a redrive goes. Absent from nodes of release 0.1.0. */
+            /** @description The scheme, host and port of the task's callback, to which a retry goes. Absent from nodes of release 0.1.0. */
             target?: string | null;
             /** @description The task's id. */
             task: string;
@@ -3252,7 +3252,7 @@ export interface components {
              */
             due_before?: string | null;
             /**
-             * @description Only tasks with failed runs that have not been redriven. Must be `true` if given.
+             * @description Only tasks with failed runs that have not been retried. Must be `true` if given.
              * @example true
              */
             failed?: boolean | null;
@@ -3339,7 +3339,7 @@ export interface components {
             fire_id: string | null;
             /** @description The status of the last response, or `null` if there was none. */
             http_status: number | null;
-            /** @description Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false. */
+            /** @description Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false. */
             in_doubt?: boolean;
             /** @description The latest attempts, oldest first. */
             log: components["schemas"]["Attempt"][];
@@ -3349,7 +3349,7 @@ export interface components {
             period?: string | null;
             /** @description The reason for the verdict, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
-            /** @description Whether the run is being redriven (sent again), with no new outcome yet. Absent if false. */
+            /** @description Whether the run is being retried after its failure, with no new outcome yet. Absent if false. */
             redriving?: boolean;
             /** @description How the failure was closed. A task keeps its latest 32 resolutions. */
             resolution?: components["schemas"]["FailureResolution"] | null;
@@ -4170,7 +4170,7 @@ export interface components {
             fire_id: string | null;
             /** @description The status of the last response, or `null` if there was none. */
             http_status: number | null;
-            /** @description Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false. */
+            /** @description Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false. */
             in_doubt?: boolean;
             /** @description Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
             open?: boolean;
@@ -4178,7 +4178,7 @@ export interface components {
             period?: string | null;
             /** @description The reason for the verdict, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
-            /** @description Whether the run is being redriven (sent again), with no new outcome yet. Absent if false. */
+            /** @description Whether the run is being retried after its failure, with no new outcome yet. Absent if false. */
             redriving?: boolean;
             /** @description How the failure was closed. A task keeps its latest 32 resolutions. */
             resolution?: components["schemas"]["FailureResolution"] | null;
@@ -4470,9 +4470,9 @@ export interface components {
         };
         /** @description Sends failed runs again: either those in `fires`, or those that match `since` and the other filters. */
         RedriveRequest: {
-            /** @description Only list the runs that would be redriven. Defaults to `false`. */
+            /** @description Only list the runs that would be retried. Defaults to `false`. */
             dry_run?: boolean | null;
-            /** @description The runs to redrive. Cannot be combined with a filter. */
+            /** @description The runs to retry. Cannot be combined with a filter. */
             fires?: components["schemas"]["FireRef"][] | null;
             /**
              * @description Only runs of tasks that have this label.
@@ -4485,26 +4485,26 @@ export interface components {
             page_token?: string | null;
             /**
              * Format: date-time
-             * @description Redrive the runs that failed at or after this time.
+             * @description Retry the runs that failed at or after this time.
              */
             since?: string | null;
             /** @description Only runs of tasks whose callback URL has this scheme, host and port. */
             target?: string | null;
         };
-        /** @description The result of a redrive. */
+        /** @description The result of retrying failed runs. */
         RedriveResponse: {
-            /** @description The runs that were redriven, or in a dry run would be. */
+            /** @description The runs that were retried, or in a dry run would be. */
             fires: components["schemas"]["FireRef"][];
             /** @description The groups whose runs could not be read. */
             incomplete?: components["schemas"]["MissingGroup"][];
             /** @description The `page_token` of the next request; null if no runs are left. */
             next_page_token: string | null;
-            /** @description The number of runs redriven; 0 in a dry run. */
+            /** @description The number of runs retried; 0 in a dry run. */
             redriven: number;
-            /** @description The runs that could not be redriven. */
+            /** @description The runs that could not be retried. */
             refused: components["schemas"]["RefusedFire"][];
         };
-        /** @description A run that could not be redriven. */
+        /** @description A run that could not be retried. */
         RefusedFire: {
             /**
              * @description The problem code.
@@ -4638,7 +4638,7 @@ export interface components {
             label?: string | null;
             /** @description The maximum number of runs for this request. Defaults to 100. */
             limit?: number | null;
-            /** @description Why the runs need no redrive, such as who did their work by hand. */
+            /** @description Why the runs need no retry, such as who did their work by hand. */
             note: string;
             /** @description The `next_page_token` of the previous response. */
             page_token?: string | null;
@@ -8848,7 +8848,7 @@ export interface operations {
                  */
                 target?: string;
                 /**
-                 * @description List all open failures, including runs that were cancelled or are being redriven. Failures whose details a task no longer keeps appear as one entry, with `attempts` 0 and their number in `dues`. Defaults to `false`.
+                 * @description List all open failures, including runs that were cancelled or are being retried. Failures whose details a task no longer keeps appear as one entry, with `attempts` 0 and their number in `dues`. Defaults to `false`.
                  * @example true
                  */
                 open?: boolean;
@@ -10789,7 +10789,7 @@ export interface operations {
                  */
                 kind?: components["schemas"]["KindFilter"];
                 /**
-                 * @description Only tasks with failed runs that have not been redriven. Must be `true` if given.
+                 * @description Only tasks with failed runs that have not been retried. Must be `true` if given.
                  * @example true
                  */
                 failed?: boolean;
@@ -13793,7 +13793,7 @@ export interface operations {
                  */
                 kind?: components["schemas"]["KindFilter"];
                 /**
-                 * @description Only tasks with failed runs that have not been redriven. Must be `true` if given.
+                 * @description Only tasks with failed runs that have not been retried. Must be `true` if given.
                  * @example true
                  */
                 failed?: boolean;

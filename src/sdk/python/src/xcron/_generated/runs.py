@@ -55,7 +55,7 @@ class FireRef(TypedDict):
 
 
 class RefusedFire(TypedDict):
-    """A run that could not be redriven."""
+    """A run that could not be retried."""
 
     code: str
     """The problem code."""
@@ -95,8 +95,8 @@ class FailedQuery(TypedDict):
     target: NotRequired[str]
     """Only runs of tasks whose callback URL has this scheme, host and port."""
     open: NotRequired[bool]
-    """List all open failures, including runs that were cancelled or are being redriven. Failures whose details a
-    task no longer keeps appear as one entry, with `attempts` 0 and their number in `dues`. Defaults to `false`."""
+    """List all open failures, including runs that were cancelled or are being retried. Failures whose details a task
+    no longer keeps appear as one entry, with `attempts` 0 and their number in `dues`. Defaults to `false`."""
     task: NotRequired[str]
     """Only runs of the task with this id. All of them are returned on one page."""
     all_namespaces: NotRequired[bool]
@@ -173,9 +173,9 @@ class RedriveRequest(TypedDict):
     """Sends failed runs again: either those in `fires`, or those that match `since` and the other filters."""
 
     dry_run: NotRequired[bool | None]
-    """Only list the runs that would be redriven. Defaults to `false`."""
+    """Only list the runs that would be retried. Defaults to `false`."""
     fires: NotRequired[Sequence[FireRef] | None]
-    """The runs to redrive. Cannot be combined with a filter."""
+    """The runs to retry. Cannot be combined with a filter."""
     label: NotRequired[str | None]
     """Only runs of tasks that have this label."""
     limit: NotRequired[int | None]
@@ -183,7 +183,7 @@ class RedriveRequest(TypedDict):
     page_token: NotRequired[str | None]
     """The `next_page_token` of the previous response."""
     since: NotRequired[str | datetime | None]
-    """Redrive the runs that failed at or after this time."""
+    """Retry the runs that failed at or after this time."""
     target: NotRequired[str | None]
     """Only runs of tasks whose callback URL has this scheme, host and port."""
 
@@ -201,7 +201,7 @@ class ResolveRequest(TypedDict):
     limit: NotRequired[int | None]
     """The maximum number of runs for this request. Defaults to 100."""
     note: str
-    """Why the runs need no redrive, such as who did their work by hand."""
+    """Why the runs need no retry, such as who did their work by hand."""
     page_token: NotRequired[str | None]
     """The `next_page_token` of the previous response."""
     since: NotRequired[str | datetime | None]
@@ -211,18 +211,18 @@ class ResolveRequest(TypedDict):
 
 
 class RedriveResponse(TypedDict):
-    """The result of a redrive."""
+    """The result of retrying failed runs."""
 
     fires: list[FireRef]
-    """The runs that were redriven, or in a dry run would be."""
+    """The runs that were retried, or in a dry run would be."""
     incomplete: NotRequired[list[MissingGroup]]
     """The groups whose runs could not be read."""
     next_page_token: str | None
     """The `page_token` of the next request; null if no runs are left."""
     redriven: int
-    """The number of runs redriven; 0 in a dry run."""
+    """The number of runs retried; 0 in a dry run."""
     refused: list[RefusedFire]
-    """The runs that could not be redriven."""
+    """The runs that could not be retried."""
 
 
 class ResolveResponse(TypedDict):
@@ -291,7 +291,7 @@ class FailedFire(TypedDict):
     http_status: int | None
     """The status of the last response, or `null` if there was none."""
     in_doubt: NotRequired[bool]
-    """Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false."""
+    """Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false."""
     namespace: str
     """The task's namespace."""
     open: NotRequired[bool]
@@ -301,7 +301,7 @@ class FailedFire(TypedDict):
     reason: str
     """The reason for the verdict, such as `http_200`, `timeout` or `misfire`."""
     redriving: NotRequired[bool]
-    """Whether the run is being redriven (sent again), with no new outcome yet. Absent if false."""
+    """Whether the run is being retried after its failure, with no new outcome yet. Absent if false."""
     resolution: NotRequired[FailureResolution | None]
     """How the failure was closed. A task keeps its latest 32 resolutions."""
     revision: int
@@ -311,7 +311,7 @@ class FailedFire(TypedDict):
     stopping: NotRequired[bool]
     """Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false."""
     target: NotRequired[str | None]
-    """The scheme, host and port of the task's callback, to which a redrive goes. Absent from nodes of release 0.1.0."""
+    """The scheme, host and port of the task's callback, to which a retry goes. Absent from nodes of release 0.1.0."""
     task: str
     """The task's id."""
     trigger: Trigger
@@ -352,7 +352,7 @@ class Fire(TypedDict):
     http_status: int | None
     """The status of the last response, or `null` if there was none."""
     in_doubt: NotRequired[bool]
-    """Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false."""
+    """Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false."""
     log: list[Attempt]
     """The latest attempts, oldest first."""
     open: NotRequired[bool]
@@ -362,7 +362,7 @@ class Fire(TypedDict):
     reason: str
     """The reason for the verdict, such as `http_200`, `timeout` or `misfire`."""
     redriving: NotRequired[bool]
-    """Whether the run is being redriven (sent again), with no new outcome yet. Absent if false."""
+    """Whether the run is being retried after its failure, with no new outcome yet. Absent if false."""
     resolution: NotRequired[FailureResolution | None]
     """How the failure was closed. A task keeps its latest 32 resolutions."""
     revision: int

@@ -369,7 +369,7 @@ class TaskQuery(TypedDict):
     kind: NotRequired[KindFilter]
     """Only recurring tasks (`periodic`), or only the others (`one_shot`)."""
     failed: NotRequired[bool]
-    """Only tasks with failed runs that have not been redriven. Must be `true` if given."""
+    """Only tasks with failed runs that have not been retried. Must be `true` if given."""
     order: NotRequired[ListOrder]
     """The order of the tasks. Defaults to `due` with `due_after` or `due_before`, and otherwise to `id`."""
     due_after: NotRequired[str | datetime]
@@ -404,7 +404,7 @@ class Outcome(TypedDict):
     http_status: int | None
     """The status of the last response, or `null` if there was none."""
     in_doubt: NotRequired[bool]
-    """Whether the run's job may have done some or all of its work. Check that before a redrive. Absent if false."""
+    """Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false."""
     open: NotRequired[bool]
     """Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
     period: NotRequired[str | None]
@@ -412,7 +412,7 @@ class Outcome(TypedDict):
     reason: str
     """The reason for the verdict, such as `http_200`, `timeout` or `misfire`."""
     redriving: NotRequired[bool]
-    """Whether the run is being redriven (sent again), with no new outcome yet. Absent if false."""
+    """Whether the run is being retried after its failure, with no new outcome yet. Absent if false."""
     resolution: NotRequired[FailureResolution | None]
     """How the failure was closed. A task keeps its latest 32 resolutions."""
     revision: int
