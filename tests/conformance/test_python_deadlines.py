@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import sqlalchemy
 import xcron
+from dbutils.pooled_db import PooledDB
 from sqlalchemy.ext.asyncio import create_async_engine
 from support import PATIENCE
 from xcron._transactions import Transactions
@@ -90,6 +91,16 @@ if DATABASE != "sqlite":
 
         with pytest.raises(xcron.XcronError, match="did not respond"):
             shop.timers.schedule(tx, "key", "release", after=HOUR)
+
+    def test_a_checkout_fails_although_its_pool_repeats_the_statement(
+        shop: Shop, relay: Relay, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        monkeypatch.setattr("xcron._connection.CALLER_SECS", 0.1)
+        tx = PooledDB(partial(connect, relay.front.url)).connection()
+        relay.fail_over()
+
+        with pytest.raises(xcron.XcronError, match="did not respond"):
+            shop.timers.cancel(tx, "key")
 
     def test_a_handler_that_waits_on_a_silent_connection_fails(
         shop: Shop, relay: Relay, monkeypatch: pytest.MonkeyPatch

@@ -102,11 +102,20 @@ class Connection:
     def run(self, statement: str, *values: object) -> list[Row]:
         """Executes a statement and returns its rows. Each `?` in the statement stands for one of `values`."""
         if deadline := current_deadline():
-            deadline.begin_step()
-        elif self.dialect != "sqlite":
-            with Deadline(CALLER_SECS, self.cut):
-                return self._execute(statement, values)
-        return self._execute(statement, values)
+            return self._execute_within(deadline, statement, values)
+        if self.dialect == "sqlite":
+            return self._execute(statement, values)
+
+        with Deadline(CALLER_SECS, self.cut) as deadline:
+            return self._execute_within(deadline, statement, values)
+
+    def _execute_within(self, deadline: Deadline, statement: str, values: Row) -> list[Row]:
+        deadline.begin_step()
+        rows = self._execute(statement, values)
+
+        # After a cut, a wrapper such as DBUtils repeats the statement on a new connection, outside the transaction.
+        deadline.raise_if_expired()
+        return rows
 
     def cut(self) -> None:
         """Makes a blocking call on this connection fail. Any thread may call this."""

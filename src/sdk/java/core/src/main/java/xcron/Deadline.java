@@ -55,7 +55,7 @@ public final class Deadline implements AutoCloseable {
     }
 
     /** Runs the application's work with the connection's own timeout. */
-    public <T> T liftedFor(Database.Work<T> work) throws Exception {
+    <T> T liftedFor(Database.Work<T> work) throws Exception {
         close();
         try {
             return work.run(connection);

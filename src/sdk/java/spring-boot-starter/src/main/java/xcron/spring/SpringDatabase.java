@@ -10,10 +10,8 @@ import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
-import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import xcron.Database;
-import xcron.Deadline;
 
 /** Transactions of Spring's own manager, which JdbcTemplate, JPA and {@code @Transactional} methods join. */
 record SpringDatabase(DataSource source, PlatformTransactionManager manager) implements Database {
@@ -24,14 +22,26 @@ record SpringDatabase(DataSource source, PlatformTransactionManager manager) imp
             return transaction(definition, work);
         }
         if (!takesBoundConnection()) {
-            return transaction(definition, tx -> withDeadlineForEnd(tx, work));
+            return transaction(definition, tx -> {
+                new TransactionDeadline(tx).limitOnlyTheEnd();
+                return work.run(tx);
+            });
         }
 
         // In MySQL, the manager's first and last steps go to the server too: turning auto-commit off and on.
-        try (Connection connection = source.getConnection(); Deadline deadline = Deadline.start(connection)) {
+        try (Connection connection = source.getConnection();
+                TransactionDeadline deadline = new TransactionDeadline(connection)) {
+            deadline.start();
             TransactionSynchronizationManager.bindResource(source, new ConnectionHolder(connection));
             try {
-                return transaction(definition, tx -> deadline.liftedFor(work));
+                return transaction(definition, tx -> {
+                    deadline.limitOnlyTheEnd();
+                    try {
+                        return work.run(tx);
+                    } finally {
+                        deadline.startAfterHooks();
+                    }
+                });
             } finally {
                 TransactionSynchronizationManager.unbindResource(source);
             }
@@ -54,20 +64,6 @@ record SpringDatabase(DataSource source, PlatformTransactionManager manager) imp
                 && !(source instanceof DelegatingDataSource);
     }
 
-    private static <T> T withDeadlineForEnd(Connection tx, Work<T> work) throws Exception {
-        try {
-            return work.run(tx);
-        } finally {
-            Deadline deadline = Deadline.start(tx);
-            TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
-                @Override
-                public void afterCompletion(int status) {
-                    deadline.close();
-                }
-            });
-        }
-    }
-
     /**
      * Runs the work in a transaction. Unlike Spring's default, a checked exception also rolls back, because the run
      * will be retried.
@@ -77,6 +73,10 @@ record SpringDatabase(DataSource source, PlatformTransactionManager manager) imp
         T result;
         try {
             result = join(work);
+            // JPA would otherwise send the handler's writes with the commit, which has a deadline.
+            if (status.isNewTransaction() && !status.isRollbackOnly()) {
+                status.flush();
+            }
         } catch (Exception | Error e) {
             try {
                 manager.rollback(status);
