@@ -92,7 +92,7 @@ def clearing_outlasts_its_timeout(scene: OnTestClock) -> None:
 
 
 def workers_are_gone_and_one_dies(scene: OnTestClock) -> None:
-    scene.xcron(f"task update clearing {JOB_FLAGS}")
+    scene.xcron(f"task update clearing {JOB_FLAGS} --reset job-rerun")
     scene.ledger.stop()
     scene.advance_to("03-02 01:16")
     scene.hears("clearing is overdue")
