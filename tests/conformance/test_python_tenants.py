@@ -120,6 +120,20 @@ if DATABASE in ("mariadb", "mysql"):
             assert tx.cursor().execute("SELECT * FROM effects") == 1
 
 
+def test_the_timer_of_a_tenant_with_a_newer_stamp_cannot_succeed_elsewhere(opened: World, tenant: Database) -> None:
+    tenant(f"INSERT INTO xcron_runs VALUES ('xcron-database-s{'9' * 22}', '', 0, 0)")
+
+    place(open_timers(opened, partial(connect_to_current, opened)), tenant.url)
+    assert not opened.sql.has_stamp(stamp_of(opened, tenant))
+
+
+def test_a_database_that_0_5_0_has_reached_is_accepted_before_its_first_stamp(opened: World, tenant: Database) -> None:
+    tenant("INSERT INTO xcron_runs VALUES ('xcron-database-0123456789abcdef', '', 0, 0)")
+
+    place(open_timers(opened, partial(connect_to_current, opened)), tenant.url)
+    assert tenant.task_of("key")
+
+
 def test_a_database_that_another_process_reconciles_is_accepted(opened: World, tenant: Database) -> None:
     open_timers(opened, partial(connect_to_current, opened)).reconcile()
 
@@ -154,7 +168,7 @@ def test_a_missing_table_of_records_causes_one_warning(
     timers.reconcile()
 
     assert tenant.task_of("key")
-    assert caplog.text.count("timers need the table xcron_runs") == 1
+    assert caplog.text.count("timers could not use the table xcron_runs") == 1
 
 
 def test_a_pool_of_one_connection_is_enough(shop: Shop) -> None:

@@ -111,11 +111,11 @@ def test_a_stamp_that_may_have_expired_is_not_checked(world: World, name: str) -
     assert found_nothing(world.call_timers(key=name, token=name, handler="release", database=unknown_stamp(90)))
 
 
-def test_a_digest_of_release_0_5_is_checked_once_that_release_has_recorded_one(world: World, name: str) -> None:
+def test_a_digest_of_release_0_5_succeeds_only_where_that_release_has_recorded_it(world: World, name: str) -> None:
     def status(digest: str) -> int:
         return world.call_timers(key=name, token=name, handler="release", database=digest).status_code
 
-    assert status("b" * 16) == 200
+    assert status("b" * 16) == 500
 
     world.sql(f"INSERT INTO xcron_runs VALUES ('xcron-database-{'a' * 16}', '', 0, {NEVER_MS})")
     assert (status("a" * 16), status("b" * 16)) == (200, 500)

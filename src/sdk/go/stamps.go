@@ -85,8 +85,9 @@ func hasStamp(s session, stamp string) (bool, error) {
 func requireStamp(s session, stamp string) error {
 	isChecked := isYoungerThan(stamp, stampCheckedFor)
 	if stamp != "" && !stampForm.MatchString(stamp) {
+		// Release 0.5.0 sent its digest even where it had no table in which to record that.
 		var err error
-		if isChecked, err = hasOldDigests(s); err != nil {
+		if isChecked, err = canReadStamps(s); err != nil {
 			return err
 		}
 	}
@@ -100,19 +101,23 @@ func requireStamp(s session, stamp string) error {
 	return errStampMissing
 }
 
-// hasOldDigests reports whether an SDK of 0.5.0 has recorded any of the hexadecimal digests that it sends for stamps.
-func hasOldDigests(s session) (bool, error) {
+func canReadStamps(s session) (bool, error) {
 	if s.db.dialect == PostgreSQL {
 		var areReadable bool
-		if err := s.scan("SELECT "+stampsAreReadable, nil, &areReadable); err != nil || !areReadable {
-			return false, err
-		}
+		err := s.scan("SELECT "+stampsAreReadable, nil, &areReadable)
+		return areReadable, err
 	}
 
-	recorded, err := greatestStampBetween(s, "0", "g")
+	_, err := newestStamp(s)
 	if s.db.dialect.isUnreadable(err) {
 		return false, nil
 	}
+	return err == nil, err
+}
+
+// hasOldDigests reports whether an SDK of 0.5.0 has recorded any of the hexadecimal digests that it sends for stamps.
+func hasOldDigests(s session) (bool, error) {
+	recorded, err := greatestStampBetween(s, "0", "g")
 	return recorded != "", err
 }
 
@@ -170,7 +175,7 @@ func (st *stamps) refresh(ctx context.Context) string {
 
 	if err != nil {
 		st.warnOfFailure.Do(func() {
-			st.logger.Warn("xcron: timers need the table xcron_runs to tell their database from others", "error", err)
+			st.logger.Warn("xcron: timers could not use the table xcron_runs, which identifies their database", "error", err)
 		})
 		return ""
 	}
@@ -256,13 +261,13 @@ func (st *stamps) choose(s session, key string) (string, error) {
 	case own == "":
 		return seen, nil
 	case seen >= own:
-		return own, nil
+		return seen, nil
 	}
 
 	if seenNow, err := newestStamp(s); err != nil || seenNow >= own {
-		return own, err
+		return seenNow, err
 	}
-	return st.resolveMismatch(key, seen, own)
+	return st.resolveMismatch(s, key, seen, own)
 }
 
 // hasWithoutSnapshot looks for a stamp with a locking read. A plain read would open the caller's snapshot, and with
@@ -289,7 +294,7 @@ func unwrittenStamp() string {
 
 // resolveMismatch handles a transaction that does not see the App's stamp own. It may be in another database, have an
 // old snapshot, or read from a replica.
-func (st *stamps) resolveMismatch(key, seen, own string) (string, error) {
+func (st *stamps) resolveMismatch(s session, key, seen, own string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), checkWaitMax)
 	defer cancel()
 
@@ -311,7 +316,14 @@ func (st *stamps) resolveMismatch(key, seen, own string) (string, error) {
 		return seen, nil
 	case state == lockFree && st.db.dialect == PostgreSQL:
 		// In MySQL a free lock proves nothing, because Galera's nodes do not share their locks.
-		return "", ErrWrongDatabase
+		// A database that callbacks have reached with 0.5.0 has no stamp until it is next reconciled.
+		wasReached, err := hasOldDigests(s)
+		if err != nil {
+			return "", err
+		}
+		if seen != "" || !wasReached {
+			return "", ErrWrongDatabase
+		}
 	}
 
 	st.warnOfMismatch.Do(func() {

@@ -67,7 +67,7 @@ export class Stamps<Tx> {
       if (isNew) await this.#runs.runInternal((tx) => pruneExpired(this.#runs, tx)).catch(() => undefined);
       return stamp;
     } catch (cause) {
-      const message = `timers need the table ${RUNS_TABLE} to tell their database from others: ${describe(cause)}`;
+      const message = `timers could not use the table ${RUNS_TABLE}, which identifies their database: ${describe(cause)}`;
       this.#warnOnce(state, "stamp", new DatabaseSetupError(message, { cause }));
       return undefined;
     }
@@ -87,7 +87,9 @@ export class Stamps<Tx> {
 
     const own = await this.#refreshOutside(key, state);
     if (own === undefined) return seen < state.knownStamp ? newStamp(Date.now()) : seen;
-    if (seen >= own || (await this.#newest(tx)) >= own) return own;
+
+    const seenNow = seen >= own ? seen : await this.#newest(tx);
+    if (seenNow >= own) return seenNow;
 
     // The transaction has an old snapshot, reads from a replica, or is in another database.
     const place = await within(this.#locate(key, seen), WAIT_MAX_MS);
@@ -98,7 +100,9 @@ export class Stamps<Tx> {
     }
 
     // In MySQL, a missing lock proves nothing, because another node of Galera does not see it.
-    if (place === "not locked" && this.#runs.database.dialect === "postgresql") {
+    const isElsewhere = place === "not locked" && this.#runs.database.dialect === "postgresql";
+    // A database that callbacks have reached with 0.5.0 has no stamp until it is next reconciled.
+    if (isElsewhere && (seen !== "" || !(await this.#hasOldDigests(tx)))) {
       throw new DatabaseSetupError(
         "this transaction is in another database than the timers' callbacks, so its timer would never run. " +
           "Give each database its own Timers, with its own URL",
@@ -121,8 +125,8 @@ export class Stamps<Tx> {
     const isPresent = canRead ? await this.#unlessUnreadable(() => this.#has(tx, stamp)) : undefined;
     if (isPresent) return;
 
-    // If 0.5.0 has recorded nothing here, its tasks cannot be checked.
-    if (!isStamp && (isPresent === undefined || (await this.#highest(tx, "0", "g")) === "")) return;
+    // Release 0.5.0 sent its digest even where it had no table in which to record that.
+    if (!isStamp && isPresent === undefined) return;
     throw withRemedy(new DatabaseSetupError(WRONG_DATABASE));
   }
 
@@ -206,6 +210,11 @@ export class Stamps<Tx> {
 
   async #has(tx: Tx, stamp: string): Promise<boolean> {
     return (await this.#runs.read(tx, [PREFIX + stamp])).length > 0;
+  }
+
+  /** Whether release 0.5.0 has recorded any of the hexadecimal digests that it sends in place of stamps. */
+  async #hasOldDigests(tx: Tx): Promise<boolean> {
+    return (await this.#highest(tx, "0", "g")) !== "";
   }
 
   async #newest(tx: Tx): Promise<Stamp> {

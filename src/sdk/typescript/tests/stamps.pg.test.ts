@@ -44,6 +44,30 @@ test("a transaction that is routed to a tenant's schema is refused", async () =>
   await expect(asTenant(() => place("key"))).rejects.toThrow("its own Timers");
 });
 
+test("a tenant's schema that 0.5.0 has reached is accepted before its first stamp", async () => {
+  const { database, asTenant } = await routed();
+  const { timers, place } = await openTimers(node, database);
+  await asTenant(() => timers.createTable());
+  await server.pool.query("INSERT INTO tenant.xcron_runs VALUES ('xcron-database-0123456789abcdef', '', 0, 0)");
+
+  waitPatiently();
+
+  await expect(asTenant(() => place("key"))).resolves.toBeUndefined();
+});
+
+test("the timer of a tenant with a newer stamp cannot succeed elsewhere", async () => {
+  const { database, asTenant } = await routed();
+  const { timers, place, call, taskOf } = await openTimers(node, database);
+  await asTenant(() => timers.createTable());
+  await server.pool.query(`INSERT INTO tenant.xcron_runs VALUES ('xcron-database-s${Date.now() + 3_600_000}000000000', '', 0, 0)`);
+
+  waitPatiently();
+  await asTenant(() => place("key"));
+
+  const { body } = (await asTenant(() => taskOf("key"))).callback;
+  expect((await call(body)).status).toBe(500);
+});
+
 test("a tenant's schema is accepted if the URL depends on the tenant", async () => {
   const { database, current, asTenant } = await routed();
   const base = await serve((_, response) => response.end());
@@ -79,7 +103,7 @@ test("a callback in a database without its stamp fails, and names the remedy", a
 });
 
 test.for([
-  ["nothing", 200],
+  ["nothing", 500],
   ["0123456789abcdef", 200],
   ["fedcba9876543210", 500],
 ] as const)("a cancelled timer of 0.5.0, where that release has recorded %s, gets %i", async ([recorded, status]) => {

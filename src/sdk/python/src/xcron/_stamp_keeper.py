@@ -13,7 +13,7 @@ from typing import TypeVar
 from ._errors import DatabaseSetupError
 from ._sql import RUNS, Rows
 from ._sql_store import sweep
-from ._stamps import add_stamp, has_stamp, is_fresh, is_settled, is_unreadable, new_stamp, newest_stamp
+from ._stamps import add_stamp, has_old_digests, has_stamp, is_fresh, is_settled, is_unreadable, new_stamp, newest_stamp
 from ._transactions import Transactions
 
 log = logging.getLogger("xcron")
@@ -73,7 +73,7 @@ class StampKeeper:
             if not self._has_written or not is_fresh(stamp):
                 stamp = self._write(new_stamp(after=stamp))
         except Exception as error:
-            self._warn_once("timers need the table xcron_runs to tell their database from others: %s", error)
+            self._warn_once("timers could not use the table xcron_runs, which identifies their database: %s", error)
             return ""
 
         self._known = stamp
@@ -101,8 +101,10 @@ class StampKeeper:
         own = self._refresh_outside(rows)
         if not own:
             return seen if seen >= known else new_stamp()
-        if seen >= own or newest_stamp(rows) >= own:
-            return own
+
+        seen_now = seen if seen >= own else newest_stamp(rows)
+        if seen_now >= own:
+            return seen_now
         return self._choose_by_lock(rows, key, seen, own)
 
     def _choose_by_lock(self, rows: Rows, key: str, seen: str, own: str) -> str:
@@ -123,7 +125,8 @@ class StampKeeper:
         except Exception:
             is_elsewhere = False
 
-        if is_elsewhere:
+        # A database that callbacks have reached with 0.5.0 has no stamp until it is next reconciled.
+        if is_elsewhere and (seen or not has_old_digests(rows)):
             raise DatabaseSetupError(
                 "this transaction is in another database or schema than the one that `database` connects to outside "
                 f"a request, so the timer's callback would not find it. {SHARD_REMEDY}"

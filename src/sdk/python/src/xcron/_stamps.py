@@ -48,6 +48,11 @@ def has_stamp(rows: Rows, stamp: str, lock: str = "") -> bool:
     return bool(rows.in_table(RUNS).read([ROW_PREFIX + stamp], lock))
 
 
+def has_old_digests(rows: Rows) -> bool:
+    """Whether release 0.5.0 has recorded any of the hexadecimal digests that it sends in place of stamps."""
+    return bool(_last_between(rows, "0", "g"))
+
+
 def add_stamp(rows: Rows, stamp: str) -> None:
     rows.in_table(RUNS).lock(Entry(ROW_PREFIX + stamp, "", 0, _time_ms(stamp) + LIFETIME_MS))
 
@@ -64,11 +69,11 @@ def require_stamp(rows: Rows, stamp: str) -> None:
     if is_stamp and now_ms() - _time_ms(stamp) > LIFETIME_MS - DAY_MS:
         return
 
-    # Release 0.5.0 sent a hexadecimal digest instead, which proves nothing where that release has recorded none.
+    # Release 0.5.0 sent a hexadecimal digest instead, even where it had no table in which to record that.
     is_known = not is_stamp
     try:
         if rows.dialect != "postgresql" or rows.run(f"SELECT {MAY_READ_STAMPS}") == [(True,)]:
-            is_known = has_stamp(rows, stamp) or not (is_stamp or _last_between(rows, "0", "g"))
+            is_known = has_stamp(rows, stamp)
     except Exception as error:
         if not is_unreadable(rows, error):
             raise

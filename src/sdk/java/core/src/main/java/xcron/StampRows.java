@@ -68,23 +68,29 @@ final class StampRows {
 
     /** Throws unless a callback without a row has reached the data in which its timer was scheduled. */
     static void require(Connection tx, String stamp) throws SQLException {
+        // Release 0.5.0 sent its digest even where it had no table in which to record that.
         boolean isChecked = FORM.matcher(stamp).matches()
-                ? isYoungerThan(stamp, CHECKED_FOR) : !stamp.isEmpty() && hasOldDigests(tx);
+                ? isYoungerThan(stamp, CHECKED_FOR) : !stamp.isEmpty() && areReadable(tx);
 
         if (isChecked && !has(tx, stamp)) {
             throw new XcronException(MISSING, null);
         }
     }
 
-    /** The SDKs of 0.5.0 send a hexadecimal digest, which counts only in a database that has recorded some. */
-    private static boolean hasOldDigests(Connection tx) throws SQLException {
+    /** Whether an SDK of 0.5.0 has recorded any of the hexadecimal digests that it sends in place of stamps. */
+    static boolean hasOldDigests(Connection tx) throws SQLException {
+        return !greatestBetween(tx, "0", "g").isEmpty();
+    }
+
+    private static boolean areReadable(Connection tx) throws SQLException {
         Dialect dialect = Dialect.of(tx);
-        if (dialect == Dialect.POSTGRESQL && Dialect.execute(tx, "SELECT 1 WHERE " + ARE_READABLE) == null) {
-            return false;
+        if (dialect == Dialect.POSTGRESQL) {
+            return Dialect.execute(tx, "SELECT 1 WHERE " + ARE_READABLE) != null;
         }
 
         try {
-            return !greatestBetween(tx, "0", "g").isEmpty();
+            newest(tx);
+            return true;
         } catch (SQLException e) {
             if (dialect.isUnreadable(e)) {
                 return false;

@@ -101,7 +101,8 @@ final class Stamps {
     }
 
     private void warn(Exception cause) {
-        failure.log("timers need the table xcron_runs to tell their database from others: " + Errors.summary(cause));
+        failure.log("timers could not use the table xcron_runs, which identifies their database: "
+                + Errors.summary(cause));
     }
 
     /**
@@ -133,8 +134,9 @@ final class Stamps {
         if (own.isEmpty()) {
             return seen.compareTo(latest) < 0 ? unwritten() : seen;
         }
-        if (seen.compareTo(own) >= 0 || StampRows.newest(tx).compareTo(own) >= 0) {
-            return own;
+        String seenNow = seen.compareTo(own) >= 0 ? seen : StampRows.newest(tx);
+        if (seenNow.compareTo(own) >= 0) {
+            return seenNow;
         }
 
         // The transaction may be in another database, have an old snapshot, or read from a replica.
@@ -148,7 +150,9 @@ final class Stamps {
             return seen;
         }
         // In MySQL a free lock proves nothing, because Galera's nodes do not share their locks.
-        if (lock == LockProbe.State.FREE && dialect == Dialect.POSTGRESQL) {
+        boolean isElsewhere = lock == LockProbe.State.FREE && dialect == Dialect.POSTGRESQL;
+        // A database that callbacks have reached with 0.5.0 has no stamp until it is next reconciled.
+        if (isElsewhere && !(seen.isEmpty() && StampRows.hasOldDigests(tx))) {
             throw new XcronException("this transaction is in another database than the one that the timers' callbacks "
                     + "reach, so the timer would never run. " + SHARDS_REMEDY, null);
         }
