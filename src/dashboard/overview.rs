@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use askama::Template;
-use futures_util::future::{join, join_all, join3, join4};
+use futures_util::future::{join, join4};
 use tokio::time::timeout;
 
 use crate::attention;
@@ -27,8 +27,6 @@ use xcron_types::v1::TaskInfo;
 
 const JOBS: usize = 6;
 const SCHEDULES: usize = 4;
-/// Maximum number of schedules of each health that are read for the upcoming runs.
-const BUSY_SCHEDULES: usize = 20;
 const TIMERS: usize = 2;
 /// Maximum number of other namespaces that are named as needing attention.
 const OTHER_NAMESPACES: usize = 5;
@@ -94,23 +92,6 @@ impl Reader<'_> {
         Some(list.entries)
     }
 
-    /// Some schedules with an open run. The list by due time omits those whose next run waits for that one.
-    async fn busy_schedules(&self) -> Option<Vec<TaskInfo>> {
-        // A schedule that is retrying counts as `failing` if its previous run has failed.
-        let lists = ["running", "retrying", "failing"].map(|health| {
-            let request = self.v.in_namespace(self.v.api.tasks().list());
-            let request = request.param("health", health).param("kind", "periodic");
-            self.list(list::tasks(request.page_size(BUSY_SCHEDULES), None, 1))
-        });
-
-        let mut tasks = Vec::new();
-        for list in join_all(lists).await {
-            tasks.extend(list?.entries);
-        }
-        tasks.retain(|task| task.paused.is_none() && task.next_start().is_some());
-        Some(tasks)
-    }
-
     /// The first tasks with this health. An order reads several groups at once, but only so many tasks.
     async fn with_health(&self, health: &str, count: usize) -> Option<List<TaskInfo>> {
         let request = self.v.in_namespace(self.v.api.tasks().list());
@@ -143,25 +124,22 @@ impl Reader<'_> {
         }
         Some((report, runs))
     }
+}
 
-    /// The first few schedules and timers. Millions of timers must not bury the schedules.
-    async fn upcoming(&self) -> Option<Vec<TaskInfo>> {
-        let (schedules, busy_schedules, timers) = join3(
-            self.next_due(KindFilter::Periodic, SCHEDULES),
-            self.busy_schedules(),
-            self.next_due(KindFilter::OneShot, TIMERS),
-        )
-        .await;
+/// The first few schedules and timers. Millions of timers must not bury the schedules.
+fn upcoming(mut schedules: Vec<TaskInfo>, timers: Vec<TaskInfo>, running: &[TaskInfo]) -> Vec<TaskInfo> {
+    // Among very many schedules, the list by due time omits those whose next run waits for the running one.
+    let has_next_run = |task: &&TaskInfo| {
+        task.definition.schedule.is_recurring() && task.paused.is_none() && task.next_start().is_some()
+    };
+    add_distinct(&mut schedules, running.iter().filter(has_next_run).cloned().collect());
+    schedules.sort_by_key(TaskInfo::next_start);
+    schedules.truncate(SCHEDULES);
 
-        let mut tasks = schedules?;
-        add_distinct(&mut tasks, busy_schedules?);
-        tasks.sort_by_key(TaskInfo::next_start);
-        tasks.truncate(SCHEDULES);
-
-        tasks.extend(timers?.into_iter().take(TIMERS));
-        tasks.sort_by_key(TaskInfo::next_start);
-        Some(tasks)
-    }
+    let mut tasks = schedules;
+    tasks.extend(timers.into_iter().take(TIMERS));
+    tasks.sort_by_key(TaskInfo::next_start);
+    tasks
 }
 
 impl Overview<'_> {
@@ -203,13 +181,22 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         v.api.cluster_with_names().param("cached", true).await.ok()
     };
     let stats = v.in_namespace(v.api.stats(&StatsQuery::default())).param("step", "30m");
-    let (cluster, (stats, running), upcoming, health) = Box::pin(join4(
+    let (cluster, (stats, running), (schedules, timers), health) = Box::pin(join4(
         cluster,
         join(reader.read(stats), reader.with_health("running", JOBS)),
-        reader.upcoming(),
+        join(
+            reader.next_due(KindFilter::Periodic, SCHEDULES),
+            reader.next_due(KindFilter::OneShot, TIMERS),
+        ),
         reader.health(),
     ))
     .await;
+
+    let running_tasks = running.as_ref().map(|list| list.entries.as_slice()).unwrap_or_default();
+    let upcoming = schedules
+        .zip(timers)
+        .map(|(schedules, timers)| upcoming(schedules, timers, running_tasks));
+
     let mut findings: Vec<ProblemRow> = cluster
         .iter()
         .flat_map(|status| findings::of_cluster(&v, status))

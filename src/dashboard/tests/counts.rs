@@ -38,6 +38,18 @@ async fn the_upcoming_runs_include_a_schedule_that_is_running() {
     assert!(upcoming.contains(r#"href="/tasks/t""#), "{upcoming}");
 }
 
+/// During an outage, such a list reads every retrying timer.
+#[tokio::test]
+async fn the_overview_does_not_search_the_retrying_tasks() {
+    let host = FakeHost::new(&[NO_TASKS]);
+    host.page("GET", "/", "").await;
+
+    let requests = host.requests.lock().expect("not poisoned");
+    let uris: Vec<_> = requests.iter().map(|request| request.uri().to_string()).collect();
+    assert!(uris.iter().any(|uri| uri.contains("health=running")), "{uris:?}");
+    assert!(uris.iter().all(|uri| !uri.contains("health=retrying")), "{uris:?}");
+}
+
 #[tokio::test]
 async fn a_target_counts_retrying_runs_among_its_errors() {
     let run = json!({

@@ -35,13 +35,32 @@ async fn the_forecast_counts_the_later_runs_of_a_task_that_is_retrying() {
 }
 
 #[tokio::test]
+async fn the_upcoming_runs_include_a_schedule_that_is_retrying() {
+    let node = start();
+    let browser = &mut client_of(&node).with_cookies("");
+    let task = json!({"id": "t", "schedule": {"every": "1h"}, "callback": {"url": "http://127.0.0.1:9/"}});
+    call(browser, Method::POST, "/v1/tasks", task).await;
+
+    let advance = json!({"by": "1h"}).to_string();
+    browser
+        .request(Method::POST, "/v1/clock/advance", advance)
+        .await
+        .expect("it responds");
+    shows(browser, "/v1/tasks/t", r#""health":"retrying""#).await;
+
+    let overview = page(browser, "/").await.text();
+    let (_, upcoming) = overview.split_once(">Upcoming<").expect("a heading");
+    assert!(upcoming.contains(r#"href="/tasks/t""#), "{upcoming}");
+}
+
+#[tokio::test]
 async fn the_default_namespace_shows_no_figures_of_another() {
     let node = start();
-    let browser = &mut client_of(&node);
+    let browser = &mut client_of(&node).with_cookies("");
     let task = json!({"schedule": {"after": "1h"}, "callback": {"url": "http://127.0.0.1:9/"}});
     call(browser, Method::POST, "/v1/tasks?namespace=other", task).await;
     shows(browser, "/forecast?scope=cluster", "<b>1</b> runs").await;
 
     assert!(page(browser, "/forecast").await.text().contains("<b>0</b> runs"));
-    assert!(!page(browser, "/").await.text().contains("data-figure"));
+    assert!(!shows(browser, "/", "Upcoming").await.contains("data-figure"));
 }
