@@ -35,6 +35,12 @@ pub fn item_bytes(task: &TaskId, body: &[u8]) -> usize {
     ITEM_BYTES + task.id().len() + body.len()
 }
 
+/// Whether a callback's body can be part of a batch request.
+#[doc(hidden)]
+pub fn is_json(body: &[u8]) -> bool {
+    serde_json::from_slice::<IgnoredAny>(body).is_ok()
+}
+
 /// Builds the JSON array for a batch request. Each run's body is copied byte for byte.
 ///
 /// An item looks like `{"id":"…","task":"…","due":"…","attempt":1,"generation":7,"body":…}`.

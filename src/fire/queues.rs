@@ -80,6 +80,8 @@ struct FlowQueue<K, T> {
     capacity: Option<Capacity>,
     /// Some of its requests have carried several items.
     has_batches: bool,
+    /// The batch size that the receiver has offered in its latest response.
+    offered_batch: Option<u16>,
     /// When it was last served. Among equal flows the lowest turn is next.
     turn: u64,
     /// As its namespace knows it.
@@ -181,6 +183,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             record: TrackRecord::new(self.limits.in_flight_per_target_max),
             capacity: None,
             has_batches: false,
+            offered_batch: None,
             turn: self.turns,
             standing: QueuePosition::default(),
             idle: None,
@@ -458,6 +461,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             Some(queue) if !queue.record.is_blank() => {
                 queue.record.rest();
                 queue.capacity = None;
+                queue.offered_batch = None;
                 queue.idle = Some(self.turns);
                 self.idle.insert(self.turns, target);
             }

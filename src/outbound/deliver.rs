@@ -150,6 +150,9 @@ pub struct Learned {
     pub is_busy: bool,
     /// The time that the request spent in the network and in queues, if the receiver has reported its handler's time.
     pub transit: Option<Duration>,
+    /// How many transactional timers the receiver offers to take in one request.
+    #[doc(hidden)]
+    pub offered_batch: Option<u16>,
 }
 
 /// The attempts of one flow that wait for their target's adaptive limit, and have therefore sent nothing yet.

@@ -59,6 +59,7 @@ mod kill;
 mod linear;
 mod lists;
 mod memory;
+mod offered_batches;
 mod outbound;
 mod overdue;
 mod pages;

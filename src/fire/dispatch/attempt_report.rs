@@ -45,6 +45,8 @@ pub(super) enum NextStep {
     Defer(u64),
     /// The receiver was busy, so the task goes to the back of its queue.
     Busy,
+    /// An offered batch has not finished the run, so the task goes to the front of its queue, to be sent alone.
+    SendAlone,
 }
 
 pub(super) enum Blocked {

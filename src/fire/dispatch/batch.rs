@@ -28,6 +28,7 @@ use xcron_types::limits::{BATCHED_BYTES_IN_FLIGHT_MAX, BATCHED_BYTES_MAX};
 
 use self::send::Member;
 
+mod offered;
 mod send;
 
 /// Once this many candidates have been tried for one batch, no further ones are fetched.
@@ -89,6 +90,7 @@ impl LoadedTask {
             &self.headers,
             self.timeout_ms,
             &self.sign_with,
+            self.is_batch_offered,
         )
     }
 
@@ -345,14 +347,29 @@ impl Dispatcher {
 
     /// Frees the concurrency permit that `first_run` held for a batch, and records the outcome of each run.
     fn finish_batch(&self, first_run: Queued, reports: Vec<(ActiveRun, AttemptReport)>) {
+        // Runs must return to their queue while the request still counts as in flight.
+        let mut ended = Vec::with_capacity(reports.len());
+        for (active, report) in reports {
+            let is_queued = match report.next_step {
+                NextStep::Busy => self.queue_again(active.run),
+                NextStep::SendAlone => self.queue_alone(active.run),
+                _ => false,
+            };
+            if is_queued {
+                self.deactivate(active);
+            } else {
+                ended.push((active, report));
+            }
+        }
+
         // While the queue is busy, writing outcomes may be delayed in favour of sending. A large batch is a burst in
         // itself, so it counts as a backlog.
         let mut queue_pressure = self.release_permit(first_run);
-        if reports.len() >= RUNS_OF_A_BURST {
+        if ended.len() >= RUNS_OF_A_BURST {
             queue_pressure = Pressure::Backlog;
         }
 
-        for (active, report) in reports {
+        for (active, report) in ended {
             self.record_and_release(active, Ok(report), queue_pressure);
         }
     }
@@ -396,10 +413,15 @@ impl Dispatcher {
             return JoinResult::Rejected(candidate);
         }
 
-        let Some(task) = self.load_task_if_usable(candidate.run) else {
+        let Some(mut task) = self.load_task_if_usable(candidate.run) else {
             // Let the run start on its own, because that path handles deleted tasks and read errors.
             return JoinResult::Rejected(candidate.with_batch_kind(BatchKind::Unbatchable));
         };
+        if batch.first_task.is_batch_offered
+            && let Some(runs_max) = batch.first_task.batch_max
+        {
+            task.accept_offer(runs_max);
+        }
         if !batch.suits(&task) {
             // Remember which batches would suit the run, so that other batches need not read its task again.
             return JoinResult::Rejected(candidate.with_batch_kind(task.batch_kind()));

@@ -19,7 +19,7 @@ const TEST_CLOCK_STREAK_MAX: u32 = 36;
 impl LoadedTask {
     /// Whether a busy response can leave no trace. An at-most-once run and a job have state in the log, and a misfire
     /// policy could skip a run that seems never to have been sent.
-    fn may_wait_while_busy(&self) -> bool {
+    pub(super) fn may_wait_while_busy(&self) -> bool {
         let can_misfire = self.rules.timetable.is_some() || self.rules.misfire.grace_ms.is_some();
         !self.at_most_once && self.job.is_none() && !can_misfire
     }
@@ -29,7 +29,8 @@ impl Dispatcher {
     /// Chooses how the task's receiver can say that it is busy, which postpones the run without using up an attempt.
     /// For a transactional timer a plain 429 is enough, whereas other tasks also need the header `xcron-busy`.
     pub(super) fn busy_rule(&self, flow: Target, task: &LoadedTask) -> BusyRule {
-        if task.batch_max.is_some() || !task.may_wait_while_busy() {
+        let has_own_batches = task.batch_max.is_some() && !task.is_batch_offered;
+        if has_own_batches || !task.may_wait_while_busy() {
             return BusyRule::Never;
         }
         if self.0.parts.trusted_clock.is_frozen() {

@@ -46,6 +46,7 @@ impl Dispatcher {
                 began + took,
             );
         }
+        queues.note_offer(target, learned.offered_batch);
         let (waiting, in_flight) = queues.counts(target);
         // Batches take all that waits.
         let has_backlog = (waiting > 0 || runs > 1 && in_flight > 1) && !queues.is_metered(target);

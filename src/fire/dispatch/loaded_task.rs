@@ -42,6 +42,8 @@ pub(super) struct LoadedTask {
     pub(super) job: Option<JobTerms>,
     /// The most runs in one request, if they are sent in batches.
     pub(super) batch_max: Option<u16>,
+    /// Whether `batch_max` comes from the receiver's offer instead of the task (`batch/offered.rs`).
+    pub(super) is_batch_offered: bool,
     pub(super) retry: RetryPolicy,
     pub(super) at_most_once: bool,
     /// The name of the secret that signs the requests.

@@ -74,7 +74,9 @@ impl Queued {
             // Wait at least a millisecond, so that a time in the past cannot cause a busy loop.
             NextStep::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
             // The task could not proceed, or its receiver was busy: try again after a fixed pause.
-            NextStep::Requeue | NextStep::Busy => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
+            NextStep::Requeue | NextStep::Busy | NextStep::SendAlone => {
+                Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target })
+            }
         }
     }
 

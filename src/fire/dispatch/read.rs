@@ -112,6 +112,7 @@ impl Dispatcher {
             response_rules,
             job: callback.completion().map(JobTerms::from),
             batch_max,
+            is_batch_offered: false,
             rules: schedule_rules,
             retention_ms: definition.retention_ms.unwrap_or(defaults.retention_ms),
             url: callback.url.into(),

@@ -8,7 +8,7 @@ use crate::dispatch::attempt_report::{AttemptReport, NextStep, Requeue};
 use crate::dispatch::batch::WaitingRun;
 use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::outcomes::ActiveRun;
-use crate::dispatch::{Dispatcher, Pressure, Queued};
+use crate::dispatch::{Dispatcher, Pressure};
 
 /// A fire that holds a permit to be in flight, with its task.
 struct Started {
@@ -40,27 +40,29 @@ impl Dispatcher {
     }
 
     /// The task is read here, and not in its slot: a batch must take its fires before they get slots of their own.
-    fn start_fire(&self, fire: Queued) -> Option<Started> {
+    fn start_fire(&self, waiting: WaitingRun) -> Option<Started> {
+        let fire = waiting.run;
         let Some(active) = self.activate(fire) else {
             self.release_permit(fire);
             return None;
         };
-        let task = self.load_task(&active.group, fire);
-        let others = match &task {
+        let mut task = self.load_task(&active.group, fire);
+        let others = match &mut task {
             Ok(Some(first)) if first.batch_max.is_some() => self.take_batch_candidates(fire, first, 1),
+            Ok(Some(first)) => self.open_offered_batch(waiting, first),
             _ => Vec::new(),
         };
         Some(Started { active, task, others })
     }
 
-    fn pop(&self) -> Option<Queued> {
+    fn pop(&self) -> Option<WaitingRun> {
         let now = self.0.parts.clock.monotonic();
         let mut queues = self.0.queues.lock();
-        if let Some((_, WaitingRun { run: fire, .. })) = queues.pop_at(now) {
+        if let Some((_, waiting)) = queues.pop_at(now) {
             if self.0.parts.lacks_files {
-                self.0.connecting.lock().insert(fire.id());
+                self.0.connecting.lock().insert(waiting.run.id());
             }
-            return Some(fire);
+            return Some(waiting);
         }
         let turn = queues.next_turn(now)?;
         let mut planned = self.0.next_turn.lock();
@@ -90,7 +92,7 @@ impl Dispatcher {
             self.release_permit(active.run)
         };
         self.record_and_release(active, report, pressure);
-        self.start_fire(next?.run)
+        self.start_fire(next?)
     }
 
     async fn slot(self, first: Started) {

@@ -6,6 +6,8 @@ use crate::queues::Queues;
 
 /// Maximum number of non-matching items skipped in one search for batch members.
 const SKIPPED_MAX: usize = 4_096;
+/// Maximum size of a batch that a receiver has offered to take.
+const OFFERED_MAX: u16 = 100;
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Takes up to `limit` of a flow's waiting items for which `may_join` returns true. They get no concurrency
@@ -41,6 +43,23 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.change(flow, |queue| {
             items.into_iter().rev().for_each(|item| queue.waiting.push_front(item));
         });
+    }
+
+    /// Records the batch size that a response has offered. A response without an offer withdraws the previous one.
+    pub(crate) fn note_offer(&mut self, flow: K, runs_max: Option<u16>) {
+        if let Some(queue) = self.by_flow.get_mut(&flow) {
+            queue.offered_batch = runs_max.map(|runs_max| runs_max.min(OFFERED_MAX));
+        }
+    }
+
+    /// The batch size that the flow's receiver has offered, if enough items are waiting to fill such a batch. `None`
+    /// for a flow with a limit or a quota, because those count requests.
+    pub(crate) fn offered_batch(&self, flow: K) -> Option<u16> {
+        let queue = self.by_flow.get(&flow)?;
+        let runs_max = queue.offered_batch?;
+
+        let has_backlog = queue.waiting.len() >= runs_max.into();
+        (has_backlog && !self.is_metered(flow)).then_some(runs_max)
     }
 
     pub fn has_batches(&self, flow: K) -> bool {

@@ -72,6 +72,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         let signal = self.ignore_slowness_if_concurrency_is_configured(flow, signal);
         let pause = self.change(flow, |queue| {
             let capacity = queue.capacity.get_or_insert(Capacity::with_limit(queue.in_flight));
+            capacity.has_batch_offer = queue.offered_batch.is_some();
             capacity.adjust_limit(signal, queue.in_flight, node_count.max(1), now);
             capacity.busy_pause()
         });

@@ -24,6 +24,8 @@ const NETWORK_MAX: Duration = Duration::from_millis(400);
 /// [`RAISE_AFTER_RESPONSES`] if that is sooner.
 const RAISE_EVERY: Duration = Duration::from_millis(20);
 const RAISE_AFTER_RESPONSES: u32 = 32;
+/// Replaces [`RAISE_EVERY`] while the receiver offers batches, because a declined batch wastes much more work.
+const RAISE_BATCHES_EVERY: Duration = Duration::from_millis(200);
 /// Responses often come in waves, so up to this many unused raises are saved for the next wave.
 const SAVED_RAISES_MAX: u32 = 32;
 /// The bounds of the pause after a flow's only request has found the receiver busy. The pause doubles each time.
@@ -47,6 +49,7 @@ pub(super) struct Capacity {
     pub(super) limit: usize,
     /// The number of busy responses in a row that could not lower the limit.
     pub(super) busy_streak: u32,
+    pub(super) has_batch_offer: bool,
     last_refused: Option<TaskKey>,
     quickest_transit: Option<Duration>,
     /// Limits how often the limit is raised. `None` in the state "starting".
@@ -83,6 +86,7 @@ impl Capacity {
         Self {
             limit,
             busy_streak: 0,
+            has_batch_offer: false,
             last_refused: None,
             quickest_transit: None,
             raise_tokens: None,
@@ -173,7 +177,12 @@ impl Capacity {
     /// over time, more slowly the more nodes send, or [`RAISE_AFTER_RESPONSES`] prompt responses.
     fn raise(&mut self, node_count: usize, now: Duration) {
         if let Some(tokens) = &mut self.raise_tokens {
-            let interval = RAISE_EVERY * u32::try_from(node_count).unwrap_or(1);
+            let cluster_interval = if self.has_batch_offer {
+                RAISE_BATCHES_EVERY
+            } else {
+                RAISE_EVERY
+            };
+            let interval = cluster_interval * u32::try_from(node_count).unwrap_or(1);
             self.responses_since_raise += 1;
             if !tokens.has_token(interval, now) && self.responses_since_raise < RAISE_AFTER_RESPONSES {
                 return;

@@ -11,13 +11,14 @@ use xcron_types::instant::http_date_ms;
 use xcron_types::webhook;
 
 /// The headers that are read here, in `body.rs` and in `capture.rs`. The response to a callback has no others.
-pub(super) const READ_HEADERS: [&str; 9] = [
+pub(super) const READ_HEADERS: [&str; 10] = [
     "retry-after",
     webhook::STOP,
     webhook::DELIVERY,
     webhook::BUSY,
     webhook::CAPTURE,
     webhook::HANDLER_MS,
+    webhook::BATCH_MAX,
     "content-type",
     "content-encoding",
     "location",
@@ -69,8 +70,17 @@ pub(super) fn asks_for_capture(headers: &HeaderMap) -> bool {
 
 /// The time that the receiver says its handler took. Invalid text counts as absent.
 pub(super) fn handler_time(headers: &HeaderMap) -> Option<Duration> {
-    let (_, value) = headers.iter().find(|(name, _)| name.as_str() == webhook::HANDLER_MS)?;
-    value.to_str().ok()?.trim().parse().ok().map(Duration::from_millis)
+    number(headers, webhook::HANDLER_MS).map(Duration::from_millis)
+}
+
+/// The size of the batches that the receiver offers to take. Invalid text counts as absent.
+pub(super) fn offered_batch(headers: &HeaderMap) -> Option<u16> {
+    number(headers, webhook::BATCH_MAX)?.try_into().ok()
+}
+
+fn number(headers: &HeaderMap, name: &str) -> Option<u64> {
+    let (_, value) = headers.iter().find(|(other, _)| other.as_str() == name)?;
+    value.to_str().ok()?.trim().parse().ok()
 }
 
 /// `Retry-After` in milliseconds from `now_ms`. A date in the past is 0; invalid text counts as absent.

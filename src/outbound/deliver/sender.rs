@@ -13,7 +13,7 @@ use xcron_types::webhook;
 use crate::deliver::Learned;
 use crate::deliver::acquire::Acquiring;
 use crate::deliver::ahead::{self, Expected};
-use crate::deliver::answer::{handler_time, is_busy, summary};
+use crate::deliver::answer::{handler_time, is_busy, offered_batch, summary};
 use crate::deliver::body::{ResponseBody, read_and_drop};
 use crate::deliver::clients::Clients;
 use crate::deliver::credentials::{Credential, Credentials, Token};
@@ -377,6 +377,7 @@ impl Sending<'_> {
         // A "busy" response is a 429 by which the receiver says that it has not started the work.
         progress.observations.is_busy = is_busy(&response, self.pacing.busy);
         progress.observations.transit = self.time_outside_handler(&response, sent_at);
+        progress.observations.offered_batch = offered_batch(response.headers());
 
         let can_skip_body = response.body().is_end_stream() && !self.extras.reading.needs_body(&response);
         let result = if can_skip_body {

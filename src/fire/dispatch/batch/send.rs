@@ -189,6 +189,14 @@ impl Dispatcher {
             let mut exchange = self.send_request(permit_holder, &batch.members, now_ms).await;
 
             match exchange.result {
+                // Only an offered batch can get a busy response.
+                Delivered::Ended { .. } if exchange.connection_info.is_busy => {
+                    self.slow_down(permit_holder, exchange.began).await;
+
+                    let queue_again = |member: Member| member.unsent(NextStep::Busy);
+                    batch.reports.extend(batch.members.drain(..).map(queue_again));
+                    break;
+                }
                 Delivered::Ended { answer, is_sent } => {
                     let is_recovering =
                         |member: &Member| self.is_recovering(member.active.run, &member.task, member.attempt);
@@ -292,7 +300,15 @@ impl Dispatcher {
             rejected_runs: exchange.rejected_runs.as_deref(),
             captured: exchange.captured.as_deref(),
         };
+        // A proxy may respond with a success to a request that it does not understand. Only an SDK reports its time.
+        let is_from_sdk = exchange.connection_info.transit.is_some();
+
         for member in batch.members.drain(..) {
+            if member.task.is_batch_offered && !(is_from_sdk && response.has_delivered(&member)) {
+                batch.reports.push(member.unsent(NextStep::SendAlone));
+                continue;
+            }
+
             let outcome = self.count_and_decide_outcome(&member, &response);
             batch.reports.push(member.into_report(outcome));
         }

@@ -11,14 +11,18 @@ const RESPONSE_SHARE = 0.9;
 /** The longest timeout that a callback can have. Assumed when an older node sends no xcron-timeout header. */
 const TIMEOUT_MAX_MS = 600_000;
 
+/** How long xcron waits for the response to a batch. */
+export function timeoutOf(headers: Headers): number {
+  return Math.min(Number(headers.get("xcron-timeout")) * 1_000 || Infinity, TIMEOUT_MAX_MS);
+}
+
 /** Handles the runs, and returns the ids of those that failed or did not finish in time, which xcron retries. */
 export async function runBatch(
-  headers: Headers,
+  timeoutMs: number,
   runs: Run[],
   concurrency: number,
   handle: (run: Run) => Promise<boolean>,
 ): Promise<string[]> {
-  const timeoutMs = Math.min(Number(headers.get("xcron-timeout")) * 1_000 || Infinity, TIMEOUT_MAX_MS);
   const lastMs = performance.now() + timeoutMs * WORK_SHARE;
   const [queue, done, ended] = [runs.values(), new Set<Run>(), new AbortController()];
   let slowestMs = 0;

@@ -1,5 +1,5 @@
 // Verifies and deduplicates callbacks, and passes their runs to handlers. Independent of any web framework.
-import { runBatch } from "./batch.js";
+import { runBatch, timeoutOf } from "./batch.js";
 import { summary } from "./diagnosis.js";
 import { describe, hasRemedy, throwIfErrorResponse } from "./errors.js";
 import { type Job, type JobHandler, parseReportSettings, Reporter, RunningJob, type ReportSettings } from "./job.js";
@@ -8,6 +8,7 @@ import { isUnprovenTest, parseBatch, parseRun, type Run } from "./run.js";
 import type { ClientOptions } from "./sender.js";
 import { SignatureError, Verifier } from "./signature.js";
 import { type Claim, MemoryStore, type RunStore } from "./store.js";
+import { runTimerBatch, withPace } from "./timer-replies.js";
 import { atLeast, env, isRecord, sleep } from "./util.js";
 
 interface Settings {
@@ -136,10 +137,11 @@ export class Receiver {
 
   /** Creates an endpoint that calls `handler` for the callback, or for each run of a batch, and then responds. */
   handler<Body = unknown>(handler: (run: Run<Body> & RunLog) => unknown, { testCalls }: HandlerOptions = {}): Endpoint {
+    const receivesTimers = "xcronDeduplicates" in handler;
     const handle = async (run: Run): Promise<Reply> => {
       const start = (): Promise<Reply> => this.#handle(withLog(run, this.#settings.onLog), handler as Handler<unknown>);
       if (run.isTest) return testCalls ? start() : TEST_SKIPPED;
-      if ("xcronDeduplicates" in handler) return start();
+      if (receivesTimers) return start();
       return this.#claim(run, async () => {
         const result = await start();
         await this.#settle(run, result.status === 200);
@@ -151,9 +153,13 @@ export class Receiver {
         const runs = parseBatch(headers, body);
         if (!runs) return MALFORMED;
         if (isUnprovenTest(headers, runs)) return TEST_UNPROVEN;
-        const isDone = async (run: Run): Promise<boolean> =>
-          !this.#graceOver.signal.aborted && (await this.#track(handle(run))).status === 200;
-        const failed = await runBatch(headers, runs, this.#batchConcurrency, isDone);
+
+        const handleMember = async (run: Run): Promise<Reply> =>
+          this.#graceOver.signal.aborted ? CLOSING : this.#track(handle(run));
+        if (receivesTimers) return runTimerBatch(runs, handleMember);
+
+        const isDone = async (run: Run): Promise<boolean> => (await handleMember(run)).status === 200;
+        const failed = await runBatch(timeoutOf(headers), runs, this.#batchConcurrency, isDone);
         return { status: 200, body: JSON.stringify({ failed }) };
       }
       const run = parseRun(headers, body);
@@ -163,8 +169,8 @@ export class Receiver {
 
     return (headers, body) => {
       // The task's id identifies a timer even if the application has wrapped `timers.receive` in its own function.
-      const isTimer = "xcronDeduplicates" in handler || TIMER_TASK.test(headers.get("xcron-task-id") ?? "");
-      return isTimer ? withDuration(() => endpoint(headers, body)) : endpoint(headers, body);
+      const isTimer = receivesTimers || TIMER_TASK.test(headers.get("xcron-task-id") ?? "");
+      return isTimer ? withPace(headers, receivesTimers, () => endpoint(headers, body)) : endpoint(headers, body);
     };
   }
 
@@ -312,15 +318,6 @@ export class Receiver {
       console.error("xcron: onError failed:", own);
     }
   }
-}
-
-/** Adds the time spent in the SDK to a reply, so that xcron can detect a queue in front of the application. */
-async function withDuration(respond: () => Promise<Reply>): Promise<Reply> {
-  const beganMs = performance.now();
-  const result = await respond();
-
-  const spentMs = Math.floor(performance.now() - beganMs);
-  return { ...result, headers: { ...result.headers, "xcron-handler-ms": String(spentMs) } };
 }
 
 function reply(status: number, message: string): Reply {

@@ -66,6 +66,12 @@ impl Dispatcher {
 }
 
 impl BatchResponse<'_> {
+    pub(super) fn has_delivered(&self, member: &Member) -> bool {
+        let is_success =
+            matches!(self.ended.answer, TargetAnswer::Status { code, .. } if member.task.success.includes(code));
+        is_success && self.rejection_of(member).is_none()
+    }
+
     /// Returns why the body fails the member's run, although the status is a success for its task. Returns `None` if
     /// the body accepts the run, or if the request as a whole has failed.
     fn rejection_of(&self, member: &Member) -> Option<BodyFault> {

@@ -14373,6 +14373,8 @@ export interface operations {
                 headers: {
                     /** @description With `abort-message`, this run is not retried. */
                     "webhook-delivery"?: string;
+                    /** @description How many transactional timers of a backlog an SDK offers to take in one request. */
+                    "xcron-batch-max"?: string;
                     /** @description With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt. */
                     "xcron-busy"?: string;
                     /** @description With `true`, even a successful response is kept with the run, unless `capture` is `never`. */
@@ -14397,6 +14399,8 @@ export interface operations {
                 headers: {
                     /** @description With `abort-message`, this run is not retried. */
                     "webhook-delivery"?: string;
+                    /** @description How many transactional timers of a backlog an SDK offers to take in one request. */
+                    "xcron-batch-max"?: string;
                     /** @description With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt. */
                     "xcron-busy"?: string;
                     /** @description With `true`, even a successful response is kept with the run, unless `capture` is `never`. */
@@ -14414,6 +14418,8 @@ export interface operations {
                 headers: {
                     /** @description With `abort-message`, this run is not retried. */
                     "webhook-delivery"?: string;
+                    /** @description How many transactional timers of a backlog an SDK offers to take in one request. */
+                    "xcron-batch-max"?: string;
                     /** @description With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt. */
                     "xcron-busy"?: string;
                     /** @description With `true`, even a successful response is kept with the run, unless `capture` is `never`. */
