@@ -41,12 +41,14 @@ def topics_of(mode: str) -> set[str]:
         topics |= server_topics() | {"upgrade"}
     if not STACK.has_old_release:
         topics.discard("fallback")
+    if STACK.offers_batches:
+        topics.add("batches")
     if APP == "django":
         # These tests need a database but no application, so they run with one stack only.
         topics |= {"python_sql", "python_deadlines"} if mode == "full" else {"python_sql"}
     if DATABASE == "sqlite":
         # A hung handler holds SQLite's only write lock, so no other handler can run.
-        topics.remove("capacity")
+        topics -= {"batches", "capacity"}
     return topics
 
 

@@ -144,7 +144,7 @@ func (r *Receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	response := r.serve(name, request)
 
 	if name == timersRoute {
-		w.Header().Set("Xcron-Handler-Ms", fmt.Sprint(time.Since(began).Milliseconds()))
+		setPace(w.Header(), request.Header, response.status, time.Since(began))
 	}
 	if response.flag != "" {
 		w.Header().Set(response.flag, "true")
@@ -191,6 +191,9 @@ func (r *Receiver) serve(name string, request *http.Request) reply {
 	}
 	admit := func(run *Run) reply { return r.admit(request.Context(), run, serveRun) }
 
+	if isBatch(header) && name == timersRoute {
+		return serveTimerBatch(runs, admit)
+	}
 	if isBatch(header) {
 		return serveBatch(runs, admit, headerSeconds(header, "Xcron-Timeout"), r.config.BatchConcurrency)
 	}
