@@ -21,9 +21,9 @@ def opened(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
         yield world.open_one_process(tmp_path_factory.mktemp("batches"))
 
 
-def send_batch(world: World, calls: list[dict[str, object]]) -> httpx.Response:
+def send_batch(world: World, calls: list[dict[str, object]], attempt: int = 1) -> httpx.Response:
     """Sends the bodies of timers in one request. A run's id is its timer's key."""
-    shared = {"due": "2027-01-01T00:00:00.000Z", "attempt": 1, "generation": 1}
+    shared = {"due": "2027-01-01T00:00:00.000Z", "attempt": attempt, "generation": 1}
     runs = [shared | {"id": call["key"], "task": f"timer-{call['token']}-0", "body": call} for call in calls]
 
     extra = {"content-type": "application/json", "xcron-batch": str(len(runs)), "xcron-timeout": "600"}
@@ -56,6 +56,12 @@ def test_a_failing_timer_leaves_the_others_of_its_batch_committed(world: World) 
 
 def test_a_timer_without_a_row_is_left_to_its_single_callback(world: World, name: str) -> None:
     assert send_batch(world, [{"key": name, "token": "absent", "handler": "release"}]).json() == {"failed": [name]}
+
+
+def test_the_retry_of_a_task_with_its_own_batch_setting_can_end(world: World, name: str) -> None:
+    call = {"key": name, "token": "absent", "handler": "release"}
+
+    assert send_batch(world, [call], attempt=2).json() == {"failed": []}
 
 
 def test_a_hung_handler_does_not_hold_back_the_response(world: World, name: str, gate: Path) -> None:

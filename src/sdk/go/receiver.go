@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -191,7 +192,9 @@ func (r *Receiver) serve(name string, request *http.Request) reply {
 	}
 	admit := func(run *Run) reply { return r.admit(request.Context(), run, serveRun) }
 
-	if isBatch(header) && name == timersRoute {
+	// A retry comes in a batch only if its task has callback.batch, and is then never sent alone.
+	hasRetries := slices.ContainsFunc(runs, func(run *Run) bool { return run.Attempt > 1 })
+	if isBatch(header) && name == timersRoute && !hasRetries {
 		return serveTimerBatch(runs, admit)
 	}
 	if isBatch(header) {

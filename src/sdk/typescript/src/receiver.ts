@@ -156,7 +156,9 @@ export class Receiver {
 
         const handleMember = async (run: Run): Promise<Reply> =>
           this.#graceOver.signal.aborted ? CLOSING : this.#track(handle(run));
-        if (receivesTimers) return runTimerBatch(runs, handleMember);
+        // A retry comes in a batch only if its task has `callback.batch`, and is then never sent alone.
+        const hasRetries = runs.some((run) => run.attempt > 1);
+        if (receivesTimers && !hasRetries) return runTimerBatch(runs, handleMember);
 
         const isDone = async (run: Run): Promise<boolean> => (await handleMember(run)).status === 200;
         const failed = await runBatch(timeoutOf(headers), runs, this.#batchConcurrency, isDone);
