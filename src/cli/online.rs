@@ -131,8 +131,9 @@ impl Online {
     /// Takes nothing from the environment.
     pub(super) fn connect(&self, profile: Profile, namespace: Option<Namespace>) -> anyhow::Result<Api> {
         let Profile { token, ca_file, .. } = profile;
-        let mut builder = Client::builder().endpoint(&profile.api).retries(0);
-        if endpoint_url(&profile.api).starts_with("https://") {
+        let urls = self.node_urls(&profile.api);
+        let mut builder = Client::builder().endpoints(&urls).retries(0);
+        if urls.iter().any(|url| url.starts_with("https://")) {
             builder = builder.tls(tls::config(ca_file.as_deref())?);
         }
         if let Some(token) = &token {
@@ -155,13 +156,29 @@ impl Online {
             sdk: builder.clone().build()?,
             builder,
             auxiliary_client,
-            url: endpoint_url(&profile.api),
+            url: urls[0].clone(),
             ca_file,
             namespace,
             flagged_namespace: self.namespace.clone(),
             is_only_printed: self.curl,
             node_time: OnceLock::new(),
         })
+    }
+
+    /// The nodes to try, in order. Never empty. `XCRON_API` may list several, because the SDKs read that variable too.
+    fn node_urls(&self, list: &str) -> Vec<String> {
+        let listed = list.split(',').map(str::trim).filter(|url| !url.is_empty());
+        let mut urls: Vec<String> = listed.map(endpoint_url).collect();
+        if urls.is_empty() {
+            // The client rejects this URL with a message that quotes it.
+            urls.push(endpoint_url(list));
+        }
+
+        // A printed request counts as not sent, so the client would print it again for each further node.
+        if self.curl {
+            urls.truncate(1);
+        }
+        urls
     }
 
     /// Whether a flag is given that makes sense only with a node.
@@ -206,7 +223,7 @@ fn variable_of(name: &str) -> Option<String> {
 impl Api {
     /// The client for the command's own request. With `--curl`, it prints the request and fails: see [`is_only_printed`].
     ///
-    /// It never retries: the exit code tells a script whether to.
+    /// It tries each listed node once, and never retries: the exit code tells a script whether to.
     pub(super) fn sdk(&self) -> &Client {
         &self.sdk
     }
@@ -283,10 +300,15 @@ impl Api {
 
     /// For commands that work on the tasks of all namespaces.
     pub(super) fn refuse_namespace(&self) -> anyhow::Result<()> {
-        if self.namespace.is_some() {
+        if self.flagged_namespace.is_some() {
             return Err(usage(
                 "--namespace cannot be used with this command: it covers all namespaces",
             ));
+        }
+        if self.namespace.is_some() {
+            return Err(usage(format!(
+                "unset {NAMESPACE_VARIABLE} for this command: it covers all namespaces"
+            )));
         }
         Ok(())
     }

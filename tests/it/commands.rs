@@ -86,6 +86,46 @@ async fn commands_have_forms_exit_codes_and_profiles() {
     cluster.terminate().await;
 }
 
+/// The production guide sets `XCRON_API` to all nodes, for the SDKs.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_goes_to_the_first_listed_node_that_responds() {
+    let place = Place::new();
+    let cluster = Cluster::start(1).await;
+    let user = User {
+        home: place.path("home"),
+        variables: vec![("XCRON_API", format!("http://127.0.0.1:1, http://{}", cluster.apis()[0]))],
+    };
+
+    let (code, output, error) = user.types(&format!("task create --id a --after 1h --to {TARGET} -o id"));
+    assert_eq!((code, output.as_str()), (0, "a\n"), "{error}");
+    cluster.terminate().await;
+}
+
+#[test]
+fn curl_prints_one_request_for_a_list_of_nodes() {
+    let place = Place::new();
+    let user = User {
+        home: place.path("home"),
+        variables: vec![("XCRON_API", "http://127.0.0.1:1,http://127.0.0.1:2".to_owned())],
+    };
+
+    let (_, output, error) = user.types("task show a --curl");
+    assert_eq!(output, "curl -s 'http://127.0.0.1:1/v1/tasks/a'\n", "{error}");
+}
+
+#[test]
+fn a_command_for_all_namespaces_names_the_variable_that_it_refuses() {
+    let place = Place::new();
+    let user = User {
+        home: place.path("home"),
+        variables: vec![("XCRON_NAMESPACE", "shop".to_owned())],
+    };
+
+    let backups = place.path("backups");
+    let (code, _, error) = user.types(&format!("backup create {} --api 127.0.0.1:1", backups.display()));
+    assert!(code == 2 && error.contains("unset XCRON_NAMESPACE"), "{code} {error}");
+}
+
 fn profiles(user: &User, address: &str) {
     assert_eq!(user.types("profile use here").0, 3);
     assert_eq!(user.types(&format!("profile add here {address}")).0, 0);
