@@ -4,8 +4,8 @@ use crate::backup::file;
 
 /// The signing secrets of this name, in the default namespace, stand for the cluster's secret.
 pub const FINGERPRINT_NAME: &str = "xcron.backup";
-pub const OTHER_SECRET: &str = "The cluster secret is not that of the backup, so receivers refuse all signatures. \
-    Restart the nodes with the old secret, or give each receiver its new one";
+pub const OTHER_SECRET: &str = "The cluster secret is not that of the backup, so receivers with an old signing secret \
+    refuse all callbacks. Give each receiver its new one, or restart the nodes with the old secret if it has not leaked";
 
 /// One for each signing secret of [`FINGERPRINT_NAME`].
 pub fn fingerprints(signing_secrets: &[String]) -> Vec<String> {
