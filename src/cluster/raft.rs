@@ -84,7 +84,9 @@ pub use crate::compat::compact_logs;
 pub use compact::compact_followed_logs;
 pub use delete_barrier::DeleteBarrier;
 #[doc(hidden)]
-pub use delete_barrier::{DeleteBarrier as Bar, DeleteBarrier as SendFence};
+pub use delete_barrier::DeleteBarrier as Bar;
+/// The name in release 0.5.0.
+pub use delete_barrier::DeleteBarrier as SendFence;
 pub use error::{ChangeError, ProposeError, StartError};
 pub use fires::FireGuard;
 pub use group::{Group, Leadership};

@@ -27,7 +27,7 @@ pub use feature::needs;
 pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
 pub(crate) use lifecycle::Continuation;
 pub use lifecycle::{LifecycleOp, Rearm, Start, Undelete};
-#[doc(hidden)]
+/// The name in release 0.5.0.
 pub use write::ExpectedState as Seen;
 pub use write::{
     Amend, Backfill, Create, Delete, ExpectedState, Passed, Pause, Redrive, Replace, Resume, Run, SkipNext, Stamp,

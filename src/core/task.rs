@@ -31,7 +31,7 @@ mod templated;
 pub mod testing;
 pub mod tracking;
 
-#[doc(hidden)]
+/// The name in release 0.5.0.
 pub use alerted::DurationCondition as Lasting;
 pub use alerted::{AlertMarks, Alerted, DurationCondition, RuleId};
 pub use callback::{BodyForm, Callback, OnResult, SEALED, Success};
@@ -40,7 +40,7 @@ pub use detail::{AttemptDetail, AttemptKey, Captured, StoredReport};
 pub use extract::{Extract, ResultCall};
 pub(crate) use fire::StartedBy;
 pub use fire::{FireKey, LiveFire, Origin, PeriodRun, Phase, RunRef, Trigger};
-#[doc(hidden)]
+/// The name in release 0.5.0.
 pub use handling::RareCallbackOptions as Handling;
 pub use handling::{BodyFault, Completion, RareCallbackOptions, SuccessIf};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};
@@ -54,7 +54,7 @@ pub use policy::Misfire;
 pub use secret::{HIDDEN, is_secret};
 pub(crate) use start::Admission;
 pub use state::{Answered, Counts, Life, TaskState};
-#[doc(hidden)]
+/// The name in release 0.5.0.
 pub use templated::PinnedInputs as Fixed;
 pub use templated::{PinnedInputs, Templated};
 pub use xcron_types::task::{Delivery, Dialect, Method, MisfirePolicy, Overlap, Verdict};

@@ -71,5 +71,5 @@ pub struct Preconditions {
     pub outset: Option<(InitialState, u64)>,
 }
 
-#[doc(hidden)]
+/// The name in release 0.5.0.
 pub use self::Preconditions as Terms;

@@ -156,7 +156,7 @@ pub struct CheckContext {
     pub is_sending: bool,
 }
 
-#[doc(hidden)]
+/// The name in release 0.5.0.
 pub use self::CheckContext as Look;
 
 /// Checks a task against an alert rule's time `limits`: for starting a run, for finishing a job, and for going without

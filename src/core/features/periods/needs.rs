@@ -27,7 +27,7 @@ pub struct ParentQuery {
     to: Day,
 }
 
-#[doc(hidden)]
+/// The name in release 0.5.0.
 pub use self::ParentQuery as Question;
 
 /// The parents' responses, by question. `None` means that the parent task has closed every period in the range.
@@ -104,7 +104,7 @@ pub struct DependencyCheck {
     pub alert_ms: Option<u64>,
 }
 
-#[doc(hidden)]
+/// The name in release 0.5.0.
 pub use self::DependencyCheck as Judged;
 
 impl DependencyCheck {
