@@ -140,7 +140,7 @@ def frequent_jobs_meet_deploys(scene: OnTestClock) -> None:
 
 def workers_are_redeployed(scene: OnTestClock) -> None:
     """The old worker reports that it has stopped the job, and the new ones come up five minutes later."""
-    scene.xcron(f"task update clearing {JOB_FLAGS}")
+    scene.xcron(f"task update clearing {JOB_FLAGS} --reset job-rerun")
     scene.ledger.reply = ACCEPTED
     scene.advance_to("03-02 01:00")
     scene.report_job("failed")
