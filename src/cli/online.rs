@@ -170,7 +170,7 @@ impl Online {
         let listed = list.split(',').map(str::trim).filter(|url| !url.is_empty());
         let mut urls: Vec<String> = listed.map(endpoint_url).collect();
         if urls.is_empty() {
-            // The client rejects this URL with a message that quotes it.
+            // Keep a value without any URL, so that the command's error can quote it.
             urls.push(endpoint_url(list));
         }
 
