@@ -193,7 +193,7 @@ impl Sources {
         let target = Target::connect(&api, &destination).await?;
         let plan = target.plan_changes(&items, self.options(target.now)).await?;
 
-        complain(&format!("target: {target} at {}", api.url()));
+        complain(&format!("target: {target} at {}", api.listed_urls()));
         print_notes(&plan.notes);
         Ok((target.client, plan))
     }

@@ -72,7 +72,8 @@ pub(super) struct Online {
 pub(super) struct Api {
     sdk: Client,
     auxiliary_client: Client,
-    url: String,
+    /// The nodes to try, in order. Never empty.
+    urls: Vec<String>,
     ca_file: Option<PathBuf>,
     builder: Builder,
     /// From the flag or the environment.
@@ -156,7 +157,7 @@ impl Online {
             sdk: builder.clone().build()?,
             builder,
             auxiliary_client,
-            url: urls[0].clone(),
+            urls,
             ca_file,
             namespace,
             flagged_namespace: self.namespace.clone(),
@@ -250,8 +251,14 @@ impl Api {
         Ok(*self.node_time.get_or_init(|| now))
     }
 
+    /// The URL of the first listed node.
     pub(super) fn url(&self) -> &str {
-        &self.url
+        &self.urls[0]
+    }
+
+    /// All listed nodes, as `--api` takes them. A message names them all, because any of them may have responded.
+    pub(super) fn listed_urls(&self) -> String {
+        self.urls.join(",")
     }
 
     pub(super) fn ca_file(&self) -> Option<&Path> {
@@ -260,7 +267,7 @@ impl Api {
 
     /// Like [`Self::sdk`], for a command that must outlast a failover: it retries, and moves on to the cluster's other nodes.
     pub(super) async fn with_failover(&self) -> anyhow::Result<Client> {
-        let scheme = self.url.split_once("://").map_or("http", |(scheme, _)| scheme);
+        let scheme = self.url().split_once("://").map_or("http", |(scheme, _)| scheme);
         let nodes = self
             .auxiliary_client
             .cluster()
@@ -268,7 +275,7 @@ impl Api {
             .map(|cluster| cluster.nodes)
             .unwrap_or_default();
         let urls = nodes.iter().map(|node| format!("{scheme}://{}", node.api));
-        let (own, others): (Vec<_>, Vec<_>) = urls.partition(|url| *url == self.url);
+        let (own, others): (Vec<_>, Vec<_>) = urls.partition(|url| url == self.url());
         // Through a proxy or a tunnel, the nodes' addresses may be those of other machines, which must not get the token.
         let others = others.iter().filter(|_| !own.is_empty());
         Ok(self
@@ -315,8 +322,14 @@ impl Api {
 
     /// For commands on the default quota.
     pub(super) fn refuse_namespace_for_default(&self) -> anyhow::Result<()> {
-        let why = "--namespace cannot be used with the default quota, which applies to all namespaces: use 'set NAME' or 'show NAME'";
-        self.refuse_namespace().map_err(|_| usage(why))
+        let why = "the default quota, which applies to all namespaces: use 'set NAME' or 'show NAME'";
+        if self.flagged_namespace.is_some() {
+            return Err(usage(format!("--namespace cannot be used with {why}")));
+        }
+        if self.namespace.is_some() {
+            return Err(usage(format!("{NAMESPACE_VARIABLE} cannot be set for {why}")));
+        }
+        Ok(())
     }
 
     /// For commands whose requests depend on earlier responses.

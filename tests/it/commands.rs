@@ -15,6 +15,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, TcpStream};
+
 use crate::harness::cluster::Cluster;
 use crate::harness::node::Place;
 
@@ -101,6 +104,53 @@ async fn a_command_goes_to_the_first_listed_node_that_responds() {
     cluster.terminate().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_whose_response_is_lost_is_applied_once_by_the_listed_nodes() {
+    let place = Place::new();
+    let cluster = Cluster::start(1).await;
+    let node = cluster.apis()[0].to_string();
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let failing = listener.local_addr().expect("an address");
+    let user = User {
+        home: place.path("home"),
+        variables: vec![("XCRON_API", format!("http://{failing},http://{node}"))],
+    };
+
+    // The first listed address passes one request on, and closes the connection when the response begins.
+    let relay = tokio::spawn(async move {
+        let (mut command, _) = listener.accept().await.expect("a connection");
+        let (mut response, mut request) = TcpStream::connect(node).await.expect("a node").into_split();
+        tokio::select! {
+            copied = tokio::io::copy(&mut command, &mut request) => panic!("the command gave up: {copied:?}"),
+            first_byte = response.read_u8() => first_byte.expect("a response"),
+        }
+    });
+    let (code, created, error) = user.types(&format!("task create --every 1h --to {TARGET} -o id"));
+    assert_eq!(code, 0, "{error}");
+    relay.await.expect("the relay has seen a response");
+
+    assert_eq!(user.types("task list -o id").1, created);
+    cluster.terminate().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_names_all_listed_nodes_as_its_target() {
+    let place = Place::new();
+    let cluster = Cluster::start(1).await;
+    let nodes = format!("http://127.0.0.1:1,http://{}", cluster.apis()[0]);
+    let user = User {
+        home: place.path("home"),
+        variables: vec![("XCRON_API", nodes.clone())],
+    };
+    let file = place.path("xcron.yaml");
+    let tasks = format!("tasks: [{{id: a, schedule: {{every: 1h}}, callback: {{url: '{TARGET}'}}}}]");
+    std::fs::write(&file, tasks).expect("a writable directory");
+
+    let (_, _, error) = user.types(&format!("plan -f {}", file.display()));
+    assert!(error.contains(&format!(" at {nodes}\n")), "{error}");
+    cluster.terminate().await;
+}
+
 #[test]
 fn curl_prints_one_request_for_a_list_of_nodes() {
     let place = Place::new();
@@ -124,6 +174,9 @@ fn a_command_for_all_namespaces_names_the_variable_that_it_refuses() {
     let backups = place.path("backups");
     let (code, _, error) = user.types(&format!("backup create {} --api 127.0.0.1:1", backups.display()));
     assert!(code == 2 && error.contains("unset XCRON_NAMESPACE"), "{code} {error}");
+
+    let (code, _, error) = user.types("namespace show-default --api 127.0.0.1:1");
+    assert!(code == 2 && error.contains("XCRON_NAMESPACE cannot"), "{code} {error}");
 }
 
 fn profiles(user: &User, address: &str) {

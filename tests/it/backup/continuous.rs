@@ -277,6 +277,7 @@ async fn another_secret_stops_a_restore_and_is_a_problem_if_it_is_forced() {
     ends(&format!("{init} --new-secret"), 0, "restored");
     node.ready().await.expect("it runs");
     ends(&format!("cluster status {api}"), 0, "secret is not that of the backup");
+    ends(&format!("cluster status {api}"), 0, "old secret if it has not leaked");
     ends(&init, 4, "never overwrites");
 }
 
