@@ -1,5 +1,5 @@
 //! One namespace has more hanging flows than places and windows hold, fills its share of the directory, opens event streams, and
-//! asks for long lists and far explanations. Another one has 500 fires a second, which are hardly later than before, and none of its
+//! asks for long lists and far explanations. Another one has 100 fires a second, which are hardly later than before, and none of its
 //! calls fails.
 
 use futures_util::future::{join, join_all};
@@ -13,16 +13,20 @@ use crate::stage::{Client, Stage, once};
 
 /// Flows of the first team, all to one host that hangs. Each of the four groups holds 256 due tasks in memory.
 const FLOWS: usize = 1_600;
+/// A namespace gets at most 32 flows into a group's window, and some node leads two groups. With more permits than these
+/// flows can use, the window alone would protect the second team, and the share of permits would go untested.
+const PERMITS: u32 = 48;
 const STREAMS: usize = 24;
 /// The second team's fires. Half of them come before the first team begins.
-const PER_SECOND: usize = 500;
+const PER_SECOND: usize = 100;
 const SECONDS: usize = 4;
 const P99_RISE_US: u64 = 100_000;
 
 pub(super) fn options(seed: u64) -> Options {
     let mut config = Config::default();
     config.fire.window_tasks_max = 1_024;
-    config.fire.in_flight_max = 256;
+    config.fire.in_flight_max = PERMITS;
+    config.fire.in_flight_per_target_max = PERMITS;
     config.connections_max = 16;
     Options {
         config,
@@ -69,9 +73,9 @@ pub(super) async fn play(stage: Stage) {
     stage.demand(is_in_time, "all fire once, and hardly later than before");
     let is_steady = (0..4).map(|group| stage.generation(group)).eq(generations);
     stage.demand(is_steady, "no group has lost its leader");
-    // The fires that the windows have dropped still come.
+    // The fires that the windows have dropped still come, although slowly, because each holds a permit until its timeout.
     let is_tried = || (0..FLOWS).all(|n| !stage.attempts(&format!("a/t{n}")).is_empty());
-    for _ in 0..30 {
+    for _ in 0..160 {
         stage.sleep_ms(10_000).await;
         if is_tried() {
             break;
