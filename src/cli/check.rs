@@ -154,7 +154,13 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 async fn check(args: &Args, api: &Api) -> anyhow::Result<CheckResult> {
     api.refuse_curl()?;
-    let mut ready = api.sdk().ready();
+
+    // With `--ready` the question is about one node, so another node must not respond in its place.
+    let mut ready = if args.ready {
+        api.sdk().ready()
+    } else {
+        api.client_of_responding_node().await.ready()
+    };
     if let Some(scope) = &args.scope {
         ready = ready.param("scope", scope);
     }

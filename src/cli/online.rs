@@ -234,6 +234,16 @@ impl Api {
         &self.auxiliary_client
     }
 
+    /// Like [`Self::auxiliary_client`], but skips the listed nodes that do not respond. A request about one node, such
+    /// as its readiness, never moves to another node by itself.
+    pub(super) async fn client_of_responding_node(&self) -> &Client {
+        if self.urls.len() > 1 {
+            // The client stays with the node that responds. If none does, the caller's request reports the error.
+            let _ = self.auxiliary_client.whoami().await;
+        }
+        &self.auxiliary_client
+    }
+
     /// The node's time. It is read once, so that all durations of a command count from the same instant.
     pub(super) async fn now(&self) -> anyhow::Result<Timestamp> {
         if let Some(now) = self.node_time.get() {

@@ -151,6 +151,25 @@ async fn a_plan_names_all_listed_nodes_as_its_target() {
     cluster.terminate().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_of_the_cluster_skips_a_listed_node_that_is_down() {
+    let place = Place::new();
+    let cluster = Cluster::start(1).await;
+    let user = User {
+        home: place.path("home"),
+        variables: vec![("XCRON_API", format!("http://127.0.0.1:1,http://{}", cluster.apis()[0]))],
+    };
+
+    let (code, _, error) = user.types("cluster wait --timeout 1m");
+    assert_eq!(code, 0, "{error}");
+    let (_, report, _) = user.types("check");
+    assert!(report.contains("nodes=1"), "{report}");
+
+    let (code, report, _) = user.types("check --ready");
+    assert!(code == 2 && report.contains("127.0.0.1:1/readyz"), "{code} {report}");
+    cluster.terminate().await;
+}
+
 #[test]
 fn curl_prints_one_request_for_a_list_of_nodes() {
     let place = Place::new();

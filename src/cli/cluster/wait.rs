@@ -85,7 +85,7 @@ async fn wait_until_settled(api: &Api, timeout_ms: u64) -> anyhow::Result<Cluste
 }
 
 async fn read_status(api: &Api) -> anyhow::Result<ClusterStatus> {
-    api.auxiliary_client().ready().raw().await?;
+    api.client_of_responding_node().await.ready().raw().await?;
     Ok(api.auxiliary_client().cluster().await?)
 }
 
