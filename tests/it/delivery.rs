@@ -2,7 +2,6 @@
 //! node without free file descriptors. The targets are written on TCP directly, because the sink of the harness cannot
 //! misbehave.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::Arc;
@@ -383,12 +382,8 @@ async fn without_free_file_descriptors_no_attempt_is_counted() {
     let (url, seen) = target_that_resets_the_second().await;
     // Open the client's connection while the node can still accept it.
     assert_eq!(client.count("xcron_attempts_total").await, 0);
-    let open = std::fs::read_dir(format!("/proc/{}/fd", node.id())).expect("it is ours");
-    let open = open
-        .flatten()
-        .filter_map(|entry| entry.file_name().to_str()?.parse::<usize>().ok());
-    let open: BTreeSet<usize> = open.collect();
-    limit_files(&node, (0..=open.len()).find(|number| !open.contains(number)));
+    // With any higher limit, the node could reuse the descriptor of a connection that it closes later.
+    limit_files(&node, Some(0));
     let due = wall_secs() + 1;
     client.create_soon(due, |due| at_most_once("once", due, &url)).await;
     client.create_soon(due, |due| one_shot("usual", due, &url, "{}")).await;
