@@ -79,6 +79,8 @@ scenarios! {
         "hung targets have more due tasks than may be in flight, and delay no other";
     one_team_takes_all_it_can(one_team_takes_all_it_can::options):
         "one namespace uses up its share of everything, and another one's fires and calls are in time";
+    one_team_takes_all_permits(one_team_takes_all_permits::options):
+        "one namespace has more hanging flows than a node has permits, and another one's fires are in time";
     quota_for_callbacks(three): "a namespace keeps to its rate of attempts and its callbacks in flight, and loses no fire";
     some_requests_hang(three): "a target hangs for some of its tasks, and its other tasks fire in time";
     all_clocks_jump_together(three): "every wall clock jumps at once, by seconds and hours, and back";

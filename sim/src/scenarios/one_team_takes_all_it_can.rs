@@ -1,5 +1,5 @@
 //! One namespace has more hanging flows than places and windows hold, fills its share of the directory, opens event streams, and
-//! asks for long lists and far explanations. Another one has 100 fires a second, which are hardly later than before, and none of its
+//! asks for long lists and far explanations. Another one has 500 fires a second, which are hardly later than before, and none of its
 //! calls fails.
 
 use futures_util::future::{join, join_all};
@@ -13,20 +13,17 @@ use crate::stage::{Client, Stage, once};
 
 /// Flows of the first team, all to one host that hangs. Each of the four groups holds 256 due tasks in memory.
 const FLOWS: usize = 1_600;
-/// A namespace gets at most 32 flows into a group's window, and some node leads two groups. With more permits than these
-/// flows can use, the window alone would protect the second team, and the share of permits would go untested.
-const PERMITS: u32 = 48;
 const STREAMS: usize = 24;
 /// The second team's fires. Half of them come before the first team begins.
-const PER_SECOND: usize = 100;
+const PER_SECOND: usize = 500;
 const SECONDS: usize = 4;
 const P99_RISE_US: u64 = 100_000;
+const ALL_TRIED_SECS: u64 = 300;
 
 pub(super) fn options(seed: u64) -> Options {
     let mut config = Config::default();
     config.fire.window_tasks_max = 1_024;
-    config.fire.in_flight_max = PERMITS;
-    config.fire.in_flight_per_target_max = PERMITS;
+    config.fire.in_flight_max = 256;
     config.connections_max = 16;
     Options {
         config,
@@ -35,6 +32,11 @@ pub(super) fn options(seed: u64) -> Options {
 }
 
 pub(super) async fn play(stage: Stage) {
+    play_with(stage, PER_SECOND, ALL_TRIED_SECS).await;
+}
+
+/// The second team has `per_second` fires a second. Every hanging task must be attempted within `all_tried_secs`.
+pub(super) async fn play_with(stage: Stage, per_second: usize, all_tried_secs: u64) {
     stage.found_at_rest(3).await;
     let mut operator = stage.client(0, 0);
     let (a, b) = (token(&mut operator, "a").await, token(&mut operator, "b").await);
@@ -48,9 +50,9 @@ pub(super) async fn play(stage: Stage) {
     let due = stage.now_secs() + 10;
     let hangs = |n: usize| once(format!("a/t{n}"), due, &format!("http://hang.test/flows/f{n}"));
     let seconds: [u64; SECONDS] = [due - 3, due - 2, due + 2, due + 3];
-    let healthy = |n: usize| once(format!("b/t{n}"), seconds[n / PER_SECOND], "http://ok.test/");
+    let healthy = |n: usize| once(format!("b/t{n}"), seconds[n / per_second], "http://ok.test/");
     create(&mut first, (0..FLOWS).map(hangs).collect()).await;
-    create(&mut second, (0..PER_SECOND * SECONDS).map(healthy).collect()).await;
+    create(&mut second, (0..per_second * SECONDS).map(healthy).collect()).await;
     let generations: Vec<_> = (0..4).map(|group| stage.generation(group)).collect();
     stage.sleep_ms(true_us(due * 1_000).saturating_sub(stage.now_us()) / 1_000).await;
     let streams = (0..STREAMS).map(|number| {
@@ -65,7 +67,7 @@ pub(super) async fn play(stage: Stage) {
         let within = healthy.filter(|attempt| span.contains(&attempt.due_ms));
         let mut late_us: Vec<u64> = within.map(|attempt| attempt.at_us.saturating_sub(true_us(attempt.due_ms))).collect();
         late_us.sort_unstable();
-        let is_complete = late_us.len() == PER_SECOND * SECONDS / 2;
+        let is_complete = late_us.len() == per_second * SECONDS / 2;
         is_complete.then(|| late_us[late_us.len() * 99 / 100])
     });
     stage.describe(format!("p99 lateness: {before:?} us alone, {after:?} us beside the first team"));
@@ -73,9 +75,9 @@ pub(super) async fn play(stage: Stage) {
     stage.demand(is_in_time, "all fire once, and hardly later than before");
     let is_steady = (0..4).map(|group| stage.generation(group)).eq(generations);
     stage.demand(is_steady, "no group has lost its leader");
-    // The fires that the windows have dropped still come, although slowly, because each holds a permit until its timeout.
+    // The fires that the windows have dropped still come.
     let is_tried = || (0..FLOWS).all(|n| !stage.attempts(&format!("a/t{n}")).is_empty());
-    for _ in 0..160 {
+    for _ in 0..all_tried_secs / 10 {
         stage.sleep_ms(10_000).await;
         if is_tried() {
             break;
