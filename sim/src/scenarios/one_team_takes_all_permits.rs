@@ -1,6 +1,6 @@
 //! The scenario `one_team_takes_all_it_can`, on nodes with so few permits that the first team's hanging flows could hold them all.
 
-use super::one_team_takes_all_it_can::{self, play_with};
+use crate::scenarios::one_team_takes_all_it_can::{self, play_with};
 use crate::options::Options;
 use crate::stage::Stage;
 
