@@ -10,9 +10,9 @@ use std::thread::{sleep, spawn};
 use std::time::Duration;
 
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
-use xcron::config::Config;
-use xcron::fire::Metrics;
-use xcron::node::{self, Basics, World};
+use xcron_fire::Metrics;
+use xcron_server::config::Config;
+use xcron_server::node::{self, Basics, World};
 use xcron_types::id::GroupCount;
 
 #[global_allocator]

@@ -57,7 +57,7 @@ fn the_repository_is_tidy() {
     }
     paths.sort();
     for expected in [
-        "src/lib.rs",
+        "src/main.rs",
         "src/core/task.rs",
         "tests/tidy.rs",
         "scripts/test.sh",

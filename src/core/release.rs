@@ -20,12 +20,12 @@ pub const FIFTH: u16 = 5;
 pub const SIXTH: u16 = 6;
 
 /// The number of this release.
-pub const RELEASE: u16 = SIXTH;
+pub const RELEASE: u16 = 7;
 /// What a node with `allow_downgrade` announces.
 pub const PREVIOUS: u16 = RELEASE - 1;
 
 /// The version of each release, from [`FIRST`] on.
-pub const VERSIONS: [&str; RELEASE as usize] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
+pub const VERSIONS: [&str; RELEASE as usize] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"];
 
 macro_rules! features {
     ($($(#[$about:meta])* $name:ident since $release:ident,)+) => {
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn a_published_release_gains_no_feature() {
         let count = |release| SINCE.iter().filter(|since| **since == release).count();
-        assert_eq!((FIRST..RELEASE).map(count).collect::<Vec<_>>(), [1, 22, 5, 5, 5]);
+        assert_eq!((FIRST..RELEASE).map(count).collect::<Vec<_>>(), [1, 22, 5, 5, 5, 1]);
     }
 
     #[test]

@@ -35,7 +35,7 @@ fn serve() {
     let hook = std::panic::take_hook();
     let arguments = "xcron serve --groups 2 --log-filter error --fire-deny-targets 0.0.0.0/0,::/0 --data";
     let data = std::env::temp_dir().join("data").into();
-    std::thread::spawn(move || xcron::cli::run(arguments.split(' ').map(Into::into).chain([data])));
+    std::thread::spawn(move || xcron_cli::run(arguments.split(' ').map(Into::into).chain([data])));
     std::thread::sleep(Duration::from_secs(5));
     std::panic::set_hook(hook);
 }

@@ -9,20 +9,20 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use chitchat::{ChitchatMessage, Deserializable, Serializable};
-use xcron::clock::SystemClock;
-use xcron::config::Config;
-use xcron::core::address::AddressKind;
-use xcron::core::backup::{BackupCheck, BackupPart, BackupRow};
-use xcron::core::form::read;
-use xcron::core::schedule::Cron;
-use xcron::core::task::TaskState;
-use xcron::core::{op, stored};
-use xcron::entropy::SystemEntropy;
-use xcron::id::{GroupCount, GroupId, TaskId};
-use xcron::membership::{Sealer, facts};
-use xcron::raft::{records, wire};
-use xcron::store::{DirSpools, Inbox};
-use xcron::wal::frame::{self, Kind};
+use xcron_cluster::gossip::{Sealer, facts};
+use xcron_cluster::raft::{records, wire};
+use xcron_core::address::AddressKind;
+use xcron_core::backup::{BackupCheck, BackupPart, BackupRow};
+use xcron_core::form::read;
+use xcron_core::task::TaskState;
+use xcron_core::{op, stored};
+use xcron_runtime::clock::SystemClock;
+use xcron_runtime::entropy::SystemEntropy;
+use xcron_schedule::Cron;
+use xcron_server::config::Config;
+use xcron_storage::store::{DirSpools, Inbox};
+use xcron_storage::wal::frame::{self, Kind};
+use xcron_types::id::{GroupCount, GroupId, TaskId};
 
 /// Returns `None` if the input is refused.
 type Run = dyn Fn(&[u8]) -> Option<()> + Send + Sync;
@@ -155,8 +155,8 @@ fn peer_frames(bytes: &[u8]) -> Option<()> {
         wire::decode_request(bytes),
         wire::decode_answer(bytes),
     ));
-    drop(postcard::from_bytes::<xcron::core::intent::Request>(bytes));
-    let (mut decoder, mut again) = (xcron::net::frame::Decoder::default(), Vec::new());
+    drop(postcard::from_bytes::<xcron_core::intent::Request>(bytes));
+    let (mut decoder, mut again) = (xcron_cluster::net::frame::Decoder::default(), Vec::new());
     for piece in bytes.chunks(7) {
         decoder.buffer().extend_from_slice(piece);
         while let Some(frame) = decoder.next_frame().ok()? {
@@ -214,12 +214,12 @@ fn backup_part() -> Vec<u8> {
         TaskId::parse("a").expect("an id"),
         read::whole(task, "default", 0).expect("a task"),
     );
-    let state = TaskState::new(1, xcron::core::target::Target::default());
+    let state = TaskState::new(1, xcron_core::target::Target::default());
     let mut part = BackupPart::decode(&[1, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0]).expect("a first part without rows");
     part.rows = vec![
         BackupRow::Task(id.key(), stored::encode_new_task(&id, 0, &task).into()),
         BackupRow::State(id.key(), stored::encode_state(&state).into()),
-        BackupRow::Directory(stored::encode_directory(&xcron::core::directory::Directory::default()).into()),
+        BackupRow::Directory(stored::encode_directory(&xcron_core::directory::Directory::default()).into()),
     ];
     part.encode()
 }

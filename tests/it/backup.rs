@@ -14,7 +14,7 @@ use std::fs;
 
 use hyper::Method;
 use serde_json::{Value, json};
-use xcron::core::backup::{BackupCheck, BackupPart};
+use xcron_core::backup::{BackupCheck, BackupPart};
 
 use crate::flows::call;
 use crate::harness::client::Client;

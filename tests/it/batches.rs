@@ -9,10 +9,10 @@ use hyper::{HeaderMap, Method, Request, Response};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
-use xcron::cli::receiver::{Receive, serve};
-use xcron::core::instant::rfc3339_ms;
-use xcron::signature::SigningSecret;
-use xcron::webhook::BatchedRun;
+use xcron_cli::receiver::{Receive, serve};
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::signature::SigningSecret;
+use xcron_types::webhook::BatchedRun;
 
 use crate::harness::client::Client;
 use crate::harness::command::ends;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use hyper::Method;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket};
-use xcron::core::instant::rfc3339_ms;
+use xcron_types::instant::rfc3339_ms;
 
 use crate::harness::client::Client;
 use crate::harness::cluster::Cluster;

@@ -4,7 +4,7 @@ use std::fs;
 
 use hyper::Method;
 use serde_json::{Value, json};
-use xcron::core::instant::rfc3339_ms;
+use xcron_types::instant::rfc3339_ms;
 
 use crate::flows::call;
 use crate::harness::client::Client;

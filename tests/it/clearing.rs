@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hyper::Method;
 use serde_json::{Value, json};
-use xcron::id::{GroupCount, TaskId};
+use xcron_types::id::{GroupCount, TaskId};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::command::{ends, xcron};

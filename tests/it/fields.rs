@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hyper::Method;
 use serde_json::{Value, json};
-use xcron::core::instant::rfc3339_ms;
+use xcron_types::instant::rfc3339_ms;
 
 use crate::clock::WrongClock;
 use crate::harness::client::Client;

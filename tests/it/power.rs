@@ -16,14 +16,14 @@ use std::sync::mpsc;
 
 use bytes::Bytes;
 use rand::RngExt;
-use xcron::clock::SystemClock;
-use xcron::id::{GroupCount, GroupId};
-use xcron::identity::{DataDirectory, Identity, IdentityStore, Stage};
-use xcron::store::fjall_kv::FjallKv;
-use xcron::store::key::Table;
-use xcron::store::kv::{Kv, ReadKv, Write};
-use xcron::store::{DirSpools, Spools};
-use xcron::wal::{self, Wal, WalError};
+use xcron_runtime::clock::SystemClock;
+use xcron_storage::identity::{DataDirectory, Identity, IdentityStore, Stage};
+use xcron_storage::store::fjall_kv::FjallKv;
+use xcron_storage::store::key::Table;
+use xcron_storage::store::kv::{Kv, ReadKv, Write};
+use xcron_storage::store::{DirSpools, Spools};
+use xcron_storage::wal::{self, Wal, WalError};
+use xcron_types::id::{GroupCount, GroupId};
 
 use crate::harness::{namespace, random, shim};
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use hyper::Method;
 use serde_json::{Value, json};
-use xcron::limits::{FLOW_NAME_BYTES_MAX, FORECAST_TASKS_MAX};
+use xcron_types::limits::{FLOW_NAME_BYTES_MAX, FORECAST_TASKS_MAX};
 
 use crate::flows::call;
 use crate::harness::client::Client;

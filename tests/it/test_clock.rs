@@ -10,11 +10,11 @@ use hyper::body::Incoming;
 use hyper::{Request, Response};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
-use xcron::cli::receiver::{Receive, serve};
-use xcron::signature::SigningSecret;
+use xcron_cli::receiver::{Receive, serve};
 use xcron_client::{JobHeaders, Receiver, Reporter, TestNode};
 use xcron_types::clock::{AdvanceRequest, ClockAttempt};
 use xcron_types::flows::{FlowLimits, PauseFlow};
+use xcron_types::signature::SigningSecret;
 use xcron_types::task::NewTask;
 
 use crate::harness::client::Client;

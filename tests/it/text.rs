@@ -5,8 +5,8 @@ use std::process::Command;
 
 use hyper::Method;
 use serde_json::{Value, json};
-use xcron::core::text::{is_control, shell_word};
-use xcron::limits::{BODY_BYTES_MAX, CONTENT_TYPE_BYTES_MAX};
+use xcron_types::limits::{BODY_BYTES_MAX, CONTENT_TYPE_BYTES_MAX};
+use xcron_types::text::{is_control, shell_word};
 
 use crate::flows::call;
 use crate::harness::client::Client;

@@ -25,7 +25,6 @@ pub const ONLY: &[Only] = &[
     Only {
         path: "xcron_cluster::format1",
         within: &[
-            "src/lib.rs",
             "src/server/node/damage",
             "src/server/node/error",
             "src/server/node/open",

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use chitchat::{ChitchatMessage, Serializable};
 use hyper::Method;
 use tokio::net::UdpSocket;
-use xcron::clock::SystemClock;
-use xcron::entropy::SystemEntropy;
-use xcron::membership::Sealer;
-use xcron::secret::ClusterSecret;
+use xcron_cluster::gossip::Sealer;
+use xcron_runtime::clock::SystemClock;
+use xcron_runtime::entropy::SystemEntropy;
+use xcron_runtime::secret::ClusterSecret;
 
 use crate::harness::client::Client;
 use crate::harness::cluster::{Cluster, free_address};

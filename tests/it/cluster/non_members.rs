@@ -9,8 +9,8 @@ use hyper::Method;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use xcron::id::NodeKey;
-use xcron::identity::{DataDirectory, Identity, IdentityStore};
+use xcron_storage::identity::{DataDirectory, Identity, IdentityStore};
+use xcron_types::id::NodeKey;
 
 use super::{FAR_SECS, NODES};
 use crate::harness::client::one_shot;

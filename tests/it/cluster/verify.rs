@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use xcron::id::TaskId;
-use xcron::store::Kv;
-use xcron::store::fjall_kv::FjallKv;
-use xcron::store::key::{self, Table};
-use xcron::store::kv::Write;
+use xcron_storage::store::Kv;
+use xcron_storage::store::fjall_kv::FjallKv;
+use xcron_storage::store::key::{self, Table};
+use xcron_storage::store::kv::Write;
+use xcron_types::id::TaskId;
 
 use crate::harness::client::one_shot;
 use crate::harness::cluster::Cluster;

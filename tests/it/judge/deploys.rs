@@ -19,7 +19,7 @@ use hyper::{Request, Response};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
-use xcron::cli::receiver::{Receive, serve};
+use xcron_cli::receiver::{Receive, serve};
 
 use crate::harness::client::Client;
 use crate::harness::eventually;

@@ -19,7 +19,7 @@ use jiff::{SignedDuration, Timestamp};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::task::block_in_place;
-use xcron::cli::receiver::{Receive, serve};
+use xcron_cli::receiver::{Receive, serve};
 use xcron_client::TestNode;
 
 use crate::harness::client::Client;

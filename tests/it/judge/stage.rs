@@ -11,7 +11,7 @@ use hyper::{Method, Request, Response};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
-use xcron::cli::receiver::{Receive, serve};
+use xcron_cli::receiver::{Receive, serve};
 
 use crate::harness::client::Client;
 use crate::harness::eventually;

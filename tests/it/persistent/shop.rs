@@ -9,7 +9,7 @@ use hyper::{Request, Response};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
-use xcron::cli::receiver::{Receive, serve};
+use xcron_cli::receiver::{Receive, serve};
 
 #[derive(Clone, Debug)]
 pub struct Received {

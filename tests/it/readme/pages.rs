@@ -12,7 +12,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use tokio::net::TcpListener;
-use xcron::cli::receiver::{Receive, serve};
+use xcron_cli::receiver::{Receive, serve};
 use xcron_client::TestNode;
 
 use crate::harness::command::captured;

@@ -10,7 +10,7 @@ use hyper::{HeaderMap, Request, Response};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::net::TcpListener;
-use xcron::cli::receiver::{Receive, serve};
+use xcron_cli::receiver::{Receive, serve};
 
 use super::usage::RECEIVER;
 use crate::harness::eventually;

@@ -7,7 +7,7 @@ use std::fs;
 
 use hyper::Method;
 use serde_json::{Value, json};
-use xcron::signature::SigningSecret;
+use xcron_types::signature::SigningSecret;
 
 use super::fixture::{Fixture, differences, text_of};
 use super::ledgers::{self, Source};

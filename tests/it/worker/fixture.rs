@@ -16,8 +16,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use xcron::cli::receiver::{Receive, serve};
-use xcron::signature::SigningSecret;
+use xcron_cli::receiver::{Receive, serve};
+use xcron_types::signature::SigningSecret;
 
 use crate::harness::client::Client;
 use crate::harness::node::Place;
