@@ -11,7 +11,7 @@ from world import APP, DATABASE, STACK, World
 RECEIVER = {"callbacks", "failover", "jobs"}
 TIMERS = {"capacity", "protocol", "store", "timers", "trial", "wakeups"}
 # These topics restart the application for each test, which takes too long for the gate.
-RESTARTS = {"fallback", "limits", "moves"}
+RESTARTS = {"limits", "moves"}
 DRILLS = {"stuck", "trial"}
 
 
@@ -39,8 +39,6 @@ def topics_of(mode: str) -> set[str]:
         topics |= RESTARTS | DRILLS
     if mode == "full" and STACK.gate == DATABASE:
         topics |= server_topics() | {"upgrade"}
-    if not STACK.has_old_release:
-        topics.discard("fallback")
     if STACK.offers_batches:
         topics.add("batches")
     if APP == "django":

@@ -23,7 +23,6 @@ class Stack:
     gate: str | None = None
     drills_only: bool = False
     has_timers: bool = True
-    has_old_release: bool = True
     offers_batches: bool = False
     env: dict[str, str] = field(default_factory=dict)
 

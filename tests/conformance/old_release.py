@@ -1,4 +1,4 @@
-"""Builds this suite's applications on the SDKs of a release. For 0.4.0, they are the applications of that time.
+"""Builds this suite's applications on the SDKs of the previous release.
 
 The frameworks and drivers are those that the SDKs' scripts have installed, so no download is needed.
 """
@@ -13,20 +13,13 @@ from matrix import TARGET
 from world import APP, APPS, Build
 
 TESTS = Path(__file__).parents[1]
-SDKS = {"0.4.0": "3fa4523", "0.5.0": "4d078a7"}
+SDKS = TESTS / "releases/b9174d4/sdks.tar.gz"
 
 
-def extract(path: Path, folder: Path) -> None:
-    with tarfile.open(path) as archive:
+def build_old_release(folder: Path) -> Build:
+    with tarfile.open(SDKS) as archive:
         archive.extractall(folder)
-
-
-def build_old_release(folder: Path, release: str) -> Build:
-    extract(TESTS / "releases" / SDKS[release] / "sdks.tar.gz", folder)
-    if release == "0.4.0":
-        extract(TESTS / "conformance/apps-0.4.0.tar.gz", folder)
-    else:
-        shutil.copytree(APPS, folder / "apps", ignore=shutil.ignore_patterns("target", "test"))
+    shutil.copytree(APPS, folder / "apps", ignore=shutil.ignore_patterns("target", "test"))
 
     if APP == "typescript":
         compile_typescript(folder)

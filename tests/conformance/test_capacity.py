@@ -57,7 +57,7 @@ def test_only_one_slot_is_reserved(full: World, name: str, gate: Path, pool: Thr
     eventually(lambda: full.events(work["name"]))
 
     assert full.call_timers(**callback_body(full, name, handler="price")).status_code == 429
-    assert full.call_timers(key=name, token="of-an-older-sdk").status_code == 429
+    assert full.call_timers(key=name, token="without-a-handler").status_code == 429
 
 
 def test_a_timer_with_its_own_flow_needs_no_slot(full: World, name: str) -> None:

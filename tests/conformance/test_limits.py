@@ -1,4 +1,4 @@
-"""The limits and pauses that a person sets apply to every handler, and the default limit of 0.4.0 is retired."""
+"""The limits and pauses that a person sets apply to every handler."""
 
 import time
 from collections.abc import Iterator
@@ -12,7 +12,6 @@ from support import eventually
 from orders import is_released, most_at_once
 from world import DATABASE, World
 
-LABEL = "xcron-default-limit"
 # A change of a flow takes effect within two seconds.
 FLOW_CHANGE_SECS = 2
 
@@ -33,75 +32,36 @@ def stopped(opened: World) -> World:
     return opened
 
 
-def leave_old_setup(world: World, concurrency: int, label: str | None, rate: str | None = None) -> None:
-    """Stores the flow and the task of an earlier setup. The task is manual until the application replaces it."""
-    world.client.put_flow(world.timers_flow, concurrency=concurrency, rate=rate)
-    labels = {LABEL: label} if label else {}
-    callback = {"url": world.url}
-    world.client.put_task(world.reconciler, revive=True, schedule={"manual": True}, callback=callback, labels=labels)
+def set_up(world: World) -> None:
+    """Starts the application, and waits for the last step of its setup."""
 
-
-def set_up(world: World) -> str:
-    """Starts the application, and returns the label that its setup has written."""
-
-    def label() -> str | None:
+    def has_reconciler() -> bool:
         with suppress(xcron.RejectedError):
-            task = world.client.get_task(world.reconciler)
-            if task["schedule"].get("every"):
-                return task["labels"][LABEL]
-        return None
+            return world.client.get_task(world.reconciler)["status"] == "pending"
+        return False
 
     world.start_apps()
-    return eventually(label)
+    eventually(has_reconciler)
 
 
-def test_a_limit_of_three_from_before_the_first_setup_stays(stopped: World) -> None:
+def test_a_limit_from_before_the_first_setup_stays(stopped: World) -> None:
     stopped.client.put_flow(stopped.timers_flow, concurrency=3)
 
-    assert (set_up(stopped), stopped.timers_limit()) == ("none", 3)
+    set_up(stopped)
+
+    assert stopped.timers_limit() == 3
 
 
-def test_the_old_limit_is_removed_five_intervals_after_the_last_old_setup(stopped: World) -> None:
-    leave_old_setup(stopped, 3, label=None)
-    began = int(time.time())
-
-    stopped.start_apps()
-    eventually(lambda: stopped.timers_limit() is None)
-
-    assert time.time() >= began + 5
-    eventually(lambda: stopped.client.get_task(stopped.reconciler)["labels"] == {LABEL: "none"})
-
-
-@pytest.mark.parametrize(
-    ("concurrency", "label", "expected"),
-    [
-        pytest.param(3, "4102444800", ("4102444800", 3), id="an old process may be left"),
-        pytest.param(3, "none", ("none", 3), id="a person has set three"),
-        pytest.param(4, "1", ("none", 4), id="a person has changed the old limit"),
-    ],
-)
-def test_a_limit_stays(stopped: World, concurrency: int, label: str, expected: tuple[str, int]) -> None:
-    leave_old_setup(stopped, concurrency, label)
-
-    assert (set_up(stopped), stopped.timers_limit()) == expected
-
-
-def test_a_rate_and_a_pause_outlast_the_old_limit(stopped: World) -> None:
-    leave_old_setup(stopped, 3, label="1", rate="50/s")
+def test_a_rate_and_a_pause_outlast_an_explicit_concurrency(stopped: World) -> None:
+    stopped.client.put_flow(stopped.timers_flow, concurrency=4, rate="50/s")
     stopped.client.pause_flow(stopped.timers_flow)
+    stopped.apps[0].environment["TIMERS_CONCURRENCY"] = "3"
 
     set_up(stopped)
     flow = stopped.client.get_flow(stopped.timers_flow)
     stopped.client.resume_flow(stopped.timers_flow)
 
-    assert (flow["concurrency"], flow["rate"], bool(flow["paused"])) == (None, "50/s", True)
-
-
-def test_an_explicit_concurrency_of_three_stays(stopped: World) -> None:
-    leave_old_setup(stopped, 3, label="1")
-    stopped.apps[0].environment["TIMERS_CONCURRENCY"] = "3"
-
-    assert (set_up(stopped), stopped.timers_limit()) == ("none", 3)
+    assert (flow["concurrency"], flow["rate"], bool(flow["paused"])) == (3, "50/s", True)
 
 
 @pytest.mark.parametrize("paused", ["timers", "target"])

@@ -116,12 +116,6 @@ def test_a_renewal_leaves_the_row_of_the_run_alone(
     assert expiry(name) == run
 
 
-@pytest.mark.parametrize(("left_ms", "status"), [(HOUR, 409), (-1000, 200)])
-def test_a_lease_of_release_0_3_holds_until_it_expires(world: World, name: str, left_ms: int, status: int) -> None:
-    world.sql(f"INSERT INTO xcron_runs VALUES ('{name}', 'old', 0, {int(time.time() * 1000) + left_ms})")
-    assert credit(world, 0, name) == status
-
-
 def test_the_lower_generation_of_a_new_cluster_is_accepted(world: World, name: str) -> None:
     assert send(world, name, generation=9) == 200
     world.sql(f"UPDATE xcron_runs SET check_ms = check_ms - 60000 WHERE id = 'default/{name}'")

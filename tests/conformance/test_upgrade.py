@@ -1,20 +1,22 @@
-"""A shop under load replaces the SDK of a release with this one, one instance at a time."""
+"""A shop under load replaces the SDK of the previous release with this one, one instance at a time."""
 
 import time
 from collections.abc import Callable
 from pathlib import Path
 
 import httpx
+import pytest
 from support import PATIENCE, eventually
 
 from customers import Customers
 from old_release import build_old_release
-from orders import callback_body, found_nothing, is_released, most_at_once
-from world import STACK, Build, Instance, World
+from orders import callback_body, found_nothing
+from world import Build, Instance, World
 
-OLD_LIMIT = 3
-# A new process alone would remove the limit after five intervals of `reconcile`, at a setup in the next two.
-MIXED_SECS = 10 * 3
+
+@pytest.fixture(scope="module")
+def old_build(tmp_path_factory: pytest.TempPathFactory) -> Build:
+    return build_old_release(tmp_path_factory.mktemp("old"))
 
 
 def deploy(world: World, customers: Customers, app: Instance, build: Build) -> None:
@@ -27,23 +29,7 @@ def deploy(world: World, customers: Customers, app: Instance, build: Build) -> N
     world.balancer.drained = None
 
 
-def handlers_at_once(world: World, name: str) -> int:
-    """Releases a backlog of slow orders, and returns the most handlers that ran at once."""
-    keys = [f"{name}-{number}" for number in range(24)]
-
-    # The pause builds the backlog, however slowly the orders are placed.
-    world.client.pause_flow(world.timers_flow)
-    for key in keys:
-        world.post("/place", name=key, after_ms=0, then={"name": name, "ms": 1000}).raise_for_status()
-    world.client.resume_flow(world.timers_flow)
-
-    assert all(is_released(world, key) for key in keys)
-    return most_at_once(world.events(name))
-
-
-def test_a_rolling_deploy_from_0_5_can_be_rolled_back(tmp_path: Path, record: Callable[[str], None]) -> None:
-    old_build = build_old_release(tmp_path / "old", "0.5.0")
-
+def test_a_rolling_deploy_can_be_rolled_back(tmp_path: Path, old_build: Build, record: Callable[[str], None]) -> None:
     def paid_timer(name: str) -> dict[str, str]:
         world.reconcile()
         body = callback_body(world, name)
@@ -74,35 +60,17 @@ def test_a_rolling_deploy_from_0_5_can_be_rolled_back(tmp_path: Path, record: Ca
         assert list(world.client.list_failed(open=True)) == []
 
 
-if STACK.has_old_release:
+def test_a_limit_of_three_outlasts_a_rollback(tmp_path: Path, old_build: Build) -> None:
+    with World() as world:
+        (app,) = world.open_one_process(tmp_path, RECONCILE_SECS="1").apps
+        world.client.put_flow(world.timers_flow, concurrency=3)
+        world.start_apps()
+        eventually(lambda: list(world.client.list_tasks(id_prefix=world.reconciler)))
 
-    def test_a_rolling_deploy_from_0_4_ends_the_old_limit(tmp_path: Path, record: Callable[[str], None]) -> None:
-        old_build = build_old_release(tmp_path / "old", "0.4.0")
-        with World() as world:
-            first, last = world.open(tmp_path).apps
-            first.build = last.build = old_build
-            world.start_apps()
-            eventually(lambda: world.timers_limit() == OLD_LIMIT)
-            world.post("/place", name="distant", after_ms=3_600_000).raise_for_status()
+        app.kill()
+        app.build = old_build
+        world.start_apps()
+        # 0.6.0 would remove the limit after five intervals of `reconcile`, at a setup in the next two.
+        time.sleep(12)
 
-            with Customers(world).shopping(4) as customers:
-                customers.wait_for_orders(30)
-
-                deploy(world, customers, first, Build())
-                for _ in range(MIXED_SECS * 5):
-                    assert world.timers_limit() == OLD_LIMIT
-                    time.sleep(0.2)
-                while_mixed = handlers_at_once(world, "mixed")
-                assert while_mixed <= OLD_LIMIT
-
-                deploy(world, customers, last, Build())
-                eventually(lambda: world.timers_limit() is None)
-                afterwards = handlers_at_once(world, "new")
-                assert afterwards > OLD_LIMIT
-
-            world.client.patch_task(world.sql.task_of("distant"), schedule={"after": "0s"})
-            assert is_released(world, "distant")
-
-            record(f"{customers.check_orders()}; handlers at once: {while_mixed} while mixed, then {afterwards}")
-            assert customers.errors == []
-            assert list(world.client.list_failed(open=True)) == []
+        assert world.timers_limit() == 3

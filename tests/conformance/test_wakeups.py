@@ -81,7 +81,7 @@ def test_a_cancelled_timer_has_nothing_to_do(world: World, name: str) -> None:
     assert response.headers["xcron-handler-ms"].isdigit()
 
 
-def test_the_callback_of_an_older_sdk_runs_once(world: World, name: str) -> None:
+def test_a_callback_with_only_a_key_and_a_token_runs_once(world: World, name: str) -> None:
     token = callback_body(world, name)["token"]
 
     first = world.call_timers(key=name, token=token)

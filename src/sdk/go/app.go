@@ -91,7 +91,7 @@ func (a *App[Tx]) CreateTables(ctx context.Context) error {
 // Start checks the tables, prepares xcron for the timers, and starts their background work, which lasts until
 // [Receiver.Stop]. ctx limits only this call.
 //
-// It fails if xcron refuses the setup or is too old. It succeeds while xcron is down, so that orders can go on.
+// It fails if xcron refuses the setup. It succeeds while xcron is down, so that orders can go on.
 func (a *App[Tx]) Start(ctx context.Context) error {
 	if a.hasTimers() {
 		return a.timers.start(ctx)

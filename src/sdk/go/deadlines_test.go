@@ -80,7 +80,7 @@ func (release) Kind() string { return "release" }
 
 // appOn returns an App with one slot.
 func appOn(db xcron.Driver[int], handler func(context.Context)) *xcron.App[int] {
-	client := fakeClient(func(*http.Request) (int, string) { return 200, `{"handler_flows": true, "frozen": true}` })
+	client := fakeClient(func(*http.Request) (int, string) { return 200, `{"frozen": true}` })
 	config := xcron.Config{Secret: secret, Logger: quiet, URL: "http://shop.test/xcron", SignWith: "shop", ProcessConcurrency: 1}
 
 	app := must(xcron.NewApp(client, db, config))

@@ -23,9 +23,6 @@ var (
 	// ErrWrongDatabase means that a timer's row and its callback are in different databases.
 	ErrWrongDatabase = errors.New("xcron: the timer belongs to another database than the one that the App connects to. " +
 		"Give each shard or tenant database its own App, with its own URL")
-
-	// ErrOldCluster means that the cluster does not know the protocol of timers yet.
-	ErrOldCluster = errors.New("xcron: timers need xcron 0.5.0 on every node: finish the upgrade, and remove allow_downgrade and downgrade_to")
 )
 
 // APIError is an error response from xcron, or from a proxy in front of it.

@@ -15,7 +15,7 @@ const (
 	outputTimeout  = 3 * time.Second
 	// Unchanged output is sent again, because a failover loses it.
 	outputRepeat = 10 * time.Second
-	// outputPause follows a refusal, as from a node before 0.5.0.
+	// outputPause follows a refusal, which an immediate repeat would get again.
 	outputPause = time.Minute
 )
 

@@ -85,7 +85,7 @@ func hasStamp(s session, stamp string) (bool, error) {
 func requireStamp(s session, stamp string) error {
 	isChecked := isYoungerThan(stamp, stampCheckedFor)
 	if stamp != "" && !stampForm.MatchString(stamp) {
-		// Release 0.5.0 sent its digest even where it had no table in which to record that.
+		// A stored task may have a digest even if its database has no table that records it.
 		var err error
 		if isChecked, err = canReadStamps(s); err != nil {
 			return err
@@ -115,7 +115,7 @@ func canReadStamps(s session) (bool, error) {
 	return err == nil, err
 }
 
-// hasOldDigests reports whether an SDK of 0.5.0 has recorded any of the hexadecimal digests that it sends for stamps.
+// hasOldDigests reports whether the database has any of the hexadecimal digests that stored tasks carry as stamps.
 func hasOldDigests(s session) (bool, error) {
 	recorded, err := greatestStampBetween(s, "0", "g")
 	return recorded != "", err
@@ -316,7 +316,7 @@ func (st *stamps) resolveMismatch(s session, key, seen, own string) (string, err
 		return seen, nil
 	case state == lockFree && st.db.dialect == PostgreSQL:
 		// In MySQL a free lock proves nothing, because Galera's nodes do not share their locks.
-		// A database that callbacks have reached with 0.5.0 has no stamp until it is next reconciled.
+		// A database may have only digests, and then has no stamp until it is next reconciled.
 		wasReached, err := hasOldDigests(s)
 		if err != nil {
 			return "", err

@@ -13,8 +13,6 @@ const (
 	holderDone   = "done"
 	leasePrefix  = "lease:"
 	runRetention = 30 * 24 * time.Hour
-	// oldReleaseHold keeps processes with an SDK of 0.3.0, which do not read leases, from claiming a run too.
-	oldReleaseHold = 5 * time.Minute
 	// fenceMargin allows for clock skew, and for the time that a node needs to notice that it was replaced.
 	fenceMargin = 10 * time.Second
 )
@@ -97,10 +95,6 @@ func (store *sqlStore) claimRows(s session, run *Run) (claim, error) {
 	if known.holder == holderDone {
 		return claimDone, nil
 	}
-	if known.holder != lease.holder && known.checkMs > nowMs() {
-		// A holder without a lease is a process with an SDK of 0.3.0, which renews the run's own row.
-		return claimRunning, nil
-	}
 
 	task := runRow{id: run.taskKey(), generation: run.Generation, checkMs: msFromNow(runRetention)}
 	highest, err := runsTable.lock(s, task)
@@ -114,7 +108,7 @@ func (store *sqlStore) claimRows(s session, run *Run) (claim, error) {
 	}
 
 	lease = runRow{id: lease.id, holder: store.holder, checkMs: msFromNow(store.lease)}
-	known = runRow{id: run.ID, holder: store.holder, checkMs: msFromNow(max(store.lease, oldReleaseHold))}
+	known = runRow{id: run.ID, holder: store.holder, checkMs: msFromNow(store.lease)}
 	return claimNew, runsTable.update(s, task, lease, known)
 }
 

@@ -8,7 +8,7 @@ import (
 	"net/url"
 )
 
-// knownFields lets a put remove these fields by omitting them. xcron would otherwise keep them, for older clients.
+// knownFields lets a put remove these fields by omitting them. xcron would otherwise keep them.
 const knownFields = "period,needs,overdue_after,retry.persistent,schedule.fixed_delay"
 
 // CreateTask creates a task. With an ID, repeating the call creates no second task.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,8 +14,6 @@ import (
 const (
 	// In a pool of five connections, three handlers and the reserved slot leave one for the application.
 	defaultConcurrency = 3
-	// limitLabel shows whether processes with an SDK of 0.4.0 still need the limit that they have stored.
-	limitLabel = "xcron-default-limit"
 	// setupGrace is how long the background loop gets for a setup that is due, before a request does it.
 	setupGrace = 5 * time.Second
 	// firstSetupMax is how long Start waits for xcron.
@@ -31,8 +28,7 @@ type flowLimits struct {
 type timersFlow struct {
 	flowLimits
 	// Owner is set if `xcron apply` manages the flow.
-	Owner        string `json:"owner"`
-	HandlerFlows bool   `json:"handler_flows"`
+	Owner string `json:"owner"`
 }
 
 // timerSetup prepares xcron for the timers of one URL: their flow's limit, and the task that calls reconcile.
@@ -42,7 +38,6 @@ type timerSetup struct {
 
 	// While isDown is set, ScheduleTx only writes rows.
 	isDown      atomic.Bool
-	isOld       atomic.Bool
 	isTestClock atomic.Bool
 	// totalLimit is the limit of all processes together, or 0.
 	totalLimit atomic.Int64
@@ -82,7 +77,7 @@ func (s *timerSetup) runFirst(ctx context.Context, tasks timerTasks) error {
 	defer cancel()
 
 	err := s.run(ctx, tasks)
-	if err == ErrOldCluster || isRefused(err) || errors.Is(err, context.Canceled) {
+	if isRefused(err) || errors.Is(err, context.Canceled) {
 		return err
 	}
 	return nil
@@ -112,7 +107,7 @@ func (s *timerSetup) run(ctx context.Context, tasks timerTasks) error {
 	case err == nil:
 		s.isDown.Store(false)
 		s.dueMs.Store(msFromNow(2 * s.config.ReconcileEvery))
-	case err == ErrOldCluster || isRefused(err):
+	case isRefused(err):
 		// xcron is up. ScheduleTx must contact it, so that the application sees a refusal.
 		s.isDown.Store(false)
 		s.dueMs.Store(nowMs())
@@ -146,26 +141,15 @@ func (s *timerSetup) prepare(ctx context.Context, tasks timerTasks) error {
 		return nil
 	}
 
-	if s.config.Concurrency != 0 {
-		s.setLimit(ctx, tasks, flow, s.config.Concurrency)
-	}
-	label, err := s.retireDefaultLimit(ctx, tasks, flow)
-	if err != nil {
-		return err
-	}
-	return tasks.putReconciler(ctx, s.config.ReconcileEvery, map[string]string{limitLabel: label})
+	s.setLimit(ctx, tasks, flow)
+	return tasks.putReconciler(ctx, s.config.ReconcileEvery)
 }
 
-// readFlow learns the limit, and whether the cluster knows the protocol.
+// readFlow learns the limit.
 func (s *timerSetup) readFlow(ctx context.Context, tasks timerTasks) (timersFlow, error) {
 	var flow timersFlow
 	if err := tasks.client.Do(ctx, http.MethodGet, "/v1/flows/"+tasks.flow(), nil, &flow); err != nil {
 		return flow, err
-	}
-
-	s.isOld.Store(!flow.HandlerFlows)
-	if !flow.HandlerFlows {
-		return flow, ErrOldCluster
 	}
 
 	limit := flow.Concurrency
@@ -176,45 +160,19 @@ func (s *timerSetup) readFlow(ctx context.Context, tasks timerTasks) (timersFlow
 	return flow, nil
 }
 
-// setLimit sets the flow's concurrency unless `xcron apply` manages it, and returns false if that fails. 0 removes it.
-func (s *timerSetup) setLimit(ctx context.Context, tasks timerTasks, flow timersFlow, concurrency int) bool {
-	if flow.Owner != "" || flow.Concurrency == concurrency {
-		return true
+// setLimit sets the option Concurrency on the flow, unless `xcron apply` manages the flow.
+func (s *timerSetup) setLimit(ctx context.Context, tasks timerTasks, flow timersFlow) {
+	concurrency := s.config.Concurrency
+	if concurrency == 0 || flow.Owner != "" || flow.Concurrency == concurrency {
+		return
 	}
 
 	limits := flowLimits{Concurrency: concurrency, Rate: flow.Rate}
 	err := tasks.client.Do(ctx, http.MethodPut, "/v1/flows/"+tasks.flow(), limits, nil)
 
 	if err != nil && !s.hasWarned {
-		remedy := "xcron flow set " + tasks.flow()
-		if concurrency != 0 {
-			remedy += fmt.Sprintf(" --concurrency %d", concurrency)
-		}
+		remedy := fmt.Sprintf("xcron flow set %s --concurrency %d", tasks.flow(), concurrency)
 		s.config.Logger.Warn("xcron: the concurrency of timers could not be set", "error", err, "remedy", remedy)
 	}
 	s.hasWarned = err != nil
-	return err == nil
-}
-
-// retireDefaultLimit removes the limit that another language's SDK of 0.4.0 has stored for this URL, and returns the
-// label's next value. Such processes erase the label at each setup, so a label that lasts shows that none is left.
-func (s *timerSetup) retireDefaultLimit(ctx context.Context, tasks timerTasks, flow timersFlow) (string, error) {
-	task, err := tasks.get(ctx, tasks.reconcilerID())
-	if task == nil {
-		return "none", err
-	}
-
-	label, hasLabel := task.Labels[limitLabel]
-	if !hasLabel {
-		return fmt.Sprint(time.Now().Add(5*s.config.ReconcileEvery).Unix() + 1), nil
-	}
-	if until, err := strconv.ParseInt(label, 10, 64); err != nil || until > time.Now().Unix() {
-		return label, nil
-	}
-
-	isDefault := s.config.Concurrency == 0 && flow.Concurrency == defaultConcurrency
-	if isDefault && !s.setLimit(ctx, tasks, flow, 0) {
-		return label, nil
-	}
-	return "none", nil
 }

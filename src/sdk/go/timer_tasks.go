@@ -164,9 +164,11 @@ func (t timerTasks) delete(ctx context.Context, timers []timerRow) error {
 	return err
 }
 
-func (t timerTasks) putReconciler(ctx context.Context, every time.Duration, labels map[string]string) error {
+func (t timerTasks) putReconciler(ctx context.Context, every time.Duration) error {
 	// With this placeholder, xcron counts a successful run as resolving the earlier failed ones.
 	body := Object{"reconcile": "{{last_success}}"}
+	// Without this label, a process of 0.6.0 with the same URL removes a concurrency of exactly 3 from the timers' flow.
+	labels := map[string]string{"xcron-default-limit": "none"}
 
 	task := TaskSpec{
 		ID:       t.reconcilerID(),

@@ -80,9 +80,6 @@ func (t *timers) start(ctx context.Context) error {
 
 func (t *timers) schedule(s session, timer timerRow) error {
 	t.setup.runIfOverdue(s.ctx, t.quickTasks)
-	if t.setup.isOld.Load() {
-		return ErrOldCluster
-	}
 
 	if t.waitsForXcron(timer) {
 		timer.checkMs = max(timer.dueMs, nowMs()) + t.config.ReconcileEvery.Milliseconds()

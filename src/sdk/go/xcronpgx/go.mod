@@ -4,7 +4,7 @@ go 1.25.0
 
 require (
 	github.com/jackc/pgx/v5 v5.14.1
-	xcron v0.6.0
+	xcron v0.7.0
 )
 
 require (

@@ -269,7 +269,7 @@ def test_a_write_that_reaches_no_node_is_not_sent(connect, later):
 
 
 def test_a_put_sets_and_removes_a_fixed_delay(client: xcron.Client, sink: str) -> None:
-    # With `delivery`, the body looks like one that an older client has read and written back.
+    # With `delivery`, the body looks like one that a client has read and written back.
     rest = {"callback": {"url": sink}, "delivery": "at_least_once"}
     client.put_task("a", schedule={"every": timedelta(hours=1), "fixed_delay": True}, **rest)
     assert client.get_task("a")["schedule"]["fixed_delay"]

@@ -122,20 +122,6 @@ def test_a_refused_claim_fails_the_request(refusal):
     assert all(nodes.claimants)
 
 
-def test_a_node_without_claims_gets_each_report_again_without_the_claimant():
-    class OldNodes(Nodes):
-        def receive(self, request):
-            self.reports.append((request.url, json.loads(request.content)))
-            if b"claimant" in request.content:
-                return problem(400, "malformed", detail="`claimant` is an unknown field")
-            return httpx.Response(200, json={"cancel": False})
-
-    nodes = OldNodes()
-    nodes.start(lambda job: str(job.fence))
-    assert nodes.outcome() == {"status": "succeeded", "output": "None"}
-    assert ["claimant" in report for _, report in nodes.reports] == [True, False, True, False]
-
-
 def test_a_running_job_claims_its_rerun():
     nodes = Nodes(lambda url, _: "second" in url.path and httpx.Response(200, json={"cancel": False, "fence": 8}))
     nodes.start(lambda job: eventually(lambda: job.fence == 8))

@@ -12,7 +12,7 @@ from typing import Any
 
 import httpx
 import pytest
-from support import PATIENCE, SECRET, Node, eventually, problem, reserved_address, signed
+from support import PATIENCE, SECRET, Node, eventually, problem, signed
 
 import xcron
 from xcron._reconcile import PAGE_ROWS
@@ -106,6 +106,26 @@ def test_a_forbidden_setup_fails_no_order(shop: Shop, path: str) -> None:
     assert shop.task("a")["status"] == "pending"
 
 
+@pytest.mark.parametrize(("option", "warning"), [(None, "could not be read"), (3, "--concurrency 3")])
+def test_a_token_that_cannot_read_the_flow_follows_the_protocol(
+    shop: Shop, caplog: pytest.LogCaptureFixture, option: int | None, warning: str
+) -> None:
+    shop.intercept = lambda request: problem(403, "forbidden") if request.url.path.startswith("/v1/flows") else None
+    shop.start(concurrency=option, process_concurrency=1)
+    shop.place("a")
+
+    task: Any = shop.task("a")
+    assert (task["flow"], task["callback"]["body"]["handler"]) == (f"{shop.flow}:release", "release")
+    assert task["retry"]["persistent"]
+    assert shop.client.get_task(shop.reconciler)["status"] == "pending"
+    assert f"PUT /v1/flows/{shop.flow}" not in shop.requests
+    assert caplog.text.count(warning) == 1
+
+    assert shop.call() == 200
+    with shop.timers._state().slots.take("release", 1):
+        assert shop.call() == 429
+
+
 def test_orders_do_not_contact_xcron_while_it_is_down(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("xcron._timer_setup.GRACE_SECS", PATIENCE)
     shop.intercept = refuse_connection
@@ -123,21 +143,6 @@ def test_schedule_notices_the_end_of_an_outage(shop: Shop, monkeypatch: pytest.M
     shop.place("after")
 
     assert shop.task("after")["status"] == shop.client.get_task(shop.reconciler)["status"] == "pending"
-
-
-def test_an_older_cluster_gets_one_limited_flow(sink: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:
-    with reserved_address() as address:
-        node = Node(tmp_path / "node", address, "--downgrade-to=0.4.0")
-        request.addfinalizer(node.kill)
-        node.wait_until_ready()
-
-    with Shop(node, "", sink, tmp_path / "db") as shop:
-        shop.place("a")
-
-        task = shop.task("a")
-        assert (task["flow"], "handler" in task["callback"]["body"]) == (shop.flow, False)
-        assert shop.client.get_flow(shop.flow)["concurrency"] == 3
-        assert not shop.client.get_task(shop.reconciler).get("labels")
 
 
 @pytest.mark.parametrize("managed", [10, None])

@@ -8,7 +8,7 @@ import { sleep } from "./util.js";
  */
 const WORK_SHARE = 0.8;
 const RESPONSE_SHARE = 0.9;
-/** The longest timeout that a callback can have. Assumed when an older node sends no xcron-timeout header. */
+/** The longest timeout that a callback can have. Assumed if the xcron-timeout header is missing or invalid. */
 const TIMEOUT_MAX_MS = 600_000;
 
 /** How long xcron waits for the response to a batch. */

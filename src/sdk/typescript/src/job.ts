@@ -26,7 +26,7 @@ export interface Job<Body = unknown> extends Run<Body> {
   readonly signal: AbortSignal;
   /**
    * A fencing token that increases each time a receiver claims (gets the sole right to run) a job of this task.
-   * `undefined` if the cluster has not been upgraded to support claims.
+   * `undefined` in a test call, which claims nothing.
    */
   readonly fence?: number | undefined;
   /** Sets the progress, from 0 to 1. Call it as often as you like: the latest value is sent once a second. */
@@ -80,7 +80,7 @@ export function parseReportSettings(headers: Headers, run: Run): ReportSettings 
 export class Reporter {
   /** One sender for each origin. The one whose origin accepted the last report comes first. */
   #senders: Sender[];
-  /** Live output fails over separately, because a node may accept reports but be too old for output. */
+  /** Live output fails over separately, so that its failures do not move the heartbeats to another node. */
   #outputSenders: Sender[];
 
   constructor(origins: string | readonly string[], fetch: ClientOptions["fetch"]) {
@@ -100,13 +100,7 @@ export class Reporter {
         // Mark this POST as a read, so that the sender throws the actual error instead of wrapping it in
         // UnknownOutcomeError, as it does for a write that may have been applied.
         const options = { body, timeoutMs, signal, safety: "read" } as const;
-        const response = await sender.send<ReportResponse | null>("POST", path, options).catch((error: unknown) => {
-          if (!refusesClaims(error)) throw error;
-          // This node does not accept the fields `claimant` and `in_doubt` yet, so resend without them. The next report
-          // includes them again, because the cluster's upgrade may finish at any time.
-          const plain = { ...body, claimant: undefined, in_doubt: undefined };
-          return sender.send<ReportResponse | null>("POST", path, { ...options, body: plain });
-        });
+        const response = await sender.send<ReportResponse | null>("POST", path, options);
         // Check the body, so that a 200 from a server other than xcron is not mistaken for permission to run the job.
         if (typeof response?.cancel !== "boolean") throw new UnexpectedResponseError(200, "not a report's response");
         this.#senders = [sender, ...this.#senders.filter((other) => other !== sender)];
@@ -134,10 +128,6 @@ export class Reporter {
 
 function inDoubt(message: string): Report {
   return { status: "failed", in_doubt: true, message, output: instance() };
-}
-
-function refusesClaims(error: unknown): boolean {
-  return error instanceof RejectedError && error.code === "malformed" && /claimant|in_doubt/.test(error.message);
 }
 
 function isPermanent(error: unknown): boolean {

@@ -11,7 +11,7 @@ const FIRST_PAUSE_MS = 1_000;
 const PAUSE_MS = 3_000;
 /** Unchanged output is sent again after this many pauses, because a failover loses the copy in a node's memory. */
 const RESEND_PAUSES = 3;
-/** The wait after a 4xx response, as from a node that is too old for live output. */
+/** The wait after a 4xx response, which an immediate repeat would get again. */
 const REFUSED_PAUSE_MS = 60_000;
 
 type SendUpdate = (update: Schemas["OutputUpdate"]) => Promise<void>;

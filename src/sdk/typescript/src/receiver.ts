@@ -95,7 +95,7 @@ const CLOSING = reply(503, "the receiver is closing");
 const ACCEPTED = reply(202, "accepted");
 const CLAIM_REFUSED = reply(500, "no node in `reportOrigins` accepted the claim");
 const TEST_SKIPPED = reply(200, "test call: the handler was skipped");
-const TEST_UNPROVEN = reply(409, "nothing was run: a test call must have a test id, which older nodes do not send");
+const TEST_UNPROVEN = reply(409, "nothing was run: a test call must have a test id");
 /** The header makes xcron store this response, so that the run's history shows that no handler ran. */
 const NO_TIMER: Reply = {
   ...reply(200, "nothing to do: the timer was cancelled, replaced or rolled back, or has run already"),

@@ -2,7 +2,7 @@
 // because a replacement would hide how long the timer has been stuck.
 import { describe, XcronError } from "./errors.js";
 import type { Table } from "./table.js";
-import { PAGE_ROWS, type TaskContext, taskId, type TimerRow, type TimerTasks } from "./timer-tasks.js";
+import { PAGE_ROWS, taskId, type TimerRow, type TimerTasks } from "./timer-tasks.js";
 import type { Schemas } from "./types.js";
 
 const WORK_MAX_MS = 15_000;
@@ -34,7 +34,7 @@ export class Reconciliation<Tx> {
     readonly table: Table<Tx, TimerRow>,
     readonly tasks: TimerTasks,
     readonly everyMs: number,
-    readonly context: TaskContext,
+    readonly stamp: string,
   ) {}
 
   /** Returns the number of tasks created. An error with one timer is thrown only after the others are repaired. */
@@ -119,7 +119,7 @@ export class Reconciliation<Tx> {
     // Read the rows again before creating tasks. When many timers come due at once, most of those whose task has
     // succeeded have been handled and deleted since the page was read, and need no new task.
     const lost = await this.table.runReadOnly((tx) => unchanged(candidates, (ids) => this.table.read(tx, ids)));
-    const tasks = await Promise.all(lost.map((timer) => this.tasks.define(rearmed(timer), this.context)));
+    const tasks = await Promise.all(lost.map((timer) => this.tasks.define(rearmed(timer), this.stamp)));
     const problems = await this.tasks.create(tasks);
 
     for (const [index, timer] of lost.entries()) {

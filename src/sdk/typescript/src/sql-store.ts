@@ -37,11 +37,6 @@ export const RUNS_TABLE = "xcron_runs";
 const DONE = "done";
 const PAGE_ROWS = 250;
 const HOUR_MS = 3_600_000;
-/**
- * How long a claimed run's own row stays valid, which keeps processes with SDK 0.3.0 from claiming the run too. Those
- * processes do not read the separate lease rows that this release renews.
- */
-const OLD_RELEASE_LEASE_MS = 300_000;
 /** Allowance for clock skew between a node and the application. */
 const SKEW_MS = 10_000;
 
@@ -85,9 +80,6 @@ export class SqlStore<Tx> implements RunStore {
       if (lease.check_ms > Date.now()) return "running";
       const known = await table.lock(tx, entry(id));
       if (known.holder === DONE) return "done";
-      // If the run has a holder but no matching lease row, the holder is a process with SDK 0.3.0, which writes no
-      // lease rows.
-      if (known.check_ms > Date.now() && known.holder !== lease.holder) return "running";
       const fence = entry(`${namespace}/${task}`, "", this.#retentionMs, generation);
       const stored = await table.lock(tx, fence);
       // A node that no longer runs the task begins no new attempts. So a lower generation (fencing token) that was sent
@@ -96,7 +88,7 @@ export class SqlStore<Tx> implements RunStore {
       if (stored.generation > generation && !isReinstalled) return "stale";
       if (stored.check_ms !== fence.check_ms || stored.generation !== generation) await table.update(tx, fence);
       await table.update(tx, entry(lease.id, this.#holder, this.#leaseMs));
-      await table.update(tx, entry(id, this.#holder, Math.max(this.#leaseMs, OLD_RELEASE_LEASE_MS)));
+      await table.update(tx, entry(id, this.#holder, this.#leaseMs));
       return "claimed";
     });
     if (claim === "claimed") this.#held.add(id);

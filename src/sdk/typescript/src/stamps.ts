@@ -101,7 +101,7 @@ export class Stamps<Tx> {
 
     // In MySQL, a missing lock proves nothing, because another node of Galera does not see it.
     const isElsewhere = place === "not locked" && this.#runs.database.dialect === "postgresql";
-    // A database that callbacks have reached with 0.5.0 has no stamp until it is next reconciled.
+    // A database may have only digests, and then has no stamp until it is next reconciled.
     if (isElsewhere && (seen !== "" || !(await this.#hasOldDigests(tx)))) {
       throw new DatabaseSetupError(
         "this transaction is in another database than the timers' callbacks, so its timer would never run. " +
@@ -116,7 +116,7 @@ export class Stamps<Tx> {
     return newStamp(Date.now());
   }
 
-  /** Throws unless `tx` has the data in which a timer was scheduled. In tasks of 0.5.0, `stamp` has another form. */
+  /** Throws unless `tx` has the data in which a timer was scheduled. A stored task may have a digest as `stamp`. */
   async require(tx: Tx, stamp: string): Promise<void> {
     const isStamp = STAMP.test(stamp);
     if (isStamp && timeOf(stamp) < Date.now() - CHECKED_MAX_MS) return;
@@ -125,7 +125,7 @@ export class Stamps<Tx> {
     const isPresent = canRead ? await this.#unlessUnreadable(() => this.#has(tx, stamp)) : undefined;
     if (isPresent) return;
 
-    // Release 0.5.0 sent its digest even where it had no table in which to record that.
+    // A stored task may have a digest even if its database has no table that records it.
     if (!isStamp && isPresent === undefined) return;
     throw withRemedy(new DatabaseSetupError(WRONG_DATABASE));
   }
@@ -212,7 +212,7 @@ export class Stamps<Tx> {
     return (await this.#runs.read(tx, [PREFIX + stamp])).length > 0;
   }
 
-  /** Whether release 0.5.0 has recorded any of the hexadecimal digests that it sends in place of stamps. */
+  /** Whether the database has any of the hexadecimal digests that a stored task may carry in place of a stamp. */
   async #hasOldDigests(tx: Tx): Promise<boolean> {
     return (await this.#highest(tx, "0", "g")) !== "";
   }

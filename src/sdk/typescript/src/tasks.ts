@@ -234,13 +234,12 @@ export class Tasks {
         revive,
         restart,
         max_wait: maxWait,
-        // Omit the parameter when it is false, because an older node rejects it whatever its value.
-        if_unsent: ifUnsent || undefined,
+        if_unsent: ifUnsent,
         open_runs: openRuns,
       },
       headers: {
-        // Makes a PUT remove a fixed delay that it omits. Fields such as `period` are not listed, because released
-        // programs rely on a PUT keeping them.
+        // Makes a PUT remove a fixed delay that it omits. Fields such as `period` are not listed, so a PUT that
+        // omits them keeps them.
         ...(method === "PUT" && { "xcron-known-fields": "schedule.fixed_delay" }),
         ...(ifMatch !== undefined && { "if-match": `"${ifMatch}"` }),
         ...(ifAbsent && { "if-none-match": "*" }),

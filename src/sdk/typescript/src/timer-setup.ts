@@ -8,10 +8,10 @@ import type { ClusterSettings, TimerState } from "./timer-state.js";
 import { IN_BACKGROUND, type Target } from "./timer-tasks.js";
 import type { Schemas } from "./types.js";
 
-/** The default limit of a process. With older nodes or SDKs, it is also stored as the limit of the timers' flow. */
+/** The default limit of a process. */
 export const DEFAULT_CONCURRENCY = 3;
-/** The label that says when a stored default limit may be removed. Processes that still need the limit erase it. */
-const LIMIT_LABEL = "xcron-default-limit";
+/** Without this label, a process of 0.6.0 with the same URL removes a concurrency of exactly 3 from the timers' flow. */
+const RECONCILER_LABELS = { "xcron-default-limit": "none" };
 const RETRY_MS = 5_000;
 /** How much longer than two intervals a request leaves the setup to the background loop, which wakes once a second. */
 const LOOP_LEAD_MS = 2_000;
@@ -35,19 +35,14 @@ export class TimerSetup {
   ) {}
 
   /**
-   * Sets up if that is overdue, with the short timeout of a request. Afterwards, the state has settings or is down.
+   * Sets up if that is overdue, with the short timeout of a request.
    * Throws only if xcron rejects the API token, with which no task could be created either.
    */
   async forRequest(state: TimerState): Promise<void> {
-    const call = { timeoutMs: this.options.timeoutMs, retries: 0 };
+    if (Date.now() < state.setupDueMs) return;
 
-    if (Date.now() >= state.setupDueMs) {
-      state.setupDueMs = Date.now() + RETRY_MS;
-      await this.#setUp(state, call);
-    } else if (!state.settings && !state.isDown) {
-      // Another request is doing the first setup, and may be cancelled, so this one reads the settings for itself.
-      await this.#read(state, call).catch((error: unknown) => this.#handleReadError(state, error));
-    }
+    state.setupDueMs = Date.now() + RETRY_MS;
+    await this.#setUp(state, { timeoutMs: this.options.timeoutMs, retries: 0 });
   }
 
   /** Sets up shortly before a request would have to, and whenever xcron counts as down. Errors are only logged. */
@@ -119,7 +114,7 @@ export class TimerSetup {
 
     const configured = flow?.owner ? undefined : this.options.concurrency;
     const concurrency = configured ?? flow?.concurrency ?? undefined;
-    state.settings = { isTestClock, hasHandlerFlows: flow?.handler_flows === true, concurrency };
+    state.settings = { isTestClock, concurrency };
     return { settings: state.settings, flow };
   }
 
@@ -142,13 +137,13 @@ export class TimerSetup {
       return flow ?? { name, concurrency: null, rate: null, paused: null };
     } catch (error) {
       if (!isRefusal(error)) throw error;
-      this.#warnOfLimit(state, `${name} --concurrency ${this.options.concurrency ?? DEFAULT_CONCURRENCY}`, error);
+      this.#warnOfLimit(state, name, null, error);
       return undefined;
     }
   }
 
   async #write(state: TimerState, flow: Flow | undefined, call: CallOptions): Promise<void> {
-    const { target, concurrency, everyMs } = this.options;
+    const { target, everyMs } = this.options;
     const id = `timers-reconcile-${await digest(target().url)}`;
     const every = `${everyMs}ms`;
 
@@ -156,60 +151,38 @@ export class TimerSetup {
     const callback = { ...target(), template: true, body: { reconcile: "{{last_success}}" }, timeout: "1m" };
     // While the application is down, one run keeps retrying. That raises one alert instead of one for each run.
     const retry = { max_attempts: 1_000, initial_delay: every, factor: 1, max_delay: "7d" };
-    const task = { schedule: { every }, callback, overlap: "skip", retry } as const;
+    const task = { schedule: { every }, callback, overlap: "skip", retry, labels: RECONCILER_LABELS } as const;
 
-    if (!flow?.handler_flows) {
-      if (flow) await this.#setLimit(state, flow, concurrency ?? flow.concurrency ?? DEFAULT_CONCURRENCY, call);
-      await this.client.tasks.put(id, task, { ...call, revive: true });
-      return;
-    }
-
-    if (concurrency !== undefined) await this.#setLimit(state, flow, concurrency, call);
-    const labels = { [LIMIT_LABEL]: await this.#retireDefaultLimit(state, flow, id, call) };
+    if (flow) await this.#setLimit(state, flow, call);
     // A new interval must not cancel the run whose callback is doing this setup.
-    await this.client.tasks.put(id, { ...task, labels }, { ...call, revive: true, openRuns: "keep" });
+    await this.client.tasks.put(id, task, { ...call, revive: true, openRuns: "keep" });
   }
 
-  /** Removes the stored default limit once no process needs it. Returns the next value of `LIMIT_LABEL`. */
-  async #retireDefaultLimit(state: TimerState, flow: Flow, taskId: string, call: CallOptions): Promise<string> {
-    const task = await this.client.tasks.get(taskId, {}, call).catch(undefinedIfMissing);
-    if (!task) return "none";
-
-    const label = task.labels?.[LIMIT_LABEL];
-    if (label === undefined) return String(Math.ceil((Date.now() + 5 * this.options.everyMs) / 1_000));
-
-    const hasPassed = /^\d+$/.test(label) && Number(label) * 1_000 <= Date.now();
-    if (!hasPassed) return label;
-
-    const isDefault = flow.concurrency === DEFAULT_CONCURRENCY && this.options.concurrency === undefined;
-    if (!isDefault) return "none";
-
-    return (await this.#setLimit(state, flow, null, call)) ? "none" : label;
-  }
-
-  /** Sets or removes the flow's concurrency, unless `xcron apply` manages the flow. Returns false after a refusal. */
-  async #setLimit(state: TimerState, flow: Flow, concurrency: number | null, call: CallOptions): Promise<boolean> {
-    if (flow.owner || flow.concurrency === concurrency) return true;
+  /** Sets the option `concurrency` on the flow, unless `xcron apply` manages the flow. */
+  async #setLimit(state: TimerState, flow: Flow, call: CallOptions): Promise<void> {
+    const { concurrency } = this.options;
+    if (concurrency === undefined || flow.owner || flow.concurrency === concurrency) return;
 
     try {
       await this.client.flows.put(flow.name, { concurrency, rate: flow.rate }, call);
-      return true;
     } catch (error) {
       if (!isRefusal(error)) throw error;
-
-      const limitFlag = concurrency === null ? "" : ` --concurrency ${concurrency}`;
-      const rateFlag = flow.rate ? ` --rate ${flow.rate}` : "";
-      this.#warnOfLimit(state, flow.name + limitFlag + rateFlag, error);
-      return false;
+      this.#warnOfLimit(state, flow.name, flow.rate, error);
     }
   }
 
-  #warnOfLimit(state: TimerState, commandArguments: string, cause: unknown): void {
+  #warnOfLimit(state: TimerState, flow: string, rate: Flow["rate"], cause: unknown): void {
     if (state.warnings.has("limit")) return;
     state.warnings.add("limit");
 
-    const fault = `the timers' concurrency limit was not set (${describe(cause)})`;
-    this.options.onError(new XcronError(`${fault}. Run: xcron flow set ${commandArguments}`));
+    const { concurrency, onError } = this.options;
+    if (concurrency === undefined) {
+      onError(new XcronError(`the timers' concurrency limit was not read from the flow ${flow} (${describe(cause)})`));
+      return;
+    }
+
+    const remedy = `xcron flow set ${flow} --concurrency ${concurrency}${rate ? ` --rate ${rate}` : ""}`;
+    onError(new XcronError(`the timers' concurrency limit was not set (${describe(cause)}). Run: ${remedy}`));
   }
 }
 

@@ -8,8 +8,6 @@ const ENTRIES_MAX = 1_000;
 /** What the setup has read from xcron. */
 export interface ClusterSettings {
   isTestClock: boolean;
-  /** Whether every node knows the flows of handlers, busy responses and persistent retries. */
-  hasHandlerFlows: boolean;
   /** The concurrency limit of the timers' flow, if it has one. */
   concurrency: number | undefined;
 }

@@ -34,13 +34,6 @@ export interface Target {
   sign_with: string;
 }
 
-/** What a timer's task depends on, besides its row. */
-export interface TaskContext {
-  /** The stamp of the row's database. Empty if it has none. */
-  database: string;
-  hasHandlerFlows: boolean;
-}
-
 /** The number of rows handled at a time. Even with the largest definitions, their tasks fit into one batch request. */
 export const PAGE_ROWS = 250;
 /** The most labels that xcron accepts on a task. */
@@ -71,18 +64,17 @@ export class TimerTasks {
     readonly onError: (error: unknown) => void,
   ) {}
 
-  /** Returns the task that wakes a timer. */
-  async define(timer: TimerRow, { database, hasHandlerFlows }: TaskContext): Promise<NewTask> {
+  /** Returns the task that wakes a timer. `stamp` is that of the row's database, and empty if it has none. */
+  async define(timer: TimerRow, stamp: string): Promise<NewTask> {
     const { handler, after_ms, retry, flow, labels, overdue_after } = JSON.parse(timer.definition) as TimerDefinition;
     const target = this.target();
 
     const sharedFlow = `timers-${await digest(target.url)}`;
     const suffix = /^[\w.-]{1,40}$/.test(handler) ? handler : await digest(handler);
-    const defaults = hasHandlerFlows ? { flow: `${sharedFlow}:${suffix}`, retry: "persistent" } : { flow: sharedFlow };
 
     const body: Record<string, unknown> = { key: timer.id, token: timer.token };
-    if (database !== "") body.database = database;
-    if (hasHandlerFlows) body.handler = handler;
+    if (stamp !== "") body.database = stamp;
+    body.handler = handler;
     if (flow) body.own_flow = true;
 
     return {
@@ -90,8 +82,8 @@ export class TimerTasks {
       name: taskName(timer),
       schedule: scheduleOf(timer, after_ms),
       callback: { ...target, body },
-      retry: retry ?? defaults.retry,
-      flow: flow ?? defaults.flow,
+      retry: retry ?? "persistent",
+      flow: flow ?? `${sharedFlow}:${suffix}`,
       labels: await withKeyLabel(labels ?? {}, timer.id),
       overdue_after,
     } as NewTask;

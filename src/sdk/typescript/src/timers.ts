@@ -151,9 +151,8 @@ export class Timers<Tx> {
 
     try {
       const needsStamp = sending !== "by reconcile" && canReadStamps === "true";
-      const database = needsStamp ? await this.#stamps.forSchedule(tx, key, state) : "";
-      const hasHandlerFlows = state.settings?.hasHandlerFlows === true;
-      const task = await this.#tasks.define(timer, { database, hasHandlerFlows });
+      const stamp = needsStamp ? await this.#stamps.forSchedule(tx, key, state) : "";
+      const task = await this.#tasks.define(timer, stamp);
 
       if (sending === "deferred") this.#deferred.add(task);
       else if (sending === "now" && (await this.#create(state, task))) state.acceptedOptions.set(taskOptions, true);
@@ -190,9 +189,8 @@ export class Timers<Tx> {
     const state = this.#states.current();
     await this.#setup.inBackground(state);
 
-    const database = (await this.#stamps.refresh(state)) ?? "";
-    const context = { database, hasHandlerFlows: state.settings?.hasHandlerFlows === true };
-    return new Reconciliation(this.#table, this.#tasks, this.#everyMs, context).run();
+    const stamp = (await this.#stamps.refresh(state)) ?? "";
+    return new Reconciliation(this.#table, this.#tasks, this.#everyMs, stamp).run();
   }
 
   /** Stops the background work. Calling this is optional: no timer is lost if the process just exits. */
@@ -209,17 +207,13 @@ export class Timers<Tx> {
     await this.#setup.forRequest(state).catch((error: unknown) => this.#setup.warn(state, error));
 
     const { settings } = state;
-    const handler = typeof body.handler === "string" ? body.handler : undefined;
+    // The task of a pending timer may have only `key` and `token` in its body.
+    const handler = typeof body.handler === "string" ? body.handler : "";
     const limit = this.#processConcurrency ?? (settings ?? this.#setup.options).concurrency ?? DEFAULT_CONCURRENCY;
-
-    // Older nodes count a busy response as an attempt. Within the flow's limit, only hung handlers cause one. The task
-    // of an older SDK has no `database`, and may belong to another flow.
-    const isWithinLimit = "database" in body && !settings?.isTestClock && !state.warnings.has("limit");
-    const needsSlot = body.own_flow !== true && (handler !== undefined || isWithinLimit || settings?.hasHandlerFlows);
 
     const handle = (tx: Tx, definition: TimerDefinition): Promise<void> => this.#handle(tx, call, definition);
     const run = (): Promise<boolean> => new TimerTransaction(this.#table, this.#stamps, call, handle).run();
-    const hasRun = await (needsSlot ? state.admission.run(handler ?? "", limit, run) : run());
+    const hasRun = await (body.own_flow === true ? run() : state.admission.run(handler, limit, run));
     return hasRun ? undefined : NOTHING_TO_DO;
   }
 

@@ -131,6 +131,7 @@ async function retrying() {
 test("ifUnsent deletes only what was not sent", async () => {
   await retrying();
   await expect(xcron.tasks.delete("t", { ifUnsent: true })).rejects.toMatchObject(code("already_sent"));
+  expect(await xcron.tasks.delete("t", { ifUnsent: false })).toMatchObject({ fired: "yes" });
   const { id } = await xcron.tasks.create(later);
   expect(await xcron.tasks.delete(id, { ifUnsent: true })).toMatchObject({ fired: "no" });
 });
@@ -213,7 +214,7 @@ test("a generic request has the namespace only where the route takes one", async
 });
 
 test("a put sets and removes a fixed delay", async () => {
-  // With `delivery`, the body looks like one that an older client has read and written back.
+  // With `delivery`, the body looks like one that a client has read and written back.
   const rest = { callback: { url }, delivery: "at_least_once" } as const;
   await xcron.tasks.put("a", { ...rest, schedule: { every: "1h", fixed_delay: true } });
   expect((await xcron.tasks.get("a")).schedule.fixed_delay).toBe(true);

@@ -188,19 +188,6 @@ describe("with scripted nodes and fake timers", () => {
     expect(handler).not.toHaveBeenCalled();
   });
 
-  test("a node without claims gets each report again without the claimant", async () => {
-    const { send, claim, respond } = receiving(({ fence }) => String(fence));
-    const unknown = { status: 400, code: "malformed", certainty: "not_done", retry: "never" };
-    const refuse = () => Response.json({ ...unknown, detail: "`claimant` is an unknown field" }, { status: 400 });
-    claim.mockImplementationOnce(refuse);
-    respond.mockImplementationOnce(refuse);
-    await send();
-    await pass(1);
-    const final = { status: "succeeded", progress: 1, output: "undefined" };
-    const bodies = respond.mock.calls.map(([, { body }]) => JSON.parse(String(body)));
-    expect(bodies).toEqual([{ ...final, claimant: expect.any(String) }, final]);
-  });
-
   test("a running job claims its rerun", async () => {
     const { send, respond, reports, handler } = receiving(untilAborted);
     respond.mockImplementation(() => Response.json({ cancel: false, fence: 8 }));

@@ -44,7 +44,7 @@ test("a transaction that is routed to a tenant's schema is refused", async () =>
   await expect(asTenant(() => place("key"))).rejects.toThrow("its own Timers");
 });
 
-test("a tenant's schema that 0.5.0 has reached is accepted before its first stamp", async () => {
+test("a tenant's schema that has only digests is accepted before its first stamp", async () => {
   const { database, asTenant } = await routed();
   const { timers, place } = await openTimers(node, database);
   await asTenant(() => timers.createTable());
@@ -106,7 +106,7 @@ test.for([
   ["nothing", 500],
   ["0123456789abcdef", 200],
   ["fedcba9876543210", 500],
-] as const)("a cancelled timer of 0.5.0, where that release has recorded %s, gets %i", async ([recorded, status]) => {
+] as const)("a cancelled timer with a digest, where the database has recorded %s, gets %i", async ([recorded, status]) => {
   const { call, rows } = await openTimers(node, postgres(server.pool));
   if (recorded !== "nothing") await rows(`INSERT INTO xcron_runs VALUES ('xcron-database-${recorded}', '', 0, 0)`);
 

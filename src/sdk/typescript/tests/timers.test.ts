@@ -66,6 +66,25 @@ describe("with a frozen loop", () => {
     expect(onError).toHaveBeenCalledOnce();
   });
 
+  test.for([
+    [{}, "was not read"],
+    [{ concurrency: 3 }, "--concurrency 3"],
+  ] as const)("a token that cannot read the flow follows the protocol (%j)", async ([options, warning]) => {
+    const { network, place, taskOf, call, onError } = await frozen(options);
+    network.mockImplementation(async (url, init) => (url.includes("/v1/flows") ? problem(403, "not_done", "never") : fetch(url, init)));
+
+    await place("key");
+
+    const task = await taskOf("key");
+    expect(task).toMatchObject({ flow: expect.stringMatching(HANDLER_FLOW), retry: { persistent: true } });
+    expect(task.callback.body).toHaveProperty("handler", "release");
+    expect((await call({ key: "other", token: "gone", handler: "release" })).status).toBe(200);
+
+    const puts = network.mock.calls.filter(([, { method }]) => method === "PUT").map(([url]) => url);
+    expect(puts).toEqual([expect.stringContaining("/timers-reconcile-")]);
+    expect(onError.mock.calls.map(([error]) => String(error))).toEqual([expect.stringContaining(warning)]);
+  });
+
   test("SQLite does not wait for the task of a distant timer", async () => {
     const { network, place, taskOf } = await frozen();
     await place("first");
@@ -110,20 +129,6 @@ describe("with a frozen loop", () => {
     await timers.reconcile();
 
     expect(await rows(`SELECT id FROM xcron_timers WHERE check_ms BETWEEN 2 AND ${Date.now() + 180_000}`)).toHaveLength(1);
-  });
-});
-
-describe("in a cluster without handler flows", () => {
-  const older = sharedNode(["--downgrade-to=0.4.0"]);
-
-  test("timers share one flow with a limit of three", async () => {
-    const { place, taskOf } = await openTimers(older, inMemory());
-    await place("key");
-
-    const task = await taskOf("key");
-    expect(task.flow).toMatch(/^timers-\w{16}$/);
-    expect(task.callback.body).not.toHaveProperty("handler");
-    await eventually(async () => expect((await older.xcron.flows.get(String(task.flow))).concurrency).toBe(3));
   });
 });
 

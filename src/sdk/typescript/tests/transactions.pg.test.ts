@@ -159,10 +159,3 @@ test("a store accepts the lower generations of a new installation, but not of a 
   const claim = (sentAt: Date) => store.claim({ ...RUN, id: "other", generation: 1, sentAt });
   expect([await claim(before), await claim(new Date(Date.now() + 60_000))]).toEqual(["stale", "claimed"]);
 });
-
-test("a store respects the lease of release 0.3.0, which is in the run's own row", async () => {
-  const store = new SqlStore(connect(), { leaseMs: 3_600_000 });
-  await store.createTable();
-  await rows(`INSERT INTO xcron_runs VALUES ('run', 'old', 0, ${Date.now() + 3_600_000})`);
-  expect(await store.claim(RUN)).toBe("running");
-});

@@ -10,9 +10,9 @@ require (
 	gorm.io/driver/mysql v1.6.0
 	gorm.io/driver/sqlite v1.6.0
 	gorm.io/gorm v1.31.2
-	xcron v0.6.0
-	xcron/xcrongorm v0.6.0
-	xcron/xcronpgx v0.6.0
+	xcron v0.7.0
+	xcron/xcrongorm v0.7.0
+	xcron/xcronpgx v0.7.0
 )
 
 require (

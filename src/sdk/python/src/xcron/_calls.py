@@ -14,8 +14,8 @@ T = TypeVar("T")
 
 READ, IDEMPOTENT, UNREPEATABLE = Effect.READ, Effect.IDEMPOTENT, Effect.UNREPEATABLE
 
-# Makes a PUT remove a fixed delay that it omits. Fields such as `period` are not listed, because released programs rely
-# on a PUT keeping them.
+# Makes a PUT remove a fixed delay that it omits. Fields such as `period` are not listed, so a PUT that omits
+# them keeps them.
 _KNOWN_FIELDS = {"xcron-known-fields": "schedule.fixed_delay"}
 
 

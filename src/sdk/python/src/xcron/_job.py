@@ -173,7 +173,7 @@ class Job(Run):
     def fence(self) -> int | None:
         """A fencing token that increases each time a receiver claims (gets the sole right to run) a job of this task.
 
-        `None` if the cluster has not been upgraded to support claims.
+        `None` in a test call, which claims nothing.
         """
         return self._heartbeats.fence
 

@@ -18,7 +18,7 @@ FIRST_PAUSE_SECS = 1.0
 PAUSE_SECS = 3.0
 # Unchanged output is sent again at this age, because a node keeps it in memory and a failover loses it.
 RESEND_SECS = 9.0
-# The wait after a 4xx response, as from a node that is too old for live output.
+# The wait after a 4xx response, which an immediate repeat would get again.
 REFUSED_PAUSE_SECS = 60.0
 
 

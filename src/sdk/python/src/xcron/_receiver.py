@@ -256,7 +256,7 @@ class Receiver:
         if is_marked and not all(run.is_test for run in runs):
             # The xcron-test header is not signed, so it may have been added to a real run. A success response would
             # lose that run.
-            return respond(409, "nothing was run: a test call must have a test id, which older nodes do not send")
+            return respond(409, "nothing was run: a test call must have a test id")
         return runs
 
     def _handle(

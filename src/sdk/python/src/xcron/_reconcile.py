@@ -3,11 +3,9 @@
 import enum
 import re
 import time
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
-from functools import cached_property
 from itertools import islice
 
 from ._errors import XcronError
@@ -74,17 +72,13 @@ class Reconciliation:
     """One call of `reconcile`. No transaction stays open during a request to xcron."""
 
     database: Transactions
-    open_tasks: Callable[[], TimerTasks]
+    tasks: TimerTasks
     stamp: str
     every_ms: int
     created: int = 0
     failure: str | None = None
     # The ids of tasks that a list has shown to need no repair.
     waiting: set[str] = field(default_factory=set)
-
-    @cached_property
-    def tasks(self) -> TimerTasks:
-        return self.open_tasks()
 
     def run(self) -> int:
         began = now_ms()

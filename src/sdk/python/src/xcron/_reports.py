@@ -6,7 +6,6 @@ import threading
 import time
 import uuid
 from collections.abc import Sequence
-from dataclasses import replace
 
 import httpx
 
@@ -57,7 +56,7 @@ class Origins:
         self._urls = urls
         self._transport = transport
         self._current = 0
-        # Live output fails over separately, because a node may accept reports but be too old for output.
+        # Live output fails over separately, so that its failures do not move the heartbeats to another node.
         self._output_origin = 0
         self._output_permits = threading.Semaphore(OUTPUT_REQUESTS_MAX)
 
@@ -85,15 +84,7 @@ class Origins:
         # Mark this POST as a read, so that `send` raises the actual error instead of wrapping it in
         # UnknownOutcomeError, as it does for a write that may have been applied.
         call: Call[ReportResponse] = Call("POST", path, Effect.READ, report)
-        try:
-            return send(self._transport.get(), settings, call)
-        except RejectedError as error:
-            if error.code != "malformed" or not re.search("claimant|in_doubt", error.problem["detail"]):
-                raise
-        # This node does not accept the fields `claimant` and `in_doubt` yet, so resend without them. The next report
-        # includes them again, because the cluster's upgrade may finish at any time.
-        body = {name: value for name, value in report.items() if name not in ("claimant", "in_doubt")}
-        return send(self._transport.get(), settings, replace(call, body=body))
+        return send(self._transport.get(), settings, call)
 
     def send_output(self, path: str, update: OutputUpdate) -> None:
         """Sends live output to one origin. After a failure, the next update goes to the next origin."""

@@ -25,9 +25,6 @@ log = logging.getLogger("xcron")
 DONE = "done"
 PAGE_ROWS = 250
 LEASE = "lease:"
-# How long a claimed run's own row stays valid, which keeps processes with SDK 0.3.0 from claiming the run too. Those
-# processes do not read the separate lease rows that this release renews.
-OLD_RELEASE_HOLD = timedelta(minutes=5)
 # For this long after a task's highest generation (fencing token) was recorded, a callback with a lower one still counts
 # as stale. Allows for clock skew, and for the time that a leader node needs to notice that it was replaced.
 FENCE_MARGIN = timedelta(seconds=10)
@@ -139,20 +136,15 @@ class SqlStore:
         lease = _lock(rows, LEASE + run.id)
         if lease.check_ms > _in():
             return "running"
-        known = _lock(rows, run.id)
-        if known.holder == DONE:
+        if _lock(rows, run.id).holder == DONE:
             return "done"
-        if known.holder != lease.holder and known.check_ms > _in():
-            # The run is held without a matching lease row, so its holder is a process with SDK 0.3.0. That release
-            # renews the run's own row instead.
-            return "running"
         task = Entry(f"{run.namespace}/{run.task}", "", run.generation, _in(self._retention))
         if self._is_stale(run, stored := Entry(*rows.lock(task))):
             return "stale"
         if stored != task:
             rows.update(task)
         rows.update(Entry(lease.id, holder, 0, _in(self._lease)))
-        rows.update(Entry(run.id, holder, 0, _in(max(self._lease, OLD_RELEASE_HOLD))))
+        rows.update(Entry(run.id, holder, 0, _in(self._lease)))
         return "new"
 
     def _is_stale(self, run: Run, task: Entry) -> bool:

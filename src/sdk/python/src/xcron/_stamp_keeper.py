@@ -125,7 +125,7 @@ class StampKeeper:
         except Exception:
             is_elsewhere = False
 
-        # A database that callbacks have reached with 0.5.0 has no stamp until it is next reconciled.
+        # A database may have only digests, and then has no stamp until it is next reconciled.
         if is_elsewhere and (seen or not has_old_digests(rows)):
             raise DatabaseSetupError(
                 "this transaction is in another database or schema than the one that `database` connects to outside "

@@ -49,7 +49,7 @@ def has_stamp(rows: Rows, stamp: str, lock: str = "") -> bool:
 
 
 def has_old_digests(rows: Rows) -> bool:
-    """Whether release 0.5.0 has recorded any of the hexadecimal digests that it sends in place of stamps."""
+    """Whether the database has any of the hexadecimal digests that a stored task may carry in place of a stamp."""
     return bool(_last_between(rows, "0", "g"))
 
 
@@ -69,7 +69,7 @@ def require_stamp(rows: Rows, stamp: str) -> None:
     if is_stamp and now_ms() - _time_ms(stamp) > LIFETIME_MS - DAY_MS:
         return
 
-    # Release 0.5.0 sent a hexadecimal digest instead, even where it had no table in which to record that.
+    # A stored task may have a hexadecimal digest instead, even if its database has no table that records it.
     is_known = not is_stamp
     try:
         if rows.dialect != "postgresql" or rows.run(f"SELECT {MAY_READ_STAMPS}") == [(True,)]:

@@ -23,8 +23,6 @@ log = logging.getLogger("xcron")
 # How many handlers a process runs at once by default. In a pool of five database connections, three handlers and the
 # reserved slot still leave one for the application.
 DEFAULT_CONCURRENCY = 3
-# The label of the `reconcile` task that shows whether processes of release 0.4.0 still need the limit that they stored.
-LIMIT_LABEL = "xcron-default-limit"
 # The background thread gets this long to do a setup that is due, before a request does it.
 GRACE_SECS = 5
 
@@ -39,8 +37,6 @@ class Setup:
 
     def __init__(self, tasks: TimerTasks, every: timedelta, concurrency: int | None) -> None:
         self.url = tasks.url
-        # `None` until the flow has been read.
-        self.has_handler_flows: bool | None = None
         self.is_test_clock = False
         self.limit = concurrency or DEFAULT_CONCURRENCY
         # While xcron is down, `schedule` only writes rows.
@@ -56,16 +52,8 @@ class Setup:
         self._is_failing = False
         self._has_warned_of_limit = False
 
-    @property
-    def keeps_flow_limited(self) -> bool:
-        """Whether this setup is able to store the limit of the timers' flow."""
-        return not self.is_test_clock and not self._has_warned_of_limit
-
     def tasks(self, client: Client) -> TimerTasks:
-        """Returns access to tasks in the form that the cluster supports. Asks xcron if that is not known yet."""
-        if self.has_handler_flows is None:
-            self._read(client)
-        return replace(self._tasks, client=client, has_handler_flows=bool(self.has_handler_flows))
+        return replace(self._tasks, client=client)
 
     def mark_down(self, error: XcronError) -> None:
         if not self.is_down:
@@ -113,70 +101,42 @@ class Setup:
         if self.is_test_clock:
             return
 
-        tasks = self.tasks(client)
-        labels = {}
-        if flow and tasks.has_handler_flows:
-            self._set_limit(client, flow, self._concurrency or flow["concurrency"])
-            labels[LIMIT_LABEL] = self._retire_default_limit(tasks, flow)
-        elif flow:
-            self._set_limit(client, flow, self._concurrency or flow["concurrency"] or DEFAULT_CONCURRENCY)
-
-        tasks.put_reconciler(self._every, labels)
+        if flow:
+            self._set_limit(client, flow)
+        self.tasks(client).put_reconciler(self._every)
 
     def _read(self, client: Client) -> Flow | None:
-        """Learns the protocol and the limit from the timers' flow. Returns `None` if reading it is not allowed."""
+        """Learns the limit from the timers' flow. Returns `None` if reading it is not allowed."""
         try:
             flow = client.get_flow(self._tasks.flow)
         except XcronError as error:
             _, may_succeed_later, _ = classify(error)
             if may_succeed_later:
                 raise
-            self._warn_of_limit(error, self.limit)
-            self.has_handler_flows = bool(self.has_handler_flows)
+            self._warn_of_limit(error)
             return None
 
         option = None if flow.get("owner") else self._concurrency
         self.limit = option or flow["concurrency"] or DEFAULT_CONCURRENCY
-        self.has_handler_flows = bool(flow.get("handler_flows"))
         return flow
 
-    def _set_limit(self, client: Client, flow: Flow, concurrency: int | None) -> bool:
-        """Sets the flow's concurrency, unless `xcron apply` manages the flow. Returns false if xcron refuses."""
-        if flow.get("owner") or flow["concurrency"] == concurrency:
-            return True
+    def _set_limit(self, client: Client, flow: Flow) -> None:
+        """Sets the option `concurrency` on the flow, unless `xcron apply` manages the flow."""
+        if flow.get("owner") or self._concurrency in (None, flow["concurrency"]):
+            return
 
         try:
-            client.put_flow(flow["name"], concurrency=concurrency, rate=flow["rate"])
+            client.put_flow(flow["name"], concurrency=self._concurrency, rate=flow["rate"])
         except RejectedError as error:
-            self._warn_of_limit(error, concurrency)
-            return False
-        return True
+            self._warn_of_limit(error)
 
-    def _retire_default_limit(self, tasks: TimerTasks, flow: Flow) -> str:
-        """Removes the limit that release 0.4.0 stored, once its processes are gone. Returns the label's next value.
-
-        Those processes erase the label at each of their setups, so a label that has lasted shows that none is left.
-        """
-        task = tasks.get(tasks.reconciler_id)
-        if task is None:
-            return "none"
-
-        label = (task.get("labels") or {}).get(LIMIT_LABEL)
-        if label is None:
-            return str(math.ceil(time.time() + 5 * self._every.total_seconds()))
-        if not label.isdecimal() or int(label) > time.time():
-            return label
-
-        is_default = self._concurrency is None and flow["concurrency"] == DEFAULT_CONCURRENCY
-        if is_default and not self._set_limit(tasks.client, flow, None):
-            return label
-        return "none"
-
-    def _warn_of_limit(self, error: XcronError, concurrency: int | None) -> None:
+    def _warn_of_limit(self, error: XcronError) -> None:
         if self._has_warned_of_limit:
             return
 
         self._has_warned_of_limit = True
-        option = f" --concurrency {concurrency}" if concurrency else ""
-        remedy = f"xcron flow set {self._tasks.flow}{option}"
-        log.warning("the concurrency of timers could not be set (%s). Run: %s", error, remedy)
+        if self._concurrency is None:
+            log.warning("the concurrency of timers could not be read from the flow %s: %s", self._tasks.flow, error)
+        else:
+            remedy = f"xcron flow set {self._tasks.flow} --concurrency {self._concurrency}"
+            log.warning("the concurrency of timers could not be set (%s). Run: %s", error, remedy)

@@ -21,6 +21,8 @@ TASK_OPTIONS = ("retry", "flow", "labels", "overdue_after")
 # xcron finds a key's tasks through this label, unless the timer's own labels leave no room for it.
 KEY_LABEL = "xcron-key"
 LABELS_MAX = 8
+# Without this label, a process of 0.6.0 with the same URL removes a concurrency of exactly 3 from the timers' flow.
+RECONCILER_LABELS = {"xcron-default-limit": "none"}
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -64,8 +66,6 @@ class TimerTasks:
     client: Client
     url: str
     sign_with: str
-    # Whether every node knows a flow for each handler, busy responses and persistent retries.
-    has_handler_flows: bool = False
 
     @property
     def flow(self) -> str:
@@ -103,16 +103,16 @@ class TimerTasks:
         for refused in self.client.redrive(fires=runs).get("refused", []) if runs else []:
             log.info("the task %s was not retried now: %s", refused["task"], refused["detail"])
 
-    def put_reconciler(self, every: timedelta, labels: dict[str, str]) -> None:
+    def put_reconciler(self, every: timedelta) -> None:
         # The body uses the last_success placeholder, because xcron then treats a successful run as covering the earlier
         # failed ones, and marks those failures as resolved.
         body = {"reconcile": "{{last_success}}"}
         self.client.put_task(
             self.reconciler_id,
             revive=True,
-            labels=labels,
+            labels=RECONCILER_LABELS,
             # A new interval would otherwise cancel the run in progress, which may be the one that does this setup.
-            open_runs="keep" if self.has_handler_flows else None,
+            open_runs="keep",
             schedule={"every": every},
             callback={"url": self.url, "sign_with": self.sign_with, "template": True, "body": body, "timeout": "1m"},
             # While the application is down, one run keeps retrying and alerts once, instead of every run failing.
@@ -137,19 +137,15 @@ class TimerTasks:
         if len(labels := options.get("labels", {})) < LABELS_MAX:
             options["labels"] = {KEY_LABEL: digest(timer.id), **labels}
 
-        body: dict[str, object] = {"key": timer.id, "token": timer.token}
+        body: dict[str, object] = {"key": timer.id, "token": timer.token, "handler": definition["handler"]}
         if stamp:
             body["database"] = stamp
         if "flow" in options:
             body["own_flow"] = True
 
-        defaults = {"flow": self.flow}
-        if self.has_handler_flows:
-            defaults = {"flow": self._handler_flow(definition["handler"]), "retry": "persistent"}
-            body["handler"] = definition["handler"]
-
         return {
-            **defaults,
+            "flow": self._handler_flow(definition["handler"]),
+            "retry": "persistent",
             **options,
             "id": timer.task_id,
             "name": f"{timer.id[:100]} (due {due:%Y-%m-%dT%H:%M:%SZ})" if is_late else timer.id[:128],

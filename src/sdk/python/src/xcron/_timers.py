@@ -274,8 +274,8 @@ class Timers:
         it.
         """
         stamp = self._stamps(self._url()).refresh()
-        open_tasks = partial(self._current_setup(self._client).tasks, self._client)
-        return Reconciliation(self._database, open_tasks, stamp, to_ms(self._every)).run()
+        tasks = self._current_setup(self._client).tasks(self._client)
+        return Reconciliation(self._database, tasks, stamp, to_ms(self._every)).run()
 
     def close(self) -> None:
         """Stops the background thread. Calling this is optional: no timer is lost if the process just exits."""
@@ -292,12 +292,7 @@ class Timers:
             return nullcontext(lambda: None)
 
         setup = self._current_setup(self._quick_client)
-        # Older nodes count a busy response as an attempt. Within the flow's limit, only hung handlers cause one. The
-        # task of an older SDK has no `database`, and may belong to another flow.
-        is_within_limit = "database" in call and setup.keeps_flow_limited
-        if "handler" not in call and not setup.has_handler_flows and not is_within_limit:
-            return nullcontext(lambda: None)
-
+        # The task of a pending timer may have only `key` and `token` in its body.
         return self._state().slots.take(call.get("handler", ""), self._process_concurrency or setup.limit)
 
     def _fire(

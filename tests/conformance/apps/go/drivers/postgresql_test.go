@@ -3,6 +3,7 @@ package drivers
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -99,12 +100,14 @@ func (f *fixture[Tx]) moveToFakeNode(status int, body string) {
 	f.app = shop.Must(xcron.NewApp(client, f.driver, f.config))
 }
 
-func TestAnOldClusterIsRefused(t *testing.T) {
+func TestATokenThatCannotReadTheFlowFailsStart(t *testing.T) {
 	f := onPgx(t)
-	f.moveToFakeNode(200, `{"name": "a flow without handler_flows"}`)
+	f.moveToFakeNode(403, `{"status": 403, "code": "forbidden", "certainty": "not_done", "retry": "never"}`)
 
-	expect(t, f.app.Start(t.Context()), xcron.ErrOldCluster)
-	expect(t, f.schedule("order", release{}, xcron.After(time.Hour)), xcron.ErrOldCluster)
+	var refusal *xcron.APIError
+	if err := f.app.Start(t.Context()); !errors.As(err, &refusal) || refusal.Code != "forbidden" {
+		t.Fatalf("got the error %v, want xcron's refusal", err)
+	}
 }
 
 func TestReconcileCreatesTheTasksOfAnOutage(t *testing.T) {

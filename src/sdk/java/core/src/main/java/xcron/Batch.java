@@ -18,7 +18,7 @@ final class Batch {
      */
     private static final double WORK_SHARE = 0.8;
     private static final double RESPONSE_SHARE = 0.9;
-    /** The longest timeout that a callback can have. Assumed when an older node sends no xcron-timeout header. */
+    /** The longest timeout that a callback can have. Assumed if the xcron-timeout header is missing or invalid. */
     private static final double TIMEOUT_SECS_MAX = 600;
 
     private Batch() { }

@@ -101,10 +101,6 @@ public final class Definition {
         }
     }
 
-    boolean hasFixedDelay() {
-        return fields.at("/schedule/fixed_delay").asBoolean();
-    }
-
     ObjectNode fields() {
         return fields;
     }

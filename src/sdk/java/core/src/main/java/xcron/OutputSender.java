@@ -12,7 +12,7 @@ final class OutputSender {
     static final Duration FIRST_PAUSE = Duration.ofSeconds(1);
 
     private static final Duration PAUSE = Duration.ofSeconds(3);
-    /** The wait after a 4xx response, as from a node that is too old for live output. */
+    /** The wait after a 4xx response, which an immediate repeat would get again. */
     private static final Duration REFUSED_PAUSE = Duration.ofMinutes(1);
     private static final Duration TIMEOUT = Duration.ofSeconds(3);
     /** Unchanged output is sent again after this many pauses, because a failover loses the copy in a node's memory. */
@@ -23,7 +23,7 @@ final class OutputSender {
     private int pausesSinceSent;
 
     OutputSender(Sender reports) {
-        // Live output fails over separately, because a node may accept reports but be too old for output.
+        // Live output fails over separately, so that its failures do not move the heartbeats to another node.
         AtomicInteger current = new AtomicInteger(reports.current().get());
         sender = new Sender(reports.http(), reports.nodes(), current, "", TIMEOUT, 0);
     }

@@ -7,7 +7,6 @@ import java.io.UncheckedIOException;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -99,9 +98,6 @@ public final class Schedules implements AutoCloseable {
      */
     private void declareInAnyOrder() {
         List<String> left = new ArrayList<>(tasks.keySet());
-        // A cluster in mid-upgrade responds to a fixed delay with 503, which ends the round. Declare the others first.
-        left.sort(Comparator.comparing(id -> tasks.get(id).hasFixedDelay()));
-
         List<String> reasons = new ArrayList<>();
         do {
             reasons.clear();
@@ -128,9 +124,6 @@ public final class Schedules implements AutoCloseable {
                     Background.LOG.log(Level.WARNING, "skipped the task " + id + ": " + e.getMessage());
                 }
                 return Optional.empty();
-            }
-            if (tasks.get(id).hasFixedDelay() && e.problem().code().equals("malformed")) {
-                return Optional.of(e.getMessage() + ". If `fixed_delay` is unknown, upgrade xcron to 0.5.0 or newer");
             }
             // 412 is not a refusal: another instance wrote the task first, and the next round checks again.
             return Optional.of(e.getMessage()).filter(reason -> e.problem().status() != 412);

@@ -22,11 +22,6 @@ public final class SqlStore implements RunStore, AutoCloseable {
     private static final String DONE = "done";
     private static final Duration RETENTION = Duration.ofDays(30);
     private static final String LEASE_PREFIX = "lease:";
-    /**
-     * How long a claimed run's own row stays valid, which keeps processes with SDK 0.3.0 from claiming the run too.
-     * Those processes do not read the separate lease rows that this release renews.
-     */
-    private static final Duration OLD_RELEASE_LEASE = Duration.ofMinutes(5);
     /** Allowance for clock skew between a node and this process. */
     private static final long SKEW_MS = 10_000;
 
@@ -98,11 +93,6 @@ public final class SqlStore implements RunStore, AutoCloseable {
             TABLE.delete(tx, leased.id);
             return Claim.DONE;
         }
-        // If the run has a holder but no matching lease row, the holder is a process with SDK 0.3.0, which writes no
-        // lease rows.
-        if (known.checkMs > in(Duration.ZERO) && !known.holder.equals(leased.holder)) {
-            return Claim.RUNNING;
-        }
         Entry task = new Entry(run.namespace() + "/" + run.task(), "", run.generation(), in(RETENTION));
         Entry stored = TABLE.lock(tx, task);
         if (stored.generation > run.generation() && !wasSentAfter(run, stored.checkMs - RETENTION.toMillis())) {
@@ -112,7 +102,7 @@ public final class SqlStore implements RunStore, AutoCloseable {
             TABLE.update(tx, task);
         }
         TABLE.update(tx, new Entry(leased.id, holder, 0, in(lease)));
-        TABLE.update(tx, new Entry(run.id(), holder, 0, Math.max(in(lease), in(OLD_RELEASE_LEASE))));
+        TABLE.update(tx, new Entry(run.id(), holder, 0, in(lease)));
         return Claim.NEW;
     }
 

@@ -68,7 +68,7 @@ final class StampRows {
 
     /** Throws unless a callback without a row has reached the data in which its timer was scheduled. */
     static void require(Connection tx, String stamp) throws SQLException {
-        // Release 0.5.0 sent its digest even where it had no table in which to record that.
+        // A stored task may have a digest even if its database has no table that records it.
         boolean isChecked = FORM.matcher(stamp).matches()
                 ? isYoungerThan(stamp, CHECKED_FOR) : !stamp.isEmpty() && areReadable(tx);
 
@@ -77,7 +77,7 @@ final class StampRows {
         }
     }
 
-    /** Whether an SDK of 0.5.0 has recorded any of the hexadecimal digests that it sends in place of stamps. */
+    /** Whether the database has any of the hexadecimal digests that a stored task may carry in place of a stamp. */
     static boolean hasOldDigests(Connection tx) throws SQLException {
         return !greatestBetween(tx, "0", "g").isEmpty();
     }

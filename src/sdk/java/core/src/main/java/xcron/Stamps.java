@@ -151,7 +151,7 @@ final class Stamps {
         }
         // In MySQL a free lock proves nothing, because Galera's nodes do not share their locks.
         boolean isElsewhere = lock == LockProbe.State.FREE && dialect == Dialect.POSTGRESQL;
-        // A database that callbacks have reached with 0.5.0 has no stamp until it is next reconciled.
+        // A database may have only digests, and then has no stamp until it is next reconciled.
         if (isElsewhere && !(seen.isEmpty() && StampRows.hasOldDigests(tx))) {
             throw new XcronException("this transaction is in another database than the one that the timers' callbacks "
                     + "reach, so the timer would never run. " + SHARDS_REMEDY, null);

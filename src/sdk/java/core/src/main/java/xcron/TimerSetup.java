@@ -3,7 +3,6 @@ package xcron;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
-import java.time.Instant;
 import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -20,8 +19,6 @@ final class TimerSetup {
     private static final int DEFAULT_CONCURRENCY = 3;
     /** How long requests leave a due or failed setup to the background loop. */
     private static final long REQUEST_DELAY_MS = 5_000;
-    /** The label's value once any limit of the flow is a person's, and not the default that SDK 0.4.0 stores. */
-    private static final String NO_DEFAULT_LIMIT = "none";
 
     private final Duration every;
     private final Lock running = new ReentrantLock();
@@ -58,25 +55,13 @@ final class TimerSetup {
         return flow == null ? fallback : flow.path("concurrency").asInt(fallback);
     }
 
-    private boolean hasReadFlow() {
-        return flow != null;
-    }
-
-    boolean hasHandlerFlows() {
-        return hasReadFlow() && flow.path("handler_flows").asBoolean();
-    }
-
-    boolean isFlowLimited() {
-        return hasReadFlow() && flow.hasNonNull("concurrency");
-    }
-
     boolean isOnTestClock() {
         return isOnTestClock;
     }
 
     /** Whether {@code schedule} should only write its row, and leave the task to {@code reconcile}. */
     boolean isDown() {
-        return isDown.get() || !hasReadFlow();
+        return isDown.get();
     }
 
     void markDown(XcronException cause) {
@@ -107,20 +92,8 @@ final class TimerSetup {
             if (System.currentTimeMillis() >= requestDueMs) {
                 runUnlessRunning(tasks);
             }
-
-            // Another thread's first setup may take long, and a task cannot be built without the flow.
-            if (!isDown.get()) {
-                requireFlow(tasks);
-            }
         } catch (XcronException e) {
             failedSetup.log("the setup of timers failed, and will be repeated: " + e.getMessage());
-        }
-    }
-
-    /** Reads the flow unless that has been done. Throws if xcron does not respond. */
-    void requireFlow(TimerTasks tasks) {
-        if (!hasReadFlow()) {
-            read(tasks);
         }
     }
 
@@ -150,7 +123,8 @@ final class TimerSetup {
         boolean mayRegister = isStarted.getAsBoolean();
         // On the test clock, the task of reconcile would add thousands of callbacks to each simulated day.
         if (mayRegister && !isOnTestClock) {
-            register(tasks);
+            setLimit(tasks);
+            tasks.putReconciler(every);
         }
 
         if (mayRegister) {
@@ -177,62 +151,28 @@ final class TimerSetup {
                 throw e;
             }
 
-            unreadFlow.log("all timers share one queue, because their flow cannot be read: " + e.getMessage());
+            unreadFlow.log("the concurrency of timers is neither read nor set, because their flow cannot be read: "
+                    + e.getMessage());
             flow = Json.object();
         }
     }
 
-    private void register(TimerTasks tasks) {
-        boolean usesDefaultLimit = !hasHandlerFlows();
-        if (concurrency != null) {
-            setLimit(tasks, concurrency);
-        } else if (usesDefaultLimit && !flow.hasNonNull("concurrency")) {
-            setLimit(tasks, DEFAULT_CONCURRENCY);
+    /** Sets the option {@code concurrency} on the flow. */
+    private void setLimit(TimerTasks tasks) {
+        Integer limit = concurrency;
+        if (limit == null || limit == flow.path("concurrency").asInt()) {
+            return;
         }
-
-        // A task without the label tells the other processes that the default limit is still needed.
-        tasks.putReconciler(every, usesDefaultLimit ? null : retireDefaultLimit(tasks));
-    }
-
-    /** Removes the limit of SDK 0.4.0 once no process needs it any more. Returns the next value of the label. */
-    private String retireDefaultLimit(TimerTasks tasks) {
-        JsonNode reconciler = tasks.readReconciler().orElse(null);
-        if (reconciler == null) {
-            return NO_DEFAULT_LIMIT;
-        }
-
-        String label = reconciler.path("labels").path(TimerTasks.DEFAULT_LIMIT_LABEL).textValue();
-        if (label == null) {
-            return String.valueOf(Instant.now().plus(every.multipliedBy(5)).getEpochSecond());
-        }
-
-        boolean hasPassed = label.matches("\\d{1,18}") && Long.parseLong(label) <= Instant.now().getEpochSecond();
-        if (!hasPassed) {
-            return label;
-        }
-
-        boolean isDefault = concurrency == null && flow.path("concurrency").asInt() == DEFAULT_CONCURRENCY;
-        if (isDefault && !setLimit(tasks, null)) {
-            return label;
-        }
-        return NO_DEFAULT_LIMIT;
-    }
-
-    /** Sets the flow's concurrency, or removes it if {@code limit} is null. Returns false if xcron refuses that. */
-    private boolean setLimit(TimerTasks tasks, Integer limit) {
-        boolean isSet = limit != null && limit == flow.path("concurrency").asInt();
         // An unread flow may have limits that a write would remove. A flow with an owner belongs to `xcron apply`.
-        if (isSet || flow.isEmpty() || flow.hasNonNull("owner")) {
-            return true;
+        if (flow.isEmpty() || flow.hasNonNull("owner")) {
+            return;
         }
 
         try {
             flow = tasks.limitFlow(flow, limit);
-            return true;
         } catch (XcronException.Rejected e) {
-            String command = "xcron flow set " + tasks.flow() + (limit == null ? "" : " --concurrency " + limit);
+            String command = "xcron flow set " + tasks.flow() + " --concurrency " + limit;
             unsetLimit.log("the concurrency of timers was not set (" + e.getMessage() + "). Run: " + command);
-            return false;
         }
     }
 }

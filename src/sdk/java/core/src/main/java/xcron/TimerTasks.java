@@ -7,7 +7,6 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.function.Supplier;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
@@ -15,31 +14,25 @@ import java.util.stream.Stream;
 
 /** Manages the xcron tasks that call the application when each timer is due. */
 record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
-    /** The label of reconcile's task that shows whether a process still needs the flow's default limit. */
-    static final String DEFAULT_LIMIT_LABEL = "xcron-default-limit";
-
+    /** Without this label, a process of 0.6.0 with the same URL removes a concurrency of exactly 3 from the flow. */
+    private static final Map<String, String> RECONCILER_LABELS = Map.of("xcron-default-limit", "none");
     private static final Pattern PLAIN_HANDLER_NAME = Pattern.compile("[A-Za-z0-9._-]{1,40}");
 
     /** Builds the task of a timer whose row is in the database with this stamp, which may be empty. */
-    Definition define(TimerRow timer, String stamp, boolean hasHandlerFlows) {
+    Definition define(TimerRow timer, String stamp) {
         Definition task = timer.task().to(url.get(), signWith);
         if (!stamp.isEmpty()) {
             task = task.with("/callback/body/database", stamp);
         }
 
         String handler = timer.parsed().path("handler").asText();
-        if (hasHandlerFlows) {
-            task = task.with("/callback/body/handler", handler);
-        }
-        if (hasHandlerFlows && !task.fields().hasNonNull("retry")) {
+        task = task.with("/callback/body/handler", handler);
+        if (!task.fields().hasNonNull("retry")) {
             task = task.retry("persistent");
         }
 
         if (task.fields().hasNonNull("flow")) {
             return task.with("/callback/body/own_flow", true);
-        }
-        if (!hasHandlerFlows) {
-            return task.with("/flow", flow());
         }
 
         String suffix = PLAIN_HANDLER_NAME.matcher(handler).matches() ? handler : Texts.digest(handler);
@@ -110,19 +103,15 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
         return client.call("GET", Xcron.path("flows", flow()), null);
     }
 
-    /** Sets or removes the concurrency of the stored flow, and keeps its rate. Returns the changed flow. */
-    JsonNode limitFlow(JsonNode stored, Integer concurrency) {
+    /** Sets the concurrency of the stored flow, and keeps its rate. Returns the changed flow. */
+    JsonNode limitFlow(JsonNode stored, int concurrency) {
         ObjectNode limits = Json.object().put("concurrency", concurrency).set("rate", stored.get("rate"));
         client.call("PUT", Xcron.path("flows", flow()), limits);
         return stored.<ObjectNode>deepCopy().setAll(limits);
     }
 
-    Optional<JsonNode> readReconciler() {
-        return client.get(reconcilerId());
-    }
-
-    /** Puts the task that calls {@code reconcile}. {@code label} is its {@link #DEFAULT_LIMIT_LABEL}, or null. */
-    void putReconciler(Duration every, String label) {
+    /** Puts the task that calls {@code reconcile}. */
+    void putReconciler(Duration every) {
         // The body uses the last_success placeholder, because xcron then treats a successful run as covering the
         // earlier failed ones, and marks those failures as resolved.
         Definition task = Definition.every(every).to(url.get(), signWith).body(Map.of("reconcile", "{{last_success}}"))
@@ -130,10 +119,7 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
                 // While the application is down, one run keeps retrying and later runs are skipped, so that the outage
                 // causes only one alert.
                 .with("/overlap", "skip").with("/retry", Map.of("max_attempts", 1_000, "factor", 1, "max_delay", "7d"))
-                .with("/retry/initial_delay", every);
-        if (label != null) {
-            task = task.with("/labels/" + DEFAULT_LIMIT_LABEL, label);
-        }
+                .with("/retry/initial_delay", every).with("/labels", RECONCILER_LABELS);
 
         client.call("PUT", Xcron.path("tasks", reconcilerId()) + "?revive=true", task.fields());
     }

@@ -242,12 +242,9 @@ public final class Timers implements Handler, AutoCloseable {
             setup.runFromRequest(quick);
         }
 
+        // The task of a pending timer may have only `key` and `token` in its body.
         String handler = call.path("handler").asText();
-        // Older nodes count a busy response as an attempt. Within the flow's limit, only hung handlers cause one. The
-        // task of an older SDK has no `database`, and may belong to another flow.
-        boolean isWithinLimit = call.has("database") && setup.isFlowLimited();
-        boolean isLegacy = !call.has("handler") && !setup.hasHandlerFlows() && !isWithinLimit;
-        boolean needsSlot = !isLegacy && !call.path("own_flow").asBoolean();
+        boolean needsSlot = !call.path("own_flow").asBoolean();
         if (needsSlot && !admission.acquire(handler)) {
             throw response.busy();
         }
@@ -279,9 +276,8 @@ public final class Timers implements Handler, AutoCloseable {
 
         String stamp = stamps.refresh();
         setup.runFromRequest(tasks);
-        setup.requireFlow(tasks);
 
-        Function<TimerRow, Definition> define = timer -> tasks.define(timer, stamp, setup.hasHandlerFlows());
+        Function<TimerRow, Definition> define = timer -> tasks.define(timer, stamp);
         new Reconciliation(internalTransactions, table, tasks, every, define).run();
     }
 
@@ -320,7 +316,7 @@ public final class Timers implements Handler, AutoCloseable {
 
     /** Sends the timer's task on its way. Returns whether xcron has confirmed it. */
     private boolean deliver(TimerRow timer, String stamp, Delivery delivery) {
-        Definition task = tasks.define(timer, stamp, setup.hasHandlerFlows());
+        Definition task = tasks.define(timer, stamp);
         if (delivery == Delivery.QUEUED) {
             queue.add(task);
             return false;

@@ -105,8 +105,8 @@ public final class Xcron {
      * A definition with {@code delivery} likewise keeps {@code overdue_after}.
      */
     public Written put(String id, Definition task) {
-        // Makes the PUT remove a fixed delay that it omits. Fields such as `period` are not listed, because released
-        // programs rely on a PUT keeping them.
+        // Makes the PUT remove a fixed delay that it omits. Fields such as `period` are not listed, so a PUT that
+        // omits them keeps them.
         Map<String, String> headers = Map.of("xcron-known-fields", "schedule.fixed_delay");
         return Json.as(call("PUT", path("tasks", id), task.fields(), headers).json(), Written.class);
     }

@@ -19,7 +19,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/** Sets up without a background loop, against a server that can be old, slow or forbidding. */
+/** Sets up without a background loop, against a server that can be slow or forbidding. */
 @Timeout(120)
 class TimerSetupTest {
     final TimerSetup setup = new TimerSetup(Duration.ofHours(1));
@@ -27,7 +27,7 @@ class TimerSetupTest {
     final Map<String, JsonNode> written = new ConcurrentHashMap<>();
     final CompletableFuture<Void> firstRequest = new CompletableFuture<>();
     volatile CompletableFuture<Void> firstResponse = CompletableFuture.completedFuture(null);
-    volatile boolean hasHandlerFlows = true;
+    volatile boolean forbidsFlows;
     volatile boolean forbidsWrites;
     HttpServer server;
     TimerTasks tasks;
@@ -55,14 +55,14 @@ class TimerSetupTest {
         }
 
         boolean isWrite = exchange.getRequestMethod().equals("PUT");
+        String kind = exchange.getRequestURI().getPath().split("/")[2];
         if (isWrite) {
-            String kind = exchange.getRequestURI().getPath().split("/")[2];
             written.put(kind, Json.parse(exchange.getRequestBody().readAllBytes()));
         }
 
-        boolean isRefused = isWrite && forbidsWrites;
+        boolean isRefused = isWrite && forbidsWrites || kind.equals("flows") && forbidsFlows;
         Problem forbidden = new Problem(403, "forbidden", "", "not_done", "never");
-        byte[] body = Json.bytes(isRefused ? forbidden : Map.of("handler_flows", hasHandlerFlows));
+        byte[] body = Json.bytes(isRefused ? forbidden : Map.of("name", "timers"));
         exchange.getResponseHeaders().set("content-type", "application/json");
         exchange.sendResponseHeaders(isRefused ? 403 : 200, body.length);
         exchange.getResponseBody().write(body);
@@ -78,23 +78,32 @@ class TimerSetupTest {
     }
 
     @Test
-    void anOlderClusterGetsTheDefaultLimit() {
-        hasHandlerFlows = false;
+    void aTokenThatCannotReadTheFlowFollowsTheProtocol() {
+        forbidsFlows = true;
+        setup.setConcurrency(5);
         setup.runFromRequest(tasks);
 
-        assertEquals(3, written.get("flows").path("concurrency").asInt());
-        assertFalse(written.get("tasks").has("labels"));
+        assertFalse(setup.isDown());
+        assertEquals(5, setup.limit());
+        assertEquals("none", written.get("tasks").at("/labels/xcron-default-limit").asText());
+        assertFalse(written.containsKey("flows"));
+
+        TimerRow timer = new TimerRow("key", "token", "{\"handler\": \"release\"}", 0, 0, 0);
+        JsonNode task = tasks.define(timer, "").fields();
+        assertEquals(tasks.flow() + ":release", task.path("flow").asText());
+        assertEquals("release", task.at("/callback/body/handler").asText());
+        assertEquals("persistent", task.path("retry").asText());
     }
 
     @Test
-    void aRequestThatRacesTheFirstSetupLearnsTheProtocol() throws Exception {
+    void aRequestThatRacesTheFirstSetupHoldsNoTimerBack() throws Exception {
         firstResponse = new CompletableFuture<>();
         Background.daemon(() -> setup.runFromRequest(tasks)).start();
         firstRequest.get();
 
         setup.runFromRequest(tasks);
 
-        assertTrue(setup.hasHandlerFlows());
+        assertFalse(setup.isDown());
     }
 
     @Test
