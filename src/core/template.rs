@@ -8,6 +8,7 @@ mod tests;
 
 use std::fmt::Write;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use placeholder::{Name, Piece, Placeholder, Values, pieces};
 
 use crate::features::periods::dates::period_of_run;
@@ -410,19 +411,8 @@ fn split_after_json_string(json: &str) -> Option<(&str, &str)> {
     Some(json.split_at(literal.get().len()))
 }
 
-/// Appends each UTF-8 byte of `c` as `%XX`.
-fn write_percent_encoded(output: &mut String, c: char) -> std::fmt::Result {
-    let mut buffer = [0; 4];
-    for byte in c.encode_utf8(&mut buffer).bytes() {
-        write!(output, "%{byte:02X}")?;
-    }
-    Ok(())
-}
-
-/// Whether `c` needs no escape anywhere in a URL (RFC 3986).
-fn is_url_unreserved(c: char) -> bool {
-    c.is_ascii_alphanumeric() || "-._~".contains(c)
-}
+/// All characters but those that need no escape anywhere in a URL (RFC 3986).
+const ESCAPED_IN_URL: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 impl EscapeContext {
     fn of_media_type(content_type: &str) -> Self {
@@ -443,10 +433,13 @@ impl EscapeContext {
     /// Escapes a placeholder's value, so that it cannot change the structure of the text around it. Control characters
     /// need no escape, because [`Placeholder::value`] rejects them.
     fn escaped(self, value: &str) -> String {
+        if matches!(self, Self::Url) {
+            return utf8_percent_encode(value, ESCAPED_IN_URL).to_string();
+        }
+
         let mut escaped = String::with_capacity(value.len());
         for c in value.chars() {
             let written = match self {
-                Self::Url if !is_url_unreserved(c) => write_percent_encoded(&mut escaped, c),
                 Self::Json if matches!(c, '"' | '\\') => write!(escaped, "\\{c}"),
                 Self::Markup if "&<>\"'".contains(c) => write!(escaped, "&#{};", u32::from(c)),
                 _ => escaped.write_char(c),

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use percent_encoding::percent_decode_str;
 use url::form_urlencoded;
 
 use xcron_core::task::{HIDDEN, secret};
@@ -27,7 +28,7 @@ impl Secrets {
             }
             for encoded in url_password(value).into_iter().chain(secret::values(value)) {
                 secrets.add(encoded);
-                secrets.add(&percent_decoded(encoded));
+                secrets.add(&percent_decode_str(encoded).decode_utf8_lossy());
             }
         }
         secrets
@@ -108,11 +109,6 @@ fn url_password(value: &str) -> Option<&str> {
     let (_, address) = value.split_once("://")?;
     let (login, _) = address.split('?').next()?.rsplit_once('@')?;
     Some(login.split_once(':')?.1)
-}
-
-fn percent_decoded(text: &str) -> String {
-    let field = text.replace('&', "%26").replace('=', "%3D").replace('+', "%2B");
-    form_urlencoded::parse(field.as_bytes()).map(|(name, _)| name).collect()
 }
 
 #[cfg(test)]

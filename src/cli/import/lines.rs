@@ -5,7 +5,7 @@ use std::io::{BufRead, Read};
 use anyhow::{Context, bail};
 
 use xcron_core::export::{LINE_V1, LimitLine};
-use xcron_types::text_file::BYTE_ORDER_MARK;
+use xcron_types::text_file::{BYTE_ORDER_MARK, NotText};
 
 /// Maximum length of an exported record. It fits a task with the largest body, even if every character is escaped.
 const RECORD_BYTES_MAX: usize = 1 << 20;
@@ -62,6 +62,10 @@ impl<R: BufRead> Lines<R> {
         }
 
         let number = self.line_number;
+        if text.contains(&0) {
+            return Err(NotText::zero_byte(usize::try_from(number)?).into());
+        }
+
         // The envelope is the record's top level, which has its format version. Parsing may append lines to `text`.
         let envelope = self.parse_multiline_record(&mut text, number)?;
         if envelope.v != LINE_V1 {
@@ -86,7 +90,7 @@ impl<R: BufRead> Lines<R> {
             );
         }
 
-        // Windows editors put a byte order mark at the start of a file, and so at the start of its first record.
+        // Windows editors put a byte order mark at the start of a file. The input may be several files in a row.
         if record.starts_with(BYTE_ORDER_MARK) {
             record.drain(..BYTE_ORDER_MARK.len());
         }
@@ -94,7 +98,7 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// Parses the JSON record that starts in `text`, and appends further lines to `text` until the record is complete.
-    /// Release 0.1.0 exported the line breaks in a callback body unchanged, so one task can span several lines.
+    /// An export may have the line breaks of a callback body unchanged, so one task can span several lines.
     ///
     /// `first_line` is the line number that is reported if the JSON is invalid.
     fn parse_multiline_record(&mut self, text: &mut Vec<u8>, first_line: u64) -> anyhow::Result<Box<Envelope>> {

@@ -7,7 +7,8 @@ use std::str::FromStr;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http::HeaderValue;
-use url::{Host, Url, form_urlencoded};
+use percent_encoding::percent_decode_str;
+use url::{Host, Url};
 
 const HIDDEN: &str = "***";
 
@@ -60,8 +61,8 @@ impl ProxyUrl {
             // The URL was copied from output in which xcron had replaced the credentials by `***`.
             (HIDDEN, None) => return Err(NotAProxy::Hidden),
             (user, password) => {
-                let user = percent_decode(user);
-                let password = percent_decode(password.unwrap_or_default());
+                let user = percent_decode_str(user).decode_utf8_lossy();
+                let password = percent_decode_str(password.unwrap_or_default()).decode_utf8_lossy();
                 Some(basic(&user, &password))
             }
         };
@@ -79,12 +80,6 @@ pub fn basic(user: &str, password: &str) -> HeaderValue {
     let mut value = HeaderValue::try_from(text).expect("base64 is valid in a header");
     value.set_sensitive(true);
     value
-}
-
-/// Decodes percent-encoding with the form decoder, after escaping `+`, `&` and `=`, which are special only in forms.
-fn percent_decode(text: &str) -> String {
-    let text = text.replace('+', "%2B").replace('&', "%26").replace('=', "%3D");
-    form_urlencoded::parse(text.as_bytes()).map(|(name, _)| name).collect()
 }
 
 /// Masks possible credentials: in each line, everything between `://` or ` = ` and the last `@`.

@@ -1,7 +1,11 @@
 //! Parses instants, dates and durations in the forms that people type. Error messages are worded to follow the field's
 //! name, as in "`at` must be ...".
+//!
+//! A schedule such as `at(2027-01-05T08:00)` is stored as it was typed, and every replica parses it again. So the set
+//! of accepted instants, and the value of each, must not change.
 
 use jiff::civil::{Date, Time};
+use jiff::fmt::strtime::BrokenDownTime;
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 use crate::instant::{DAY_MS, EPOCH};
@@ -23,8 +27,9 @@ const NOT_A_DURATION: &str = r#"must be a duration, such as "90s" or "1h30m""#;
 const NO_UNIT: &str = r#"must be a duration with a unit, such as "90s" or "1h30m""#;
 const MONTHS: &str =
     r#"cannot count in months or years, whose length varies: write "30d" for days or "30m" for minutes"#;
-const MONTH_NAMES: &str = "january february march april may june july august september october november december";
-const WEEKDAY_NAMES: &str = "monday tuesday wednesday thursday friday saturday sunday";
+
+/// The forms of a date with an English month name, once its words are abbreviated and separated by spaces.
+const NAMED_DATE_FORMATS: [&str; 3] = ["%Y %b %d", "%d %b %Y", "%b %d %Y"];
 
 /// A parsed date and time, in milliseconds since 1970-01-01T00:00:00.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,20 +142,19 @@ fn add_days_and_time(days: u32, time: SignedDuration) -> Result<SignedDuration, 
     days.checked_add(time).ok_or(NOT_A_DURATION)
 }
 
-/// Orders the parts of a date as year, month and day. Accepts `2027 Jan 5`, `5 Jan 2027` and `Jan 5 2027`.
-fn in_year_month_day_order([first, second, third]: [&str; 3]) -> Option<[&str; 3]> {
-    let may_be_year = |part: &str| part.len() == 4;
-    let may_be_day = |part: &str| part.len() <= 2;
-
-    if may_be_year(first) && may_be_day(third) {
-        Some([first, second, third])
-    } else if may_be_day(first) && may_be_year(third) {
-        Some([third, second, first])
-    } else if may_be_day(second) && may_be_year(third) {
-        Some([third, first, second])
-    } else {
-        None
+/// Shortens a name to the three letters that `jiff` reads, as from `Sept` or `September`. A number stays as it is.
+fn abbreviated(word: &str) -> &str {
+    match word.get(..3) {
+        Some(start) if word.starts_with(char::is_alphabetic) => start,
+        _ => word,
     }
+}
+
+/// Whether `word` begins the name that `format`, such as `%B`, gives for `date`.
+fn begins_name(word: &str, format: &str, date: Date) -> bool {
+    let name = date.strftime(format).to_string();
+    name.get(..word.len())
+        .is_some_and(|start| start.eq_ignore_ascii_case(word))
 }
 
 /// Removes the zone's name that Java appends to an offset, as in `+01:00[Europe/Berlin]`. A name without an offset is
@@ -249,37 +253,32 @@ impl<'t> Cursor<'t> {
     /// Reads a date with an English month name, such as `Tue, 5 Jan 2027`. `None` if the text has another form.
     /// `Some(Err(_))` if it has this form, but the date does not exist or falls on another weekday.
     fn named_date(&mut self) -> Option<Result<Date, &'static str>> {
-        // The date may begin with the name of its weekday.
-        let mut first = self.token();
-        let weekday = Self::number_of_name(WEEKDAY_NAMES, first);
-        if weekday.is_some() {
-            first = self.token();
+        let mut words = [self.token(), self.token(), self.token()];
+        let mut weekday = "";
+        if BrokenDownTime::parse("%a", abbreviated(words[0])).is_ok() {
+            weekday = words[0];
+            words = [words[1], words[2], self.token()];
         }
 
-        let [year, month, day] = in_year_month_day_order([first, self.token(), self.token()])?;
-        let year = year.parse().ok()?;
-        let month = Self::number_of_name(MONTH_NAMES, month)?;
-        let day = day.parse().ok()?;
-        let Ok(date) = Date::new(year, month, day) else {
+        // Require four digits, because `%Y` also reads the 5 of `5 Jan 27` as a year.
+        let year: i16 = words
+            .iter()
+            .filter(|word| word.len() == 4)
+            .find_map(|word| word.parse().ok())?;
+        let text = words.map(abbreviated).join(" ");
+        let parsed = NAMED_DATE_FORMATS
+            .iter()
+            .filter_map(|format| BrokenDownTime::parse(format, &text).ok())
+            .find(|parsed| parsed.year() == Some(year))?;
+
+        let Ok(date) = parsed.to_date() else {
             return Some(Err(NO_SUCH_DATE));
         };
-
-        // Both weekdays are numbered from 1 for Monday.
-        if weekday.is_some_and(|weekday| weekday != date.weekday().to_monday_one_offset()) {
+        if !begins_name(weekday, "%A", date) {
             return Some(Err(WRONG_WEEKDAY));
         }
-        Some(Ok(date))
-    }
-
-    /// The position, from 1, of `word` among the space-separated `names`. Three letters of a name are enough.
-    fn number_of_name(names: &str, word: &str) -> Option<i8> {
-        if word.len() < 3 {
-            return None;
-        }
-
-        let word = word.to_ascii_lowercase();
-        let index = names.split(' ').position(|name| name.starts_with(&word))?;
-        i8::try_from(index + 1).ok()
+        let month = words.iter().find(|word| word.starts_with(char::is_alphabetic))?;
+        begins_name(month, "%B", date).then_some(Ok(date))
     }
 
     /// Reads a date such as `2027-01-05`, `20270105` or `2027年1月5日`. `malformed` is the error for any other form.
@@ -459,11 +458,14 @@ mod tests {
             "2027-Jan-05",
             "January 5th, 2027",
             "Tuesday, 5 January 2027",
+            "Tues. 5th Jan. 2027",
             "2027-01-05 00:00:00",
         ] {
             assert_eq!(read_date(text), Ok(Date::constant(2027, 1, 5)), "{text}");
         }
         assert_eq!(read_date("2027-01-05 08:00"), Err(NOT_A_DATE));
+        assert_eq!(read_date("5 Sept 2027"), Ok(Date::constant(2027, 9, 5)));
+        assert_eq!(read_date("5 Market 2027"), Err(NOT_A_DATE));
         assert_eq!(read_date("5.1.2027"), Err(YEAR_NOT_FIRST));
     }
 
