@@ -53,7 +53,7 @@ pub async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<
     manifest.details.key = location.key.as_ref().map(|key| key.id.clone());
 
     // Identify the cluster's secret without revealing it: record hashes of the signing secrets for the fixed name
-    // `FINGERPRINT_NAME`. A failure is ignored, because nodes of release 0.1.0 do not support this request.
+    // `FINGERPRINT_NAME`. A failure is ignored, because the backup can be restored without them.
     if let Ok(signing) = client.get_secret(FINGERPRINT_NAME).await {
         manifest.details.secrets = fingerprints(&signing.secrets);
     }
@@ -62,16 +62,11 @@ pub async fn save_parts(client: &Client, location: &Location) -> anyhow::Result<
 
 /// Notifies the cluster of a finished backup, for its metric. The backup is good without that, so a failure is only a warning.
 pub async fn record(client: &Client) {
-    let why = match client.complete_backup().await.map_err(anyhow::Error::new) {
-        Ok(_) => return,
-        Err(error) if FailureKind::of(&error) == FailureKind::NotFound => {
-            "that needs release 0.2.0 or later".to_owned()
-        }
-        Err(error) => format!("{error:#}"),
-    };
-    notify(&format!(
-        "warning: the backup is complete, but the cluster has not recorded its time: {why}"
-    ));
+    if let Err(error) = client.complete_backup().await.map_err(anyhow::Error::new) {
+        notify(&format!(
+            "warning: the backup is complete, but the cluster has not recorded its time: {error:#}"
+        ));
+    }
 }
 
 /// Saves one Raft group's snapshot, and starts it over after a temporary failure. Returns the names of the stored

@@ -11,10 +11,10 @@
 //!   an empty location, or beside a history of its own cluster or of an ancestor. A failed read is an error, and never
 //!   counts as an empty location.
 //! - **Which series is the latest.** `series.json` has the sum of the groups' log positions, which orders a cluster's
-//!   series without a clock. An epoch counts the times that the logs went backwards. For a series of 0.3.0, the first
-//!   log object gives the position.
+//!   series without a clock. An epoch counts the times that the logs went backwards. For a series without that file,
+//!   the first log object gives the position.
 //!
-//! A recovery, a restore of a single backup and a restore by 0.3.0 do not record where each history ended. Then both
+//! After a recovery or some restores, the directory does not record where each history ended. Then both
 //! the clusters' clocks and the storage service's must show that the ancestor had stopped.
 
 use anyhow::Context;
@@ -40,7 +40,7 @@ pub type Tip = (String, u64, u64);
 struct Summary {
     cluster: String,
     lineage: Lineage,
-    /// Whether the cluster's runs were on hold (`--hold-firing`) when its latest base snapshot was taken.
+    /// Whether the cluster's runs were on hold (`--hold-runs`) when its latest base snapshot was taken.
     are_runs_on_hold: bool,
     /// Where the logs that may still grow end now.
     current_log_ends: Vec<Tip>,
@@ -123,7 +123,7 @@ impl Summary {
         }
 
         // There is no such record if this cluster was rebuilt from a node's disk, restored from a one-off backup, or
-        // restored by release 0.3.0. Compare times instead.
+        // restored without its ancestors. Compare times instead.
         let descends_from_other = self.lineage.ancestors.contains(&other.cluster);
         descends_from_other && self.began_after_last_write_of(other)
     }
@@ -231,7 +231,7 @@ async fn read_cluster_settings(series: &BackupSeries, manifest: &Manifest) -> an
 pub(crate) fn lineage_of(settings: &Directory, cluster: &str, at_ms: u64, backups_by_cluster: &Histories) -> Lineage {
     let mut lineage = lineage_in_settings(settings, cluster, at_ms);
 
-    // A restore by release 0.3.0 recorded no ancestors, only fingerprints of the old cluster's secret.
+    // A stored restore may have no ancestors, only fingerprints of the old cluster's secret.
     if let Some(restore) = settings.restored()
         && lineage.ancestors.is_empty()
     {

@@ -47,7 +47,7 @@ pub struct Location {
     pub key: Option<BackupKey>,
     backend: Arc<Backend>,
     prefix: Path,
-    /// The legacy [prefix](s3::prefixes) of a path in S3, if it has no backup itself. Backups of release 0.1.0
+    /// The legacy [prefix](s3::prefixes) of a path in S3, if it has no backup itself. Stored backups
     /// may lie inside it. Credentials need not cover it, so a denied access there is no error.
     legacy_prefix: Option<Path>,
 }
@@ -132,8 +132,8 @@ impl Location {
         Ok(location)
     }
 
-    /// Chooses the S3 key prefix for `path`. Release 0.1.0 percent-encoded some characters of the path, so its backups
-    /// may be under a different, legacy prefix.
+    /// Chooses the S3 key prefix for `path`. A stored backup may be under a legacy prefix, in which some characters of
+    /// the path are percent-encoded.
     async fn select_key_prefix(&mut self, path: &str) -> anyhow::Result<()> {
         let KeyPrefixes { current, legacy } = s3::prefixes(path)?;
         self.prefix = current;
@@ -438,7 +438,7 @@ impl Location {
         let listed = self.store().list_with_delimiter(None).await;
         let mut children = listed.map_err(|error| self.failed(&error))?.common_prefixes;
 
-        // Also list the key prefix that release 0.1.0 used. The credentials may lack access to it, which is no error.
+        // Also list the legacy prefix. The credentials may lack access to it, which is no error.
         if let Some(legacy_prefix) = &self.legacy_prefix {
             let legacy_listing = self.store_at(legacy_prefix).list_with_delimiter(None).await;
             match legacy_listing.map_err(|error| self.failed(&error)) {
@@ -457,7 +457,7 @@ impl Location {
             .await
             .map_err(|error| self.failed(&error))?;
 
-        // Release 0.1.0 wrote under another key prefix. Files there without a manifest are leftovers, and are deleted
+        // Files under the legacy prefix without a manifest are leftovers, and are deleted
         // too. With a manifest, they are a separate, complete backup, which must stay.
         if let Some(legacy_prefix) = &self.legacy_prefix
             && let Err(object_store::Error::NotFound { .. }) = self.store_at(legacy_prefix).head(&MANIFEST.into()).await

@@ -54,8 +54,8 @@ pub struct Manifest {
     pub details: Details,
 }
 
-/// Manifest fields that releases before 0.3.0 ignore. These fields have a separate checksum, because older releases
-/// compute the main checksum over only the fields that they know.
+/// Fields that a stored manifest may lack. They have a separate checksum, because the main checksum covers a fixed
+/// set of fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Details {
@@ -151,7 +151,7 @@ impl fmt::Display for Manifest {
         } = self;
 
         // Prefer the content digest, because a restore preserves it, so users can compare it with that of the restored
-        // cluster. Manifests of older releases have only `digest`, which a restore changes.
+        // cluster. A stored manifest may have only `digest`, which a restore changes.
         let digest = self.details.content.as_ref().unwrap_or(digest);
         write!(
             f,

@@ -51,8 +51,7 @@ impl Problems {
             .is_none_or(|sent_at| self.clock.monotonic() >= sent_at + REPEAT_INTERVAL)
     }
 
-    /// Sends the problems to the cluster if they have changed or a repeat is due. This is a separate request, because
-    /// nodes of release 0.3.0 refuse any request with the `problem` field.
+    /// Sends the problems to the cluster if they have changed or a repeat is due.
     pub(crate) async fn publish(&mut self, client: &Client, cluster: &str) {
         if !self.has_changed_or_repeat_is_due() {
             return;

@@ -230,14 +230,14 @@ fn is_host_part(text: &str) -> bool {
 pub(crate) struct KeyPrefixes {
     /// The prefix of new backups.
     pub(crate) current: Path,
-    /// The prefix that release 0.1.0 used, if it is a different one.
+    /// The percent-encoded prefix, under which stored backups may lie, if it is a different one.
     pub(crate) legacy: Option<Path>,
 }
 
 /// Converts a path in a bucket to its S3 key prefixes.
 ///
-/// The `current` prefix is the path as typed, without repeated slashes. The `legacy` prefix is that of release 0.1.0,
-/// which percent-encoded some characters. A path that no URL can express, such as one with `..`, has only the encoded
+/// The `current` prefix is the path as typed, without repeated slashes. In the `legacy` prefix,
+/// some characters are percent-encoded. A path that no URL can express, such as one with `..`, has only the encoded
 /// form.
 pub(crate) fn prefixes(path: &str) -> Result<KeyPrefixes, BackupError> {
     if path.len() > KEY_BYTES_MAX {

@@ -38,7 +38,7 @@ pub struct BackupSeries {
 }
 
 /// The source from which [`BackupSeries::start`] (a backup's cluster, start time and first log position) was read, least
-/// reliable first. The normal source is `series.json`; the others are fallbacks, because release 0.3.0 did not write
+/// reliable first. The normal source is `series.json`; the others are fallbacks, because a stored series may lack
 /// that file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum StartSource {

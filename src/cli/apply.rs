@@ -243,10 +243,7 @@ impl Target {
     /// Plans the creates, updates and deletes that make the namespace match `items`, and checks that they can succeed.
     async fn plan_changes(&self, items: &[Item], options: Options<'_>) -> anyhow::Result<Plan> {
         let client = &self.client;
-        // Release 0.3.0 added both `period` and the cluster id, so a node that reports the id supports periods.
-        let node_supports_periods = self.caller.cluster.is_some();
-
-        let mut plan = planner::plan(client, items, options, node_supports_periods).await?;
+        let mut plan = planner::plan(client, items, options).await?;
         prune::add_deletes(client, items, options, &mut plan).await?;
         check_and_annotate(client, items, options, &mut plan).await?;
 
@@ -298,7 +295,7 @@ fn target_namespace(
     if let Some(namespace) = selected {
         check_files_allow(destination, "namespace", namespace)?;
     }
-    check_files_allow_cluster(destination, caller.cluster.as_deref())?;
+    check_files_allow(destination, "cluster", caller.cluster.as_deref().unwrap_or_default())?;
 
     match destination.get("namespace") {
         Some(required) => parse_namespace(&required.value, Some(&required.file_position)),
@@ -310,13 +307,6 @@ fn target_namespace(
 fn parse_namespace(name: &str, file_position: Option<&str>) -> anyhow::Result<Namespace> {
     let file_position = file_position.unwrap_or_default();
     Namespace::parse(name).map_err(|reason| manifest::refusal(&[format!("{file_position}: `namespace` {reason}")]))
-}
-
-/// Fails if the files require another cluster than the one with this `id`. Older releases report no id, so they are
-/// refused whenever the files require a cluster.
-fn check_files_allow_cluster(destination: &RequiredDestination, id: Option<&str>) -> anyhow::Result<()> {
-    let name_in_error = id.unwrap_or("one whose release does not tell its id");
-    check_files_allow(destination, "cluster", name_in_error)
 }
 
 /// Fails if the files set the top-level `key`, which is `namespace` or `cluster`, to another value than `actual`.

@@ -99,7 +99,7 @@ enum Command {
         #[command(flatten)]
         restore: Restore,
         /// Run no tasks until 'xcron cluster resume-runs'; always so for a continuous backup
-        #[arg(long = "hold-runs", alias = "hold-firing")]
+        #[arg(long = "hold-runs")]
         hold_firing: bool,
     },
 }

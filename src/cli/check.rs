@@ -9,7 +9,6 @@ use serde::Serialize;
 use crate::exit::Exit;
 use crate::online::{Api, Online};
 use crate::output::Format;
-use xcron_types::cluster::GroupStatus;
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding, HealthReport};
 use xcron_types::id::DEFAULT;
 use xcron_types::instant::read_duration;
@@ -168,10 +167,7 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<CheckResult> {
     if args.ready {
         return Ok(CheckResult::without_report(Level::Ok, "the node is ready".to_owned()));
     }
-    let mut report = match api.sdk().health_report().await.map_err(anyhow::Error::from) {
-        Err(error) if Exit::of_error(&error) == Exit::NotFound => report_of_older_node(api).await?,
-        report => report?,
-    };
+    let mut report = api.sdk().health_report().await?;
 
     let mut figures = ClusterFigures::default();
     // The figures of the cluster need a token for all namespaces.
@@ -207,36 +203,6 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<CheckResult> {
         figures,
         report: Some(report),
     })
-}
-
-/// Nodes before release 0.4.0 have no health report, but a monitor must keep its exit codes during a rolling upgrade.
-async fn report_of_older_node(api: &Api) -> anyhow::Result<HealthReport> {
-    let status = api.sdk().cluster().await?;
-    let mut findings: Vec<_> = status
-        .problems
-        .iter()
-        .map(|line| HealthFinding::new(FindingKind::Cluster, None, line))
-        .collect();
-    if let Some(first) = findings
-        .first_mut()
-        .filter(|_| status.groups.iter().any(GroupStatus::is_leaderless))
-    {
-        first.severity = FindingSeverity::Critical;
-    }
-    for namespace in api.sdk().list_namespaces().await.unwrap_or_default().namespaces {
-        findings.extend(
-            namespace
-                .problems
-                .iter()
-                .map(|line| HealthFinding::new(FindingKind::Cluster, Some(&namespace.name), line)),
-        );
-    }
-    findings.push(HealthFinding::new(
-        FindingKind::Unknown,
-        None,
-        "Could not read the unfinished work: this node has an older release",
-    ));
-    Ok(HealthReport::new(None, findings))
 }
 
 /// The problems in full, then a few names for each kind of unfinished work, then the notes.

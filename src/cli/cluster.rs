@@ -83,19 +83,13 @@ enum Command {
         count: String,
     },
     /// Resume runs after a restore or recovery with --hold-runs
-    #[command(alias = "resume-firing")]
     ResumeRuns(holds::Resume),
     /// Hold all runs and refuse writes, so that a backup has everything
     Freeze,
     /// End a freeze
     Unfreeze,
     /// Show pending replica and leader moves; the cluster rebalances automatically
-    #[command(alias = "rebalance")]
-    Moves {
-        /// Ignored: this command never moves anything
-        #[arg(long, hide = true)]
-        dry_run: bool,
-    },
+    Moves,
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
@@ -121,8 +115,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
                 &api.sdk().unfreeze().raw().await?.body,
                 "unfrozen; overdue tasks follow their misfire policy",
             ),
-            Command::Moves { .. } if !show.is_for_people() => status(&api, show, false).await,
-            Command::Moves { .. } => {
+            Command::Moves if !show.is_for_people() => status(&api, show, false).await,
+            Command::Moves => {
                 let status = api.sdk().cluster().await?;
                 Ok(print(&tables::moves_table(&status, show.form() == Form::Wide))?)
             }

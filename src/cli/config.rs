@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use serde_json::json;
 
+use crate::logging::check_targets;
 use crate::output::Format;
 use crate::{EXIT_USAGE, complain};
 use xcron_server::config::{self, Flags, LoadError, Loaded, Source};
@@ -33,13 +34,17 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let warnings = match args.command {
         Command::Show(flags) => match flags.load() {
             Ok(loaded) => {
+                check_targets(&loaded.config.log.filter)?;
                 print_settings(&loaded, args.format)?;
                 loaded.config.warnings()
             }
             Err(error) => return Ok(refuse(&error)),
         },
-        Command::Check { file } => match config::file_warnings(&file) {
-            Ok(warnings) => {
+        Command::Check { file } => match config::load_file(&file) {
+            Ok(config) => {
+                check_targets(&config.log.filter)?;
+
+                let warnings = config.warnings();
                 let file = file.display().to_string();
                 let result = json!({ "file": file, "warnings": warnings });
                 args.format.result(&format!("{file}: ok\n"), &result)?;

@@ -177,7 +177,7 @@ fn advice(error: &Error) -> Option<String> {
     Some(advice.to_owned())
 }
 
-/// Whether a create failed because a deleted task reserves its id. The released API has one code for a live and for a
+/// Whether a create failed because a deleted task reserves its id. The API has one code for a live and for a
 /// deleted task, so only the parameter that the response suggests tells them apart.
 fn is_reserved_id(problem: &Problem) -> bool {
     problem.code == Code::IdTaken && problem.detail.contains("revive=true")

@@ -139,9 +139,6 @@ async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
     if !api.prints_curl_commands() {
         match limits_of_cluster(&api).await {
             Ok((lines, tokens)) => write_limits(&lines, tokens, args.all, out)?,
-            Err(error) if args.all && Exit::of_error(&error) == Exit::NotFound => {
-                return Err(CliError::new(Exit::NotFound, "--all needs a node of release 0.2.0 or later").into());
-            }
             Err(error) if args.all => return Err(error),
             // If the node cannot be used at all, the next request says so.
             Err(_) => are_limits_known = false,
@@ -152,13 +149,8 @@ async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
         out.write_all(&page.body)?;
     }
     let mut ledgers = api.sdk().list_ledgers().items();
-    loop {
-        match ledgers.try_next().await.map_err(anyhow::Error::from) {
-            Ok(Some(ledger)) => out.write_all(ledger_text(&ledger).as_bytes())?,
-            // A node of an older release has no such route.
-            Err(error) if Exit::of_error(&error) != Exit::NotFound => return Err(error),
-            Ok(None) | Err(_) => break,
-        }
+    while let Some(ledger) = ledgers.try_next().await? {
+        out.write_all(ledger_text(&ledger).as_bytes())?;
     }
     if !are_limits_known {
         complain("not exported: any flows with their pauses, quotas and tokens. The node did not list them");

@@ -80,7 +80,7 @@ pub(super) struct Args {
     #[arg(long)]
     dry_run: bool,
     /// What to do with an overdue one-shot task: skip it [default], or run it now. It may have run since the export
-    #[arg(long, value_name = "WHAT", value_parser = ["skip".into(), clap::builder::PossibleValue::new("run").alias("fire")], conflicts_with = "from")]
+    #[arg(long, value_name = "WHAT", value_parser = ["skip", "run"], conflicts_with = "from")]
     overdue: Option<String>,
     /// Output of 'xcron export', or another scheduler's jobs (see --from) [default: standard input]
     #[arg(value_name = "FILE")]
@@ -125,7 +125,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         Some(path) => Box::new(File::open(path).with_context(|| format!("cannot open {}", path.display()))?),
         None => Box::new(io::stdin()),
     };
-    let input = BufReader::new(Utf8Stream::new(BufReader::new(input)));
+    let input = BufReader::new(Utf8Stream::new(input));
     if args.undelete.is_requested {
         return runtime.block_on(
             args.undelete
@@ -141,7 +141,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
     let frozen = reading.map(|reading| xcron_runtime::clock::FrozenClock::at(reading.now.as_millis()));
     let clock = frozen.as_ref().map_or(clock, |frozen| frozen as &dyn Clock);
     let overdue = match args.overdue.as_deref() {
-        Some("run" | "fire") => Overdue::Fire,
+        Some("run") => Overdue::Fire,
         _ => Overdue::Skip,
     };
     let parts = Parts::new(input, overdue, clock);
@@ -390,7 +390,7 @@ mod tests {
         let error = import(b"{}\n").await.expect_err("no line");
         assert!(error.to_string().contains("line 1"), "{error:#}");
         let later = LINE.replace("\"v\":1", "\"v\":2");
-        let error = import(later.as_bytes()).await.expect_err("a later version");
+        let error = import(later.as_bytes()).await.expect_err("an unknown format");
         assert!(error.to_string().contains("version 2"), "{error:#}");
     }
 }

@@ -393,18 +393,14 @@ mod tests {
     }
 
     #[test]
-    fn every_command_is_in_a_group_of_the_help_unless_it_is_superseded() {
+    fn every_command_is_in_a_group_of_the_help() {
         for mut command in [
             definition(),
             definition().find_subcommand("task").expect("defined").clone(),
         ] {
             let help = command.render_help().to_string();
             for listed in command.get_subcommands().filter(|listed| listed.get_name() != "help") {
-                assert_eq!(
-                    help.contains(&format!("\n  {listed} ")),
-                    !listed.is_hide_set(),
-                    "{listed}"
-                );
+                assert!(help.contains(&format!("\n  {listed} ")), "{listed}");
             }
         }
     }

@@ -13,6 +13,7 @@ use anyhow::Context;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
 
+use crate::exit::usage;
 use lines::Lines;
 use xcron_server::config::{Log, LogFormat};
 use xcron_storage::store::fjall_kv::OPENING_THREAD;
@@ -21,7 +22,6 @@ use xcron_types::text::escaped;
 mod lines;
 #[cfg(feature = "otel")]
 mod otlp;
-mod targets;
 
 /// Longest line in bytes. Longer ones are cut.
 const LINE_BYTES_MAX: usize = 8 << 10;
@@ -31,7 +31,8 @@ static LINES: OnceLock<Lines> = OnceLock::new();
 
 /// Starts the log. An error if it was started before, or if no thread can be started.
 pub(super) fn start(log: &Log) -> anyhow::Result<()> {
-    let filter = EnvFilter::builder().parse(targets::translate_filter(&log.filter))?;
+    check_targets(&log.filter)?;
+    let filter = EnvFilter::builder().parse(&log.filter)?;
     let report_lost = |lines| tracing::warn!(lines, "lines of the log were lost: they could not be written");
     let lines = Lines::start(io::stderr(), report_lost).context("cannot start the log's thread")?;
     let lines = LINES.get_or_init(|| lines);
@@ -65,6 +66,21 @@ pub(super) fn start(log: &Log) -> anyhow::Result<()> {
     started.map_err(|error| anyhow::anyhow!("cannot start the log: {error}"))
 }
 
+/// Refuses a filter with a target under which nothing is logged, such as `xcron::raft`. A target is a module path,
+/// such as `xcron_cluster::raft`. The only exception is `xcron::spans`.
+pub(super) fn check_targets(filter: &str) -> anyhow::Result<()> {
+    for directive in filter.split(',') {
+        let target = directive.split(['=', '[']).next().unwrap_or_default().trim();
+        if target.starts_with("xcron::") && !"xcron::spans".starts_with(target) {
+            return Err(usage(format!(
+                "log.filter = {filter:?}: nothing is logged under {target}: name the module as log lines show it, \
+                 such as xcron_cluster::raft, or xcron for all modules"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Waits until all lines are written, but not for ever: stderr may have a reader that has stopped.
 pub(super) fn flush() {
     #[cfg(feature = "otel")]
@@ -90,7 +106,7 @@ impl Write for OneLine {
 
 /// An event as a line: escaped and cut.
 fn line(event: &[u8]) -> Vec<u8> {
-    let mut line = clean(&targets::with_published_target(&String::from_utf8_lossy(event)));
+    let mut line = clean(&String::from_utf8_lossy(event));
     if line.len() > LINE_BYTES_MAX {
         line.truncate(line.floor_char_boundary(LINE_BYTES_MAX));
         line.push_str("...\n");
@@ -166,5 +182,21 @@ mod tests {
         assert_eq!(text.lines().count(), 1, "{text}");
         assert!(!text.trim_end_matches('\n').contains(is_control), "{text}");
         assert!(text.contains("ERROR forged"), "{text}");
+    }
+
+    #[test]
+    fn a_target_that_selects_nothing_is_refused() {
+        for filter in [
+            "info",
+            "xcron=debug",
+            "info,xcron::spans=debug",
+            "xcron_cluster::raft=debug",
+        ] {
+            check_targets(filter).expect(filter);
+        }
+        for filter in ["info, xcron::raft=debug", "xcron::raft", "xcron::raft[a]=debug"] {
+            let error = check_targets(filter).expect_err(filter);
+            assert!(error.to_string().contains("under xcron::raft:"), "{error}");
+        }
     }
 }

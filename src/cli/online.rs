@@ -20,7 +20,6 @@ use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::secret::{ClusterSecret, read_key_file};
 use xcron_types::id::Namespace;
 use xcron_types::json::Timestamp;
-use xcron_types::problem::Code;
 
 const DEFAULT_URL: &str = "http://127.0.0.1:8000";
 /// With their pauses, they outlast an election.
@@ -252,10 +251,8 @@ impl Api {
 
         let now = match self.auxiliary_client.clock().await {
             Ok(reading) => reading.now,
-            // `--curl` works without a node, and the oldest releases have no route for their clock.
-            Err(error) if self.is_only_printed || error.code() == Some(&Code::NotFound) => {
-                Timestamp::from_millis(SystemClock::default().wall_ms())
-            }
+            // `--curl` works without a node.
+            Err(_) if self.is_only_printed => Timestamp::from_millis(SystemClock::default().wall_ms()),
             Err(error) => return Err(error.into()),
         };
         Ok(*self.node_time.get_or_init(|| now))

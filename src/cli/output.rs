@@ -77,7 +77,6 @@ pub(super) struct Format {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 enum Notation {
     #[default]
-    #[value(alias = "table")]
     Text,
     Json,
 }

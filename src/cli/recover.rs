@@ -41,7 +41,7 @@ pub(super) struct Args {
     #[arg(long)]
     yes: bool,
     /// Run no tasks until 'xcron cluster resume-runs', so that missing flows and their pauses can be imported first
-    #[arg(long = "hold-runs", alias = "hold-firing")]
+    #[arg(long = "hold-runs")]
     hold_firing: bool,
     #[command(flatten)]
     format: Format,

@@ -8,7 +8,6 @@ use xcron_client::{Client, Error, Request};
 use xcron_core::directory::resource::ResourceKind;
 use xcron_types::calendars::CalendarEffect;
 use xcron_types::json::{JsonMembers, RawJson};
-use xcron_types::problem::Problem;
 
 /// The JSON definition of a flow (a set of tasks that share rate limits) that has no limits. The API returns this for
 /// an unknown flow. Flows have no delete request, so the CLI writes this definition to remove one.
@@ -27,7 +26,6 @@ pub(crate) struct ResourceMetadata {
     pub(crate) notes: Vec<String>,
     pub(crate) unconfirmed_groups: Vec<u16>,
     pub(crate) effect: Option<CalendarEffect>,
-    pub(crate) changed: Option<bool>,
 }
 
 /// Splits an API response about a resource into its metadata and its definition.
@@ -50,20 +48,6 @@ pub(crate) fn get(client: &Client, word: &str, name: &str) -> Request<RawJson> {
 pub(crate) fn put(client: &Client, word: &str, name: &str, definition: &str) -> Request<RawJson> {
     let request = client.resource(Method::PUT, word, Some(name));
     request.json(definition.to_owned())
-}
-
-/// Sends `put` with the `owner` parameter. Retries without it if the node does not know it, as in release 0.2.0.
-pub(crate) async fn with_owner(put: Request<RawJson>, owner: Option<&str>) -> Result<RawJson, Error> {
-    let Some(owner) = owner else { return put.await };
-    match put.clone().param("owner", owner).await {
-        Err(error) if error.problem().is_some_and(is_unknown_parameter_of_0_2) => put.await,
-        result => result,
-    }
-}
-
-/// Release 0.2.0 has one code for all malformed requests, so only its text identifies an unknown parameter.
-fn is_unknown_parameter_of_0_2(problem: &Problem) -> bool {
-    problem.detail.starts_with("unknown parameter")
 }
 
 /// Converts a 404 error into `Ok(None)`.

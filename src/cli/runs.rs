@@ -39,7 +39,7 @@ const IN_PROGRESS_SHOWN: u32 = 10;
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
     /// List the open failures, however old: runs that still need a retry or to be resolved, oldest first
-    #[arg(long, conflicts_with_all = ["status", "verdict", "until"])]
+    #[arg(long, conflicts_with_all = ["status", "until"])]
     failed: bool,
     /// With --failed: show the last attempt of each run with its response, error and job output
     #[arg(long, requires = "failed")]
@@ -47,9 +47,6 @@ pub(super) struct Args {
     /// Only runs with this status [default: up to 10 running and 10 retrying ones, then the finished ones]
     #[arg(long, value_parser = ["running", "retrying", "finished", "succeeded", "failed", "skipped", "cancelled"])]
     status: Option<String>,
-    /// Superseded by --status
-    #[arg(long, hide = true, value_parser = api_word::<Verdict>)]
-    verdict: Option<Verdict>,
     /// Only runs of this task
     #[arg(long, value_name = "ID")]
     task: Option<String>,
@@ -111,7 +108,7 @@ impl Args {
         let mut queries = Vec::new();
 
         // `--until` selects runs by their end time, so it excludes the runs in progress.
-        let includes_in_progress = self.status.is_none() && self.verdict.is_none() && self.until.is_none();
+        let includes_in_progress = self.status.is_none() && self.until.is_none();
         if includes_in_progress {
             for status in [RunStatus::Running, RunStatus::Retrying] {
                 queries.push(RunQuery {
@@ -134,10 +131,9 @@ impl Args {
         // The API has a separate field for each, so try to parse the word as both. Without the flag, both parses fail,
         // and the API lists finished runs by default.
         let word = self.status.as_deref().unwrap_or_default();
-        let parsed_verdict = api_word::<Verdict>(word).ok();
         RunFilter {
             status: word.parse().ok(),
-            verdict: parsed_verdict.or(self.verdict),
+            verdict: api_word::<Verdict>(word).ok(),
             task: self.task.clone(),
             label: self.labels.clone(),
             target: self.target.clone(),
@@ -396,7 +392,7 @@ mod tests {
     #[test]
     fn a_status_a_verdict_or_an_end_selects_one_list() {
         assert_eq!(queries("--status running --limit 70"), ["status=running 70"]);
-        assert_eq!(queries("--verdict failed"), ["verdict=failed 50"]);
+        assert_eq!(queries("--status failed"), ["verdict=failed 50"]);
         assert_eq!(queries("--status succeeded"), ["verdict=delivered 50"]);
         assert_eq!(queries("--until 1h").len(), 1);
     }

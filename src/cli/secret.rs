@@ -101,7 +101,7 @@ async fn request(api: &Api, name: &str) -> anyhow::Result<Vec<String>> {
 }
 
 /// Compares the secrets of the default data directory with those of the node that other commands use, and returns the
-/// ones to print. The directory may be left over from an earlier node, whose secrets would verify no callback.
+/// ones to print. The directory may be left over from another node, whose secrets would verify no callback.
 async fn confirm(computed: Vec<String>, api: &Api, name: &str) -> Vec<String> {
     let url = api.listed_urls();
     let Ok(Ok(requested)) = tokio::time::timeout(CONFIRM_TIMEOUT, request(api, name)).await else {

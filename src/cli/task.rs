@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use backfill::Backfill;
 use clap::{ArgGroup, Subcommand};
 use definition::DefinitionFlags;
-use failed::{Failed, Redrive};
+use failed::ResolveSelection;
 use history::History;
 use http::StatusCode;
 use ids::{Ids, for_each};
@@ -92,7 +92,6 @@ enum Command {
     /// List tasks
     List(List),
     /// Show the definition, state and latest runs of tasks
-    #[command(alias = "get")]
     Show(Ids),
     /// Describe when a task runs, what it waits for, and how it is doing
     Explain {
@@ -180,22 +179,14 @@ enum Command {
         #[command(flatten)]
         tasks: Ids,
         /// Cancel only the run with this webhook-id
-        #[arg(long = "webhook-id", alias = "fire-id", value_name = "ID")]
+        #[arg(long = "webhook-id", value_name = "ID")]
         fire_id: Option<String>,
     },
     /// Run a past range of scheduled times, or its open periods
     Backfill(Backfill),
-    /// List the failed runs of all tasks; superseded by 'xcron runs --failed'
-    #[command(hide = true)]
-    Failed(Failed),
-    /// Retry failed runs; superseded by 'xcron task retry'
-    #[command(hide = true)]
-    Redrive(Redrive),
     /// Retry failed and waiting runs now, with their original webhook-id and day
     Retry(failed::RetryArgs),
     /// Close open failures without sending anything
-    #[command(mut_arg("dry_run", |flag| flag.help("List the runs without resolving them")))]
-    #[command(mut_arg("in_doubt", |flag| flag.hide(true)))]
     #[command(mut_arg("label", |flag| flag.help("With --since, only runs of tasks with this label, such as team=billing")))]
     #[command(mut_arg("target", |flag| flag.help("With --since, only runs whose callback has this scheme, host and port")))]
     #[command(mut_arg("run", |ids| ids.required_unless_present("expired")))]
@@ -204,7 +195,7 @@ enum Command {
         #[arg(long, conflicts_with_all = ["run", "since", "label", "target", "period", "dry_run"])]
         expired: bool,
         #[command(flatten)]
-        runs: Redrive,
+        runs: ResolveSelection,
         /// Why they need no retry, such as 'cleared by hand'
         #[arg(long)]
         note: String,
@@ -293,8 +284,6 @@ impl Command {
                 .await
             }
             Self::Backfill(backfill) => backfill.run(api, show).await,
-            Self::Failed(failed) => failed.run(api, show).await,
-            Self::Redrive(redrive) => redrive.run(api, show, None).await,
             Self::Retry(retry) => retry.run(api, show).await,
             Self::Resolve {
                 expired: true, note, ..
@@ -304,7 +293,7 @@ impl Command {
                     let resolve = |id: &str| sdk.resolve_period(id, &label, &note);
                     act(show, &runs.run, &format!("resolved period {label} of"), resolve).await
                 }
-                None => runs.run(api, show, Some(&note)).await,
+                None => runs.resolve(api, show, &note).await,
             },
         }
     }

@@ -56,7 +56,7 @@ pub(crate) struct Launch {
     pub(crate) identity: OsString,
 }
 
-/// How a command ended. A worker of a later release may read this JSON, so a new field needs a serde default.
+/// How a command ended. This JSON outlives an upgrade of the worker, so a new field needs a serde default.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Exit {
     /// The raw status from `wait`. `None` if the command never started or could not be killed.

@@ -33,7 +33,7 @@ use xcron_types::limits::{WORKER_REMEMBERED_MAX, WORKER_REMEMBERED_MS, WORKER_RE
 /// timestamp, so a replayed request could restart a run that was forgotten sooner.
 const REPLAYABLE_MS: u64 = 10 * 60_000;
 
-/// The stored state of one run. Earlier releases have written these as JSON, so a new field needs a serde default.
+/// The stored state of one run. It is stored as JSON, so a new field needs a serde default.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) job: String,
@@ -47,7 +47,7 @@ pub(crate) struct Record {
     /// The final report while it still has to be sent. Cleared once a node accepts it or the worker gives up.
     pub(crate) unreported: Option<ClaimedReport>,
     /// The random id with which this worker claims the run, that is, asks xcron for the sole right to execute it.
-    /// `None` if the run was started by an older release of the worker, which made no claims.
+    /// `None` if the stored run was started without a claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) claimant: Option<String>,
     /// True until an xcron node confirms this worker's claim (its request for the sole right to execute the run). The

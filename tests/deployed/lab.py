@@ -86,7 +86,7 @@ def three_stories(run, authority=None):
     tls = ssl.create_default_context(cadata=authority)
     tls.verify_flags |= ssl.VERIFY_X509_STRICT
     urllib.request.urlopen(clearing[2], b'{"status": "succeeded"}', context=tls).close()
-    eventually(lambda: "job_succeeded" in run("xcron task get clearing -o json"))
+    eventually(lambda: "job_succeeded" in run("xcron task show clearing -o json"))
 
 
 def write_before_disaster(run, verify):
@@ -96,5 +96,5 @@ def write_before_disaster(run, verify):
 
 def check_restored(run):
     assert "on hold" in run("xcron cluster status")
-    run("xcron task get last; xcron cluster resume-firing")
+    run("xcron task show last; xcron cluster resume-runs")
     eventually(lambda: run("xcron check"))

@@ -57,6 +57,6 @@ def test_groups_decide_the_rights_and_the_log_names_the_person(spawn):
     assert operator.post("/v1/tasks/t/pause", headers=claims).status_code == 200
     fields = dict(re.findall(r'name="(\w+)" value="([^"]*)"', re.search(r'(?s)id="act".*?</form>', page.text)[0]))
     assert operator.post("/tasks/t", data=fields | {"do": "resume"}, headers=claims).status_code == 200
-    assert not json.loads(sh(f"{XCRON} task get t -o json"))["paused"]
+    assert not json.loads(sh(f"{XCRON} task show t -o json"))["paused"]
     eventually(lambda: "operators (xcron-operators@example.com)" in sh("cat data/audit*"))
     assert not re.search("boss|viewers@", sh("cat data/audit*"))

@@ -225,7 +225,7 @@ async fn a_restore_into_other_groups_keeps_unsent_messages_and_holds_them_with_t
     );
     node.kill();
     let restore = format!(
-        "backup restore {} --groups 20 --hold-firing --data {}",
+        "backup restore {} --groups 20 --hold-runs --data {}",
         backup.display(),
         data.display()
     );
@@ -238,7 +238,7 @@ async fn a_restore_into_other_groups_keeps_unsent_messages_and_holds_them_with_t
     // Three rounds of the sender.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert_eq!(messages(&sink, "/ok/chat").len(), 0);
-    ends(&format!("cluster resume-firing --api {}", node.address()), 0, "");
+    ends(&format!("cluster resume-runs --api {}", node.address()), 0, "");
     assert_eq!(events(&sink, "/ok/chat", 2).await, ["failed old", "failed new"]);
 }
 

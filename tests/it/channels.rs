@@ -286,16 +286,6 @@ async fn a_token_needs_the_scope_operate_and_reaches_only_its_namespace() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_stored_while_a_downgrade_must_stay_possible() {
-    let (place, sink) = (Place::new(), Sink::start().await);
-    let node = place.node().set_text("downgrade_to", "0.1.0").start().await;
-    let hook = json!({"kind": "webhook", "url": sink.url("/ok/x")});
-    for (path, body) in [("/v1/channels/c", hook), ("/v1/alerts/r", json!({"channels": ["c"]}))] {
-        assert_eq!(ask(&mut node.client(), Method::PUT, path, &body).await.0, 503, "{path}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_change_on_one_node_is_seen_by_the_next_request_to_another() {
     let (cluster, sink) = (Cluster::start(3).await, Sink::start().await);
     cluster.at_rest().await;

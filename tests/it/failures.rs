@@ -195,7 +195,7 @@ async fn a_bad_or_foreign_resolve_changes_nothing_and_names_the_cause() {
             .await;
         assert!(response.contains(cause), "{response}");
     }
-    setup.types("task failed --open", 0, "clearing");
+    setup.types("runs --failed", 0, "clearing");
 }
 
 #[tokio::test(flavor = "multi_thread")]

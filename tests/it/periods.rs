@@ -224,7 +224,9 @@ async fn what_came_due_since_the_export_runs_only_if_it_is_named() {
     new.advance("26h");
     old.import_into(&new);
     new.advance("1d");
-    new.types("task redrive --since 2026-01-01T00:00:00Z", 0, "no failed runs");
+    let selection = json!({"since": "2026-01-01T00:00:00Z"});
+    let response = new.call(Method::POST, "/v1/fires:redrive", selection).await;
+    assert!(response.contains(r#""redriven":0"#), "{response}");
     new.types("task run t", 4, "name one");
     assert_eq!(new.states("t").await, ["succeeded", "failed", "succeeded"]);
     old.advance("1d");

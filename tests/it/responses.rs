@@ -148,7 +148,11 @@ async fn the_command_line_and_the_dashboard_show_a_response_as_text() {
             .text();
         assert!(page.contains(r"<samp>ledger is locked\u001b[2J&#60;script"), "{page}");
     }
-    ends(&format!("{task} failed --responses"), 0, r"| ledger is locked\u001b[2J");
+    ends(
+        &format!("runs --failed --responses --api {}", node.address()),
+        0,
+        r"| ledger is locked\u001b[2J",
+    );
     let (_, output, errors) = xcron(&format!("{task} history again -o json"), &[]);
     assert!(
         output.is_empty() && errors.contains("retrying, attempt 2 at"),
@@ -205,23 +209,4 @@ async fn a_task_overrides_the_setting() {
             body
         );
     }
-}
-
-#[tokio::test]
-async fn while_a_downgrade_is_allowed_runs_are_shown_without_responses_and_the_fields_are_refused() {
-    let (place, url) = (Place::new(), mirror().await);
-    let node = place.node().argument("--downgrade-to=0.1.0").start().await;
-    create(&mut node.client(), "t", json!({"url": format!("{url}/500")}), 2).await;
-    let attempt = &newest(&mut node.client(), "t", "in_progress").await["log"][0];
-    assert_eq!(
-        [&attempt["reason"], &attempt["response"]],
-        [&json!("http_500"), &Value::Null]
-    );
-    let patch = r#"{"callback":{"capture":"always"}}"#;
-    let reply = node
-        .client()
-        .request(Method::PATCH, "/v1/tasks/t", patch)
-        .await
-        .expect("a reply");
-    assert_eq!(reply.status, 503, "{}", reply.text());
 }

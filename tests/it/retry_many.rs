@@ -246,7 +246,9 @@ async fn a_node_without_a_majority_does_not_report_that_nothing_is_unfinished() 
 async fn a_redrive_by_filter_still_leaves_waiting_runs_alone() {
     let setup = with_waiting_and_failed_run().await;
 
-    setup.types("task redrive --since 2027-01-01T00:00:00Z", 0, "failed");
+    let selection = json!({"since": "2027-01-01T00:00:00Z"});
+    let response = setup.call(Method::POST, "/v1/fires:redrive", selection).await;
+    assert!(response.contains(r#""task":"failed""#), "{response}");
     setup.advance("1m");
     assert_eq!(["failed", "waiting"].map(|id| setup.sink.of(id).len()), [2, 1]);
 }

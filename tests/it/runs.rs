@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::flows::call;
 use crate::harness::client::Client;
 use crate::harness::cluster::Cluster;
-use crate::harness::command::{ends, xcron};
+use crate::harness::command::ends;
 use crate::harness::eventually;
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
@@ -153,7 +153,7 @@ async fn the_command_line_shows_health_runs_and_counts() {
         run("runs --since 12h -o json").lines().map(brief).collect::<Vec<_>>(),
         expected
     );
-    assert!(run("runs --verdict failed --task lost").contains("refused"));
+    assert!(run("runs --status failed --task lost").contains("refused"));
     assert!(run("stats --since 1h").contains("1 delivered, 3 failed, 0 skipped, 0 cancelled"));
     assert!(run("task pause --health failing --yes").contains("1 task done"));
     assert_eq!(run("task list --health paused -o id"), "nightly\n");
@@ -210,30 +210,5 @@ async fn runs_and_counts_outlast_a_recovery_and_a_restore_into_more_groups() {
         ends(&format!("cluster verify --api {}", node.address()), 0, "");
         node.kill();
         fs::remove_dir_all(place.data()).expect("there");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn while_a_downgrade_is_allowed_health_works_and_runs_are_refused() {
-    let place = Place::new();
-    let node = place
-        .node()
-        .set("groups", 1)
-        .argument("--downgrade-to=0.1.0")
-        .start()
-        .await;
-    let mut client = node.client();
-    let stuck = json!({"schedule": {"after": "0s"}, "retry": {"max_attempts": 2, "initial_delay": "1h", "max_delay": "1h"}, "callback": {"url": REFUSING}});
-    call(&mut client, Method::PUT, "/v1/tasks/stuck", stuck).await;
-    eventually("it is found without an index", async || {
-        (walk(&mut client, "tasks", "health=retrying", "id").await? == ["stuck"]).then_some(())
-    })
-    .await;
-    for command in ["runs", "stats"] {
-        let (code, _, errors) = xcron(&format!("{command} --api {}", node.address()), &[]);
-        assert!(
-            code == 5 && errors.contains("older release"),
-            "{command}: {code} {errors}"
-        );
     }
 }

@@ -28,23 +28,8 @@ examples!(
     "../../../tests/it/sdk/examples.rs"
 );
 examples!(
-    examples_of_7924237,
-    "../releases/7924237/examples",
-    "../../../it/sdk/examples.rs"
-);
-examples!(
-    examples_of_359c0a0,
-    "../releases/359c0a0/examples",
-    "../../../it/sdk/examples.rs"
-);
-examples!(
-    examples_of_3fa4523,
-    "../releases/3fa4523/examples",
-    "../../../it/sdk/examples.rs"
-);
-examples!(
-    examples_of_4d078a7,
-    "../releases/4d078a7/examples",
+    examples_of_b9174d4,
+    "../releases/b9174d4/examples",
     "../../../it/sdk/examples.rs"
 );
 

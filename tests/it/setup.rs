@@ -65,7 +65,7 @@ async fn two_machines_become_a_cluster_with_tls_and_tokens() {
     })
     .await;
     eventually("the first node has it", async || {
-        (first.run("task get clearing").0 == 0).then_some(())
+        (first.run("task show clearing").0 == 0).then_some(())
     })
     .await;
     assert_eq!(

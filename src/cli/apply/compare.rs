@@ -139,17 +139,10 @@ pub(super) struct Comparer<'a> {
     pub(super) client: &'a Client,
     pub(super) items: &'a [Item],
     pub(super) options: Options<'a>,
-    pub(super) node_supports_periods: bool,
 }
 
 /// Builds the PUT request that makes the task match its file. A stored field that the file lacks is removed.
-pub(super) fn put_task_request(
-    client: &Client,
-    id: &str,
-    task: &TaskSpec,
-    is_new: bool,
-    node_supports_periods: bool,
-) -> serde_json::Result<Request<TaskRevision>> {
+pub(super) fn put_task_request(client: &Client, id: &str, task: &TaskSpec, is_new: bool) -> Request<TaskRevision> {
     let mut task = task.clone();
     // `paused` in a file applies only to a new task, so that an apply never undoes a manual pause or resume.
     if !is_new {
@@ -157,14 +150,7 @@ pub(super) fn put_task_request(
     }
 
     // If a recurring task has no `period`, `put` adds `"period": null` to the body, to remove any stored period.
-    let request = client.tasks().put(id, &task);
-    if node_supports_periods {
-        return Ok(request);
-    }
-
-    // An older node would reject that field as unknown, so send the task's JSON without the addition.
-    let plain_body = serde_json::to_string(&task)?;
-    Ok(request.json(plain_body))
+    client.tasks().put(id, &task)
 }
 
 /// Whether the task's definition has the field `paused`, with any value.

@@ -26,7 +26,7 @@ pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> 
         // The cluster accepts only one edit of a namespace's calendars, flows, channels or alert rules at a time.
         let concurrency = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };
 
-        let executions = stream::iter(steps).map(|step| execute_step(client, step, plan.node_supports_periods));
+        let executions = stream::iter(steps).map(|step| execute_step(client, step));
         let outcomes: Vec<_> = executions.buffer_unordered(concurrency).try_collect().await?;
         for outcome in outcomes {
             if let StepOutcome::Skipped { task_id } = outcome {
@@ -50,8 +50,8 @@ enum StepOutcome {
 
 /// Executes one step. A new task that the node refuses for having no future run is skipped. Any other error stops the
 /// apply.
-async fn execute_step(client: &Client, step: &Step, node_supports_periods: bool) -> anyhow::Result<StepOutcome> {
-    let Err(error) = send_request(client, step, node_supports_periods).await else {
+async fn execute_step(client: &Client, step: &Step) -> anyhow::Result<StepOutcome> {
+    let Err(error) = send_request(client, step).await else {
         return Ok(StepOutcome::Done);
     };
     let name = &step.name;
@@ -80,10 +80,10 @@ fn has_no_runs_left(task: &TaskSpec, refusal: &Error) -> bool {
 }
 
 /// Sends the request that creates, updates or deletes the step's task or resource.
-async fn send_request(client: &Client, step: &Step, node_supports_periods: bool) -> anyhow::Result<()> {
+async fn send_request(client: &Client, step: &Step) -> anyhow::Result<()> {
     match &step.body {
         Some(Body::Resource(_, definition)) => write_resource(client, step, definition).await,
-        Some(Body::Task(task)) => write_task(client, step, task, node_supports_periods).await,
+        Some(Body::Task(task)) => write_task(client, step, task).await,
         None => Ok(delete(client, step).await?),
     }
 }
@@ -93,8 +93,11 @@ async fn write_resource(client: &Client, step: &Step, definition: &RawJson) -> a
     let kind = step.kind.word();
     let name = &step.name;
 
-    let request = resource::put(client, kind, name, definition.as_str());
-    let response = resource::with_owner(request, step.owner.as_deref()).await?;
+    let mut request = resource::put(client, kind, name, definition.as_str());
+    if let Some(owner) = &step.owner {
+        request = request.param("owner", owner);
+    }
+    let response = request.await?;
 
     // Each Raft group runs a share of the tasks, and keeps using the old definition until it confirms the new one.
     let lagging_groups = serde_json::from_str::<ResourceMetadata>(response.as_str())?.unconfirmed_groups;
@@ -107,9 +110,9 @@ async fn write_resource(client: &Client, step: &Step, definition: &RawJson) -> a
 }
 
 /// Writes a task, provided that it is still as the plan found it: absent, or at the same revision.
-async fn write_task(client: &Client, step: &Step, task: &TaskSpec, node_supports_periods: bool) -> anyhow::Result<()> {
+async fn write_task(client: &Client, step: &Step, task: &TaskSpec) -> anyhow::Result<()> {
     let is_new = step.revision.is_none();
-    let request = put_task_request(client, &step.name, task, is_new, node_supports_periods)?;
+    let request = put_task_request(client, &step.name, task, is_new);
 
     match step.revision {
         Some(revision) => request.if_match(revision).await?,

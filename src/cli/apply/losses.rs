@@ -42,8 +42,7 @@ pub(super) async fn note_effects_of_deletes(client: &Client, items: &[Item], pla
         let task = client.tasks().get(id).await?;
         // Only a task with a `period` can be needed by other tasks.
         may_have_dependent_tasks |= task.definition.period.is_some();
-        plan.notes
-            .extend(describe_losses(client, &task, plan.node_supports_periods).await?);
+        plan.notes.extend(describe_losses(client, &task).await?);
     }
     if deleted_task_ids.len() > TASKS_MAX {
         plan.notes.push(format!(
@@ -87,8 +86,7 @@ fn dangling_reference_note(referrer: &KindAndName, id: &str) -> String {
 }
 
 /// Returns a note for each kind of state that deleting `task` would lose.
-/// `lists_failures` is false for a node before release 0.3.0, which cannot list the open failures of one task.
-async fn describe_losses(client: &Client, task: &TaskInfo, lists_failures: bool) -> anyhow::Result<Vec<String>> {
+async fn describe_losses(client: &Client, task: &TaskInfo) -> anyhow::Result<Vec<String>> {
     let id = &task.id;
 
     // A task with a `period` processes one day, week or month in each run. Its ledger records which of these are done
@@ -99,11 +97,7 @@ async fn describe_losses(client: &Client, task: &TaskInfo, lists_failures: bool)
 
     // A failure is "open" until its work is done, or the user resolves it.
     let mut notes = Vec::new();
-    let open_failures = if lists_failures {
-        count_open_failures(client, id).await?
-    } else {
-        0
-    };
+    let open_failures = count_open_failures(client, id).await?;
     if open_failures > 0 {
         notes.push(format!(
             "deleting task {id} discards its failed runs that are still open ({open_failures}): retry or resolve them first"

@@ -37,8 +37,6 @@ pub(super) struct Plan {
     pub(super) rename_candidates: BTreeMap<String, TaskInfo>,
     /// Reasons why `apply` refuses this plan unless `--force-rename` is given.
     pub(super) objections: Vec<String>,
-    /// Whether the node supports the field `period`. Release 0.2.0 refuses even `"period": null`.
-    pub(super) node_supports_periods: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -73,22 +71,10 @@ pub(super) enum Action {
 
 /// Compares each item in the files with the cluster, and plans a create or an update for those that differ. If any
 /// items are invalid, fails with a list of all of them.
-///
-/// `node_supports_periods` is false for an old node that rejects the task field `period`.
-pub(super) async fn plan(
-    client: &Client,
-    items: &[Item],
-    options: Options<'_>,
-    node_supports_periods: bool,
-) -> anyhow::Result<Plan> {
+pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) -> anyhow::Result<Plan> {
     let ancestor_counts = needs::count_ancestors(client, items).await?;
 
-    let comparer = Comparer {
-        client,
-        items,
-        options,
-        node_supports_periods,
-    };
+    let comparer = Comparer { client, items, options };
     let comparisons = stream::iter(items).map(async |item| {
         // `body` is the definition to write if the item differs. If a task's callback body differs from the stored one
         // only in formatting, `compare` puts the stored one into `body`.
@@ -98,10 +84,7 @@ pub(super) async fn plan(
     });
     let mut comparisons = comparisons.buffered(AT_ONCE);
 
-    let mut plan = Plan {
-        node_supports_periods,
-        ..Plan::default()
-    };
+    let mut plan = Plan::default();
     let mut errors = Vec::new();
     while let Some((item, body, result)) = comparisons.next().await {
         match result {

@@ -59,7 +59,7 @@ struct LedgerCache {
 impl LedgerCache {
     async fn get_or_fetch(&mut self, client: &Client) -> Result<&[RetiredLedger], Error> {
         if self.ledgers.is_none() {
-            self.ledgers = Some(fetch_ledgers_of_deleted_tasks(client).await?);
+            self.ledgers = Some(client.list_ledgers().items().try_collect().await?);
         }
         Ok(self.ledgers.as_deref().unwrap_or_default())
     }
@@ -224,15 +224,6 @@ async fn objection_from_deleted_tasks(
     Ok(None)
 }
 
-/// Fetches the ledgers that the namespace's deleted tasks have left behind.
-async fn fetch_ledgers_of_deleted_tasks(client: &Client) -> Result<Vec<RetiredLedger>, Error> {
-    match client.list_ledgers().items().try_collect().await {
-        // A node of release 0.3.0 does not have this route.
-        Err(error) if error.status().is_some_and(|status| status == 404) => Ok(Vec::new()),
-        result => result,
-    }
-}
-
 /// The callback's JSON body in canonical form, for comparison. A missing body counts as `{}`, which is what a node
 /// stores.
 fn callback_body(task: &TaskSpec) -> String {
@@ -320,7 +311,6 @@ async fn preview_periods(client: &Client, id: &str, task: &TaskSpec) -> Result<O
     let dry_run = client.tasks().put(id, task).revive().dry_run();
 
     match dry_run.decode_as::<LedgerPreview>().await {
-        // A node of release 0.3.0 leaves `periods` out of its response.
         Ok(preview) => Ok(preview.periods),
         // The task's calendar does not exist until this apply creates it.
         Err(error) if error.code() == Some(&Code::UnknownCalendar) => Ok(None),

@@ -238,7 +238,6 @@ impl Restore {
 
         let mut request = RestoreRequest::default();
         request.restore = random_id;
-        // Set the field only if needed, because nodes before release 0.4.0 reject it.
         if self.rehearsal {
             request.rehearsal = Some(true);
         }

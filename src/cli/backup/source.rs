@@ -185,7 +185,7 @@ impl Loader<'_> {
             }
         };
 
-        // Releases before 0.3.0 could write both kinds of backup to one location. Prefer the continuous one.
+        // A location may hold both kinds of backup. Prefer the continuous one.
         if may_have_series {
             // The listing went by directory names only. The survey reads the files, and may find no real series.
             let series_by_cluster = series::survey(&self.root, &self.keys.all).await?;

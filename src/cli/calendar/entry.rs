@@ -88,7 +88,6 @@ pub(super) enum FileContent {
     /// Days of the weekend that are worked
     Workdays,
     /// All business days, such as an exchange's trading days; every other date is off
-    #[value(alias = "trading-days")]
     BusinessDays,
     /// All days off, including weekends; every other date is a business day
     DaysOff,

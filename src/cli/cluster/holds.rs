@@ -17,7 +17,7 @@ pub(super) struct Resume {
     #[arg(long)]
     dry_run: bool,
     /// With fail, overdue runs become open failures instead of running, for you to retry or resolve [default: run]
-    #[arg(long, value_parser = [clap::builder::PossibleValue::new("run").alias("fire"), "fail".into()])]
+    #[arg(long, value_parser = ["run", "fail"])]
     overdue: Option<String>,
 }
 

@@ -50,13 +50,7 @@ async fn verify_and_wait(api: &Api) -> anyhow::Result<(bytes::Bytes, Verificatio
     let mut idle_polls = 0;
 
     loop {
-        let response = match api.sdk().verify_cluster().query(&query).send().await {
-            // An older node does not have this route.
-            Err(error) if error.status() == Some(hyper::StatusCode::NOT_FOUND) => {
-                return Err(CliError::new(Exit::NotFound, "verification requires xcron 0.2.0 or later").into());
-            }
-            response => response?,
-        };
+        let response = api.sdk().verify_cluster().query(&query).send().await?;
 
         let verification = response.value;
         if verification.pending == 0 {
@@ -112,9 +106,7 @@ fn format_report(verification: &Verification) -> String {
     }
     if !verification.unverified.is_empty() {
         let count = verification.unverified.len();
-        lines.push(format!(
-            "? groups not checked (no leader, or a leader on an older release): {count}"
-        ));
+        lines.push(format!("? groups not checked (no leader): {count}"));
     }
 
     lines.join("\n") + "\n"

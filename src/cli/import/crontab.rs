@@ -280,7 +280,7 @@ fn worker_job(
         after_zone: format!("\",{},{}]", json!(setting.to), json!(command)),
         has_cron_tz: own_zone.is_some(),
     };
-    // This is no part of the identity, because earlier releases did not find the log of a corrected line.
+    // This is no part of the identity, because the ids of stored tasks were derived without it.
     if command.log_file.is_none() {
         command.log_file = log_file::find_error_log(exit_code::without_wrapping(&command.shell), home);
     }

@@ -88,8 +88,8 @@ async fn write_flow_limits(client: &Client, flow: &FlowLine, owner: Option<&str>
     Ok(())
 }
 
-/// Builds the query that makes the node accept the flow's name even if it is over today's length limit. An export can
-/// have such a name, because release 0.1.0 had no limit.
+/// Builds the query that makes the node accept the flow's name even if it is over today's length limit. A stored flow,
+/// and so an export, can have such a name.
 fn allow_long_name(flow: &FlowLine) -> FlowWriteQuery {
     // The node ignores this parameter if the token is limited to one namespace.
     let is_too_long = flow.name.len() > FLOW_NAME_BYTES_MAX;

@@ -16,7 +16,7 @@ type TasksByName = BTreeMap<String, PlannedTask>;
 
 /// Raises the `xcron-generation` header of future callbacks above that of any older cluster, so that receivers that
 /// check it do not reject the imported tasks' callbacks as stale. If the node refuses, only a warning is printed,
-/// because a token that is limited to a namespace, or a cluster of an older release, cannot do this.
+/// because a token that is limited to a namespace cannot do this.
 pub(super) async fn raise_generations(client: &Client) {
     if let Err(error) = client.raise_generations().await
         && error.status().is_some()
@@ -79,8 +79,7 @@ async fn restore_next_due_times(client: &Client, tasks: &TasksByName, creations:
 async fn restore_next_due_time(client: &Client, task: &PlannedTask) -> bool {
     let Some(position) = &task.position else { return true };
 
-    // Ignore errors: an older cluster cannot set a task's next due time, but may have computed the right one itself.
-    // The read below checks that.
+    // Ignore errors: the task may have the right due time anyway. The read below checks that.
     drop(within(task, client.position_task(&task.id, position)).await);
 
     let stored = within(task, client.tasks().get(&task.id)).await;

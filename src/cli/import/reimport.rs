@@ -198,7 +198,7 @@ impl ImportedTask {
         Ok(())
     }
 
-    /// Adds a name and the `crontab` label to `update` if this task lacks them. Earlier releases did not set them.
+    /// Adds a name and the `crontab` label to `update` if this task lacks them.
     fn plan_missing_name_and_label(&self, job: &Job, crontab_name: &str, update: &mut Update) {
         if self.definition.name.is_none()
             && let Some(name) = job.task["name"].as_str()

@@ -58,7 +58,7 @@ pub(super) async fn create_tasks(
 }
 
 /// Creates tasks as their clients wrote them, with their progress and pause, so that a later `PUT` of the same definition changes nothing.
-/// Also returns the tasks that need the other way: the cluster may be of a release that knows neither, or have them in the other form.
+/// Also returns the tasks that need the other way: their export has no original, or the cluster has them in the other form.
 async fn create_originals(
     client: &Client,
     tasks: Vec<(String, PlannedTask)>,
@@ -198,7 +198,7 @@ async fn create(client: &Client, mut task: PlannedTask) -> anyhow::Result<Result
     Ok(created)
 }
 
-/// No request creates a touched task, nor in older releases a paused one, and the task could run before a second request. So a stand-in that is not due is created and
+/// Creates a task that is touched or paused after its create, and must not run in between. So a stand-in that is not due is created and
 /// paused, gets the definition and the touches, and last its own pause or none. The next import goes on where one was interrupted.
 async fn create_staged(client: &Client, task: &PlannedTask) -> anyhow::Result<Result<(), Problem>> {
     let id = &task.id;

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use futures_util::{StreamExt, stream};
 use serde_json::json;
 
@@ -54,8 +54,7 @@ const TASKS_AT_ONCE: usize = 32;
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Undelete {
     /// Undo the deletes of the exported tasks, and change nothing else. --namespace selects one namespace
-    // Release 0.4.0 has only the name `--revive`, which means something else in `xcron task create`.
-    #[arg(id = "undelete", long, alias = "revive")]
+    #[arg(id = "undelete", long)]
     pub(super) is_requested: bool,
     /// With --undelete: only tasks whose id starts with this
     #[arg(long, value_name = "TEXT", requires = "undelete")]
@@ -242,11 +241,6 @@ fn undelete_request(api: &Api, task: &RevivableTask, conditions: &UndeleteQuery)
 
 /// Fails if the node's `refusal` of `task` shows that it would refuse the remaining tasks too.
 fn check_other_tasks_can_succeed(refusal: &Problem, task: &RevivableTask) -> anyhow::Result<()> {
-    // An unknown task is an ordinary result of this route, so 404 means that the route itself is missing.
-    if refusal.status == 404 {
-        bail!("--undelete needs a cluster of release 0.4.0 or later");
-    }
-
     if affects_all_tasks(refusal) {
         let exit = refusal.status.try_into().map_or(Exit::Failed, Exit::of);
         let error = CliError::new(exit, format!("stopped at task {}: {}", task.id, refusal.detail));
@@ -431,7 +425,7 @@ impl Report {
 /// Whether the node has left a task deleted that the user probably wanted back. That fails the command.
 fn is_failure(result: UndeleteResult) -> bool {
     // `Changed`: the task was edited after the export. `Forgotten`: the cluster's record of the task has expired.
-    // `Unknown`: a newer node has sent a result that this release does not know.
+    // `Unknown`: the node has sent a result that this program does not know.
     matches!(
         result,
         UndeleteResult::Changed | UndeleteResult::Forgotten | UndeleteResult::Unknown

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 
 use crate::complain;
 use crate::exit::{CliError, Exit, usage};
@@ -32,10 +32,6 @@ pub(super) async fn build_join_file(directory: &Path) -> anyhow::Result<JoinFile
     let cluster = RunningCluster::query(&file, &config.host())
         .await
         .context("cannot read the current members and settings from this node")?;
-    ensure!(
-        cluster.can_report_settings(),
-        "this node still runs an older release: restart it first"
-    );
     check_keys(&file, &cluster)?;
 
     cluster.update_join_file(&mut file);

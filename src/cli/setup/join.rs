@@ -258,16 +258,10 @@ fn refresh_join_file(
         append_missing_hosts(&mut file.hosts, previous_hosts);
     }
 
-    if cluster.can_report_settings() {
-        format.text(&format!(
-            "took the current settings from the cluster at {}\n",
-            cluster.host
-        ))?;
-    } else {
-        complain(
-            "warning: the cluster runs an older release: using the settings in the join file, which may be out of date",
-        );
-    }
+    format.text(&format!(
+        "took the current settings from the cluster at {}\n",
+        cluster.host
+    ))?;
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use anyhow::Context;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::complain;
@@ -20,7 +21,7 @@ pub(super) struct RunningCluster {
     pub host: String,
     pub api: Api,
     pub membership: NamedStatus,
-    /// Each node's settings, by node id. Empty if the host runs release 0.3.0, which does not report them.
+    /// Each node's settings, by node id.
     pub settings_by_node: BTreeMap<String, NodeSettings>,
 }
 
@@ -30,21 +31,15 @@ impl RunningCluster {
         let api = file.connect_as_operator(host)?;
         let membership = api.sdk().cluster_with_names().await?;
 
-        let settings_by_node = match api.sdk().cluster_settings().await.map_err(anyhow::Error::from) {
-            Ok(settings) => settings.nodes,
-            // Release 0.3.0 does not have this route.
-            Err(error) if Exit::of_error(&error) == Exit::NotFound => BTreeMap::new(),
-            Err(error) => {
-                let text = format!("cannot read the settings from {host}");
-                return Err(error.context(CliError::new(Exit::Failed, text)));
-            }
-        };
+        let settings = api.sdk().cluster_settings().await;
+        let settings =
+            settings.with_context(|| CliError::new(Exit::Failed, format!("cannot read the settings from {host}")))?;
 
         Ok(Self {
             host: host.to_owned(),
             api,
             membership,
-            settings_by_node,
+            settings_by_node: settings.nodes,
         })
     }
 
@@ -54,14 +49,11 @@ impl RunningCluster {
     /// host reports a cluster.
     pub(super) async fn find(file: &JoinFile) -> anyhow::Result<Option<Self>> {
         let mut responses: FuturesUnordered<_> = file.hosts.iter().map(|host| Self::query(file, host)).collect();
-        let mut from_older_release = None;
         let mut last_error = None;
 
         while let Some(response) = responses.next().await {
             match response {
-                Ok(cluster) if cluster.can_report_settings() => return Ok(Some(cluster)),
-                // An older release does not report the settings, so prefer a response from a newer one.
-                Ok(cluster) => from_older_release = Some(cluster),
+                Ok(cluster) => return Ok(Some(cluster)),
                 Err(error) => match Exit::of_error(&error) {
                     // The host is unreachable, or has yet to join a cluster.
                     Exit::Unavailable => {}
@@ -74,16 +66,7 @@ impl RunningCluster {
             }
         }
 
-        match (from_older_release, last_error) {
-            (Some(cluster), _) => Ok(Some(cluster)),
-            (None, Some(error)) => Err(error),
-            (None, None) => Ok(None),
-        }
-    }
-
-    /// Whether the responding host's release is new enough to report the nodes' settings.
-    pub(super) fn can_report_settings(&self) -> bool {
-        !self.settings_by_node.is_empty()
+        last_error.map_or(Ok(None), Err)
     }
 
     pub(super) fn name_of(&self, node: &NodeStatus) -> Option<&str> {

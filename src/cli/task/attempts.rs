@@ -23,7 +23,7 @@ pub(super) fn excerpt(log: &[Attempt]) -> String {
     }
 }
 
-/// Drops the path of the worker's log file, which would leave no room for the error. Released workers report that path
+/// Drops the path of the worker's log file, which would leave no room for the error. Workers report that path
 /// only as a part of their message.
 fn without_log_path(line: &str) -> &str {
     line.split_once("; log: ").map_or(line, |(message, _)| message)

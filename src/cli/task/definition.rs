@@ -58,7 +58,7 @@ pub(super) struct DefinitionFlags {
 #[derive(Debug, clap::Args)]
 struct CallbackFlags {
     /// Callback URL
-    #[arg(long = "to", alias = "url", value_name = "URL")]
+    #[arg(long = "to", value_name = "URL")]
     url: Option<String>,
     /// JSON body of the callback; @FILE reads it from a file, and @- from standard input
     #[arg(long, value_name = "JSON|@FILE")]

@@ -1,9 +1,8 @@
-//! Lists, retries and resolves the failed runs of all tasks. The superseded `task failed` and `task redrive` are also here.
+//! Lists, retries and resolves the failed runs of all tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ArgGroup;
-use futures_util::TryStreamExt;
 
 use crate::exit::{CliError, Exit, usage};
 use crate::online::Api;
@@ -19,46 +18,25 @@ use crate::{complain, print};
 use xcron_client::Request;
 use xcron_types::common::Label;
 use xcron_types::failures::{ResolveRequest, RetryRunsRequest, TrackedOutcome};
-use xcron_types::fires::{Attempt, FailedFilter, FailedPage, FailedVerdict, Fire, FireRef, RedriveRequest};
+use xcron_types::fires::{Attempt, FailedPage, Fire, FireRef, RedriveRequest};
 use xcron_types::json::Bounded;
-use xcron_types::json::Timestamp;
 use xcron_types::limits::LIST_TASKS_MAX;
-use xcron_types::problem::Code;
-use xcron_types::runs::{RunFilter, RunStatus};
-use xcron_types::task::Verdict;
 use xcron_types::text::escaped;
 
 /// The runs of one task are written one after another, so a larger page could outlast its request on a busy node.
 const WRITES_PER_PAGE: u64 = 25;
 
+/// The open failures that `xcron task resolve` closes.
 #[derive(Debug, clap::Args)]
-pub(super) struct Failed {
-    #[command(flatten)]
-    filter: FilterFlags,
-    /// Maximum number of runs to list
-    #[arg(long, default_value_t = 50, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
-    limit: u32,
-    /// Show the last attempt of each run with its response, error and job output
-    #[arg(long)]
-    responses: bool,
-    /// List all open failures: also runs that an edit has cancelled, and the count of those that are too old to retry
-    #[arg(long)]
-    open: bool,
-}
-
-#[derive(Debug, clap::Args)]
-pub(super) struct Redrive {
+pub(super) struct ResolveSelection {
     /// Task id; if the task has several open failures, add a webhook-id from 'xcron runs --failed'
     #[arg(num_args = 1..=2, value_names = ["ID", "WEBHOOK-ID"], required_unless_present = "since", conflicts_with = "since")]
     pub(super) run: Vec<String>,
     #[command(flatten)]
     filter: FilterFlags,
-    /// List the runs without retrying them
+    /// List the runs without resolving them
     #[arg(long)]
     dry_run: bool,
-    /// With --since, also retry the runs that are in doubt, whose work may be done already
-    #[arg(long, requires = "since")]
-    in_doubt: bool,
 }
 
 /// Arguments of `xcron task retry`: one run of a task, or all unfinished runs that match the selectors.
@@ -135,38 +113,8 @@ impl RetryArgs {
         request.in_doubt = self.in_doubt;
         request.dry_run = self.dry_run;
 
-        match api.sdk().retry_runs(&request).send().await {
-            Err(error) if error.code() == Some(&Code::NotFound) => self.retry_through_older_node(api, show).await,
-            first => many::follow(api, show, request, first?).await,
-        }
-    }
-
-    /// A node before release 0.5.0 selects only open failures. Retries those, and fails if that leaves waiting runs.
-    async fn retry_through_older_node(mut self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let too_old = |what: &str| {
-            CliError::new(Exit::Unavailable, format!("{what}: this node is older than 0.5.0"))
-                .next("repeat the command with the --api of an upgraded node, which reaches the whole cluster")
-        };
-        if self.until.is_some() {
-            return Err(too_old("--until is not supported").into());
-        }
-
-        // Look first, because a redriven failure may become a waiting run.
-        let may_have_waiting_runs = self.filter.may_match_waiting_runs(api).await;
-
-        self.filter.since.get_or_insert(TimeFlag::At(Timestamp::default()));
-        let failures = Redrive {
-            run: Vec::new(),
-            filter: self.filter,
-            dry_run: self.dry_run,
-            in_doubt: self.in_doubt,
-        };
-        failures.run(api, show, None).await?;
-
-        if may_have_waiting_runs {
-            return Err(too_old("runs that wait for their next attempt were left out").into());
-        }
-        Ok(())
+        let first_page = api.sdk().retry_runs(&request).send().await?;
+        many::follow(api, show, request, first_page).await
     }
 }
 
@@ -181,27 +129,6 @@ struct FilterFlags {
     /// Only runs whose callback has this scheme, host and port
     #[arg(long, value_name = "URL")]
     target: Option<String>,
-}
-
-impl FilterFlags {
-    /// Returns false only if it is certain that no run with this label and target is waiting for its next attempt.
-    async fn may_match_waiting_runs(&self, api: &Api) -> bool {
-        let filter = RunFilter {
-            status: Some(RunStatus::Retrying),
-            label: Vec::from_iter(self.label.clone()),
-            target: self.target.clone(),
-            ..RunFilter::default()
-        };
-
-        let mut pages = api.auxiliary_client().list_runs(&filter).pages();
-        loop {
-            match pages.try_next().await {
-                Ok(None) => return false,
-                Ok(Some(page)) if page.value.runs.is_empty() && page.value.incomplete.is_empty() => {}
-                _ => return true,
-            }
-        }
-    }
 }
 
 type FailedFire = xcron_types::fires::FailedFire<TrackedOutcome>;
@@ -244,7 +171,7 @@ const WITH_RESPONSES: Table<Explained> = Table {
     if_empty: "no failed runs",
 };
 
-const REDRIVEN: Table<FireRef> = Table {
+const RESOLVED: Table<FireRef> = Table {
     columns: &[
         Column::id("task", |run| run.task.clone()),
         Column::id("webhook-id", |run| run.fire_id.clone()),
@@ -260,32 +187,6 @@ fn reason(FailedFire { outcome, .. }: &FailedFire) -> String {
         format!("{} and {} more", outcome.reason, outcome.dues - 1)
     } else {
         outcome.reason.clone()
-    }
-}
-
-impl Failed {
-    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let filter = FailedFilter {
-            verdict: Some(FailedVerdict::Failed),
-            since: on_node_clock(api, self.filter.since).await?,
-            label: Vec::from_iter(self.filter.label),
-            target: self.filter.target,
-        };
-        let request = if self.open {
-            api.sdk().list_open_failures(&filter)
-        } else {
-            api.sdk().list_failed(&filter).decode_as()
-        };
-        if !self.open {
-            note_open(
-                api,
-                &filter,
-                |open| open.verdict != Verdict::Failed || (open.attempts == 0 && open.period.is_none()),
-                "has an open failure that only --open lists",
-            )
-            .await;
-        }
-        list(api, show, request, self.limit, self.responses).await
     }
 }
 
@@ -337,26 +238,6 @@ pub(crate) async fn list(
     runs.finish()
 }
 
-/// Names the tasks with such failures among the first open ones. An older node has no such list.
-async fn note_open(api: &Api, filter: &FailedFilter, is_meant: fn(&TrackedOutcome) -> bool, text: &str) {
-    if api.refuse_curl().is_err() {
-        return;
-    }
-    let fires = api
-        .auxiliary_client()
-        .list_open_failures(filter)
-        .await
-        .into_iter()
-        .flat_map(|page| page.fires);
-    for task in fires
-        .filter(|fire| is_meant(&fire.outcome))
-        .map(|fire| fire.task)
-        .collect::<BTreeSet<_>>()
-    {
-        complain(&format!("note: {task} {text}"));
-    }
-}
-
 /// The list of failed runs has no responses, so they come from each task's history. Without it the runs are still listed.
 async fn latest_runs(api: &Api, id: &str) -> Vec<Fire> {
     match api.sdk().list_fires(id).page_size(LIST_TASKS_MAX).await {
@@ -383,84 +264,52 @@ async fn last_attempt(api: &Api, run: &FailedFire, latest: &[Fire]) -> Option<At
     }
 }
 
-impl Redrive {
-    async fn warn_of_runs_in_doubt(&self, api: &Api, since: Option<Timestamp>) {
-        let filter = FailedFilter {
-            verdict: None,
-            since,
-            label: Vec::from_iter(self.filter.label.clone()),
-            target: self.filter.target.clone(),
-        };
-        let text =
-            "has runs in doubt, whose work may be done: they are retried only if you name them or pass --in-doubt";
-        note_open(api, &filter, |open| open.in_doubt, text).await;
-    }
-
-    /// With `note` it resolves the runs instead.
-    pub(super) async fn run(mut self, api: &Api, show: Show, note: Option<&str>) -> anyhow::Result<()> {
-        if let ([task], Some(_)) = (&self.run[..], note) {
+impl ResolveSelection {
+    pub(super) async fn resolve(mut self, api: &Api, show: Show, note: &str) -> anyhow::Result<()> {
+        if let [task] = &self.run[..] {
             self.run.push(only_unfinished(api, task, "resolve").await?.fire_id);
         }
-        if self.run.len() == 1 {
-            return Err(usage(
-                "give the run's webhook-id after the task id, as 'xcron runs --failed' lists it, or use --since",
-            ));
-        }
 
-        let since = on_node_clock(api, self.filter.since).await?;
-        if note.is_none() && self.run.is_empty() && !self.in_doubt {
-            self.warn_of_runs_in_doubt(api, since).await;
-        }
         let single = <[String; 2]>::try_from(self.run).ok();
-        let mut request = RedriveRequest {
+        let mut selection = RedriveRequest {
             limit: (single.is_none() && !self.dry_run).then_some(Bounded(WRITES_PER_PAGE)),
             fires: single.map(|[task, fire_id]| vec![FireRef { task, fire_id }]),
-            since,
+            since: on_node_clock(api, self.filter.since).await?,
             label: self.filter.label,
             target: self.filter.target,
             dry_run: Some(self.dry_run),
             ..RedriveRequest::default()
         };
-        let (mut redriven, mut refused, mut missing_groups) = (Vec::new(), 0, BTreeSet::new());
+
+        let mut resolved = Vec::new();
+        let mut refused = 0;
+        let mut missing_groups = BTreeSet::new();
         loop {
-            let (page, body) = if let Some(note) = note {
-                let response = api
-                    .sdk()
-                    .resolve_fires(&ResolveRequest::new(request.clone(), note))
-                    .send()
-                    .await?;
-                (response.value, response.body)
-            } else {
-                let redrive = api.sdk().redrive(&request);
-                let redrive = if self.in_doubt {
-                    redrive.param("in_doubt", true)
-                } else {
-                    redrive
-                };
-                let response = redrive.send().await?;
-                (response.value.into(), response.body)
-            };
+            let request = ResolveRequest::new(selection.clone(), note);
+            let response = api.sdk().resolve_fires(&request).send().await?;
+            let page = response.value;
             for run in &page.refused {
                 complain(&escaped(&format!("{}: {}", run.fire.task, run.detail)));
             }
             refused += page.refused.len();
             missing_groups.extend(page.incomplete.iter().map(|missing| missing.group));
-            redriven.extend(rows(&body, "fires")?);
-            request.page_token = page.next_page_token;
-            if request.page_token.is_none() {
+            resolved.extend(rows(&response.body, "fires")?);
+
+            selection.page_token = page.next_page_token;
+            if selection.page_token.is_none() {
                 break;
             }
         }
+
         // An empty table would claim that no run has failed.
-        if !redriven.is_empty() || (refused == 0 && missing_groups.is_empty()) {
-            show.table(&redriven, &REDRIVEN)?;
+        if !resolved.is_empty() || (refused == 0 && missing_groups.is_empty()) {
+            show.table(&resolved, &RESOLVED)?;
         }
-        if note.is_some() && !self.dry_run && show.is_interactive() {
-            complain(&format!("resolved: {}", redriven.len()));
+        if !self.dry_run && show.is_interactive() {
+            complain(&format!("resolved: {}", resolved.len()));
         }
         if refused > 0 {
-            let done = note.map_or("retried", |_| "resolved");
-            return Err(CliError::new(Exit::Conflict, format!("{refused} runs could not be {done}")).into());
+            return Err(CliError::new(Exit::Conflict, format!("{refused} runs could not be resolved")).into());
         }
         require_all_groups(missing_groups.len())
     }

@@ -117,7 +117,7 @@ pub(super) async fn open_failure(client: &Client, id: &str, fire_id: &str) -> xc
     let request = client.list_fires(id).param("open_failure", fire_id);
     match request.decode_as::<FirePage<TrackedOutcome>>().await {
         Ok(mut page) => Ok(page.fires.pop()),
-        // The id is malformed, or the node is older than 0.5.0 and keeps nothing beyond the history.
+        // The id is malformed.
         Err(error) if error.status() == Some(StatusCode::BAD_REQUEST) => Ok(None),
         Err(error) => Err(error),
     }

@@ -107,7 +107,7 @@ async fn delete_task(api: &Api, show: Show, id: &str, if_unsent: bool) -> anyhow
     let remark = match response.value.fired {
         Some(Fired::No) => "its callback was not sent, and never will be",
         Some(Fired::Yes) => "its callback had already been sent",
-        // The field is absent if the cluster had to stay compatible with release 0.1.0.
+        // A stored delete may not have recorded whether the callback was sent.
         Some(Fired::Maybe) | None => "its callback may have been sent",
     };
 

@@ -4,11 +4,9 @@ use hyper::Method;
 use serde_json::{Value, json};
 use xcron_client::{Client, Request};
 use xcron_types::json::merge::merge;
-use xcron_types::problem::Code;
 use xcron_types::v1::{Retry, RetryPreset, TaskRevision, TaskSpec};
 
 use super::Setup;
-use crate::harness::node::Place;
 
 const APPLY: &str = "apply --yes";
 
@@ -106,40 +104,6 @@ async fn a_patch_switches_to_the_defaults_of_the_other_policy() {
 }
 
 #[tokio::test]
-async fn the_policy_is_refused_while_a_downgrade_must_stay_possible() {
-    let place = Place::new();
-    let node = place.node().set_text("downgrade_to", "0.4.0").start().await;
-    let client = Client::builder()
-        .endpoints([node.address().to_string()])
-        .retries(0)
-        .build()
-        .expect("valid");
-    put(&client, &json!({})).await.expect("valid");
-
-    for retry in [json!("persistent"), json!({"persistent": true})] {
-        for request in [put(&client, &json!({"retry": retry})), patch_retry(&client, &retry)] {
-            let error = request.await.expect_err("refused").to_string();
-            assert!(error.contains("older release"), "{error}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn the_released_calls_edit_a_task_without_losing_a_field() {
-    let (_setup, client) = with_later_fields().await;
-    let before = stored(&client).await;
-
-    let mut oldest = client.get_task("t").await.expect("readable").definition;
-    oldest.name = Some("first".to_owned());
-    client.replace_task("t", &oldest).await.expect("valid");
-    assert_eq!(stored(&client).await, before.clone().with_name("first"));
-
-    let older = client.read_task("t").await.expect("readable").definition;
-    client.put_task("t", &older.with_name("second")).await.expect("valid");
-    assert_eq!(stored(&client).await, before.with_name("second"));
-}
-
-#[tokio::test]
 async fn a_replace_keeps_and_names_the_fields_that_its_client_does_not_know() {
     let (_setup, client) = with_later_fields().await;
     let written_back = json!({"delivery": "at_least_once", "retry": {"max_age": "1d"}});
@@ -182,55 +146,6 @@ async fn a_replace_that_names_another_policy_leaves_the_persistent_one() {
             .expect("valid");
         assert_eq!(json!(stored(&client).await.retry)["max_attempts"], 3);
     }
-}
-
-#[tokio::test]
-async fn the_deploy_tools_of_0_4_0_remove_a_deadline_by_omitting_it() {
-    let (_setup, client) = with_later_fields().await;
-    let daily = json!({"delivery": "at_least_once", "schedule": {"at": null, "cron": "0 1 * * *"}});
-    for (agent, request) in [
-        ("xcron-rust", put(&client, &json!({}))),
-        ("xcron-java", put(&client, &daily).revive()),
-    ] {
-        let revision = put(&client, &later_fields()).await.expect("valid").revision;
-        let request = request.header("user-agent", agent).param("namespace", "default");
-        request.if_match(revision).await.expect("valid");
-        assert_eq!(stored(&client).await.overdue_after, None, "{agent}");
-    }
-}
-
-/// A write with the headers and parameters of release 0.4.0's Rust SDK, which its `xcron apply` uses too.
-fn put_as_fourth_release(client: &Client, fields: &Value) -> Request<TaskRevision> {
-    let request = put(client, fields).header("user-agent", "xcron-rust");
-    request.param("namespace", "default")
-}
-
-#[tokio::test]
-async fn the_apply_of_0_4_0_removes_the_deadline_that_its_plan_shows() {
-    let (_setup, client) = with_later_fields().await;
-    let declared = json!({"delivery": "at_most_once"});
-
-    let plan = put_as_fourth_release(&client, &declared).revive().dry_run().await;
-    let diff = plan.expect("valid").diff.expect("the task exists");
-    assert!(diff.changes.iter().any(|change| change.field == "overdue_after"));
-
-    let write = || put_as_fourth_release(&client, &declared).if_match(diff.revision);
-    write().await.expect("valid");
-    assert_eq!(stored(&client).await.overdue_after, None);
-
-    put(&client, &later_fields()).await.expect("valid");
-    let error = write().await.expect_err("the plan is outdated");
-    assert_eq!(error.code(), Some(&Code::Outdated));
-}
-
-#[tokio::test]
-async fn a_program_with_the_sdk_of_0_4_0_keeps_a_deadline_that_it_cannot_read() {
-    let (_setup, client) = with_later_fields().await;
-    let written_back = json!({"delivery": "at_least_once", "schedule": {"at": null, "cron": "0 1 * * *"}});
-
-    let request = put_as_fourth_release(&client, &written_back).with_fields(&json!({"period": {"unit": "day"}}));
-    request.if_match(1).await.expect("valid");
-    assert!(stored(&client).await.overdue_after.is_some());
 }
 
 #[tokio::test]

@@ -239,16 +239,12 @@ async fn overdue_runs_of_a_restore_are_listed_and_can_wait_for_a_person() {
     );
     node.ready().await.expect("it runs");
     let listed = ends(
-        &format!("cluster resume-firing --dry-run {api}"),
+        &format!("cluster resume-runs --dry-run {api}"),
         0,
         "fires     default  order",
     );
     assert!(listed.contains("withheld  default  clearing"), "{listed}");
-    ends(
-        &format!("cluster resume-firing --overdue fail {api}"),
-        0,
-        "open failures",
-    );
+    ends(&format!("cluster resume-runs --overdue fail {api}"), 0, "open failures");
     let mut client = node.client();
     eventually("both are open", async || {
         (get(&mut client, "/v1/fires?open=true").await["fires"].as_array()?.len() == 2).then_some(())
@@ -300,7 +296,7 @@ async fn a_frozen_backup_loses_and_repeats_nothing() {
     );
     assert_eq!(shop.sink.count(), sent);
     node.kill();
-    ends(&format!("cluster resume-firing {api}"), 0, "resumed");
+    ends(&format!("cluster resume-runs {api}"), 0, "resumed");
     for number in 0..60 {
         shop.sink.wait_for(&format!("t{number}"), 1).await;
     }
@@ -367,7 +363,7 @@ async fn each_doubtful_due_time_of_an_at_most_once_schedule_is_an_open_failure()
         "on hold",
     );
     node.ready().await.expect("it runs");
-    ends(&format!("cluster resume-firing {api}"), 0, "resumed");
+    ends(&format!("cluster resume-runs {api}"), 0, "resumed");
     eventually("all are open", async || {
         (get(&mut node.client(), "/v1/fires?open=true").await["fires"]
             .as_array()?

@@ -108,7 +108,7 @@ async fn an_overdue_one_shot_fires_once_on_request_with_its_exact_body() {
     eventually("both are past", async || (wall_ms() > past_ms).then_some(())).await;
     assert!(ends(&import, 1, "--overdue run").starts_with("tasks: 1 imported"));
     for _ in 0..2 {
-        ends(&format!("{import} --overdue fire"), 0, "tasks: 2 imported");
+        ends(&format!("{import} --overdue run"), 0, "tasks: 2 imported");
         assert_eq!(sink.wait_for("due", 1).await[0].body, body);
     }
     assert_eq!(sink.count(), 1);

@@ -79,7 +79,7 @@ async fn recover_names_what_its_node_lacks_and_its_advice_brings_it_back() {
     let recover = format!("recover --as-sole-voter --data {}", cluster.data(survivor).display());
     ends(&recover, 1, "Tasks of paused flows run");
     let told = ends(
-        &format!("{recover} --yes --hold-firing"),
+        &format!("{recover} --yes --hold-runs"),
         0,
         "MISSING: all API tokens, flows",
     );
@@ -145,7 +145,7 @@ async fn a_node_that_has_the_directory_keeps_it_and_can_hold_firing() {
     .await;
     node.kill();
     let recover = format!(
-        "recover --as-sole-voter --yes --hold-firing --data {}",
+        "recover --as-sole-voter --yes --hold-runs --data {}",
         place.data().display()
     );
     assert!(!ends(&recover, 0, "resume-runs").contains("MISSING"));

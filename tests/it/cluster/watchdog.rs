@@ -36,7 +36,7 @@ async fn it_is_not_called_while_firing_is_held() {
     let (place, monitor) = (Place::new(), Sink::start().await);
     place.node().start().await.terminate().await;
     let recover = format!(
-        "recover --as-sole-voter --yes --hold-firing --data {}",
+        "recover --as-sole-voter --yes --hold-runs --data {}",
         place.data().display()
     );
     assert_eq!(xcron(&recover, &[]).0, 0);
@@ -44,7 +44,7 @@ async fn it_is_not_called_while_firing_is_held() {
     until_logged(|| node.stderr(), "runs are on hold").await;
     assert_eq!(monitor.count(), 0);
     assert_eq!(
-        xcron(&format!("cluster resume-firing --api {}", node.address()), &[]).0,
+        xcron(&format!("cluster resume-runs --api {}", node.address()), &[]).0,
         0
     );
     monitor.wait_for_count(1).await;

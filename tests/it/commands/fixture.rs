@@ -64,7 +64,7 @@ impl Fixture {
     pub(super) async fn fail(&self, id: &str) {
         self.ok(&format!("task run {id}"));
         eventually("a failed run", async || {
-            self.ok("task failed").contains(id).then_some(())
+            self.ok("runs --failed").contains(id).then_some(())
         })
         .await;
     }

@@ -34,7 +34,6 @@ async fn filters_count_back_from_the_test_clock() {
     for command in [
         "runs",
         "runs --failed",
-        "task failed",
         "task retry --dry-run",
         "task resolve --note x --dry-run",
     ] {

@@ -1,5 +1,6 @@
 //! The task commands as a script runs them: with their output in a pipe.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::process::Command;
 
@@ -223,21 +224,21 @@ async fn a_local_time_is_in_the_zone_of_the_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn runs_and_retry_select_the_same_failures_as_the_superseded_commands() {
+async fn runs_and_retry_select_the_same_failures() {
     let xcron = Fixture::start().await;
     for id in ["first", "second"] {
         xcron.create_in_tokyo(id);
         xcron.fail(id).await;
     }
     xcron.ok("task retry first --dry-run");
-    assert_eq!(
-        xcron.ok("runs --failed -o json"),
-        xcron.ok("task failed --open -o json")
-    );
     assert_eq!(xcron.ok("runs --failed --task first -o id").lines().count(), 1);
-    let selected = xcron.ok("task redrive --since 1h --dry-run -o id");
+    let selected = xcron.ok("runs --failed --since 1h -o id");
     assert_eq!(selected.lines().count(), 2);
-    assert_eq!(xcron.ok("task retry --since 1h -o id"), selected);
+    let retried = xcron.ok("task retry --since 1h -o id");
+    assert_eq!(
+        retried.lines().collect::<BTreeSet<_>>(),
+        selected.lines().collect::<BTreeSet<_>>()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -73,7 +73,7 @@ async fn times_are_in_the_zone_of_the_task_unless_utc_is_requested() {
         "task show broken",
         "task explain broken",
         "task history broken",
-        "task failed",
+        "runs --failed",
     ] {
         let local = screen(&xcron, 200, command);
         assert!(local.contains(" +09:00") && !local.contains(" UTC"), "{local}");

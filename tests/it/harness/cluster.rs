@@ -121,7 +121,7 @@ impl Cluster {
             .listen(member.api)
             .set("groups", GROUPS)
             // Only at this level the removal of single replicas is logged, which a test needs.
-            .set_text("log.filter", "info,xcron::raft::promise=debug")
+            .set_text("log.filter", "info,xcron_cluster::raft::tombstone=debug")
             .argument("--peer-listen")
             .argument(&member.peer.to_string())
             .argument("--secret-file")

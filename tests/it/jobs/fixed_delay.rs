@@ -138,20 +138,3 @@ async fn the_chain_continues_in_a_restored_cluster() {
     let runs = sink.wait_for("t", 2).await;
     assert_ne!(runs[0].fire, runs[1].fire);
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_may_be_downgraded_refuses_a_fixed_delay() {
-    let place = Place::new();
-    let node = place.node().set_text("downgrade_to", "0.4.0").start().await;
-    let task = delayed_job("http://127.0.0.1:9/", "1h").to_string();
-    let response = node
-        .client()
-        .request(Method::PUT, "/v1/tasks/t", task)
-        .await
-        .expect("a response");
-    assert!(
-        response.status == 503 && response.text().contains("downgrade_to"),
-        "{}",
-        response.text()
-    );
-}

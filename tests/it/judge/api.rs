@@ -203,14 +203,7 @@ impl Api {
     }
 
     pub async fn open_failures(&mut self) -> Vec<Value> {
-        let page = match self.get("/v1/fires?open=true").await {
-            Ok(page) => page,
-            // So that an earlier release can be judged by what it has.
-            Err(_) => self
-                .get("/v1/fires?verdict=failed")
-                .await
-                .expect("every release lists them"),
-        };
+        let page = self.get("/v1/fires?open=true").await.expect("they are listed");
         items(&page["fires"]).to_vec()
     }
 }

@@ -112,12 +112,7 @@ async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
     let (_node, node) = start_node(START).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let (own, mut operators) = (listener.local_addr().expect("it listens"), Vec::new());
-    let is_old_release = health(node, "").await.is_null();
-    for (seat, mut script) in scripts.iter().cloned().enumerate() {
-        // Leave out settings that earlier releases lack, so that the test can run against them too.
-        if is_old_release {
-            (script.settings.overdue_mins, script.settings.is_muted) = (None, false);
-        }
+    for (seat, script) in scripts.iter().cloned().enumerate() {
         let api = Api::new(node, format!("n{seat}"));
         operators.push(Operator::set_up(script, api, format!("http://{own}/{seat}")).await);
     }

@@ -4,7 +4,7 @@ use hyper::{HeaderMap, Method};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::judge::api::{in_ticks, text, time};
+use crate::judge::api::{in_ticks, time};
 use crate::judge::play::{Execution, Fault, Play, Seen};
 use crate::judge::script::{CALM_TICK, Mood, Step};
 use crate::judge::script::{TICK_HOURS, TIMEOUT_TICKS};
@@ -235,17 +235,7 @@ impl Play {
     /// Returns whether the job may go on.
     async fn send_report(&mut self, job: &Execution, status: &str) -> bool {
         let report = json!({"status": status, "claimant": job.claimant});
-        let mut response = self.api.send(Method::POST, &job.report_path, &report).await;
-        // An earlier release takes no claims.
-        if response
-            .as_ref()
-            .is_err_and(|problem| text(&problem["detail"]).contains("claimant"))
-        {
-            response = self
-                .api
-                .send(Method::POST, &job.report_path, &json!({"status": status}))
-                .await;
-        }
+        let response = self.api.send(Method::POST, &job.report_path, &report).await;
         response.expect("the report is valid")["cancel"] == false
     }
 }

@@ -36,7 +36,7 @@ async fn overdue_fail_sends_no_period_that_came_due_during_the_hold() {
     node.kill();
     ends(
         &format!(
-            "backup restore {} --data {} --hold-firing",
+            "backup restore {} --data {} --hold-runs",
             backup.display(),
             new.data().display()
         ),
@@ -53,7 +53,7 @@ async fn overdue_fail_sends_no_period_that_came_due_during_the_hold() {
     })
     .await;
     ends(
-        &format!("cluster resume-firing --overdue fail --api {}", node.address()),
+        &format!("cluster resume-runs --overdue fail --api {}", node.address()),
         0,
         "",
     );

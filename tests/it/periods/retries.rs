@@ -148,8 +148,12 @@ async fn a_job_in_doubt_is_repeated_only_on_request() {
     setup.types("clock advance --by 3h --wait 0s", 0, "");
     setup.types("task run t", 4, "in doubt");
     setup.types("task backfill t --from 2026-12-01 --to 2027-02-01", 0, "0 runs");
-    setup.types("task redrive --since 2026-01-01T00:00:00Z", 0, "no failed runs");
-    setup.types("task redrive --since 2026-01-01T00:00:00Z --in-doubt", 0, "");
+    for (query, count) in [("", 0), ("?in_doubt=true", 1)] {
+        let path = format!("/v1/fires:redrive{query}");
+        let selection = json!({"since": "2026-01-01T00:00:00Z"});
+        let response = setup.call(Method::POST, &path, selection).await;
+        assert!(response.contains(&format!(r#""redriven":{count}"#)), "{response}");
+    }
     assert_eq!(setup.sink.wait_for("t", 2).await[1].query, "2026-12-31");
 }
 
@@ -169,7 +173,7 @@ async fn a_redrive_covers_every_missed_period_in_pages() {
             .count(),
         40
     );
-    setup.types("task redrive --since 2026-01-01T00:00:00Z", 0, "");
+    setup.types("task retry --since 2026-01-01T00:00:00Z", 0, "");
     setup.advance("0s");
     assert_eq!(setup.days("t").len(), 122);
 }

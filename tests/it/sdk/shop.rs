@@ -1,4 +1,4 @@
-//! The examples for orders and prices, where they differ between releases.
+//! The examples for orders and prices.
 
 use futures_util::TryStreamExt;
 use xcron_client::Client;
@@ -7,7 +7,6 @@ use xcron_client::types::tasks::Filter;
 use crate::harness::node::Place;
 use crate::sdk::examples::order_timeout::{Orders, State, on_order, on_payment, on_timeout};
 use crate::sdk::examples::price_change::{Price, on_price};
-use crate::sdk::examples_of_7924237::order_timeout as released;
 use crate::sdk::{URL, start};
 
 async fn timers(client: &Client) -> Vec<String> {
@@ -46,40 +45,4 @@ fn a_retried_price_does_not_replace_a_later_one() {
     on_price(&mut stored, later);
     on_price(&mut stored, earlier);
     assert_eq!(stored.price, 79);
-}
-
-macro_rules! payment_tests {
-    ($($test:ident: $examples:ident,)*) => {$(
-        #[tokio::test]
-        async fn $test() {
-            use crate::sdk::$examples::order_timeout::{Orders, on_order, on_payment};
-
-            let (place, mut orders) = (Place::new(), Orders::new());
-            let (_node, client) = start(&place).await;
-            for order in [1, 1, 2] {
-                on_order(&client, &mut orders, order, URL).await.expect("created");
-            }
-            assert!(on_payment(&client, &mut orders, 1).await);
-            assert_eq!(timers(&client).await, ["order-2"]);
-        }
-    )*};
-}
-
-payment_tests! {
-    in_359c0a0_a_payment_deletes_only_its_own_timeout: examples_of_359c0a0,
-    in_3fa4523_a_payment_deletes_only_its_own_timeout: examples_of_3fa4523,
-    in_4d078a7_a_payment_deletes_only_its_own_timeout: examples_of_4d078a7,
-}
-
-#[tokio::test]
-async fn in_7924237_a_payment_deletes_only_its_own_timeout() {
-    let place = Place::new();
-    let (_node, client) = start(&place).await;
-    for order in [1, 1, 2] {
-        released::on_order(&client, order, URL).await.expect("created");
-    }
-    for order in [1, 1, 3] {
-        released::on_payment(&client, order).await.expect("deleted");
-    }
-    assert_eq!(timers(&client).await, ["order-2"]);
 }

@@ -13,14 +13,6 @@ use crate::harness::namespace::not_run;
 use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
 
-const DEPRECATED: [&str; 5] = [
-    "xcron_api_batch_pause_ms_total",
-    "xcron_api_give_way_ms_total",
-    "xcron_clock_offset_ms",
-    "xcron_fires_behind_ms",
-    "xcron_log_latest_sync_us",
-];
-
 /// The head and the body of the answer.
 async fn scrape(node: &Node, query: &str, accept: &str) -> (String, String) {
     let mut stream = TcpStream::connect(node.address()).await.expect("it listens");
@@ -33,7 +25,7 @@ async fn scrape(node: &Node, query: &str, accept: &str) -> (String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_format_has_its_type_and_the_deprecated_names() {
+async fn each_format_has_its_type() {
     let place = Place::new();
     let node = place.node().set("groups", 1).start().await;
     for (accept, answered, is_open) in [
@@ -43,16 +35,13 @@ async fn each_format_has_its_type_and_the_deprecated_names() {
         let (head, page) = scrape(&node, "", accept).await;
         assert!(head.contains(answered) && head.contains("vary: accept"), "{head}");
         assert_eq!(page.ends_with("# EOF\n"), is_open);
-        for name in DEPRECATED {
-            assert!(page.contains(&format!("\n{name} ")), "{name}");
-        }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn promtool_objects_to_nothing_but_the_deprecated_names() {
+async fn promtool_objects_to_nothing() {
     if Command::new("promtool").arg("--version").output().is_err() {
-        let test = "watching::scrape::promtool_objects_to_nothing_but_the_deprecated_names";
+        let test = "watching::scrape::promtool_objects_to_nothing";
         return not_run(test, "needs promtool");
     }
     let (place, sink) = (Place::new(), Sink::start().await);
@@ -61,7 +50,7 @@ async fn promtool_objects_to_nothing_but_the_deprecated_names() {
     let task = json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url("/ok")}});
     call(&mut node.client(), Method::POST, "/v1/tasks", task).await;
     sink.wait_for_count(1).await;
-    for (query, wanted) in [("?deprecated=false", &[][..]), ("", &DEPRECATED)] {
+    for query in ["?deprecated=false", ""] {
         let file = place.path("page");
         fs::write(&file, scrape(&node, query, "text/plain; version=0.0.4").await.1).expect("writable");
         let mut promtool = Command::new("promtool");
@@ -70,11 +59,6 @@ async fn promtool_objects_to_nothing_but_the_deprecated_names() {
             .stdin(File::open(file).expect("there"));
         let checked = promtool.output().expect("it could be run a moment ago");
         let remarks = String::from_utf8_lossy(&checked.stderr);
-        let named: Vec<_> = remarks.lines().filter_map(|line| line.split(' ').next()).collect();
-        assert_eq!(
-            (&named[..], checked.status.success()),
-            (wanted, wanted.is_empty()),
-            "{remarks}"
-        );
+        assert!(checked.status.success() && remarks.is_empty(), "{remarks}");
     }
 }

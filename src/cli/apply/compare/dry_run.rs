@@ -64,14 +64,14 @@ impl Comparer<'_> {
     /// because only a create sends that field.
     async fn dry_run_put(&self, id: &str, task: &TaskSpec) -> Result<Explanation, DryRunError> {
         let is_new = false;
-        let update = put_task_request(self.client, id, task, is_new, self.node_supports_periods)?;
+        let update = put_task_request(self.client, id, task, is_new);
         // `revive` allows the id of a deleted task to be reused.
         let explanation = update.revive().dry_run().await?;
 
         // Only an existing task has a diff.
         let is_new = explanation.diff.is_none();
         if is_new && sets_paused(task) {
-            let create = put_task_request(self.client, id, task, is_new, self.node_supports_periods)?;
+            let create = put_task_request(self.client, id, task, is_new);
             return Ok(create.revive().dry_run().await?);
         }
         Ok(explanation)

@@ -16,8 +16,6 @@ const NO_OWNER: &str = "";
 struct WritePreview {
     /// The definition as the API would return it afterwards, with defaults filled in and secrets masked.
     definition: RawJson,
-    /// Whether the node has reported that the write would change the stored resource.
-    node_reports_change: bool,
     runs: Runs,
     notes: Vec<String>,
 }
@@ -36,9 +34,8 @@ impl WritePreview {
     fn changes_from(&self, stored: &RawJson) -> serde_json::Result<Vec<FieldChange>> {
         let mut changed_fields = changes(stored, &self.definition)?;
         // The API masks a channel's URL and secrets, so only the node can tell that one of them has changed.
-        // Nodes before release 0.6.0 say only whether anything has changed.
         let has_new_secret = self.notes.iter().any(|note| note == NEW_CHANNEL_SECRET);
-        if has_new_secret || (changed_fields.is_empty() && self.node_reports_change) {
+        if has_new_secret {
             changed_fields.push(text_change("url or secret", Some(HIDDEN), Some(HIDDEN)));
         }
         Ok(changed_fields)
@@ -92,7 +89,6 @@ impl Comparer<'_> {
         // Validate the other kinds locally, because a dry run requires write permission.
         Ok(WritePreview {
             definition: (kind.normalize)(definition)?,
-            node_reports_change: false,
             runs: Runs::default(),
             notes: Vec::new(),
         })
@@ -113,8 +109,6 @@ impl Comparer<'_> {
         let (report, normalized_definition) = resource::split(kind, response.as_str())?;
         Ok(WritePreview {
             definition: normalized_definition,
-            // A channel's secrets are masked in the definition, so only this flag reveals a change to them.
-            node_reports_change: report.changed == Some(true),
             // Only a calendar's report has an `effect`: how the runs of the tasks that use it would change.
             runs: report.effect.map(runs::of_calendar).unwrap_or_default(),
             notes: report.warning.into_iter().chain(report.notes).collect(),

@@ -143,7 +143,7 @@ fn is_from_this_crontab(task: &ImportedTask, import: &Reimport<'_>) -> bool {
     task.source.as_deref() == Some(import.source)
 }
 
-/// Like [`is_from_this_crontab`], but also accepts a task of an earlier release, which did not record the crontab.
+/// Like [`is_from_this_crontab`], but also accepts a stored task that does not record its crontab.
 fn may_be_from_this_crontab(task: &ImportedTask, import: &Reimport<'_>) -> bool {
     is_from_this_crontab(task, import) || task.source.is_none()
 }

@@ -9,7 +9,6 @@ use xcron_types::failures::TrackedOutcome;
 use xcron_types::fires::{Attempt, Fire, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::job_output::LiveOutput;
 use xcron_types::json::Timestamp;
-use xcron_types::problem::Code;
 use xcron_types::runs::RunStatus;
 use xcron_types::task::Trigger;
 use xcron_types::text::escaped;
@@ -162,22 +161,7 @@ impl Run {
             return Ok(None);
         }
 
-        let jobs = match client.get_live_output(task_id).await {
-            Ok(list) => list.jobs,
-            // `NotFound` means that the node does not know this route.
-            Err(error) if error.code() == Some(&Code::NotFound) => {
-                if self.status != RunStatus::Running {
-                    return Ok(None);
-                }
-                let error = CliError::new(
-                    Exit::Unavailable,
-                    "there is no live output while a node of the cluster is older than 0.5.0",
-                );
-                return Err(error.next("--follow prints the output when the job ends").into());
-            }
-            Err(error) => return Err(error.into()),
-        };
-
+        let jobs = client.get_live_output(task_id).await?.jobs;
         let current_attempt = self.log.last().map(|last| last.attempt);
         Ok(jobs
             .into_iter()
