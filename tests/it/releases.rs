@@ -20,7 +20,25 @@ macro_rules! for_each_release {
     };
 }
 
+/// Declares a module of tests for each fixture. A test calls the function of its own name with its module's `Upgraded` cluster,
+/// which the named constructor has started.
+macro_rules! for_each_fixture {
+    ($($module:ident: $constructor:ident($fixture:literal) { $($test:ident,)* })*) => {$(
+        mod $module {$(
+            #[tokio::test(flavor = "multi_thread")]
+            async fn $test() {
+                let test = concat!(module_path!(), "::", stringify!($test)).trim_start_matches("it::releases::");
+                if let Some(fixture) = super::Fixture::new(test, $fixture) {
+                    super::$test(super::Upgraded::$constructor(fixture).await).await;
+                }
+            }
+        )*}
+    )*};
+}
+
+mod added;
 mod crontab;
+mod digests;
 mod fixture;
 mod histories;
 mod installed;
@@ -112,10 +130,13 @@ directories! {
     a_stopped_node_of_4d078a7_opens: "4d078a7/one-clean",
     a_killed_node_of_4d078a7_opens: "4d078a7/one-kill9",
     a_killed_cluster_of_4d078a7_opens: "4d078a7/three-kill9",
+    a_stopped_node_of_b9174d4_opens: "b9174d4/one-clean",
+    a_killed_node_of_b9174d4_opens: "b9174d4/one-kill9",
+    a_killed_cluster_of_b9174d4_opens: "b9174d4/three-kill9",
 }
 
 for_each_release! {
-    [of_359c0a0, of_3fa4523, of_4d078a7]
+    [of_359c0a0, of_3fa4523, of_4d078a7, of_b9174d4]
     compressed_tables_are_read: "compressed",
 }
 

@@ -3,6 +3,7 @@
 scripts/sdk-python.sh runs these tests. The conformance suite holds the other SDKs to the same tables.
 """
 
+import gzip
 import json
 import os
 import sqlite3
@@ -22,17 +23,22 @@ from xcron.testing import DevNode
 STORED_ORIGIN = "http://127.0.24.9:9000"
 
 
+def read_saved(shop: Path) -> Any:
+    return json.loads(gzip.decompress(shop.with_suffix(".json.gz").read_bytes()))
+
+
 def shops_with(field: str) -> pytest.MarkDecorator:
     """Runs a test on each stored shop whose JSON file has this field."""
-    files = sorted(Path(__file__).parent.glob("*/app*.json"))
-    shops = [path for path in files if field in json.loads(path.read_text(encoding="utf-8"))]
+    files = sorted(Path(__file__).parent.glob("*/app*.json.gz"))
+    shops = [path.with_suffix("") for path in files]
+    shops = [shop for shop in shops if field in read_saved(shop)]
     assert shops, f"no release has stored {field}"
     return pytest.mark.parametrize("shop", shops, ids=lambda path: f"{path.parent.name}-{path.stem}")
 
 
 @pytest.fixture
 def saved(shop: Path) -> Any:
-    return json.loads(shop.read_text(encoding="utf-8"))
+    return read_saved(shop)
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ use super::usage::{assert_kept, command, ends_as, write};
 use crate::harness::node::Node;
 
 for_each_release! {
-    [of_4d078a7]
+    [of_4d078a7, of_b9174d4]
     the_same_import_changes_nothing: "crontab",
     an_edited_line_keeps_its_task: "crontab",
     a_worker_runs_the_imported_jobs: "crontab",

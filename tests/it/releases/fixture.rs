@@ -1,6 +1,6 @@
 //! The stored data of a release (`tests/releases`), unpacked, and the answers that the release gave for it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bytes::Bytes;
@@ -23,10 +23,23 @@ const CHANGED: [(&str, &str); 2] = [
     (r#""format": "2114380800""#, r#""format": "2114380801""#),
 ];
 
-fn stored(name: &str) -> PathBuf {
+pub fn stored(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .join("tests/releases")
         .join(name)
+}
+
+pub fn unpack(archive: &Path, folder: &Path) {
+    let mut tar = Command::new("tar");
+    tar.arg("xzf").arg(archive).args(["--no-same-owner", "-C"]).arg(folder);
+    assert!(tar.status().expect("the program tar is there").success());
+}
+
+fn read_compressed(file: &Path) -> String {
+    let output = Command::new("gzip").arg("-dc").arg(file).output();
+    let output = output.expect("the program gzip is there");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("UTF-8")
 }
 
 pub struct Fixture {
@@ -41,7 +54,7 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    /// Reads `NAME.json`. `None` unless the caller is `test` in a network of its own, where the stored addresses are free.
+    /// Reads `NAME.json.gz`. `None` unless the caller is `test` in a network of its own, where the stored addresses are free.
     pub fn new(test: &str, name: &str) -> Option<Self> {
         let (test, needs) = (
             format!("releases::{test}"),
@@ -50,7 +63,7 @@ impl Fixture {
         if !namespace::is_inside(&["--map-root-user", "--net"], &test, needs) {
             return None;
         }
-        let text = std::fs::read_to_string(stored(&format!("{name}.json"))).expect("a fixture");
+        let text = read_compressed(&stored(&format!("{name}.json.gz")));
         let text = CHANGED.iter().fold(text, |text, (old, new)| text.replace(old, new));
         let (mut saved, place): (Value, _) = (serde_json::from_str(&text).expect("JSON"), Place::new());
         let release = name.split('/').next().expect("a release").to_owned();
@@ -88,10 +101,7 @@ impl Fixture {
 
     /// Unpacks the release's `NAME.tar.gz`.
     pub fn unpack(&self, name: &str) {
-        let mut tar = Command::new("tar");
-        tar.arg("xzf").arg(self.file(&format!("{name}.tar.gz")));
-        tar.args(["--no-same-owner", "-C"]).arg(self.place.path(""));
-        assert!(tar.status().expect("the program tar is there").success());
+        unpack(&self.file(&format!("{name}.tar.gz")), &self.place.path(""));
     }
 
     /// Verifies the backup in `NAME.tar.gz`, and restores it for the first node.
@@ -180,7 +190,7 @@ impl Fixture {
         nodes
     }
 
-    /// Starts the one node into which a continuous backup was restored, and ends the hold on its runs.
+    /// Starts the one node into which a backup was restored, and ends the hold on its runs.
     pub async fn start_restored(&mut self) -> Node {
         self.saved["addresses"].as_array_mut().expect("a list").truncate(1);
         let node = self.start().await.remove(0);

@@ -10,7 +10,7 @@ use crate::harness::command::ends;
 use crate::harness::sink::Sink;
 
 for_each_release! {
-    [of_3fa4523, of_4d078a7]
+    [of_3fa4523, of_4d078a7, of_b9174d4]
     a_restore_chooses_the_same_history: "histories",
     a_rehearsal_stays_a_rehearsal: "histories",
 }

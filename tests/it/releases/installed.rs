@@ -14,7 +14,7 @@ use crate::harness::sink::Sink;
 const HOST: &str = "127.0.24.1";
 
 for_each_release! {
-    [of_3fa4523, of_4d078a7]
+    [of_3fa4523, of_4d078a7, of_b9174d4]
     an_installed_node_starts_with_its_settings_and_keys: "join",
     a_join_file_and_a_backup_bring_back_the_cluster: "join",
 }

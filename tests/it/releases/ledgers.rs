@@ -144,7 +144,7 @@ async fn replays(mut fixture: Fixture, name: &str, key_option: &str) {
 }
 
 for_each_release! {
-    [of_359c0a0, of_3fa4523, of_4d078a7]
+    [of_359c0a0, of_3fa4523, of_4d078a7, of_b9174d4]
     a_continuous_backup_replays_to_the_same_result: "one-kill9",
     an_encrypted_backup_of_a_cluster_replays_to_the_same_result: "three-kill9",
     a_continuous_backup_is_restored_to_a_point_in_time: "one-kill9",

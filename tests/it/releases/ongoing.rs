@@ -1,4 +1,4 @@
-//! Tests work that was under way when release 4d078a7 stopped: fixed delays, persistent retries, runs that a flow's
+//! Tests work that was under way when a release stopped: fixed delays, persistent retries, runs that a flow's
 //! pause holds, and incidents. Also tests the output that it had kept. The receiver was down then, and works now.
 //!
 //! A stopped node has this work in its stored rows, and a continuous backup has it in log operations, so these two get
@@ -17,22 +17,6 @@ use super::receiver::Receiver;
 use super::usage::{assert_kept, by_name, command, start_empty, write};
 use crate::harness::eventually;
 use crate::harness::node::Node;
-
-/// Declares a module of tests for each fixture. A test calls the function of its own name with an [`Upgraded`] cluster,
-/// which the named constructor has started.
-macro_rules! for_each_fixture {
-    ($($module:ident: $constructor:ident($fixture:literal) { $($test:ident,)* })*) => {$(
-        mod $module {$(
-            #[tokio::test(flavor = "multi_thread")]
-            async fn $test() {
-                let test = concat!(module_path!(), "::", stringify!($test)).trim_start_matches("it::releases::");
-                if let Some(fixture) = super::Fixture::new(test, $fixture) {
-                    super::$test(super::Upgraded::$constructor(fixture).await).await;
-                }
-            }
-        )*}
-    )*};
-}
 
 for_each_fixture! {
     stopped_node_of_4d078a7: from_stopped_node("4d078a7/ongoing-clean") {
@@ -70,6 +54,44 @@ for_each_fixture! {
         a_queued_notice_is_sent,
     }
     export_of_4d078a7: from_export("4d078a7/ongoing-clean") {
+        the_export_is_the_same,
+        an_imported_fixed_delay_goes_on,
+    }
+    stopped_node_of_b9174d4: from_stopped_node("b9174d4/ongoing-clean") {
+        the_responses_are_the_same,
+        each_fixed_delay_goes_on_after_what_it_waits_for,
+        parked_runs_resume_by_themselves,
+        a_bulk_retry_sends_a_waiting_run,
+        held_runs_start_when_their_flow_is_resumed,
+        an_open_failure_keeps_its_output_behind_newer_runs,
+        only_the_operators_rule_covers_the_cluster,
+        a_queued_notice_is_sent,
+        only_the_settled_incident_is_reported,
+        each_repaired_incident_gets_one_all_clear,
+    }
+    continuous_backup_of_b9174d4: from_continuous_backup("b9174d4/ongoing-kill9") {
+        the_responses_are_the_same,
+        each_fixed_delay_goes_on_after_what_it_waits_for,
+        a_fixed_delay_repeats_the_run_that_was_in_flight,
+        parked_runs_resume_by_themselves,
+        held_runs_start_when_their_flow_is_resumed,
+        an_open_failure_keeps_its_output_behind_newer_runs,
+        only_the_operators_rule_covers_the_cluster,
+        a_queued_notice_is_sent,
+        only_the_settled_incident_is_reported,
+    }
+    killed_cluster_of_b9174d4: from_killed_cluster("b9174d4/ongoing-kill9") {
+        the_responses_are_the_same,
+        a_fixed_delay_repeats_the_run_that_was_in_flight,
+        a_queued_notice_is_sent,
+    }
+    backup_of_b9174d4: from_backup("b9174d4/ongoing-clean") {
+        the_responses_are_the_same,
+        each_fixed_delay_goes_on_after_what_it_waits_for,
+        parked_runs_resume_by_themselves,
+        a_queued_notice_is_sent,
+    }
+    export_of_b9174d4: from_export("b9174d4/ongoing-clean") {
         the_export_is_the_same,
         an_imported_fixed_delay_goes_on,
     }

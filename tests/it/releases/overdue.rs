@@ -85,8 +85,8 @@ async fn reports_undone_work(saved: &Value, node: &Node) {
 async fn undoes_the_bulk_delete(fixture: &Fixture, node: &Node) {
     let file = fixture.place.path("deleted.ndjson");
     fs::write(&file, text_of(&fixture.saved["before_bulk_delete"])).expect("writable");
-    let revive = format!("import --revive {} --prefix bulk- --only-bulk", file.display());
-    command(fixture, node, &revive);
+    let undelete = format!("import --undelete {} --prefix bulk- --only-bulk", file.display());
+    command(fixture, node, &undelete);
 
     for (id, fields) in fixture.saved["undo"][1].as_object().expect("tasks by id") {
         let task = get(node, &format!("/v1/tasks/bulk-{id}")).await;

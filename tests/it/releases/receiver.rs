@@ -1,12 +1,12 @@
-//! The target of a release's callbacks and alerts after an outage has ended. It accepts every request, whereas the
-//! harness's `Sink` responds according to the path.
+//! The target of a release's callbacks and alerts after an outage has ended. It accepts paths for which the
+//! harness's `Sink` has no response.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::{HeaderMap, Request, Response};
+use hyper::{HeaderMap, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::net::TcpListener;
@@ -17,9 +17,9 @@ use crate::harness::eventually;
 
 #[derive(Clone, Debug)]
 pub struct ReceivedRequest {
-    path: String,
+    pub path: String,
     headers: HeaderMap,
-    body: Value,
+    pub body: Value,
 }
 
 impl ReceivedRequest {
@@ -36,15 +36,28 @@ impl ReceivedRequest {
 }
 
 /// Records each run and each alert once, because a failover or a timeout may repeat a request.
-#[derive(Default)]
 pub struct Receiver {
+    has_failures: bool,
     requests: Mutex<Vec<ReceivedRequest>>,
 }
 
 impl Receiver {
+    /// Responds with 200 to every request.
     pub async fn start() -> Arc<Self> {
+        Self::listen(false).await
+    }
+
+    /// Responds with 500 on `/fail`, where it records each attempt, and with 202 on `/job`.
+    pub async fn start_with_failures() -> Arc<Self> {
+        Self::listen(true).await
+    }
+
+    async fn listen(has_failures: bool) -> Arc<Self> {
         let listener = TcpListener::bind(RECEIVER).await.expect("the test has its own network");
-        let receiver = Arc::new(Self::default());
+        let receiver = Arc::new(Self {
+            has_failures,
+            requests: Mutex::default(),
+        });
         tokio::spawn(serve(listener, Arc::clone(&receiver)));
         receiver
     }
@@ -83,14 +96,25 @@ impl Receive for Receiver {
             body: serde_json::from_slice(&body).unwrap_or_default(),
         };
 
+        let status = match request.path.as_str() {
+            "/fail" if self.has_failures => StatusCode::INTERNAL_SERVER_ERROR,
+            "/job" if self.has_failures => StatusCode::ACCEPTED,
+            _ => StatusCode::OK,
+        };
+
         // A chat's message has no id, so its body identifies it.
         let mut requests = self.requests.lock();
         let is_repeat = requests.iter().any(|earlier| {
-            earlier.path == request.path && earlier.run_id() == request.run_id() && earlier.body == request.body
+            let is_same_run =
+                earlier.path == request.path && earlier.run_id() == request.run_id() && earlier.body == request.body;
+            is_same_run && (status.is_success() || earlier.header("xcron-attempt") == request.header("xcron-attempt"))
         });
         if !is_repeat {
             requests.push(request);
         }
-        Ok(Response::new(Full::default()))
+        Ok(Response::builder()
+            .status(status)
+            .body(Full::default())
+            .expect("a valid response"))
     }
 }

@@ -11,7 +11,7 @@ use super::receiver::Receiver;
 use super::usage::{RECEIVER, assert_kept, write};
 
 for_each_release! {
-    [of_4d078a7]
+    [of_4d078a7, of_b9174d4]
     a_timer_is_found_by_its_key: "app",
     the_flows_of_timers_keep_their_limits: "app-stuck",
     stuck_timers_are_sent_after_the_pause_of_their_parent_flow: "app-stuck",

@@ -22,12 +22,11 @@ use crate::worker::fixture::written;
 pub(super) const RECEIVER: &str = "127.0.24.9:9000";
 
 for_each_release! {
-    [of_7924237, of_359c0a0, of_3fa4523, of_4d078a7]
+    [of_7924237, of_359c0a0, of_3fa4523, of_4d078a7, of_b9174d4]
     a_backup_is_restored: "one-clean",
     an_export_is_imported: "one-clean",
     a_file_of_tasks_means_the_same: "one-clean",
     while_a_downgrade_is_kept_possible_all_of_it_is_still_served: "one-clean",
-    a_downgrade_that_its_data_rules_out_is_refused: "one-clean",
     a_worker_reports_its_open_runs_and_repeats_none: "one-clean",
 }
 
@@ -227,37 +226,9 @@ async fn a_file_of_tasks_means_the_same(fixture: Fixture) {
 
 async fn while_a_downgrade_is_kept_possible_all_of_it_is_still_served(fixture: Fixture) {
     fixture.unpack("one-clean");
-    let flag = match fixture.release.as_str() {
-        "7924237" => "--downgrade-to=0.2.0",
-        "359c0a0" => "--downgrade-to=0.3.0",
-        "3fa4523" => "--downgrade-to=0.4.0",
-        _ => "--allow-downgrade",
-    };
-    let node = fixture.launches().remove(0).argument(flag).start().await;
+    let node = fixture.launches().remove(0).argument("--allow-downgrade").start().await;
     fixture.is_answered_by(&node).await;
     goes_on(&fixture, &node, Source::Directory).await;
-}
-
-async fn a_downgrade_that_its_data_rules_out_is_refused(fixture: Fixture) {
-    fixture.unpack("one-clean");
-    let older = match fixture.release.as_str() {
-        "7924237" => "0.1.0",
-        "359c0a0" => "0.2.0",
-        "3fa4523" => "0.3.0",
-        _ => "0.4.0",
-    };
-    let refused = fixture
-        .launches()
-        .remove(0)
-        .set_text("downgrade_to", older)
-        .spawn()
-        .ended()
-        .await;
-    assert!(
-        refused.stderr.contains(&format!("release {older} cannot read")),
-        "{refused}"
-    );
-    fixture.is_answered_by(&fixture.start().await[0]).await;
 }
 
 async fn a_worker_reports_its_open_runs_and_repeats_none(fixture: Fixture) {

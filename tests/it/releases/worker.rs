@@ -10,7 +10,7 @@ use crate::harness::node::Node;
 use crate::worker::fixture::Worker;
 
 for_each_release! {
-    [of_4d078a7]
+    [of_4d078a7, of_b9174d4]
     an_exit_that_only_the_guard_saw_is_reported: "one-clean",
     a_command_that_died_with_its_guard_is_in_doubt: "one-clean",
     the_options_of_a_job_mean_the_same: "one-clean",
