@@ -1,5 +1,6 @@
-//! A program that was written against a release keeps working: replays the calls and commands that `scripts/record.py` has recorded
-//! from each release, and compares answers, exit codes, metrics with their labels, settings, flags and OpenAPI schemas.
+//! A program that was written against the previous release keeps working: replays the calls and commands that `scripts/record.py`
+//! has recorded from it, and compares answers, exit codes, metrics with their labels, settings, flags and OpenAPI schemas.
+//! The calls of the original API are also replayed as its first release answered them.
 //!
 //! An answer may gain fields. Any other difference must stand in `releases/changed.tsv`, and the changelog has its upgrade step.
 
@@ -16,45 +17,37 @@ use crate::harness::node::Place;
 /// Lines of release, step and reason.
 const CHANGED: &str = include_str!("releases/changed.tsv");
 
+/// The calls of the original API that get another answer than the recorded one.
+const CHANGED_ORIGINAL_CALLS: [&str; 4] = [
+    // A valid `callback.method` is used.
+    r#"POST /xcron/createTask | {"type":2,"format":"7258118400","task_id":"valid-method","callback":{"url":"http://127.0.0.1:9/","method":"PUT"}}"#,
+    // A format that is no number gets the code 1002.
+    r#"POST /xcron/createTask | {"type":2,"format":"abcdefghij","task_id":"e","callback":{"url":"http://127.0.0.1:9/"}}"#,
+    // A URL that can never be called gets the code 1006.
+    r#"POST /xcron/createTask | {"type":2,"format":"7258118400","task_id":"port-0","callback":{"url":"http://127.0.0.1:0/"}}"#,
+    // The recorded task had been edited through `/v1`.
+    "GET /xcron/queryTask?task_id=put",
+];
+
 #[tokio::test]
-async fn what_d25d430_has_answered_is_still_answered() {
-    replay("d25d430", include_str!("releases/d25d430.ndjson")).await;
+async fn what_the_original_api_has_answered_is_still_answered() {
+    let recording = include_str!("releases/d25d430.ndjson");
+    replay("d25d430", recording, CHANGED_ORIGINAL_CALLS.to_vec()).await;
 }
 
 #[tokio::test]
-async fn what_0742030_has_answered_is_still_answered() {
-    replay("0742030", include_str!("releases/0742030.ndjson")).await;
+async fn what_b9174d4_has_answered_is_still_answered() {
+    let lines = CHANGED.lines().filter(|line| !line.starts_with('#'));
+    let changed = lines.map(|line| line.split('\t').nth(1).expect("a step"));
+    replay("b9174d4", include_str!("releases/b9174d4.ndjson"), changed.collect()).await;
 }
 
-#[tokio::test]
-async fn what_7924237_has_answered_is_still_answered() {
-    replay("7924237", include_str!("releases/7924237.ndjson")).await;
-}
-
-#[tokio::test]
-async fn what_359c0a0_has_answered_is_still_answered() {
-    replay("359c0a0", include_str!("releases/359c0a0.ndjson")).await;
-}
-
-#[tokio::test]
-async fn what_3fa4523_has_answered_is_still_answered() {
-    replay("3fa4523", include_str!("releases/3fa4523.ndjson")).await;
-}
-
-#[tokio::test]
-async fn what_4d078a7_has_answered_is_still_answered() {
-    replay("4d078a7", include_str!("releases/4d078a7.ndjson")).await;
-}
-
-async fn replay(release: &str, recording: &str) {
+/// Exactly the steps in `changed` must get another answer.
+async fn replay(release: &str, recording: &str, mut changed: Vec<&str>) {
     let place = Place::new();
     let node = place.node().set("groups", 4).start().await;
     let (api, defaults) = (node.address(), defaults());
     let document = call(api, "GET /openapi.json HTTP/1.0", "").await;
-    let changed = CHANGED
-        .lines()
-        .filter_map(|line| line.strip_prefix(release)?.split('\t').nth(1));
-    let mut changed: Vec<&str> = changed.collect();
     let mut broken = Vec::new();
     for line in recording.lines() {
         let record: Value = serde_json::from_str(line).expect("a line of JSON");
@@ -83,7 +76,7 @@ async fn replay(release: &str, recording: &str) {
     assert!(broken.is_empty(), "these answers have changed:\n{}", broken.join("\n"));
     assert!(
         changed.is_empty(),
-        "changed.tsv has steps that have not changed: {changed:#?}"
+        "these steps are listed as changed, but have not changed: {changed:#?}"
     );
 }
 
