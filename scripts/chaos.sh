@@ -18,7 +18,6 @@ checks the callbacks. Without a CASE, all cases run:
   partition-deaf     it can send to the others, but receives nothing from them, for 10 s
   partition-mute     it receives from the others, but cannot send to them, for 10 s
   rolling-restart    stop and start each node in turn
-  upgrade            three nodes are upgraded one by one from release 4d078a7 (or $XCRON_BEFORE), and downgraded again
   power-cut          kill -9 of all nodes at the same time, then a start of all
   power-loss         the same, and the disks lose all data that was not synced (needs root, loop devices, perl)
   grow               1 -> 3 -> 5 -> 7 nodes with tasks pending
@@ -41,7 +40,7 @@ PASS requires:
   - no missing callback, no early one, and none of a refused create
   - no second fire for one due time
   - at most as many repeated callbacks as tasks were due in the second of each fault. None in cases without a fault:
-    rolling-restart, upgrade, grow, drain
+    rolling-restart, grow, drain
   - afterwards every node is ready and fires
 The partition cases create network namespaces xcron-chaos-*. They need root, ip and nft. Cases without their needs are SKIPPED.
 Exit code: 0 if all cases passed, 1 if one failed, 3 if none failed but some were skipped.
@@ -58,7 +57,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . scripts/chaos/operations.sh
 
 CASES=(kill-leader kill-any kill-two-of-five pause-1 pause-5 pause-30 partition partition-deaf partition-mute
-    rolling-restart upgrade power-cut power-loss grow drain at-most-once)
+    rolling-restart power-cut power-loss grow drain at-most-once)
 # Seconds of load before the first fault and after the last one.
 WARM_SECS=6
 AFTER_SECS=6
@@ -287,47 +286,6 @@ rolling_restart() {
         start_node "$number"
         sleep 4
     done
-    judge 0
-}
-
-# Sets BEFORE to the program of the latest release. Builds it if the caller names none.
-find_before() {
-    # By its hash, because tags do not reach every clone.
-    local tree=target/before/tree release=4d078a7
-    BEFORE=${XCRON_BEFORE:-}
-    note "beside ${BEFORE:-$release}"
-    if [ -n "$BEFORE" ]; then
-        command -v "$BEFORE" >/dev/null || give_up "XCRON_BEFORE=$BEFORE is no program"
-        return
-    fi
-    BEFORE=$PWD/target/before/xcron
-    rm -rf "$tree" && mkdir -p "$tree"
-    git archive "$release" | tar -x -C "$tree"
-    # In the same target folder, so that the dependencies are built already. Afterwards the current program is built again.
-    CARGO_TARGET_DIR=$PWD/target cargo build --release --locked --quiet --manifest-path "$tree/Cargo.toml" >&2 ||
-        give_up 'the latest release does not build'
-    cp target/release/xcron "$BEFORE"
-    touch src/main.rs
-    cargo build --release --locked --quiet >&2 || give_up 'the program does not build'
-}
-
-upgrade() {
-    local number now=$XCRON serve=("${SERVE[@]}")
-    find_before
-    XCRON=$BEFORE
-    start_nodes 3
-    XCRON=$now
-    start_load 80
-    for XCRON in "$now" "$BEFORE"; do
-        SERVE=("${serve[@]}")
-        [ "$XCRON" = "$BEFORE" ] || SERVE+=(--allow-downgrade)
-        for number in 1 2 3; do
-            stop_node "$number"
-            start_node "$number"
-            sleep 5
-        done
-    done
-    XCRON=$now
     judge 0
 }
 

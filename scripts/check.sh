@@ -9,9 +9,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source scripts/dev-build.sh
 source scripts/long-tests.sh
 source scripts/steps.sh
-# scripts/full.sh runs more rounds, and the SDK examples of all releases instead of only those of the latest.
+# scripts/full.sh runs more rounds.
 export XCRON_TEST_LINEAR_SECS=${XCRON_TEST_LINEAR_SECS:-12}
-export XCRON_TEST_DAMAGE_TRIALS=${XCRON_TEST_DAMAGE_TRIALS:-1} ONLY_RELEASE=4d078a7
+export XCRON_TEST_DAMAGE_TRIALS=${XCRON_TEST_DAMAGE_TRIALS:-1}
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR
 program=$CARGO_TARGET_DIR/debug/xcron

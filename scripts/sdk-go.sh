@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks the Go SDK and its README with gofmt, go vet and the race detector, and builds its conformance applications.
-# It also tests the shop of each release's README.
+# It also tests the shop of the previous release.
 # Usage: scripts/sdk-go.sh PROGRAM [gate | full], after scripts/sdk-python.sh has installed the test tools.
 # `full` adds Gin, SQLite and the benchmark's clients, which take minutes to compile.
 # With INSTALL_ONLY it only downloads modules, and with BUILD_ONLY it stops after the applications.
@@ -38,18 +38,13 @@ install_shop() (
     cd "$1"
     unset GOWORK
     CHECKOUT=$3 sh -ec "$(awk '/^## / { section = $2 } /^```/ { inside = !inside; next } inside && section == "Install"' "$2/README.md")"
-    if [ -d "$2/_example" ]; then
-        cp "$2"/_example/* .
-    else
-        # Release 0.5.0 has the shop in its README, where each file begins with a comment that has its name.
-        awk '/^```/ { file = "" } file { print >file } /^(\/\/|#) [a-z_]+\.(go|yaml)$/ { file = $2 }' "$2/README.md"
-    fi
+    cp "$2"/_example/* .
     [ -f shop_test.go ] || { echo "the shop of $2 has no test" >&2 && exit 1; }
     timeout 600 go mod tidy
 )
 
-shop=$target/sdk-go/readme
-rm -rf "$shop" "$target/sdk-go/releases"
+shop=$target/sdk-go/readme release=$target/sdk-go/release
+rm -rf "$shop" "$release"
 install_shop "$shop" "$sdk" "$PWD"
 GOWORK=$shop/go.work timeout 600 go -C "$shop" mod verify
 
@@ -61,20 +56,13 @@ GOWORK=$shop/go.work go vet -C "$shop" .
 
 go test -C "$sdk" -vet=off -count=1 ./...
 
-# The shop of a release compiles and works with today's SDK, and works with the SDK of that release.
-shops=("$shop")
-for archive in tests/releases/${ONLY_RELEASE:-*}/sdks.tar.gz; do
-    release=$target/sdk-go/releases/$(basename "$(dirname "$archive")")
-    mkdir -p "$release"
-    tar -xzf "$archive" -C "$release"
-    # Releases before 0.5.0 have no Go SDK.
-    [ -d "$release/src/sdk/go" ] || continue
-
-    install_shop "$release/with-todays-sdk" "$release/src/sdk/go" "$PWD"
-    install_shop "$release/with-own-sdk" "$release/src/sdk/go" "$release"
-    go vet -C "$release/with-todays-sdk" .
-    shops+=("$release/with-todays-sdk" "$release/with-own-sdk")
-done
+# The shop of the previous release compiles and works with today's SDK, and works with the SDK of that release.
+mkdir "$release"
+tar -xzf tests/releases/*/sdks.tar.gz -C "$release"
+install_shop "$release/with-todays-sdk" "$release/src/sdk/go" "$PWD"
+install_shop "$release/with-own-sdk" "$release/src/sdk/go" "$release"
+go vet -C "$release/with-todays-sdk" .
+shops=("$shop" "$release/with-todays-sdk" "$release/with-own-sdk")
 
 PATH=$PATH:/usr/sbin$(printf ':%s' /usr/lib/postgresql/*/bin)
 if ! type initdb mariadbd &>/dev/null || [ ! -d "$target/sdk-python/site" ]; then

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks the Java SDK: Checkstyle, javac's lints and its tests. Then it tests the README's shop against the installed jars,
-# outside the checkout, builds the application of the conformance suite, and tests the shop of each release's README.
+# outside the checkout, builds the application of the conformance suite, and tests the shop of the previous release's README.
 # Usage: scripts/sdk-java.sh PROGRAM [SPRING_BOOT_VERSION]. Maven's repository is in the target folder.
 # With INSTALL_ONLY=1, it only downloads the packages.
 set -euo pipefail
@@ -10,7 +10,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CHECKOUT=$PWD
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/sdk-java")
 command -v mvn >/dev/null || { echo 'NOT RUN: the Java SDK needs a JDK, 17 or newer, and Maven' && exit; }
-work=$(mktemp -d) releases=$PWD/tests/releases
+work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 maven() {
@@ -45,21 +45,16 @@ rm -rf "$tools/conformance"
 maven test dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$tools/conformance"
 jar cf "$tools/conformance/app.jar" -C target/classes conformance
 
-# The examples of a release work with the SDK of that release, and compile and work with today's SDK.
-for archive in "$releases"/${ONLY_RELEASE:-*}/sdks.tar.gz; do
-    release=$(mktemp -d -p "$work")
-    tar -xzf "$archive" -C "$release"
-    # Release 0.2.0 has no Java SDK.
-    [ -d "$release/src/sdk/java" ] || continue
-    mkdir "$release/src/sdk/java/app"
-    cd "$release/src/sdk/java/app"
-    cp "$work/app/pom.xml" .
-    write_examples
-    maven test
-    # As a module of the release's own build, the shop gets the release's classes.
-    version=$(grep -A1 '>xcron-parent<' ../pom.xml | tail -1)
-    sed -i "/>xcron-spring-boot-starter</{n;s|.*|$version|}" pom.xml
-    sed -i 's|</modules>|<module>app</module>&|' ../pom.xml
-    rm -r target
-    maven -f ../pom.xml test
-done
+# The examples of the previous release work with the SDK of that release, and compile and work with today's SDK.
+mkdir -p "$work/release/src/sdk/java/app"
+tar -xzf "$CHECKOUT"/tests/releases/*/sdks.tar.gz -C "$work/release"
+cd "$work/release/src/sdk/java/app"
+cp "$work/app/pom.xml" .
+write_examples
+maven test
+# As a module of the release's own build, the shop gets the release's classes.
+version=$(grep -A1 '>xcron-parent<' ../pom.xml | tail -1)
+sed -i "/>xcron-spring-boot-starter</{n;s|.*|$version|}" pom.xml
+sed -i 's|</modules>|<module>app</module>&|' ../pom.xml
+rm -r target
+maven -f ../pom.xml test

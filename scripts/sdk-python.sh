@@ -76,11 +76,9 @@ tables=$(realpath ../../../tests/releases/test_sql_tables.py)
 (PYTHONDONTWRITEBYTECODE=1 run_tests tables "$tables")
 quick_start=$(realpath ../../../tests/readme/test_quick_start.py)
 (PYTHONDONTWRITEBYTECODE=1 run_tests quick-start "$quick_start")
-# The examples of a release work with today's SDK, and with the SDK of that release.
-for archive in ../../../tests/releases/${ONLY_RELEASE:-*}/sdks.tar.gz; do
-    release=$(mktemp -d -p "$work")
-    tar -xzf "$archive" -C "$release"
-    release+=/src/sdk/python
-    (run_tests examples "$release/tests")
-    (sdk=$release/src run_tests released "$release/tests")
-done
+# The examples of the previous release work with today's SDK, and with the SDK of that release.
+mkdir "$work/release"
+tar -xzf ../../../tests/releases/*/sdks.tar.gz -C "$work/release"
+release=$work/release/src/sdk/python
+(run_tests release-examples "$release/tests")
+(sdk=$release/src run_tests released "$release/tests")

@@ -91,24 +91,19 @@ XCRON_BIN=$program RECIPES=$tools/conformance vitest run
 XCRON_BIN=$program jest --testMatch '**/*.jest.cjs'
 wait $types
 
-# The examples of a release compile and work with today's SDK, and work with the SDK of that release.
-for archive in "$sdk"/../../../tests/releases/${ONLY_RELEASE:-*}/sdks.tar.gz; do
-    release=$(mktemp -d -p "$work")
-    tar -xzf "$archive" -C "$release"
-    cd "$release/src/sdk/typescript"
-    # A released SDK cannot change, so its types need no further check.
-    tsc --noCheck --declaration false
-    node "$sdk/scripts/examples.js" README.md tests/readme
-    mv tests "$release/app"
-    install_into "$release/app"
-    # The stories of some releases have a time limit that a busy machine can exceed.
-    if grep -q 'new Timers' readme/*.ts; then
-        cp "$sdk/tests/patient-timers.ts" .
-        echo 'import "./patient-timers.js";' >>stories.test.ts
-    fi
-    tsc
-    XCRON_BIN=$program vitest run
-    rm -r node_modules/xcron
-    mv "$release/src/sdk/typescript" node_modules/xcron
-    XCRON_BIN=$program vitest run
-done
+# The examples of the previous release compile and work with today's SDK, and work with the SDK of that release.
+release=$work/release
+mkdir "$release"
+tar -xzf "$sdk"/../../../tests/releases/*/sdks.tar.gz -C "$release"
+cd "$release/src/sdk/typescript"
+# A released SDK cannot change, so its types need no further check.
+tsc --noCheck --declaration false
+cp -R examples/shop/. tests/readme
+node "$sdk/scripts/examples.js" README.md tests/readme
+mv tests "$release/app"
+install_into "$release/app"
+tsc
+XCRON_BIN=$program vitest run
+rm -r node_modules/xcron
+mv "$release/src/sdk/typescript" node_modules/xcron
+XCRON_BIN=$program vitest run

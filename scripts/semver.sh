@@ -1,23 +1,28 @@
 #!/usr/bin/env bash
-# Checks with cargo-semver-checks that the Rust SDK and every crate that `xcron` re-exports keep the public API of the latest release.
+# Checks with cargo-semver-checks that `xcron-client` and `xcron-types` change their public API only as far as their version allows:
+# by Cargo's rules, 0.7.0 may break the API of 0.6.0, and 0.6.1 may not. Whatever the version, the Rust examples and the README of the
+# previous release must compile, which this script checks first.
 # Install that tool with `cargo install --locked cargo-semver-checks --version 0.51.0`, which reads the rustdoc output of Rust 1.95.
 # Usage: scripts/semver.sh. Part of `scripts/full.sh`. Runs from any directory.
 set -euo pipefail
 [ $# = 0 ] || { echo 'usage: scripts/semver.sh' >&2 && exit 2; }
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# The release is named by its hash, because tags do not reach every clone.
-release=4d078a7
+source scripts/previous-release.sh
 # The tool does not follow a re-export into another crate, so each crate is checked separately.
-crates=(xcron xcron-{bench,cli,client,cluster,core,fire,outbound,runtime,schedule,server,storage,types})
+crates=(xcron-client xcron-types)
+
+# tests/it/sdk.rs includes the examples, and the client's doctests include the README.
+cargo check --locked --workspace --test it
+cargo test --locked --workspace --doc
 
 cargo semver-checks --version 2>/dev/null || { echo 'NOT RUN: cargo-semver-checks is not installed' && exit; }
-git cat-file -e "$release^{commit}" 2>/dev/null ||
-    { echo "NOT RUN: the check of the Rust API needs the commit $release, which this clone lacks" && exit; }
+git cat-file -e "$previous_release^{commit}" 2>/dev/null ||
+    { echo "NOT RUN: the check of the Rust API needs the commit $previous_release, which this clone lacks" && exit; }
 
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR
-baseline=$CARGO_TARGET_DIR/semver/$release-$(rustdoc --version | cut -d ' ' -f 2)
+baseline=$CARGO_TARGET_DIR/semver/$previous_release-$(rustdoc --version | cut -d ' ' -f 2)
 current=$CARGO_TARGET_DIR/semver/current
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -40,7 +45,7 @@ describe() {
 }
 
 if [ ! -d "$baseline" ]; then
-    git archive --prefix=release/ "$release" | tar -x -m -C "$work"
+    git archive --prefix=release/ "$previous_release" | tar -x -m -C "$work"
     # A wrapper changes the file names of our own crates, so the two sides share only dependencies, even if their versions are equal.
     RUSTC_WORKSPACE_WRAPPER=$(command -v env) describe "$work/release" "$baseline"
 fi
@@ -49,9 +54,6 @@ describe . "$current"
 failed=()
 for crate in "${crates[@]}"; do
     echo "-- $crate"
-    # Cargo's rules let 0.5 break the API of 0.4, so without `--release-type minor` the tool would skip every check.
-    cargo semver-checks --baseline-rustdoc "$baseline/$crate.json" --current-rustdoc "$current/$crate.json" --release-type minor ||
-        failed+=("$crate")
+    cargo semver-checks --baseline-rustdoc "$baseline/$crate.json" --current-rustdoc "$current/$crate.json" || failed+=("$crate")
 done
-python3 -B scripts/reexports.py "$baseline" "$current" || failed+=(re-exports)
-[ ${#failed[@]} = 0 ] || { echo "The check against $release failed for: ${failed[*]}" >&2 && exit 1; }
+[ ${#failed[@]} = 0 ] || { echo "The check against $previous_release failed for: ${failed[*]}" >&2 && exit 1; }

@@ -28,7 +28,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: xcron:0.6.0
+              image: xcron:0.7.0
               args: [backup, create, "$(BACKUP_LOCATION)", --keep, "7"]
               envFrom:
                 - secretRef: {name: xcron-backup}

@@ -71,7 +71,7 @@ def regroup(trial: Trial) -> Figures:
     until(lambda: not create(trial.apis[0], range(2 * MILLION, 2 * MILLION + 1_000)))
     figures = {"without writes s": time.time() - began, "then replicated s": timed(trial.settle)}
     figures["of 10,000 runs, before the freeze"] = (trial.folder / "arrivals").read_text().count("\n")
-    trial.xcron("cluster resume-firing")
+    trial.xcron("cluster resume-runs")
     trial.last_arrival(10_000)
     return figures
 

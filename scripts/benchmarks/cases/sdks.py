@@ -1,6 +1,6 @@
 """Creates through each SDK with default options, on one node.
 
-A released program is measured with the SDK of its release, and any other with the SDK of this checkout.
+The previous release is measured with its own SDK, and any other with the SDK of this checkout.
 The load comes from the programs in ../clients. Each prints its creates per second, and its CPU microseconds per create.
 """
 
@@ -27,12 +27,12 @@ def sources(program: str) -> Path:
     version = subprocess.check_output([program, "--version"], text=True).split()[1]
     folder = TOOLS / "bench" / version
     shutil.rmtree(folder, ignore_errors=True)
-    for path in ROOT.glob("tests/releases/*/sdks.tar.gz"):
-        with tarfile.open(path) as archive:
-            package = archive.extractfile("src/sdk/typescript/package.json")
-            if package and json.load(package)["version"] == version:
-                archive.extractall(folder)
-                return folder / "src/sdk"
+    (released,) = ROOT.glob("tests/releases/*/sdks.tar.gz")
+    with tarfile.open(released) as archive:
+        package = archive.extractfile("src/sdk/typescript/package.json")
+        if package and json.load(package)["version"] == version:
+            archive.extractall(folder)
+            return folder / "src/sdk"
     shutil.copytree(ROOT / "src/sdk", folder, ignore=shutil.ignore_patterns("node_modules", "dist", "target"))
     return folder
 
@@ -62,7 +62,7 @@ def java_client(program: str) -> str:
 
 @functools.cache
 def go_client(name: str) -> str:
-    """Builds a client on this checkout's SDK, because no release has a Go SDK yet."""
+    """Builds a client on this checkout's SDK."""
     client = TOOLS / "bench/go" / name
     subprocess.run(["go", "build", "-buildvcs=false", "-o", client, f"./{name}"], cwd=CLIENTS / "go", check=True)
     return str(client)

@@ -6,8 +6,8 @@ require (
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/riverqueue/river v0.51.3
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.3
-	xcron v0.6.0
-	xcron/xcronpgx v0.6.0
+	xcron v0.7.0
+	xcron/xcronpgx v0.7.0
 )
 
 require (
