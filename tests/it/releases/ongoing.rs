@@ -394,7 +394,7 @@ async fn only_the_operators_rule_covers_the_cluster(cluster: Upgraded) {
 }
 
 async fn a_queued_notice_is_sent(mut cluster: Upgraded) {
-    let sent = eventually("the notice", async || {
+    let mut sent = eventually("the notice", async || {
         cluster.receiver.notices("unsent").into_iter().next()
     })
     .await;
@@ -402,6 +402,13 @@ async fn a_queued_notice_is_sent(mut cluster: Upgraded) {
     // The wording may change.
     let queued = &mut cluster.fixture.saved["unsent"];
     queued.as_object_mut().expect("a message").remove("text");
+
+    // A link begins with the address of whichever node sends the message.
+    for message in [&mut *queued, &mut sent] {
+        if let Some(Value::String(link)) = message.pointer_mut("/events/0/link") {
+            *link = link.split_once(":8000").expect("a node's address").1.to_owned();
+        }
+    }
     assert_kept("the notice", queued, &sent);
 }
 
