@@ -5,11 +5,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
-import pytest
 from support import eventually
 
 from apps.drivers import connect
-from orders import HOUR, armed, is_released, make_overdue, next_check_ms
+from orders import armed, is_released, make_overdue, next_check_ms
 from test_callbacks import send
 from test_jobs import start
 from test_store import credit
