@@ -149,11 +149,6 @@ impl Client {
         self.request(Method::GET, "/v1/cluster")
     }
 
-    /// Like [`Self::cluster`], with the names of the nodes.
-    pub fn cluster_with_names(&self) -> Request<xcron_types::cluster::NamedStatus> {
-        self.cluster().decode_as()
-    }
-
     /// Reads, from each node, the settings that must be equal across the cluster.
     pub fn cluster_settings(&self) -> Request<ClusterSettings> {
         self.request(Method::GET, "/v1/cluster/settings")

@@ -7,8 +7,7 @@ use crate::client::{Client, segment};
 use crate::request::Request;
 use crate::sender::Repeat;
 use xcron_types::alerts::{
-    Alert, AlertConditions, AlertDefinition, AlertList, AlertMessageList, AlertRule, AlertRuleDefinition, Channel,
-    ChannelDefinition, ChannelList, ChannelTest, Removed,
+    Alert, AlertDefinition, AlertList, AlertMessageList, Channel, ChannelDefinition, ChannelList, ChannelTest, Removed,
 };
 
 /// Channels: where alerts are sent.
@@ -69,23 +68,8 @@ impl Client {
         self.resource(Method::PUT, "alert", Some(name)).body(definition)
     }
 
-    /// Like [`Self::list_alerts`], but includes the conditions added after release 0.2.0, such as `lost`.
-    pub fn list_alert_rules(&self) -> Request<AlertList<AlertConditions>> {
-        self.list_alerts().decode_as()
-    }
-
-    /// Like [`Self::get_alert`], but includes the conditions added after release 0.2.0, such as `lost`.
-    pub fn get_alert_rule(&self, name: &str) -> Request<AlertRule> {
-        self.get_alert(name).decode_as()
-    }
-
-    /// Like [`Self::put_alert`], but accepts the conditions added after release 0.2.0, such as `lost`.
-    pub fn put_alert_rule(&self, name: &str, definition: &AlertRuleDefinition) -> Request<AlertRule> {
-        self.resource(Method::PUT, "alert", Some(name)).body(definition)
-    }
-
     /// Changes some fields of an alert rule by a JSON merge patch: omitted fields stay, and `null` removes one.
-    pub fn update_alert_rule(&self, name: &str, patch: &Value) -> Request<AlertRule> {
+    pub fn update_alert(&self, name: &str, patch: &Value) -> Request<Alert> {
         self.resource(Method::PATCH, "alert", Some(name)).body(patch)
     }
 

@@ -23,7 +23,7 @@ use crate::instance;
 use crate::job_log::JobLog;
 use crate::output_sender::OutputSender;
 use crate::reporter::{Execution, JobHeaders, Reporter, Shutdown, locked};
-use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
+use xcron_types::jobs::{REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
 use xcron_types::limits::JOB_MESSAGE_BYTES_MAX;
 use xcron_types::webhook::TEST_ID_PREFIX;
 
@@ -240,7 +240,7 @@ impl Reporter {
     }
 
     /// Asks xcron for the sole right to run the job. The execution's first heartbeat serves as that request.
-    async fn request_claim(&self, job: &JobHeaders, execution: &Execution) -> Result<ClaimResponse> {
+    async fn request_claim(&self, job: &JobHeaders, execution: &Execution) -> Result<ReportResponse> {
         self.send_with_retries(job, &job.report_path, &execution.heartbeat())
             .await
     }
@@ -278,7 +278,7 @@ impl Reporter {
     }
 
     /// Builds the report that tells xcron how a job has ended. The job's log precedes its final output.
-    fn final_report(&self, end: WorkEnd, execution: &Execution, log: &Mutex<JobLog>) -> ClaimedReport {
+    fn final_report(&self, end: WorkEnd, execution: &Execution, log: &Mutex<JobLog>) -> ReportRequest {
         // `Abandoned` means that a shutdown has given up waiting for the cancelled work to stop.
         let may_still_be_running = matches!(end, WorkEnd::Abandoned);
         let result = match end {
@@ -311,13 +311,12 @@ impl Reporter {
         &self,
         job: &JobHeaders,
         execution: &Execution,
-        report: &ClaimedReport,
+        report: &ReportRequest,
     ) -> Result<ReportResponse> {
         *locked(&execution.result) = Some(report.clone());
 
         let path = execution.newest_report_path();
-        let ClaimResponse { cancel, late, .. } = self.send_with_retries(job, &path, report).await?;
-        Ok(ReportResponse { cancel, late })
+        self.send_with_retries(job, &path, report).await
     }
 
     /// Returns the execution of the run `run_id`, if this reporter is still running it.
@@ -370,7 +369,7 @@ impl Reporter {
             let next_retry = sleep(interval.min(RETRY_INTERVAL));
 
             let path = execution.newest_report_path();
-            let Ok(response) = self.send_claimed(&path, &execution.heartbeat()).await else {
+            let Ok(response) = self.send(&path, &execution.heartbeat()).await else {
                 next_retry.await;
                 continue;
             };
@@ -396,11 +395,11 @@ impl Reporter {
     }
 
     /// Sends a report, retrying until a node accepts it, the error is permanent, or the job's timeout has passed.
-    async fn send_with_retries(&self, job: &JobHeaders, path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
+    async fn send_with_retries(&self, job: &JobHeaders, path: &str, report: &ReportRequest) -> Result<ReportResponse> {
         let deadline = sleep(job.timeout.unwrap_or_default().max(RETRY_FOR_MIN)).deadline();
         loop {
             let pause = sleep(RETRY_INTERVAL);
-            match self.send_claimed(path, report).await {
+            match self.send(path, report).await {
                 Err(error) if !Self::is_permanent(&error) && pause.deadline() < deadline => pause.await,
                 result => return result,
             }
@@ -452,16 +451,14 @@ fn report_of<E: Display>(result: Result<Result<String, E>, Box<dyn Any + Send>>)
 }
 
 fn success(output: String) -> ReportRequest {
-    ReportRequest {
-        output: Some(output),
-        ..ReportRequest::new(ReportStatus::Succeeded)
-    }
+    let mut report = ReportRequest::new(ReportStatus::Succeeded);
+    report.output = Some(output);
+    report
 }
 
 fn failure(message: &str) -> ReportRequest {
-    ReportRequest {
-        output: Some(instance::describe()),
-        message: Some(message[..message.floor_char_boundary(JOB_MESSAGE_BYTES_MAX)].to_owned()),
-        ..ReportRequest::new(ReportStatus::Failed)
-    }
+    let mut report = ReportRequest::new(ReportStatus::Failed);
+    report.output = Some(instance::describe());
+    report.message = Some(message[..message.floor_char_boundary(JOB_MESSAGE_BYTES_MAX)].to_owned());
+    report
 }

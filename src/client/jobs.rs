@@ -7,7 +7,7 @@ use crate::request::Request;
 use crate::sender::Repeat;
 use xcron_types::job_output::{LiveOutputList, OUTPUT_PATH, OutputReceipt, OutputUpdate};
 use xcron_types::jobs::{CancelRunRequest, REPORTS_PATH, ReportRequest, ReportResponse};
-use xcron_types::tasks::TaskRevision;
+use xcron_types::v1::TaskRevision;
 
 /// Requests about long jobs: runs whose receiver responds with 202 and reports the outcome later.
 impl Client {

@@ -10,7 +10,6 @@ mod calendars;
 mod claim;
 mod client;
 mod clock;
-mod compat;
 mod error;
 mod instance;
 mod job_log;
@@ -45,19 +44,7 @@ pub use test_node::TestNode;
 pub use transport::{Body, Transport, TransportError};
 pub use xcron_types as types;
 
-/// Compiles the README examples of earlier releases as doctests, to catch breaking changes.
+/// Compiles the examples in the previous release's README, to catch breaking changes.
 #[cfg(doctest)]
-#[doc = include_str!("../../tests/releases/7924237/examples/README.md")]
-struct ReadmeOf7924237;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../tests/releases/359c0a0/examples/README.md")]
-struct ReadmeOf359c0a0;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../tests/releases/3fa4523/examples/README.md")]
-struct ReadmeOf3fa4523;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../tests/releases/4d078a7/examples/README.md")]
-struct ReadmeOf4d078a7;
+#[doc = include_str!("../../tests/releases/b9174d4/examples/README.md")]
+struct PreviousReadme;

@@ -1,9 +1,6 @@
 //! The operations on the runs and periods of tasks, and bulk operations.
 
-use std::collections::BTreeMap;
-
 use http::Method;
-use serde_json::json;
 
 use crate::client::{Client, segment};
 use crate::error::Result;
@@ -11,16 +8,15 @@ use crate::request::Request;
 use crate::sender::Repeat;
 use crate::stream::Stream;
 use xcron_types::events::{Event, EventsQuery};
-use xcron_types::explain::{ExplainQuery, Explanation, RenderedRequest};
-use xcron_types::failures::{RequestQuery, ResolveRequest, ResolveResponse, TrackedOutcome};
+use xcron_types::failures::{RequestQuery, ResolveRequest, ResolveResponse};
 use xcron_types::fires::{FailedFilter, FailedPage, FirePage, RedriveRequest, RedriveResponse};
 use xcron_types::forecast::Forecast;
 use xcron_types::imports::{RaisedGenerations, TaskPosition};
 use xcron_types::ledgers::{LedgerContent, LedgerPage, LedgerPreview, PurgeLedger};
-use xcron_types::operations::{BulkPreview, BulkRequest, BulkUpdate, Operation, OperationList};
-use xcron_types::periods::{BackfillRange, Backfilled, PeriodList, PeriodQuery, ResolvePeriod, RunPeriod};
-use xcron_types::tasks::{BackfillRequest, BackfillResponse, Filter, TaskDeletion, TaskRevision};
-use xcron_types::widened::{Notes, Widened};
+use xcron_types::operations::{BulkPreview, BulkRequest, Operation, OperationList};
+use xcron_types::periods::{PeriodList, PeriodQuery, ResolvePeriod, RunPeriod};
+use xcron_types::tasks::{BackfillRequest, BackfillResponse, TaskDeletion};
+use xcron_types::v1::{RenderedRequest, TaskRevision};
 
 /// Requests that act on a single task.
 impl Client {
@@ -56,7 +52,7 @@ impl Client {
     /// Runs a task for one period (the day, week or month that a run processes). The task must have the `period`
     /// setting.
     pub fn run_period(&self, id: &str, run: &RunPeriod) -> Request<TaskRevision> {
-        self.tasks().run(id).body(run).decode_as()
+        self.tasks().run(id).body(run)
     }
 
     /// Lists a task's periods (the days, weeks or months that its runs process), newest first. The task must have the
@@ -104,19 +100,6 @@ impl Client {
         self.task(Method::POST, id, "/backfill").body(range)
     }
 
-    /// Like [`backfill`](Self::backfill), but also accepts dates in the task's time zone, and returns the periods that
-    /// will run.
-    pub fn backfill_range(&self, id: &str, range: &BackfillRange) -> Request<Widened<BackfillResponse, Backfilled>> {
-        self.task(Method::POST, id, "/backfill").body(range)
-    }
-
-    /// Explains in sentences when a task runs, or what happened to one of its runs.
-    pub fn explain_task(&self, id: &str, query: &ExplainQuery) -> Request<Explanation> {
-        self.task(Method::GET, id, "/explain")
-            .query(query)
-            .repeat(Repeat::Always)
-    }
-
     /// Lists the past runs of a task, with their attempts.
     pub fn list_fires(&self, id: &str) -> Request<FirePage> {
         self.task(Method::GET, id, "/fires").repeat(Repeat::Always)
@@ -135,32 +118,6 @@ impl Client {
     /// Starts one action on all tasks that match a filter. The operation runs on the node that accepts it.
     pub fn bulk(&self, bulk: &BulkRequest) -> Request<Operation> {
         self.scoped(Method::POST, "/v1/tasks:bulk").body(bulk)
-    }
-
-    /// Counts the tasks that an update would change, and names what it would leave out. The response has the `confirm`
-    /// value for [`bulk_update`](Self::bulk_update).
-    pub fn bulk_update_preview(
-        &self,
-        filter: &Filter,
-        update: &BulkUpdate,
-    ) -> Request<Widened<BulkPreview<String>, Notes>> {
-        self.unconfirmed_update(filter, update)
-            .with_fields(&json!({"dry_run": true}))
-            .read_only()
-            .decode_as()
-    }
-
-    /// Starts to update all tasks that match a filter, for example to move them to another URL. They keep their runs.
-    pub fn bulk_update(&self, filter: &Filter, update: &BulkUpdate, confirm: &str) -> Request<Operation<String>> {
-        self.unconfirmed_update(filter, update)
-            .with_fields(&json!({"confirm": confirm}))
-    }
-
-    fn unconfirmed_update(&self, filter: &Filter, update: &BulkUpdate) -> Request<Operation<String>> {
-        // The update does not pass through `json!`, which would reformat the numbers in its patch.
-        self.scoped(Method::POST, "/v1/tasks:bulk")
-            .body(&json!({"filter": filter, "action": BulkUpdate::ACTION}))
-            .with_fields(&BTreeMap::from([("update", update)]))
     }
 
     /// Lists the bulk operations of the current node.
@@ -193,8 +150,8 @@ impl Client {
 
     /// Lists the open failures: runs that still need attention because they failed, or because an edit of their task
     /// cancelled them.
-    pub fn list_open_failures(&self, filter: &FailedFilter) -> Request<FailedPage<TrackedOutcome>> {
-        self.list_failed(filter).param("open", true).decode_as()
+    pub fn list_open_failures(&self, filter: &FailedFilter) -> Request<FailedPage> {
+        self.list_failed(filter).param("open", true)
     }
 
     /// Marks failed runs as resolved, so that they no longer need attention. No callback is sent.

@@ -12,9 +12,9 @@ use crate::builder::Builder;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::sender::random_hex_id;
-use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
+use xcron_types::jobs::{REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
 use xcron_types::limits::{REPORT_ORIGINS_MAX, URL_BYTES_MAX};
-use xcron_types::problem::{Code, Problem, Retry};
+use xcron_types::problem::Retry;
 use xcron_types::webhook;
 
 /// Timeout of a report to one node. Kept short, to leave time for trying another node.
@@ -92,7 +92,7 @@ pub(crate) struct Execution {
     pub(crate) claimant: String,
     /// The path of the report URL from the newest callback.
     pub(crate) path: Mutex<String>,
-    pub(crate) result: Mutex<Option<ClaimedReport>>,
+    pub(crate) result: Mutex<Option<ReportRequest>>,
 }
 
 impl Execution {
@@ -108,13 +108,12 @@ impl Execution {
         locked(&self.path).clone()
     }
 
-    pub(crate) fn report(&self, report: ReportRequest) -> ClaimedReport {
-        let mut report = ClaimedReport::from(report);
+    pub(crate) fn report(&self, mut report: ReportRequest) -> ReportRequest {
         report.claimant = Some(self.claimant.clone());
         report
     }
 
-    pub(crate) fn heartbeat(&self) -> ClaimedReport {
+    pub(crate) fn heartbeat(&self) -> ReportRequest {
         self.report(ReportRequest::new(ReportStatus::Running))
     }
 }
@@ -153,25 +152,17 @@ impl Reporter {
         random_hex_id()
     }
 
-    /// Tries each origin once, until one accepts the report. A report is safe to repeat.
-    ///
-    /// The error is [permanent](Self::is_permanent) only if every origin failed permanently.
-    pub async fn send(&self, report_path: &str, report: &ReportRequest) -> Result<ReportResponse> {
-        let ClaimResponse { cancel, late, .. } = self.send_claimed(report_path, &report.clone().into()).await?;
-        Ok(ReportResponse { cancel, late })
-    }
-
     /// Sends a long job's report to each node in turn until one accepts it, starting with the node that last did.
     ///
-    /// Unlike with [`Self::send`], the report can say which execution of the job sends it (`claimant`), and that it is
-    /// unknown whether the work was done (`in_doubt`). A node too old for these fields gets the report without them.
-    pub async fn send_claimed(&self, report_path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
+    /// A report is safe to repeat. The error is [permanent](Self::is_permanent) only if every node failed permanently.
+    pub async fn send(&self, report_path: &str, report: &ReportRequest) -> Result<ReportResponse> {
         let first = self.current_node_index();
         let mut error_to_return = None;
 
         for offset in 0..self.clients.len() {
             let index = (first + offset) % self.clients.len();
-            match post_with_fallback_for_old_nodes(&self.clients[index], report_path, report).await {
+            let request = self.clients[index].request(Method::POST, report_path);
+            match request.harmless_to_repeat().body(report).await {
                 Ok(response) => {
                     self.current_node.store(index, Ordering::Relaxed);
                     return Ok(response);
@@ -236,31 +227,6 @@ fn list_origins(first: &str, others: &str) -> Vec<String> {
 fn parse_seconds(text: &str) -> Option<Duration> {
     let seconds: u32 = text.parse().ok()?;
     Some(Duration::from_secs(seconds.into()))
-}
-
-/// Posts a job's report to one node. If the node is too old to know the fields `claimant` and `in_doubt`, posts the
-/// report again without them.
-async fn post_with_fallback_for_old_nodes(
-    client: &Client,
-    path: &str,
-    report: &ClaimedReport,
-) -> Result<ClaimResponse> {
-    let request = |report: &ClaimedReport| client.request(Method::POST, path).harmless_to_repeat().body(report);
-
-    match request(report).await {
-        Err(Error::Rejected { problem, .. }) if is_from_release_without_claims(&problem) => {
-            let mut unclaimed = report.clone();
-            unclaimed.claimant = None;
-            unclaimed.in_doubt = None;
-            request(&unclaimed).await
-        }
-        result => result,
-    }
-}
-
-/// Whether an older node has refused the fields of a claim. Such a node names the unknown field only in its text.
-fn is_from_release_without_claims(problem: &Problem) -> bool {
-    problem.code == Code::Malformed && (problem.detail.contains("claimant") || problem.detail.contains("in_doubt"))
 }
 
 /// Locks the mutex, ignoring poisoning. That is safe because no lock is held while a handler runs, so a handler's panic

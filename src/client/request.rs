@@ -168,15 +168,6 @@ impl<T> Request<T> {
         }
     }
 
-    /// If `is_removed` is true and this is a `PUT` that replaces a task, adds `"period": null` to the body, because the
-    /// node would otherwise keep the task's stored `period`. Other requests stay as they are.
-    pub(crate) fn removing_period_if(self, is_removed: bool) -> Self {
-        if is_removed && self.draft.message.method == Method::PUT {
-            return self.with_fields(&serde_json::json!({"period": null}));
-        }
-        self
-    }
-
     /// Decodes the response as another type.
     pub fn decode_as<U: DeserializeOwned>(self) -> Request<U> {
         self.decode_with(|body| serde_json::from_slice(body))

@@ -2,8 +2,6 @@
 
 use http::Method;
 use http::header::CONTENT_TYPE;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -45,8 +43,8 @@ impl Tasks<'_> {
         self.client.task(Method::GET, id, "").repeat(Repeat::Always)
     }
 
-    /// Creates the task with this id, or replaces its whole definition. Fields of a later release, which this
-    /// SDK cannot read, keep their stored values.
+    /// Creates the task with this id, or replaces its whole definition. Fields that this SDK does not
+    /// know keep their stored values.
     ///
     /// If `task` was read from this task and has the same schedule, the task keeps its due time and does not run again.
     pub fn put(self, id: &str, task: &TaskSpec) -> Request<TaskRevision> {
@@ -58,9 +56,7 @@ impl Tasks<'_> {
         if let Some(source) = &task.read_from.id {
             request = request.header(READ_FROM_HEADER, source);
         }
-
-        // Release 0.4.0 does not read the header.
-        request.removing_period_if(task.period.is_none() && task.schedule.is_recurring())
+        request
     }
 
     /// Changes the fields that `patch` sets or resets. A JSON `callback.body` is merged into the existing one.
@@ -160,14 +156,6 @@ impl Tasks<'_> {
     ///
     /// The items are encoded in memory first. If the stream fails, items without a result may or may not have been applied.
     pub async fn batch_stream(self, items: impl IntoIterator<Item = BatchItem>) -> Result<Stream<BatchResult>> {
-        self.batch_lines(items).await
-    }
-
-    /// Sends `items` as a batch with one JSON value per line, and streams one result for each item.
-    pub(crate) async fn batch_lines<R: DeserializeOwned + Send + 'static>(
-        self,
-        items: impl IntoIterator<Item: Serialize>,
-    ) -> Result<Stream<R>> {
         let mut body = Vec::new();
         let mut item_count = 0;
         for item in items {
@@ -184,15 +172,13 @@ impl Tasks<'_> {
     }
 }
 
+/// The options of a write to a task.
 impl Request<TaskRevision> {
     /// Validates a create, replace or update, and explains its result without applying it. Nodes reject it on other actions.
     pub fn dry_run(self) -> Request<Explanation> {
         self.param("dry_run", true).read_only().decode_as()
     }
-}
 
-/// The options of a write to a task.
-impl<T: Into<TaskRevision>> Request<T> {
     /// Allows a replace to reuse the id of a deleted task. Nodes reject this option on other actions.
     pub fn revive(self) -> Self {
         self.param("revive", true)

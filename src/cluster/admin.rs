@@ -65,7 +65,7 @@ pub use readiness::Takeover;
 pub use relay::Routes;
 use status::{Answer, ClusterStatus, Report, Request};
 pub use suspects::SuspectTargets;
-use xcron_types::cluster::{NamedStatus, NodeSettings};
+use xcron_types::cluster::NodeSettings;
 use xcron_types::health::HealthFinding;
 pub use zones::{zone_summary, zone_warning_for_drain};
 
@@ -170,14 +170,9 @@ pub trait ClusterCalls: Send + Sync + 'static {
         BTreeMap::new()
     }
 
-    /// Like [`Self::status`], with the names of the nodes and the problems as values.
-    fn named_status(&self) -> BoxFuture<'_, NamedStatus> {
-        Box::pin(async { NamedStatus::new(self.status().await, self.names()) })
-    }
-
-    /// Like [`Self::named_status`], but shares the work of [`Self::observe`], and so may be about a second old.
-    fn cached_named_status(&self) -> BoxFuture<'_, NamedStatus> {
-        Box::pin(async { NamedStatus::new(self.observe().await.status.clone(), self.names()) })
+    /// Like [`Self::status`], but shares the work of [`Self::observe`], and so may be about a second old.
+    fn cached_status(&self) -> BoxFuture<'_, ClusterStatus> {
+        Box::pin(async { self.observe().await.status.clone() })
     }
 
     /// State and activity of the cluster, about a second old at most. All who ask in that time share the work.
@@ -244,15 +239,7 @@ impl ClusterCalls for Cluster {
     }
 
     fn observe(&self) -> BoxFuture<'_, Arc<Observation>> {
-        Box::pin(async { self.recent_state().await.observation.clone() })
-    }
-
-    fn named_status(&self) -> BoxFuture<'_, NamedStatus> {
-        Box::pin(self.status_with_problems())
-    }
-
-    fn cached_named_status(&self) -> BoxFuture<'_, NamedStatus> {
-        Box::pin(async { self.recent_state().await.named.clone() })
+        Box::pin(self.recent_observation())
     }
 
     fn measure<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Measurements> {
@@ -324,7 +311,7 @@ impl Cluster {
     }
 
     async fn status(&self) -> ClusterStatus {
-        self.status_with_problems().await.status
+        self.status_with_problems().await
     }
 
     /// Asks every live node for its report, and combines the reports. The result lists no problems yet.

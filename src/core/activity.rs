@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use xcron_types::measured::LearnedLimits;
+use xcron_types::flows::LearnedLimits;
 
 /// Seconds of which the attempts are known.
 pub const ACTIVITY_SECS: u64 = 120;

@@ -2,13 +2,8 @@
 //! a function has a `compat.rs` of its own, which avoids a circular dependency.
 
 use crate::features::periods::ledger::PeriodLedger;
-use crate::form::feature::of_patch;
 use crate::release::FIRST;
 use crate::task::{Bounds, Callback, Definition, Schedule};
-
-pub fn patch_needs_second_release(patch: &str) -> bool {
-    !of_patch(patch).is_read_by(FIRST)
-}
 
 impl Definition {
     #[doc(hidden)]

@@ -1,7 +1,6 @@
 //! Converts between the JSON types of the API and the stored definition of a task: `read.rs` checks a request, and `show.rs` builds
 //! a response. `/v1`, exports and imports use the same form.
 
-#[doc(hidden)]
 pub mod bulk;
 pub mod calendar;
 pub mod callback;
@@ -21,7 +20,6 @@ mod retry;
 pub mod rule;
 pub mod schedule;
 pub mod show;
-#[doc(hidden)]
 pub mod side_effects;
 pub mod sizes;
 mod url;

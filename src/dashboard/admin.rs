@@ -126,8 +126,8 @@ pub(crate) async fn namespaces(visit: Arc<Visit>) -> PageResult {
 pub(crate) async fn set_quota(visit: Arc<Visit>) -> PageResult {
     let quota = visit.fields.parse()?;
     let notes = match visit.fields.get("name") {
-        "*" => visit.api.put_default_quota(&quota).decode_as().await?,
-        name => visit.api.put_namespace(name, &quota).decode_as().await?,
+        "*" => visit.api.put_default_quota(&quota).await?.notes,
+        name => visit.api.put_namespace(name, &quota).await?.notes,
     };
     Ok(saved::respond(&visit, &notes, "/namespaces?done=edit"))
 }

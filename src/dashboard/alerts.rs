@@ -10,7 +10,7 @@ use crate::arg::Arg;
 use crate::format::{excerpt, grouped};
 use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
-use xcron_types::alerts::{AlertRule, Channel, ChannelKind, ChannelTest, ListedMessage};
+use xcron_types::alerts::{Alert, Channel, ChannelKind, ChannelTest, ListedMessage};
 use xcron_types::json::Bounded;
 use xcron_types::language::Phrase;
 use xcron_types::tokens::Scope;
@@ -26,7 +26,7 @@ const MESSAGES_SHOWN: usize = 20;
 struct Alerts<'a> {
     v: &'a Visit,
     channels: Vec<Channel>,
-    rules: Vec<AlertRule>,
+    rules: Vec<Alert>,
     /// The latest alert messages, newest first. `None` if they could not be fetched.
     messages: Option<Vec<ListedMessage>>,
     tested: Option<ChannelTest>,
@@ -41,7 +41,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 async fn show(visit: &Visit, tested: Option<ChannelTest>) -> PageResult {
     let (channels, rules) = try_join(
         visit.in_namespace(visit.api.list_channels()).into_future(),
-        visit.in_namespace(visit.api.list_alert_rules()).into_future(),
+        visit.in_namespace(visit.api.list_alerts()).into_future(),
     )
     .await?;
     let messages = latest_messages(visit, &rules.alerts).await;
@@ -58,7 +58,7 @@ async fn show(visit: &Visit, tested: Option<ChannelTest>) -> PageResult {
 
 /// Fetches the latest alert messages, newest first. They come from the rule named by the parameter `rule`, or else from
 /// the first few rules. Returns `None` if any request fails.
-async fn latest_messages(visit: &Visit, rules: &[AlertRule]) -> Option<Vec<ListedMessage>> {
+async fn latest_messages(visit: &Visit, rules: &[Alert]) -> Option<Vec<ListedMessage>> {
     let selected_name = visit.fields.given("rule");
     let requests: Vec<_> = rules
         .iter()
@@ -111,7 +111,7 @@ impl Alerts<'_> {
     }
 
     /// Describes each condition under which the rule alerts.
-    fn conditions(&self, rule: &AlertRule) -> Vec<Phrase<'static>> {
+    fn conditions(&self, rule: &Alert) -> Vec<Phrase<'static>> {
         let visit = self.v;
         let when = rule.definition.when.unwrap_or_default();
         let mut conditions = Vec::new();

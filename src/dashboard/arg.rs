@@ -6,7 +6,6 @@ use jiff::civil::{Date, Weekday};
 use xcron_types::alerts::ChannelKind;
 use xcron_types::json::Timestamp;
 use xcron_types::runs::RunStatus;
-use xcron_types::task;
 use xcron_types::v1::{Trigger, Verdict};
 
 pub(crate) trait Arg<T> {
@@ -41,9 +40,3 @@ plain!(
     RunStatus,
     ChannelKind
 );
-
-impl Arg<Trigger> for task::Trigger {
-    fn value(&self) -> Trigger {
-        (*self).into()
-    }
-}

@@ -14,7 +14,6 @@ use xcron_types::json::Timestamp;
 use xcron_types::operations::{BulkAction, BulkPreview, BulkRequest, Operation, OperationStatus};
 use xcron_types::tasks::{Filter, ListOrder};
 use xcron_types::tokens::Scope;
-use xcron_types::widened::{Notes, Widened};
 
 #[derive(Template)]
 #[template(path = "bulk.html")]
@@ -28,7 +27,7 @@ struct Confirm<'a> {
 #[template(path = "operation.html")]
 struct Progress<'a> {
     v: &'a Visit,
-    operation: Widened<Operation<String>, Notes>,
+    operation: Operation,
 }
 
 /// Handles `POST /tasks`: shows the preview of a bulk action, or starts the action once it is confirmed.
@@ -82,10 +81,7 @@ fn without_sort_order(mut filter: Filter) -> Filter {
 }
 
 pub(crate) async fn progress(visit: Arc<Visit>) -> PageResult {
-    let operation = visit
-        .in_namespace(visit.api.get_operation(&visit.id))
-        .decode_as()
-        .await?;
+    let operation = visit.in_namespace(visit.api.get_operation(&visit.id)).await?;
     Ok(visit.show(visit.t("Bulk operation"), &Progress { v: &visit, operation }))
 }
 

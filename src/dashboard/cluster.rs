@@ -1,6 +1,5 @@
 //! `/cluster`: the nodes, the placement of groups and shards, and recent changes. A node can be drained.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -25,7 +24,6 @@ const COLOURS: usize = 7;
 struct ClusterPage<'a> {
     v: &'a Visit,
     cluster: ClusterStatus,
-    names: BTreeMap<String, String>,
     findings: Vec<ProblemRow>,
     /// All problems of the cluster, in the visitor's language.
     problems: Vec<String>,
@@ -35,7 +33,8 @@ impl ClusterPage<'_> {
     /// The node's name and the start of its id, which tells it from a namesake that it has replaced.
     fn label(&self, id: &str) -> String {
         let start = short(id);
-        self.names
+        self.cluster
+            .names
             .get(id)
             .map_or_else(|| start.to_owned(), |name| format!("{name} ({start})"))
     }
@@ -100,18 +99,17 @@ fn is_moving(group: &GroupStatus) -> bool {
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let named = v.api.cluster_with_names().param("cached", true).await?;
-    let problems = named.problems();
+    let cluster = v.api.cluster().param("cached", true).await?;
+    let problems = cluster.problems();
 
     let page = ClusterPage {
         v: &v,
-        findings: findings::of_cluster(&v, &named),
+        findings: findings::of_cluster(&v, &cluster),
         problems: problems
             .iter()
             .map(|problem| findings::problem_text(&v, problem))
             .collect(),
-        cluster: named.status,
-        names: named.names,
+        cluster,
     };
     Ok(v.show(v.t("Cluster"), &page))
 }

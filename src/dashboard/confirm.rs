@@ -13,10 +13,9 @@ use crate::failed;
 use crate::format::{short, title_of};
 use crate::task::section_of;
 use crate::visit::{PageResult, Visit};
-use xcron_types::explain::RenderedRequest;
 use xcron_types::json::Timestamp;
 use xcron_types::language::Phrase;
-use xcron_types::v1::{Method, TaskInfo};
+use xcron_types::v1::{Method, RenderedRequest, TaskInfo};
 
 #[derive(Template)]
 #[template(path = "confirm.html")]

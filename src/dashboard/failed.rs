@@ -14,20 +14,17 @@ use crate::format::{excerpt, grouped};
 use crate::frame::redirect;
 use crate::list::{self, List};
 use crate::visit::{PageResult, Visit};
-use xcron_types::failures::TrackedOutcome;
-use xcron_types::fires::{FailedFilter, FireInProgress, FireRef, RedriveRequest, RefusedFire};
+use xcron_types::fires::{FailedFilter, FailedFire, FireInProgress, FireRef, RedriveRequest, RefusedFire};
 use xcron_types::query;
 use xcron_types::runs::{Run, RunFilter};
-use xcron_types::task::{Trigger, Verdict};
+use xcron_types::task::Verdict;
 use xcron_types::tokens::Scope;
-use xcron_types::v1::RetryingRun;
+use xcron_types::v1::{Outcome, RetryingRun, Trigger};
 
 /// Maximum number of failed runs that a page fetches. It displays up to `GROUPS_SHOWN` groups of `ROWS_SHOWN` rows.
 pub(crate) const READ_MAX: usize = 500;
 pub(crate) const GROUPS_SHOWN: usize = 6;
 pub(crate) const ROWS_SHOWN: usize = 10;
-
-type FailedFire = xcron_types::fires::FailedFire<TrackedOutcome>;
 
 #[derive(Default)]
 pub(crate) struct Failures {
@@ -253,7 +250,7 @@ fn add_runs_of_selected_groups<'f>(
 }
 
 /// The open failures of one task, oldest first.
-pub(crate) async fn open_failures_of(visit: &Visit, id: &str) -> Result<Vec<TrackedOutcome>, PageError> {
+pub(crate) async fn open_failures_of(visit: &Visit, id: &str) -> Result<Vec<Outcome>, PageError> {
     let page = visit
         .in_namespace(visit.api.list_open_failures(&FailedFilter::default()))
         .param("task", id)
@@ -291,7 +288,7 @@ pub(crate) fn may_have_done_its_work(run: &FireInProgress, retrying: &[RetryingR
 }
 
 /// Whether this entry is only a count of failures that are too old to retry, rather than a single run.
-pub(crate) fn is_summary_of_old_failures(failure: &TrackedOutcome) -> bool {
+pub(crate) fn is_summary_of_old_failures(failure: &Outcome) -> bool {
     failure.verdict == Verdict::Failed && failure.attempts == 0 && failure.period.is_none()
 }
 

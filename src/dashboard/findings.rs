@@ -3,7 +3,7 @@
 use crate::format::short;
 use crate::status::Badge;
 use crate::visit::Visit;
-use xcron_types::cluster::{ClusterProblem, NamedStatus, NodeStatus};
+use xcron_types::cluster::{ClusterProblem, ClusterStatus, NodeStatus};
 use xcron_types::language::Phrase;
 use xcron_types::limits::CLOCK_OFFSET_MS_MAX;
 
@@ -100,8 +100,8 @@ impl ProblemRow {
 }
 
 /// Empty exactly if the status has no problem.
-pub(crate) fn of_cluster(v: &Visit, cluster: &NamedStatus) -> Vec<ProblemRow> {
-    let status = &cluster.status;
+pub(crate) fn of_cluster(v: &Visit, cluster: &ClusterStatus) -> Vec<ProblemRow> {
+    let status = cluster;
     let mut found: Vec<ProblemRow> = status.nodes.iter().filter_map(|node| of_node(v, node)).collect();
     if !found.is_empty() || status.problems.is_empty() {
         return found;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::saved;
 use askama::Template;
-use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
+use xcron_types::flows::Flow;
 
 use crate::error::PageError;
 use crate::fields::with_parameter;
@@ -22,7 +22,7 @@ const ROWS_MAX: usize = 50;
 #[template(path = "flows.html")]
 struct Flows<'a> {
     v: &'a Visit,
-    found: Vec<MeasuredFlow>,
+    found: Vec<Flow>,
 }
 
 impl Flows<'_> {
@@ -34,7 +34,7 @@ impl Flows<'_> {
         }
     }
 
-    fn badge(&self, flow: &MeasuredFlow) -> Badge {
+    fn badge(&self, flow: &Flow) -> Badge {
         let visit = self.v;
         if flow.paused.is_some() {
             return Badge::new("paused", visit.t("Paused"));
@@ -56,11 +56,11 @@ impl Flows<'_> {
 }
 
 /// Fetches the flows with their current activity, sorted with paused and failing ones first.
-pub(crate) async fn list(visit: &Visit) -> Result<Vec<MeasuredFlow>, PageError> {
-    let request = visit.in_namespace(visit.api.list_flows().decode_as::<MeasuredFlows>());
+pub(crate) async fn list(visit: &Visit) -> Result<Vec<Flow>, PageError> {
+    let request = visit.in_namespace(visit.api.list_flows());
     let mut flows = request.param("activity", true).await?.flows;
 
-    let is_failing = |flow: &MeasuredFlow| flow.activity.as_ref().is_some_and(|activity| activity.failing);
+    let is_failing = |flow: &Flow| flow.activity.as_ref().is_some_and(|activity| activity.failing);
     flows.sort_by_key(|flow| Reverse((flow.paused.is_some(), is_failing(flow))));
     Ok(flows)
 }
@@ -79,6 +79,6 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
         "resume" => visit.api.resume_flow(name),
         _ => return Err(visit.unknown_action()),
     };
-    let notes = visit.in_namespace(request).decode_as().await?;
+    let notes = visit.in_namespace(request).await?.notes;
     Ok(saved::respond(&visit, &notes, "/flows?done=edit"))
 }

@@ -15,8 +15,8 @@ use crate::visit::Visit;
 use xcron_types::calendars::{Calendar, CalendarDefinition};
 use xcron_types::instant::read_date;
 use xcron_types::json::{Bounded, ScheduleTime, Timestamp};
-use xcron_types::task::{Outcome, Trigger, Verdict};
-use xcron_types::v1::{PreviewRequest, Schedule, TaskInfo};
+use xcron_types::task::Verdict;
+use xcron_types::v1::{Outcome, PreviewRequest, Schedule, TaskInfo, Trigger};
 
 /// Number of upcoming runs fetched per preview request. For a day with more runs, the count shown is a lower bound.
 const DUE_TIMES_PER_BATCH: u64 = 100;

@@ -6,16 +6,15 @@ use askama::Template;
 
 use crate::format::grouped;
 use crate::visit::{PageResult, Visit};
-use xcron_types::operations::{BulkPreview, BulkUpdate};
+use xcron_types::operations::{BulkPreview, BulkRequest, BulkUpdate};
 use xcron_types::tasks::Filter;
 use xcron_types::tokens::Scope;
-use xcron_types::widened::{Notes, Widened};
 
 #[derive(Template)]
 #[template(path = "move_tasks.html")]
 struct MovePage<'a> {
     v: &'a Visit,
-    review: Option<Widened<BulkPreview<String>, Notes>>,
+    review: Option<BulkPreview>,
 }
 
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
@@ -31,23 +30,18 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 
 /// Shows the review, or starts the move once it is confirmed.
 pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
-    let filter = Filter::default();
     let mut update = BulkUpdate::default();
     update.from = Some(visit.fields.get("from").to_owned());
     update.to = Some(visit.fields.get("to").to_owned());
     update.send_secrets = Some(visit.fields.is("send_secrets", "true"));
+    let mut bulk = BulkRequest::update(Filter::default(), update);
 
     if let Some(confirm) = visit.fields.given("confirm") {
-        let operation = visit
-            .in_namespace(visit.api.bulk_update(&filter, &update, confirm))
-            .await?;
+        bulk.confirm = Some(confirm.to_owned());
+        let operation = visit.in_namespace(visit.api.bulk(&bulk)).await?;
         return Ok(visit.redirect_to(format!("/operations/{}", operation.id)));
     }
 
-    let review = Some(
-        visit
-            .in_namespace(visit.api.bulk_update_preview(&filter, &update))
-            .await?,
-    );
+    let review = Some(visit.in_namespace(visit.api.bulk_preview(&bulk)).await?);
     Ok(visit.show(visit.t("Move tasks"), &MovePage { v: &visit, review }))
 }

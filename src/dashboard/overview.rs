@@ -178,7 +178,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     let cluster = async {
         // A denied request would appear in the audit log.
         v.has_cluster_wide_access().then_some(())?;
-        v.api.cluster_with_names().param("cached", true).await.ok()
+        v.api.cluster().param("cached", true).await.ok()
     };
     let stats = v.in_namespace(v.api.stats(&StatsQuery::default())).param("step", "30m");
     let (cluster, (stats, running), (schedules, timers), health) = Box::pin(join4(
@@ -224,7 +224,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         v.t("Overview"),
         &Overview {
             v: &v,
-            cluster: cluster.map(|named| named.status),
+            cluster,
             findings,
             stats,
             running,

@@ -9,8 +9,8 @@ use crate::arg::Arg;
 use crate::error::PageError;
 use crate::status::Badge;
 use crate::visit::Visit;
-use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, PeriodStatus, PeriodUnit};
-use xcron_types::v1::TaskInfo;
+use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, PeriodStatus};
+use xcron_types::v1::{PeriodUnit, TaskInfo};
 
 /// Maximum number of tasks that are fetched to find those connected through `needs`.
 const TASKS_FETCHED_MAX: usize = 250;
@@ -81,9 +81,9 @@ impl PeriodRow {
 
     fn label(&self, date: Date) -> String {
         let format = match self.unit {
-            PeriodUnit::Day | PeriodUnit::BusinessDay => "%F",
             PeriodUnit::Week => "%G-W%V",
             PeriodUnit::Month => "%Y-%m",
+            _ => "%F",
         };
         date.strftime(format).to_string()
     }
@@ -110,7 +110,7 @@ async fn read_grid_rows(visit: &Visit, task: &TaskInfo, month: Date) -> Result<V
     let mut reads = Vec::new();
     for row_task in connected_tasks(visit, task).await? {
         if let Some(period_settings) = row_task.definition.period {
-            reads.push(PeriodRow::read(visit, row_task.id, period_settings.unit.into(), month));
+            reads.push(PeriodRow::read(visit, row_task.id, period_settings.unit, month));
         }
     }
     try_join_all(reads).await

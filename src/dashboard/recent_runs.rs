@@ -9,13 +9,10 @@ use crate::format::{elapsed, lines};
 use crate::status::{is_run, tone};
 use crate::times::Times;
 use crate::visit::Visit;
-use xcron_types::failures::TrackedOutcome;
-use xcron_types::fires::{Attempt, FireInProgress, FirePage};
+use xcron_types::fires::{Attempt, Fire, FireInProgress};
 use xcron_types::job_output::{LiveOutput, tail};
 use xcron_types::json::Timestamp;
 use xcron_types::task::Verdict;
-
-pub(crate) type Fire = xcron_types::fires::Fire<TrackedOutcome>;
 use xcron_types::tokens::Scope;
 use xcron_types::v1::TaskInfo;
 
@@ -34,10 +31,10 @@ pub(crate) struct RecentRuns {
 impl RecentRuns {
     pub(crate) async fn read(visit: &Visit, task: &TaskInfo) -> Result<Self, PageError> {
         let request = visit.in_namespace(visit.api.list_fires(&task.id)).page_size(RUNS);
-        let history = request.decode_as::<FirePage<TrackedOutcome>>().await?;
+        let history = request.await?;
 
         let mut finished = history.fires;
-        finished.retain(|fire| !fire.log.is_empty() && is_run(&fire.outcome.clone().into()));
+        finished.retain(|fire| !fire.log.is_empty() && is_run(&fire.outcome.clone()));
         finished.reverse();
 
         let mut live = Vec::new();

@@ -14,16 +14,14 @@ use crate::list;
 use crate::status::Badge;
 use crate::times::Times;
 use crate::visit::{PageResult, Visit};
-use xcron_types::explain::RenderedRequest;
-use xcron_types::failures::{FailureResolution, ResolvedBy, TrackedOutcome};
 use xcron_types::fires::{Attempt, Fire, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::job_output::CUT_MARK;
 use xcron_types::json::Timestamp;
 use xcron_types::language::Phrase;
 use xcron_types::runs::{Run, RunFilter, RunStatus};
-use xcron_types::task::{Trigger, Verdict};
+use xcron_types::task::Verdict;
 use xcron_types::tokens::Scope;
-use xcron_types::v1::{Delivery, TaskInfo};
+use xcron_types::v1::{Delivery, FailureResolution, Outcome, RenderedRequest, ResolvedBy, TaskInfo, Trigger};
 
 /// Page size for searching a task's history. `PAGES_MAX` such pages cover the largest history that a task can keep.
 const PAGE_SIZE: usize = 250;
@@ -63,7 +61,7 @@ struct RunHistory {
     /// Set while the run, or a manual retry of it, is in progress.
     open: Option<FireInProgress>,
     /// The outcome of the run's latest history entry.
-    outcome: Option<TrackedOutcome>,
+    outcome: Option<Outcome>,
     /// The run's attempts, including those of manual retries, oldest first.
     attempts: Vec<Attempt>,
     /// When the latest manual retry made its first attempt, or the original run if there was no retry.
@@ -104,10 +102,7 @@ async fn search_task_history(visit: &Visit) -> Result<RunHistory, PageError> {
         // Retries that ended before sending a request. They have no run id, and are matched to their run later.
         unsent_retries: Vec::new(),
     };
-    let mut request = visit
-        .in_namespace(visit.api.list_fires(&visit.id))
-        .decode_as::<FirePage<TrackedOutcome>>()
-        .page_size(PAGE_SIZE);
+    let mut request = visit.in_namespace(visit.api.list_fires(&visit.id)).page_size(PAGE_SIZE);
 
     // `PAGES_MAX` pages cover the largest history that a task can keep.
     for _ in 0..PAGES_MAX {
@@ -131,7 +126,7 @@ struct HistorySearch<'a> {
     found: RunHistory,
     /// The manual retries seen so far that ended before their first attempt. They have no run id, so only the due time
     /// links them to their run.
-    unsent_retries: Vec<TrackedOutcome>,
+    unsent_retries: Vec<Outcome>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -147,7 +142,7 @@ impl HistorySearch<'_> {
     ///
     /// The history lists the newest entry first. So the search meets the run's manual retries first, and is complete
     /// when it reaches the original run.
-    fn scan_page(&mut self, page: FirePage<TrackedOutcome>) -> SearchState {
+    fn scan_page(&mut self, page: FirePage) -> SearchState {
         // `visit.run` is the id of the run that the visitor has requested.
         let mut runs_in_progress = page.in_progress.into_iter();
         if let Some(run) = runs_in_progress.find(|run| run.fire_id == self.visit.run) {
@@ -169,7 +164,7 @@ impl HistorySearch<'_> {
     }
 
     /// Adds a history entry to `self.found` if it belongs to the requested run. Entries must be passed newest first.
-    fn scan_finished_entry(&mut self, entry: Fire<TrackedOutcome>) -> SearchState {
+    fn scan_finished_entry(&mut self, entry: Fire) -> SearchState {
         // A retry that ended before sending a request has no run id, so set it aside until its run turns up.
         self.remember_if_unsent_retry(&entry.outcome);
         if !is_requested_run(self.visit, entry.outcome.fire_id.as_deref(), entry.outcome.due_at) {
@@ -190,14 +185,14 @@ impl HistorySearch<'_> {
 
     /// Remembers a manual retry that ended before it sent a request. Such a retry has no run id, so
     /// [`Self::latest_outcome`] later matches it to its run by due time.
-    fn remember_if_unsent_retry(&mut self, outcome: &TrackedOutcome) {
+    fn remember_if_unsent_retry(&mut self, outcome: &Outcome) {
         if is_manual_retry(outcome.trigger) && outcome.fire_id.is_none() {
             self.unsent_retries.push(outcome.clone());
         }
     }
 
     /// Returns the outcome of a newer retry of the same run that ended before it sent a request, or else `outcome`.
-    fn latest_outcome(&self, outcome: TrackedOutcome) -> TrackedOutcome {
+    fn latest_outcome(&self, outcome: Outcome) -> Outcome {
         // A retry that sent nothing has no run id, so compare due times.
         let newer_retry = self.unsent_retries.iter().find(|retry| retry.due_at == outcome.due_at);
         newer_retry.cloned().unwrap_or(outcome)
@@ -218,7 +213,7 @@ impl RunHistory {
 
     /// Completes the run's history from `failure`, the separate record that the server keeps of an unresolved failure.
     /// If the history has dropped the run, its attempts are fetched through the API client in `visit`.
-    async fn add_open_failure(&mut self, visit: &Visit, failure: TrackedOutcome) {
+    async fn add_open_failure(&mut self, visit: &Visit, failure: Outcome) {
         let is_too_old_to_retry = failed::is_summary_of_old_failures(&failure);
         let history_lacks_outcome = self.outcome.is_none();
 
@@ -235,7 +230,7 @@ impl RunHistory {
 
     /// Adds an entry that is older than all entries so far. Its outcome and start time count only if no newer entry
     /// has supplied them.
-    fn add_older_entry(&mut self, outcome: TrackedOutcome, attempts: Vec<Attempt>) {
+    fn add_older_entry(&mut self, outcome: Outcome, attempts: Vec<Attempt>) {
         if self.started_at.is_none() {
             self.started_at = attempts.first().map(|attempt| attempt.started_at);
         }
@@ -356,11 +351,11 @@ impl RunPage<'_> {
             return false;
         }
         let mut queued = self.task.queued.iter();
-        queued.any(|run| run.trigger == Trigger::Redrive.into() && run.due_at == self.due_at)
+        queued.any(|run| run.trigger == Trigger::Redrive && run.due_at == self.due_at)
     }
 
     /// The run's final outcome. `None` while the run is in progress or queued for a retry.
-    fn outcome(&self) -> Option<&TrackedOutcome> {
+    fn outcome(&self) -> Option<&Outcome> {
         if self.history.open.is_some() || self.is_queued() {
             return None;
         }
@@ -412,7 +407,7 @@ impl RunPage<'_> {
             ResolvedBy::Backfill => self.v.t("A backfill has done this run's work."),
             ResolvedBy::LaterRun => self.v.t("A later run has done this run's work."),
             ResolvedBy::LateSuccess => self.v.t("This run has succeeded after all."),
-            ResolvedBy::Person | ResolvedBy::Redrive | ResolvedBy::Unknown => self.v.t("Resolved."),
+            _ => self.v.t("Resolved."),
         }
     }
 

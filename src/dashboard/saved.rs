@@ -4,7 +4,6 @@ use askama::Template;
 use axum::response::Response;
 
 use crate::visit::Visit;
-use xcron_types::widened::Notes;
 
 #[derive(Template)]
 #[template(path = "saved.html")]
@@ -16,7 +15,7 @@ struct Saved<'a> {
 
 /// Shows the API's notes on the write, or goes straight to `next_page` if there are none. The notes are not passed on
 /// in a URL, with which anyone could put words on a page.
-pub(crate) fn respond(v: &Visit, Notes { notes }: &Notes, next_page: &str) -> Response {
+pub(crate) fn respond(v: &Visit, notes: &[String], next_page: &str) -> Response {
     if notes.is_empty() {
         return v.redirect_to(next_page);
     }

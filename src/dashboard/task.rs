@@ -19,20 +19,20 @@ use crate::language::Locale;
 use crate::list::List;
 use crate::month::{Month, WEEK, weeks};
 use crate::periods::{Periods, UNCLOSED_ROWS};
-use crate::recent_runs::{Fire, RecentRuns, took_ms};
+use crate::recent_runs::{RecentRuns, took_ms};
 use crate::status::{is_run, runs_of, tone};
 use crate::times::{Times, zone_of};
 use crate::visit::{PageResult, Visit};
 use xcron_client::Request;
-use xcron_types::explain::{ExplainQuery, Explanation};
-use xcron_types::failures::{ResolveRequest, TrackedOutcome};
-use xcron_types::fires::{Attempt, FireInProgress, FirePage, ReportedStatus};
+use xcron_types::explain::ExplainQuery;
+use xcron_types::failures::ResolveRequest;
+use xcron_types::fires::{Attempt, Fire, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::job_output::CUT_MARK;
 use xcron_types::json::Timestamp;
 use xcron_types::periods::RunPeriod;
-use xcron_types::task::{Trigger, Verdict};
+use xcron_types::task::Verdict;
 use xcron_types::tokens::Scope;
-use xcron_types::v1::{Delivery, Fired, PauseRequest, RunCounts, TaskInfo, TaskStatus};
+use xcron_types::v1::{Delivery, Explanation, Fired, Outcome, PauseRequest, RunCounts, TaskInfo, TaskStatus, Trigger};
 
 const HISTORY_ROWS: usize = 10;
 const OPEN_FAILURE_ROWS: usize = 5;
@@ -53,7 +53,7 @@ struct TaskDetails<'a> {
     in_progress: Vec<FireInProgress>,
     fires: List<Fire>,
     /// The open failures, oldest first.
-    open: Vec<TrackedOutcome>,
+    open: Vec<Outcome>,
     recent: RecentRuns,
     /// The month view of the task's runs. Only recurring tasks other than pollers have one, and it is left out if the page shows the
     /// task's periods (the days, weeks or months that its runs process) instead.
@@ -139,7 +139,7 @@ impl<'a> TaskDetails<'a> {
     }
 
     /// Whether a retry of this open failure could repeat work that is done. The run's page warns of that.
-    fn needs_review(&self, failure: &TrackedOutcome) -> bool {
+    fn needs_review(&self, failure: &Outcome) -> bool {
         failure.in_doubt || (failure.sent && self.task.definition.delivery == Some(Delivery::AtMostOnce))
     }
 
@@ -156,7 +156,7 @@ impl<'a> TaskDetails<'a> {
         }
 
         let mut history = self.fires.entries.iter();
-        let latest = history.find(|fire| is_run(&fire.outcome.clone().into()))?;
+        let latest = history.find(|fire| is_run(&fire.outcome.clone()))?;
         if latest.outcome.verdict != Verdict::Failed {
             return None;
         }
@@ -220,7 +220,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     let task_request = visit
         .in_namespace(visit.api.tasks().get(&visit.id))
         .param("describe", visit.locale.tag());
-    let explain_request = visit.in_namespace(visit.api.explain_task(&visit.id, &query));
+    let explain_request = visit.in_namespace(visit.api.tasks().explain(&visit.id).query(&query));
     let responses = try_join3(
         task_request.clone().into_future().err_into::<PageError>(),
         explain_request.into_future().err_into(),
@@ -255,11 +255,10 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     Ok(visit.show_in_section(section_of(&page.task), title_of(&page.task), &page))
 }
 
-async fn read_history(visit: &Visit) -> Result<FirePage<TrackedOutcome>, PageError> {
+async fn read_history(visit: &Visit) -> Result<FirePage, PageError> {
     let mut request = visit
         .in_namespace(visit.api.list_fires(&visit.id))
-        .page_size(HISTORY_ROWS)
-        .decode_as::<FirePage<TrackedOutcome>>();
+        .page_size(HISTORY_ROWS);
     if let Some(token) = visit.fields.given("page_token") {
         request = request.page_token(token);
     }

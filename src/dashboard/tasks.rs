@@ -16,9 +16,9 @@ use xcron_client::Request;
 use xcron_types::language::Phrase;
 use xcron_types::limits::LISTED_OUTCOMES_MAX;
 use xcron_types::query;
-use xcron_types::tasks::{Filter, Health};
+use xcron_types::tasks::Filter;
 use xcron_types::tokens::Scope;
-use xcron_types::v1::{TaskCounts, TaskInfo};
+use xcron_types::v1::{Health, TaskCounts, TaskInfo};
 
 /// The query parameters that the task lists forward to `GET /v1/tasks`. All others are ignored.
 pub(crate) const FILTERS: &[&str] = &[

@@ -12,7 +12,7 @@ use tower_service::Service as _;
 
 use crate::Host;
 use xcron_client::{Client, Transport, TransportError};
-use xcron_types::cluster::{ClusterProblem, NamedStatus};
+use xcron_types::cluster::{ClusterProblem, ClusterStatus};
 use xcron_types::health::{FindingKind, HealthFinding, HealthReport};
 
 mod counts;
@@ -145,7 +145,7 @@ async fn the_overview_shows_each_problem_of_the_cluster_once() {
         .collect();
 
     let status = r#"{"cluster":"c","problems":[],"copies_wanted":0,"nodes":[],"groups":[]}"#;
-    let mut status: NamedStatus = serde_json::from_str(status).expect("a status");
+    let mut status: ClusterStatus = serde_json::from_str(status).expect("a status");
     let mut findings = Vec::new();
     for problem in problems {
         status.push_problem(problem.clone());

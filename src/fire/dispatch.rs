@@ -46,9 +46,9 @@ use xcron_runtime::log_limit::LogLimit;
 use xcron_runtime::metrics::Counter;
 use xcron_runtime::searches::Searches;
 use xcron_runtime::trusted_clock::TrustedClock;
+use xcron_types::flows::LearnedLimits;
 use xcron_types::id::{GroupId, TaskKey};
 use xcron_types::limits::BATCHED_RUNS_MAX;
-use xcron_types::measured::LearnedLimits;
 use xcron_types::task::Capture;
 
 /// Fires of one target that one group may have queued and in flight, at least.

@@ -10,8 +10,8 @@ use xcron_core::burst::Speed;
 use xcron_core::reason::Reason;
 use xcron_core::target::Target;
 use xcron_runtime::fast_map::FastMap;
+use xcron_types::flows::LearnedLimits;
 use xcron_types::limits::WATCHED_FLOWS_MAX;
-use xcron_types::measured::LearnedLimits;
 
 /// Minimum number of consecutive backlogged runs needed to measure a target's throughput.
 const BACKLOG_RUNS_MIN: u64 = 256;

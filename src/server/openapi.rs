@@ -6,7 +6,7 @@
 //!
 //! For client generators, the document departs from the most precise form in four places:
 //!
-//! - A problem's `code` is a string, not an `enum`: a generated client would fail on the code of a later release. Each
+//! - A problem's `code` is a string, not an `enum`: a generated client would fail on a new code. Each
 //!   response lists its codes in `x-problem-codes`.
 //! - A type that is both sent and received has one schema, that of the request, which requires fewer fields.
 //! - openapi-python-client knows no NDJSON. A batch's request mentions it only in words, and an NDJSON response also
@@ -31,6 +31,5 @@ pub(crate) mod ignored;
 mod normalize;
 mod operations;
 pub(crate) mod pages;
-mod renamed;
 mod resources;
 mod webhooks;

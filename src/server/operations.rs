@@ -16,7 +16,7 @@ use xcron_types::json::{RawJson, Timestamp};
 use xcron_types::limits::{
     OPERATION_FILTER_BYTES, OPERATIONS_KEPT, OPERATIONS_KEPT_IN_ALL, OPERATIONS_RUNNING_IN_ALL_MAX,
 };
-use xcron_types::operations::{Operation, OperationError, OperationStatus};
+use xcron_types::operations::{BulkAction, Operation, OperationError, OperationStatus};
 
 /// The number of errors that an operation keeps.
 const ERRORS_SHOWN: usize = 10;
@@ -33,7 +33,7 @@ pub(crate) struct Job {
     started_ms: u64,
     /// How many operations it counts as: one with a long filter takes more memory.
     weight: usize,
-    progress: Mutex<Operation<String>>,
+    progress: Mutex<Operation>,
     notes: Mutex<Vec<String>>,
     cancel: watch::Sender<bool>,
 }
@@ -56,7 +56,7 @@ impl Operations {
     pub(crate) fn begin(
         &self,
         id: Uuid,
-        action: &str,
+        action: BulkAction,
         namespace: Namespace,
         filter: RawJson,
         started_ms: u64,
@@ -72,18 +72,12 @@ impl Operations {
             namespace,
             started_ms,
             weight: filter.as_str().len().div_ceil(OPERATION_FILTER_BYTES).max(1),
-            progress: Mutex::new(Operation {
-                id: id.to_string(),
-                action: action.to_owned(),
+            progress: Mutex::new(Operation::new(
+                id.to_string(),
+                action,
                 filter,
-                status: OperationStatus::Running,
-                started_at: Timestamp::from_millis(started_ms),
-                ended_at: None,
-                done: 0,
-                refused: 0,
-                errors: Vec::new(),
-                reason: None,
-            }),
+                Timestamp::from_millis(started_ms),
+            )),
             notes: Mutex::default(),
             cancel: watch::Sender::new(false),
         });
@@ -132,7 +126,7 @@ fn surplus(all: &BTreeMap<Uuid, Arc<Job>>) -> Option<Uuid> {
 }
 
 impl Job {
-    pub(crate) fn snapshot(&self) -> Operation<String> {
+    pub(crate) fn snapshot(&self) -> Operation {
         self.progress.lock().clone()
     }
 
@@ -200,7 +194,7 @@ mod tests {
             .unwrap_or(0);
         operations.begin(
             Uuid::from_u128(at_ms.into()),
-            "pause",
+            BulkAction::Pause,
             name(namespace),
             "1".repeat(filter_bytes).parse().expect("a number"),
             at_ms,
@@ -256,7 +250,7 @@ mod tests {
             let at_ms = u64::try_from(number).expect("small");
             operations.begin(
                 Uuid::from_u128(number),
-                "pause",
+                BulkAction::Pause,
                 Namespace::default(),
                 "{}".parse().expect("JSON"),
                 at_ms,

@@ -305,14 +305,10 @@ impl ClusterCalls for FakeCluster {
 
     fn status(&self) -> BoxFuture<'_, ClusterStatus> {
         Box::pin(async {
-            ClusterStatus {
-                cluster: "c".repeat(32),
-                problems: Vec::new(),
-                copies_wanted: 3,
-                nodes: Vec::new(),
-                groups: Vec::new(),
-                directory: None,
-            }
+            let mut status = ClusterStatus::default();
+            status.cluster = "c".repeat(32);
+            status.copies_wanted = 3;
+            status
         })
     }
 

@@ -12,7 +12,7 @@ use crate::limits::{
     URL_BYTES_MAX,
 };
 use crate::named_enum;
-use crate::task::ID_PATTERN;
+use crate::v1::ID_PATTERN;
 
 mod notification;
 
@@ -103,6 +103,7 @@ impl fmt::Debug for ChannelDefinition {
 /// A channel, without its secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(transform = crate::alerts::allow_unknown_fields)]
+#[non_exhaustive]
 pub struct Channel {
     /// The channel's name, unique in its namespace.
     pub name: String,
@@ -123,6 +124,31 @@ pub struct Channel {
     /// In a dry run: whether the write would change anything, including a secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<bool>,
+    /// The `--owner` of the `xcron apply` that manages it. Omitted if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub owner: Option<String>,
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+impl Channel {
+    /// A channel that no rule uses, and whose status is unknown.
+    pub fn new(name: String, definition: ChannelDefinition, target: String) -> Self {
+        Self {
+            name,
+            definition,
+            target,
+            used_by: Vec::new(),
+            failing: None,
+            waiting: None,
+            last_sent_at: None,
+            changed: None,
+            owner: None,
+            notes: Vec::new(),
+        }
+    }
 }
 
 /// Why sending alerts to a channel is failing, and since when.
@@ -166,9 +192,10 @@ pub struct Removed {
 }
 
 /// Which events of which tasks are sent to which channels.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(deny_unknown_fields, rename = "AlertDefinition")]
-pub struct AlertDefinition<W = AlertWhen> {
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AlertDefinition {
     /// The tasks that the rule watches. Default: all tasks of the namespace.
     #[serde(rename = "match", default, skip_serializing_if = "is_default")]
     pub matches: AlertMatch,
@@ -177,40 +204,12 @@ pub struct AlertDefinition<W = AlertWhen> {
     pub channels: Vec<String>,
     /// The events that the rule reports. Default: `{"failed":{},"lost":true}`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub when: Option<W>,
+    pub when: Option<AlertConditions>,
     /// The minimum time between two messages of this rule, from `1s` to `24h`. Events in between are combined into one
     /// digest. Default: `1m`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub digest: Option<Duration>,
 }
-
-impl Default for AlertDefinition {
-    fn default() -> Self {
-        Self {
-            matches: AlertMatch::default(),
-            channels: Vec::new(),
-            when: None,
-            digest: None,
-        }
-    }
-}
-
-impl<W> AlertDefinition<W> {
-    /// Converts `when` to another type of conditions, and keeps the other fields.
-    pub fn convert<T: From<W>>(self) -> AlertDefinition<T> {
-        AlertDefinition {
-            matches: self.matches,
-            channels: self.channels,
-            when: self.when.map(T::from),
-            digest: self.digest,
-        }
-    }
-}
-
-/// A rule's definition that also supports the conditions added after release 0.2.0.
-pub type AlertRuleDefinition = AlertDefinition<AlertConditions>;
-/// An alert rule that also supports the conditions added after release 0.2.0.
-pub type AlertRule = Alert<AlertConditions>;
 
 /// Selects tasks, either by labels or by ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -270,61 +269,6 @@ pub struct AlertConditions {
     pub ignore: bool,
 }
 
-impl AlertConditions {
-    /// Combines the conditions in `when` with `lost`. Leaves `overdue`, `cluster` and `incidents` at their defaults.
-    ///
-    /// With `lost`, the rule also alerts when an edit cancels a run, or when a run is skipped although neither a client
-    /// nor the task's policy asked for that.
-    pub fn new(when: AlertWhen, lost: bool) -> Self {
-        let AlertWhen {
-            failed,
-            skipped,
-            late,
-            running_longer_than,
-            no_success_for,
-        } = when;
-        Self {
-            failed,
-            skipped,
-            late,
-            running_longer_than,
-            no_success_for,
-            lost,
-            overdue: None,
-            cluster: None,
-            incidents: None,
-            ignore: false,
-        }
-    }
-}
-
-impl From<AlertWhen> for AlertConditions {
-    fn from(when: AlertWhen) -> Self {
-        Self::new(when, false)
-    }
-}
-
-/// The subset of [`AlertConditions`] that release 0.2.0 supports.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(deny_unknown_fields)]
-pub struct AlertWhen {
-    /// Alert when a run fails.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub failed: Option<WhenFailed>,
-    /// Alert when a run is skipped.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub skipped: bool,
-    /// Alert when a run starts more than this long after its due time, from `1s` to `365d`.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub late: Option<Duration>,
-    /// Alert when a job or a request has been running for this long, from `1s` to `365d`.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub running_longer_than: Option<Duration>,
-    /// Alert when a recurring task has had no successful run for this long, from `1s` to `365d`.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub no_success_for: Option<Duration>,
-}
-
 /// Which failed runs are reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
@@ -336,35 +280,36 @@ pub struct WhenFailed {
 }
 
 /// An alert rule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(transform = crate::alerts::allow_unknown_fields)]
-#[schemars(rename = "Alert")]
-pub struct Alert<W = AlertWhen> {
+#[non_exhaustive]
+pub struct Alert {
     /// The rule's name, unique in its namespace.
     pub name: String,
     /// The rule's settings, with defaults filled in.
     #[serde(flatten)]
-    pub definition: AlertDefinition<W>,
+    pub definition: AlertDefinition,
     /// When the rule was created.
     pub created_at: Timestamp,
     /// The groups that have not confirmed the rule change yet. They keep using the old rules until they have a leader.
     /// Omitted if there are none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unconfirmed_groups: Vec<u16>,
+    /// The `--owner` of the `xcron apply` that manages it. Omitted if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub owner: Option<String>,
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// The alert rules of a namespace.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "AlertList")]
-pub struct AlertList<W = AlertWhen> {
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct AlertList {
     /// The alert rules, sorted by name.
-    pub alerts: Vec<Alert<W>>,
-}
-
-impl Default for AlertList {
-    fn default() -> Self {
-        Self { alerts: Vec::new() }
-    }
+    pub alerts: Vec<Alert>,
 }
 
 /// The latest messages of an alert rule.
@@ -388,8 +333,8 @@ pub struct ListedMessage {
     pub message: AlertNotification,
 }
 
-/// Allows unknown fields in a response's schema. A flattened request type would forbid them, but later releases may add
-/// fields to a response.
+/// Allows unknown fields in a response's schema. A flattened request type would forbid them, but a response may gain
+/// fields.
 fn allow_unknown_fields(schema: &mut schemars::Schema) {
     schema.remove("additionalProperties");
 }

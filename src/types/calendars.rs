@@ -25,7 +25,8 @@ pub struct CalendarDefinition {
 }
 
 /// A calendar of business days.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Calendar {
     /// The calendar's name, unique in its namespace.
     pub name: String,
@@ -45,6 +46,13 @@ pub struct Calendar {
     /// In a dry run: what the write would change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub effect: Option<CalendarEffect>,
+    /// The `--owner` of the `xcron apply` that manages it. Omitted if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub owner: Option<String>,
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// The calendars of a namespace.

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use activity::{ActiveNamespace, Activity, ClusterChange, DueSoon, NodeDisk, Period};
-pub use names::{AmbiguousName, NamedStatus, is_node_name};
+pub use names::{AmbiguousName, is_node_name};
 pub(crate) use problem::if_understood;
 pub use problem::{AffectedGroups, ClusterProblem, NodeAddress, StandDownCause};
 pub use settings::{ClusterSettings, KeyFingerprint, NodeSettings};
@@ -60,10 +60,21 @@ pub struct Replicas {
 }
 
 /// A node has started to drain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct NodeDraining {
     /// Always true.
     pub draining: bool,
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+impl NodeDraining {
+    /// The response to a request that has started a drain.
+    pub fn new(notes: Vec<String>) -> Self {
+        Self { draining: true, notes }
+    }
 }
 
 /// A dead node was removed, and its replicas are being replaced.

@@ -9,7 +9,7 @@ use crate::cluster::Activity;
 use crate::common::Label;
 use crate::json::Timestamp;
 use crate::named_enum;
-use crate::task::{ID_PATTERN, Outcome};
+use crate::v1::{ID_PATTERN, Outcome};
 
 /// Selects events. With `task` or `label`, there are no `leader` and `node` events.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -47,6 +47,7 @@ named_enum! {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 #[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "most events are runs")]
 pub enum Event {
     /// A run ended in a group that the node leads.
     Fire(FireEvent),

@@ -10,120 +10,10 @@ use crate::fires::{FireRef, RedriveRequest, RedriveResponse, RefusedFire};
 use crate::json::{Bounded, Timestamp};
 use crate::limits::{NOTE_CHARS_MAX, REDRIVES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
-use crate::task::Outcome;
-use crate::v1::{self, same_schema};
 
 mod retry;
 
-pub use crate::task::stored::ResolvedBy;
 pub use retry::{OmissionCause, OmittedRun, RetriedRun, RetryRunsRequest, RetryRunsResponse};
-
-/// A type of earlier releases. [`v1::Outcome`] is its successor, and describes the fields.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent fields of the API")]
-pub struct TrackedOutcome {
-    #[serde(flatten)]
-    pub outcome: Outcome,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub open: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub redriving: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub in_doubt: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub stopping: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub resolution: Option<FailureResolution>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub period: Option<String>,
-}
-
-impl From<Outcome> for TrackedOutcome {
-    fn from(outcome: Outcome) -> Self {
-        Self {
-            outcome,
-            open: false,
-            redriving: false,
-            in_doubt: false,
-            stopping: false,
-            resolution: None,
-            period: None,
-        }
-    }
-}
-
-impl From<TrackedOutcome> for v1::Outcome {
-    fn from(tracked: TrackedOutcome) -> Self {
-        let outcome = tracked.outcome;
-        Self {
-            fire_id: outcome.fire_id,
-            due_at: outcome.due_at,
-            trigger: outcome.trigger.into(),
-            dues: outcome.dues,
-            verdict: outcome.verdict,
-            reason: outcome.reason,
-            cause: outcome.cause,
-            attempts: outcome.attempts,
-            http_status: outcome.http_status,
-            sent: outcome.sent,
-            at: outcome.at,
-            revision: outcome.revision,
-            open: tracked.open,
-            redriving: tracked.redriving,
-            in_doubt: tracked.in_doubt,
-            stopping: tracked.stopping,
-            resolution: tracked.resolution.map(Into::into),
-            period: tracked.period,
-        }
-    }
-}
-
-impl From<FailureResolution> for v1::FailureResolution {
-    fn from(value: FailureResolution) -> Self {
-        Self {
-            by: value.by.into(),
-            at: value.at,
-            note: value.note,
-        }
-    }
-}
-
-impl std::ops::Deref for TrackedOutcome {
-    type Target = Outcome;
-
-    fn deref(&self) -> &Outcome {
-        &self.outcome
-    }
-}
-
-/// A type of earlier releases. [`v1::FailureResolution`] is its successor, and describes the fields.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct FailureResolution {
-    pub by: ResolvedBy,
-    pub at: Timestamp,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub note: Option<String>,
-}
-
-impl FailureResolution {
-    /// Creates a resolution. An empty `note` becomes `None`.
-    pub fn new(by: ResolvedBy, at: Timestamp, note: String) -> Self {
-        Self {
-            by,
-            at,
-            note: Some(note).filter(|note| !note.is_empty()),
-        }
-    }
-}
-
-impl ResolvedBy {
-    /// Returns the phrase that follows "resolved by" in a message, such as "a later run".
-    pub fn words(self) -> String {
-        format!("a {}", self.name().replace('_', " "))
-    }
-}
 
 /// Additional query parameters for listing failed runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -298,9 +188,4 @@ pub struct RequestQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("examples" = []))]
     pub fire_id: Option<String>,
-}
-
-same_schema! {
-    FailureResolution => v1::FailureResolution,
-    TrackedOutcome => v1::Outcome,
 }

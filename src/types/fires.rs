@@ -9,15 +9,14 @@ use crate::limits::{REDRIVES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::problem::Code;
 use crate::runs::RunStatus;
-use crate::task::{Outcome, Trigger};
-use crate::v1::{self, same_schema};
+use crate::v1::{AttemptError, AttemptResponse, Outcome, Trigger};
 
 /// A page of a task's history.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "FirePage")]
-pub struct FirePage<O = Outcome> {
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FirePage {
     /// The finished runs, newest first. A page with large responses or reports has fewer than `page_size`.
-    pub fires: Vec<Fire<O>>,
+    pub fires: Vec<Fire>,
     /// The runs that have started and have no verdict yet, newest first. Only the first page has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub in_progress: Vec<FireInProgress>,
@@ -27,13 +26,20 @@ pub struct FirePage<O = Outcome> {
 
 /// A past run with its attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Fire")]
-pub struct Fire<O = Outcome> {
+#[non_exhaustive]
+pub struct Fire {
     /// How the run ended.
     #[serde(flatten)]
-    pub outcome: O,
+    pub outcome: Outcome,
     /// The latest attempts, oldest first.
     pub log: Vec<Attempt>,
+}
+
+impl Fire {
+    /// A run that has ended.
+    pub fn new(outcome: Outcome, log: Vec<Attempt>) -> Self {
+        Self { outcome, log }
+    }
 }
 
 /// A run that is being retried, or whose long job is running.
@@ -91,28 +97,6 @@ pub struct Attempt {
     /// A report that arrived after the run had its outcome. It did not change the verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub late_report: Option<AttemptReport>,
-}
-
-/// A type of earlier releases. [`v1::AttemptResponse`] is its successor, and describes the fields.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AttemptResponse {
-    pub status: u16,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub content_type: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub body: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub body_base64: Option<String>,
-    pub truncated: bool,
-}
-
-/// A type of earlier releases. [`v1::AttemptError`] is its successor, and describes the fields.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AttemptError {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub address: Option<String>,
 }
 
 /// A heartbeat or final report of a long job. The message and the output are shown only to a token with the scope
@@ -175,11 +159,11 @@ named_enum! {
 }
 
 /// A page of failed runs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "FailedPage")]
-pub struct FailedPage<O = Outcome> {
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FailedPage {
     /// The runs, in the order in which they failed.
-    pub fires: Vec<FailedFire<O>>,
+    pub fires: Vec<FailedFire>,
     /// The `page_token` of the next page; null on the last one.
     pub next_page_token: Option<String>,
     /// The groups whose runs are missing from this page.
@@ -189,18 +173,30 @@ pub struct FailedPage<O = Outcome> {
 
 /// A failed run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "FailedFire")]
-pub struct FailedFire<O = Outcome> {
+#[non_exhaustive]
+pub struct FailedFire {
     /// The task's id.
     pub task: String,
     /// The task's namespace.
     pub namespace: String,
-    /// The scheme, host and port of the task's callback, to which a retry goes. Absent from nodes of release 0.1.0.
+    /// The scheme, host and port of the task's callback, to which a retry goes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// How the run ended.
     #[serde(flatten)]
-    pub outcome: O,
+    pub outcome: Outcome,
+}
+
+impl FailedFire {
+    /// A failed run of this task.
+    pub fn new(task: String, namespace: String, target: Option<String>, outcome: Outcome) -> Self {
+        Self {
+            task,
+            namespace,
+            target,
+            outcome,
+        }
+    }
 }
 
 /// Sends failed runs again: either those in `fires`, or those that match `since` and the other filters.
@@ -289,20 +285,20 @@ impl Attempt {
     }
 }
 
-impl<O> Page for FirePage<O> {
-    type Item = Fire<O>;
+impl Page for FirePage {
+    type Item = Fire;
 
     fn next_page_token(&self) -> Option<&str> {
         self.next_page_token.as_deref()
     }
 
-    fn into_items(self) -> Vec<Fire<O>> {
+    fn into_items(self) -> Vec<Fire> {
         self.fires
     }
 }
 
-impl<O> Page for FailedPage<O> {
-    type Item = FailedFire<O>;
+impl Page for FailedPage {
+    type Item = FailedFire;
 
     fn next_page_token(&self) -> Option<&str> {
         self.next_page_token.as_deref()
@@ -312,33 +308,7 @@ impl<O> Page for FailedPage<O> {
         &self.incomplete
     }
 
-    fn into_items(self) -> Vec<FailedFire<O>> {
+    fn into_items(self) -> Vec<FailedFire> {
         self.fires
     }
-}
-
-impl From<AttemptResponse> for v1::AttemptResponse {
-    fn from(value: AttemptResponse) -> Self {
-        Self {
-            status: value.status,
-            content_type: value.content_type,
-            body: value.body,
-            body_base64: value.body_base64,
-            truncated: value.truncated,
-        }
-    }
-}
-
-impl From<AttemptError> for v1::AttemptError {
-    fn from(value: AttemptError) -> Self {
-        Self {
-            message: value.message,
-            address: value.address,
-        }
-    }
-}
-
-same_schema! {
-    AttemptResponse => v1::AttemptResponse,
-    AttemptError => v1::AttemptError,
 }

@@ -58,7 +58,8 @@ pub struct FlowList {
 }
 
 /// A set of callbacks that share limits.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Flow {
     /// The flow's name: the `flow` field of its tasks, or the callback's scheme, host and port for tasks without that
     /// field.
@@ -72,6 +73,21 @@ pub struct Flow {
     /// The flow's current load. Present only in a list with `activity=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub activity: Option<FlowActivity>,
+    /// The limits inferred from the target's responses. Present only in a list with `activity=true`, for a target that
+    /// has responded recently.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub learned: Option<LearnedLimits>,
+    /// True if this flow's limits and pause also apply to the flows `NAME:HANDLER`, and busy responses use up no attempts.
+    /// Present only when you get the flow `timers-HASH` by its name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handler_flows: Option<bool>,
+    /// The `--owner` of the `xcron apply` that manages it. Omitted if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub owner: Option<String>,
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// When and why a flow was paused.
@@ -97,4 +113,24 @@ pub struct FlowActivity {
     pub breaker: String,
     /// Whether the latest attempt on any node failed.
     pub failing: bool,
+}
+
+/// The limits that the nodes have inferred from the responses of a flow's target. Each value is the lowest of any node.
+// This struct is sent between nodes, so its format is frozen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct LearnedLimits {
+    /// The adaptive limit on one node's requests in flight, each of which needs a connection. A flow's `concurrency` overrides it.
+    pub connect_limit: usize,
+    /// The maximum size of a batch. Null unless the target has refused one with 413.
+    pub batch_bytes: Option<usize>,
+}
+
+impl LearnedLimits {
+    pub fn new(connect_limit: usize, batch_bytes: Option<usize>) -> Self {
+        Self {
+            connect_limit,
+            batch_bytes,
+        }
+    }
 }

@@ -1,5 +1,5 @@
 //! Types for long jobs, which are runs whose receiver responds with 202 and reports the outcome later: the receiver's
-//! reports, a running job as clients see it, and the request that cancels a run.
+//! reports, and the request that cancels a run.
 //!
 //! A callback with `completion` carries a report URL ([`crate::webhook::REPORT_URL`]). Its path is [`REPORTS_PATH`], the run's
 //! `webhook-id`, a dot, and an opaque signed part.
@@ -9,8 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::JOB_MESSAGE_BYTES_MAX;
 use crate::named_enum;
-
-pub use crate::tasks::compat::RunningJob;
 
 /// The start of the path of every report URL.
 pub const REPORTS_PATH: &str = "/v1/reports/";
@@ -30,49 +28,8 @@ named_enum! {
 /// A heartbeat of a long job, or its outcome.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
-pub struct ReportRequest {
-    /// Whether the job is running, has succeeded or has failed.
-    pub status: ReportStatus,
-    /// How much of the job is done, from 0 to 1. If omitted, the last value stays.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 0, max = 1))]
-    pub progress: Option<f64>,
-    /// A human-readable status, of at most 1 KiB. If a heartbeat omits it, the previous message stays.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = JOB_MESSAGE_BYTES_MAX))]
-    pub message: Option<String>,
-    /// The job's output, of which the last 16 KiB are kept. The output of a heartbeat is shown while the job runs.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub output: Option<String>,
-}
-
-impl ReportRequest {
-    /// A report with nothing but its status.
-    pub fn new(status: ReportStatus) -> Self {
-        Self {
-            status,
-            progress: None,
-            message: None,
-            output: None,
-        }
-    }
-}
-
-/// The response to a report.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ReportResponse {
-    /// The job should stop: its run was cancelled, or has exceeded its timeout.
-    pub cancel: bool,
-    /// The job had already ended in another way, which this report does not change. Absent if false.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub late: bool,
-}
-
-/// A heartbeat of a long job, or its outcome.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(deny_unknown_fields, rename = "ReportRequest")]
 #[non_exhaustive]
-pub struct ClaimedReport {
+pub struct ReportRequest {
     /// Whether the job is running, has succeeded or has failed.
     pub status: ReportStatus,
     /// How much of the job is done, from 0 to 1. If omitted, the last value stays.
@@ -96,13 +53,14 @@ pub struct ClaimedReport {
     pub in_doubt: Option<bool>,
 }
 
-impl From<ReportRequest> for ClaimedReport {
-    fn from(report: ReportRequest) -> Self {
+impl ReportRequest {
+    /// A report with nothing but its status.
+    pub fn new(status: ReportStatus) -> Self {
         Self {
-            status: report.status,
-            progress: report.progress,
-            message: report.message,
-            output: report.output,
+            status,
+            progress: None,
+            message: None,
+            output: None,
             claimant: None,
             in_doubt: None,
         }
@@ -111,9 +69,8 @@ impl From<ReportRequest> for ClaimedReport {
 
 /// The response to a report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "ReportResponse")]
 #[non_exhaustive]
-pub struct ClaimResponse {
+pub struct ReportResponse {
     /// The job should stop, or not start: its run was cancelled, has exceeded its timeout, or belongs to another claimant.
     pub cancel: bool,
     /// The job had already ended in another way, which this report does not change. Absent if false.
@@ -124,12 +81,21 @@ pub struct ClaimResponse {
     pub fence: Option<u64>,
 }
 
-impl ClaimResponse {
-    /// Extends `response` with `fence`, the fencing token that a worker gets if it has won the exclusive right to run
-    /// the job.
-    pub fn new(response: ReportResponse, fence: Option<u64>) -> Self {
-        let ReportResponse { cancel, late } = response;
-        Self { cancel, late, fence }
+impl ReportResponse {
+    /// A response without a fencing token.
+    pub const fn new(cancel: bool, late: bool) -> Self {
+        Self {
+            cancel,
+            late,
+            fence: None,
+        }
+    }
+
+    /// Sets [`fence`](Self::fence).
+    #[must_use]
+    pub const fn with_fence(mut self, fence: Option<u64>) -> Self {
+        self.fence = fence;
+        self
     }
 }
 

@@ -78,26 +78,3 @@ pub fn check_fields<T: DeserializeOwned>(members: &JsonMembers<'_>, parent: Opti
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
-
-/// Implements `Deserialize` for a response with a flattened field that contains [`RawJson`], by reading the object twice.
-///
-/// The struct derives both traits with `#[serde(remote = "Self")]`, and marks the field `#[serde(flatten, skip_deserializing)]`.
-#[macro_export]
-macro_rules! flattened {
-    ($type:ty, $field:ident) => {
-        impl serde::Serialize for $type {
-            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                Self::serialize(self, serializer)
-            }
-        }
-
-        impl<'de> serde::Deserialize<'de> for $type {
-            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                let json = <Box<serde_json::value::RawValue> as serde::Deserialize>::deserialize(deserializer)?;
-                let mut whole = Self::deserialize(&*json).map_err(serde::de::Error::custom)?;
-                whole.$field = serde::Deserialize::deserialize(&*json).map_err(serde::de::Error::custom)?;
-                Ok(whole)
-            }
-        }
-    };
-}

@@ -5,7 +5,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::json::{Timestamp, is_default};
-use crate::periods::{ExportedLedger, PeriodUnit};
+use crate::periods::ExportedLedger;
+use crate::v1::PeriodUnit;
 
 /// How a write would affect a task's periods. Each list holds period labels such as `2027-03-02`, oldest first, and is
 /// omitted if it is empty.

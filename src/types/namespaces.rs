@@ -23,7 +23,6 @@ pub struct SetQuota {
     /// The maximum size of a task, including its URL, headers and body.
     pub task_bytes: Option<Bounded<1, TASK_BYTES_MAX>>,
     /// The maximum number of attempts started per second.
-    // This field and the next are omitted when unset, because release 0.1.0 rejects them even as null.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempts_per_second: Option<Bounded<1, COUNT_MAX>>,
     /// The maximum number of concurrent callbacks.
@@ -47,13 +46,14 @@ pub struct Quota {
 }
 
 /// A namespace's quota and usage.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct NamespaceStatus {
     /// The namespace's name.
     pub name: String,
     /// The limits that were set for this namespace itself.
     pub quota: Quota,
-    /// The limits in effect: `quota`, with unset limits taken from the default quota. Release 0.1.0 omits this field.
+    /// The limits in effect: `quota`, with unset limits taken from the default quota.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub effective: Option<Quota>,
     /// The number of pending tasks, about a second ago. Null unless a quota limits them.
@@ -61,10 +61,20 @@ pub struct NamespaceStatus {
     /// Descriptions of the namespace's failing alert channels. The wording may change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
+    /// The size of the namespace's stored responses and job output. Omitted in lists, and while a group has no leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_bytes: Option<u64>,
+    /// The limit on `output_bytes`, from the setting `fire.output_bytes_max`. Beyond it, the oldest output is dropped.
+    /// Omitted in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_bytes_max: Option<u64>,
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 impl NamespaceStatus {
-    /// Returns the limits in effect. Falls back to `quota` for release 0.1.0, which does not send `effective`.
+    /// Returns the limits in effect.
     pub fn limits(&self) -> Quota {
         self.effective.unwrap_or(self.quota)
     }
@@ -78,28 +88,22 @@ pub struct NamespaceList {
 }
 
 /// The default quota.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct DefaultQuota {
     /// Each limit applies to every namespace that does not set it.
     pub quota: Quota,
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn on_release_0_1_0_the_own_quota_is_in_effect() {
-        let json = r#"{"name":"a","quota":{"pending":5,"creates_per_second":null,"task_bytes":null},"pending":1}"#;
-        let status: NamespaceStatus = serde_json::from_str(json).expect("valid");
-        assert_eq!(status.limits().pending, Some(5));
-    }
-
-    #[test]
-    fn a_request_without_callback_limits_has_only_fields_of_release_0_1_0() {
-        assert_eq!(
-            serde_json::to_string(&SetQuota::default()).expect("encodes"),
-            r#"{"pending":null,"creates_per_second":null,"task_bytes":null}"#
-        );
+impl DefaultQuota {
+    /// A response without notes.
+    pub fn new(quota: Quota) -> Self {
+        Self {
+            quota,
+            notes: Vec::new(),
+        }
     }
 }

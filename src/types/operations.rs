@@ -1,7 +1,4 @@
 //! Bulk operations: one action on every task that matches a filter.
-//!
-//! [`BulkAction`] cannot gain a variant without breaking released programs, and reads the action `update` as `Unknown`.
-//! To get the name of any action, decode a response with `String` as its type parameter.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,6 +14,7 @@ use crate::v1::TaskPatch;
 // The filter's type is generic so that a node can read it as `RawJson`, and later show it exactly as it was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "BulkRequest", deny_unknown_fields)]
+#[non_exhaustive]
 pub struct BulkRequest<F = Filter> {
     /// The tasks to act on. Empty strings and empty arrays are rejected, so that a forgotten value cannot select every task.
     pub filter: F,
@@ -35,6 +33,10 @@ pub struct BulkRequest<F = Filter> {
     /// The `confirm` of a dry run with the same filter and action. Required unless `dry_run` is `true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirm: Option<String>,
+    /// For `update`: what to change in each task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "BulkUpdate")]
+    pub update: Option<BulkUpdate>,
 }
 
 impl<F> BulkRequest<F> {
@@ -47,6 +49,15 @@ impl<F> BulkRequest<F> {
             note: None,
             dry_run: None,
             confirm: None,
+            update: None,
+        }
+    }
+
+    /// Like [`new`](Self::new), for the action `update`.
+    pub fn update(filter: F, update: BulkUpdate) -> Self {
+        Self {
+            update: Some(update),
+            ..Self::new(filter, BulkAction::Update)
         }
     }
 }
@@ -62,6 +73,8 @@ named_enum! {
         Delete = "delete",
         /// Run the task now.
         Run = "run",
+        /// Change the task as the request's `update` says.
+        Update = "update",
         _ => Unknown,
     }
 }
@@ -87,18 +100,12 @@ pub struct BulkUpdate {
     pub send_secrets: Option<bool>,
 }
 
-impl BulkUpdate {
-    /// The `action` of a request with this update.
-    pub const ACTION: &str = "update";
-}
-
 /// The tasks that a bulk operation would act on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "BulkPreview")]
-pub struct BulkPreview<A = BulkAction> {
+#[non_exhaustive]
+pub struct BulkPreview {
     /// The requested action.
-    #[schemars(with = "BulkAction")]
-    pub action: A,
+    pub action: BulkAction,
     /// The number of matching tasks. A lower bound if `more` is `true`.
     pub count: u64,
     /// Whether counting stopped early.
@@ -107,17 +114,33 @@ pub struct BulkPreview<A = BulkAction> {
     pub samples: Vec<String>,
     /// The token that starts the operation. It is valid for an hour.
     pub confirm: String,
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+impl BulkPreview {
+    /// A preview that has counted no task.
+    pub fn new(action: BulkAction, confirm: String) -> Self {
+        Self {
+            action,
+            confirm,
+            count: 0,
+            more: false,
+            samples: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
 }
 
 /// A bulk operation. It exists only on the node that accepted it, until that node stops.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Operation")]
-pub struct Operation<A = BulkAction> {
+#[non_exhaustive]
+pub struct Operation {
     /// The operation's id.
     pub id: String,
     /// The action that is applied to each task.
-    #[schemars(with = "BulkAction")]
-    pub action: A,
+    pub action: BulkAction,
     /// The filter, exactly as it was sent.
     pub filter: RawJson,
     /// Whether the operation is still running, or how it ended.
@@ -135,6 +158,28 @@ pub struct Operation<A = BulkAction> {
     /// Why the operation gave up, if its status is `failed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+impl Operation {
+    /// An operation that has just started.
+    pub fn new(id: String, action: BulkAction, filter: RawJson, started_at: Timestamp) -> Self {
+        Self {
+            id,
+            action,
+            filter,
+            started_at,
+            status: OperationStatus::Running,
+            ended_at: None,
+            done: 0,
+            refused: 0,
+            errors: Vec::new(),
+            reason: None,
+            notes: Vec::new(),
+        }
+    }
 }
 
 named_enum! {
@@ -165,8 +210,7 @@ pub struct OperationError {
 
 /// The operations of one namespace on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "OperationList")]
-pub struct OperationList<A = BulkAction> {
+pub struct OperationList {
     /// The operations, newest first.
-    pub operations: Vec<Operation<A>>,
+    pub operations: Vec<Operation>,
 }

@@ -1,65 +1,16 @@
-//! Types for periods: the days, weeks or months that a task processes once each. Covers the task fields `period` and
-//! `needs`, and the requests that list, run and resolve periods.
+//! Types for periods: the days, weeks or months that a task processes once each. Covers the task fields `needs` and
+//! `ledger`, and the requests that list, run and resolve periods.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::json::Date;
-use crate::json::invalid::Invalid;
-use crate::json::object::JsonMembers;
 use crate::json::{Bounded, Timestamp, is_default};
 use crate::language::Language;
 use crate::named_enum;
-use crate::widened::Widened;
 
 mod fields;
 
-pub use crate::task::stored::PeriodUnit;
-pub use fields::{ExportedLedger, Needs, PeriodPolicy};
-
-/// The fields `period`, `needs` and `ledger` of a task. They are kept out of [`crate::task::Definition`], because
-/// adding fields to that released struct would break programs that use it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct PeriodFields {
-    /// Runs the task once for each day, business day, week or month.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub period: Option<PeriodPolicy>,
-    /// The tasks that must finish a period's dates before this task runs that period. Requires `period`.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub needs: Option<Needs>,
-    /// The state of an imported task's periods. Set by `xcron import`.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub ledger: Option<ExportedLedger>,
-}
-
-impl PeriodFields {
-    pub const NAMES: [&str; 3] = ["period", "needs", "ledger"];
-
-    pub fn new(period: Option<PeriodPolicy>, needs: Option<Needs>) -> Self {
-        Self {
-            period,
-            needs,
-            ledger: None,
-        }
-    }
-
-    /// Removes `period`, `needs` and `ledger` from a request's JSON members, and parses them.
-    pub fn take(members: &mut JsonMembers<'_>) -> Result<Self, Invalid> {
-        let own: Vec<_> = members
-            .0
-            .extract_if(.., |(name, _)| Self::NAMES.contains(&&**name))
-            .collect();
-        if own.is_empty() {
-            Ok(Self::default())
-        } else {
-            crate::json::from_members(JsonMembers(own))
-        }
-    }
-}
-
-/// A task, or its definition, together with `period` and `needs`. Prefer [`crate::v1::TaskSpec`] and [`crate::v1::TaskInfo`].
-pub type WithPeriod<T> = Widened<T, PeriodFields>;
+pub use fields::{ExportedLedger, Needs};
 
 named_enum! {
     /// The state of a period. `waiting` and `running` are in progress. `failed` and `missed` are open, and need
@@ -247,52 +198,6 @@ pub struct ResolvePeriod {
     pub note: String,
 }
 
-/// Repeats the scheduled runs of a past time range. For a task with `period`, runs the failed and missed periods that
-/// begin in the range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(deny_unknown_fields, rename = "BackfillRequest")]
-pub struct BackfillRange {
-    /// The start of the range, inclusive. A date stands for its beginning in the task's time zone.
-    pub from: DateOrTime,
-    /// The end of the range, exclusive.
-    pub to: DateOrTime,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-#[serde(untagged)]
-#[schemars(inline)]
-pub enum DateOrTime {
-    Time(Timestamp),
-    Date(Date),
-}
-
-impl std::str::FromStr for DateOrTime {
-    type Err = <Timestamp as std::str::FromStr>::Err;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.parse().map(Self::Date).or_else(|_| text.parse().map(Self::Time))
-    }
-}
-
-impl<'de> Deserialize<'de> for DateOrTime {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?
-            .parse()
-            .map_err(serde::de::Error::custom)
-    }
-}
-
-/// Additional fields of the response to a backfill.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct Backfilled {
-    /// For a task with `period`: the labels of the periods that run.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub periods: Option<Vec<String>>,
-    #[serde(flatten)]
-    pub notes: crate::widened::Notes,
-}
-
 /// An additional query parameter for listing tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PeriodFilter {
@@ -311,21 +216,4 @@ impl crate::common::Page for PeriodList {
     fn into_items(self) -> Vec<PeriodStatus> {
         self.periods
     }
-}
-
-/// A page of tasks with their `period` and `needs`.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[non_exhaustive]
-pub struct TasksWithPeriod {
-    pub tasks: Vec<WithPeriod<crate::tasks::Task>>,
-    #[serde(default)]
-    pub incomplete: Vec<crate::common::MissingGroup>,
-}
-
-/// An additional field of the `on_result` notification.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct OfPeriod {
-    /// The label of the run's period, if its task has `period`.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub period: Option<String>,
 }

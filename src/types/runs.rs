@@ -7,7 +7,8 @@ use crate::common::{Label, MissingGroup, Page};
 use crate::json::{Duration, Timestamp};
 use crate::limits::URL_BYTES_MAX;
 use crate::named_enum;
-use crate::task::{ID_PATTERN, Trigger, Verdict};
+use crate::task::Verdict;
+use crate::v1::{ID_PATTERN, Trigger};
 
 named_enum! {
     /// `running`: a long job that has not reported its result. `retrying`: waiting for its next attempt. `finished`: it has a verdict.

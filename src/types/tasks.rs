@@ -4,25 +4,17 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::Consistency;
-use crate::explain::{Explanation, RenderedRequest, ScheduledRun, TaskDiff, TextLanguage};
+use crate::explain::TextLanguage;
 use crate::json::{Duration, Timestamp};
 
 mod actions;
-pub(crate) mod compat;
 mod list;
 mod status;
 
 #[cfg(test)]
 mod tests;
 
-pub use crate::task::stored::{Health, StatusFilter, TaskStatus};
-pub use crate::v1::UnfinishedWork;
-pub use actions::compat::{PauseRequest, TouchRequest};
-pub use actions::{BackfillRequest, BackfillResponse, EmptyRequest, RunTaskRequest, RunTaskResponse, StartedRun};
-pub use compat::{
-    BatchResponse, BatchResult, ClaimedRun, Pause, QueuedRun, RetryingRun, RunCounts, Task, TaskCounts, TaskDeleted,
-    TaskInfo, TaskInfoPage, TaskPage, TaskRevision,
-};
+pub use actions::{BackfillRequest, BackfillResponse, DateOrTime, EmptyRequest, RunTaskResponse, StartedRun};
 pub use list::{CountQuery, Filter, KindFilter, ListDetails, ListOrder};
 pub use status::Fired;
 
@@ -67,66 +59,13 @@ pub struct ReplaceQuery {
     pub max_wait: Option<Duration>,
 }
 
-/// The response to a create, a replace or an update, as release 0.4.0 knew it. New code reads a
-/// [`crate::v1::TaskRevision`], or a [`crate::v1::Explanation`] after a dry run.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct WriteResponse {
-    pub id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub revision: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub text: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub next: Option<Vec<ScheduledRun>>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub notes: Vec<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub request: Option<RenderedRequest>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub diff: Option<TaskDiff>,
-}
-
-impl From<TaskRevision> for WriteResponse {
-    fn from(TaskRevision { id, revision }: TaskRevision) -> Self {
-        Self {
-            id: Some(id),
-            revision: Some(revision),
-            ..Self::default()
-        }
-    }
-}
-
-impl From<Explanation> for WriteResponse {
-    fn from(
-        Explanation {
-            id,
-            text,
-            next,
-            notes,
-            request,
-            diff,
-        }: Explanation,
-    ) -> Self {
-        Self {
-            id,
-            // A write responds with an `Explanation` only in a dry run, which creates no revision.
-            revision: None,
-            text: Some(text),
-            next: Some(next),
-            notes,
-            request,
-            diff,
-        }
-    }
-}
-
 /// The record of a deleted task, which is kept until the task's id can be reused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct TaskDeletion {
     /// When the task was deleted.
     pub deleted_at: Timestamp,
-    /// Whether the callback was sent before the delete. Absent if release 0.1.0 deleted the task.
+    /// Whether the callback was sent before the delete. Absent if that was not recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fired: Option<Fired>,
 }

@@ -125,8 +125,9 @@ pub struct TokenRevoked {
     pub revoked: bool,
 }
 
-/// Who the caller is, and what it may do.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// The caller of a request, and the cluster that it has reached.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Identity {
     /// The token's name, or `anybody` without a token.
     pub name: String,
@@ -134,14 +135,6 @@ pub struct Identity {
     pub scope: String,
     /// The namespace that the caller is restricted to. Null means all.
     pub namespace: Option<String>,
-}
-
-/// The caller of a request, and the cluster that it has reached.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Identity")]
-pub struct IdentityInCluster {
-    #[serde(flatten)]
-    pub identity: Identity,
     /// The cluster's id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
@@ -181,6 +174,7 @@ mod tests {
     #[test]
     fn an_unknown_scope_grants_nothing() {
         let identity = |scope: &str| Identity {
+            cluster: None,
             name: "a".into(),
             scope: scope.into(),
             namespace: None,

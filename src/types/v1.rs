@@ -1,6 +1,6 @@
 //! Tasks in the `/v1` API: the types of `client.tasks()`, which the server, the command line and the dashboard share.
 //!
-//! The types are non-exhaustive, so that later releases can add fields and variants. Build one with its constructor or
+//! The types are non-exhaustive, so that they can gain fields and variants. Build one with its constructor or
 //! `default()`, then call its `with_` methods or assign its fields. [`Verdict`] and [`Fired`] are exhaustive, because
 //! the guarantees fix their values.
 //!
@@ -31,8 +31,6 @@ pub use callback::{
     OnResultPatch, StatusPattern, SuccessIf, SuccessIfPatch,
 };
 pub use declare::{ID_PATTERN, NAMESPACE_PATTERN};
-pub(crate) use declare::{records, same_schema, setters};
-pub(crate) use definition::duration_text;
 pub use definition::{
     BatchItem, DefinitionSchema, DeleteTask, Delivery, History, HistoryPatch, KNOWN_FIELDS_HEADER, LATER_FIELDS,
     Misfire, MisfirePatch, MisfirePolicy, NeedsPatch, Overlap, PeriodPolicyPatch, Progress, READ_FROM_HEADER, ReadFrom,

@@ -6,7 +6,7 @@ use xcron_core::task::tracking::Execution;
 use xcron_core::task::{
     Life, LiveFire, MisfirePolicy, Outcome, Overlap, Task as StoredTask, TaskState, Trigger, Verdict,
 };
-use xcron_types::failures::ResolvedBy;
+use xcron_types::v1::ResolvedBy;
 
 use crate::history::{Attempt, Task, Violation, When, true_us};
 use crate::invariants::durable_creates::is_of;

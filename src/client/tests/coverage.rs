@@ -10,7 +10,7 @@ use crate::tests::{Script, ok};
 use xcron_types::alerts::{ChannelDefinition, ChannelKind};
 use xcron_types::json::Timestamp;
 use xcron_types::operations::{BulkAction, BulkRequest};
-use xcron_types::tasks::{BackfillRequest, Filter};
+use xcron_types::tasks::{BackfillRequest, DateOrTime, Filter};
 use xcron_types::tokens::{NewToken, Scope};
 
 #[derive(Deserialize)]
@@ -24,9 +24,12 @@ async fn call_all(client: &Client) {
         T::default()
     }
     macro_rules! call {
-        ($($method:ident($($argument:expr),*))*) => { $(client.$method($($argument),*).raw().await.expect("sent");)* };
+        ($calls:expr; $($method:ident($($argument:expr),*))*) => { $($calls.$method($($argument),*).raw().await.expect("sent");)* };
     }
-    let (from, to) = (Timestamp::from_millis(0), Timestamp::from_millis(1));
+    let (from, to) = (
+        DateOrTime::Time(Timestamp::from_millis(0)),
+        DateOrTime::Time(Timestamp::from_millis(1)),
+    );
     let token = NewToken {
         name: String::new(),
         scope: Scope::Read,
@@ -35,25 +38,30 @@ async fn call_all(client: &Client) {
     };
     let channel = ChannelDefinition::new(ChannelKind::Slack, "");
     call! {
+        client.tasks();
+        create(&any()) get("X") put("X", &any()) update("X", &any()) delete("X") undelete("X", &any(), &any())
+        pause("X", &any()) resume("X") run("X") skip_next("X") touch("X", &any()) explain("X")
+        preview_schedule(&any()) test_callback(&any()) list() count() batch(&[])
+    }
+    call! {
+        client;
         backup_log(&any()) restore_cluster(&any()) freeze() unfreeze() list_overdue(&any()) health_report() resolve_expired("")
-        create_task(&any()) get_task("X") replace_task("X", &any()) update_task("X", &any()) delete_task("X")
         cancel_run("X", &any()) report_job("X", &xcron_types::jobs::ReportRequest::new(xcron_types::jobs::ReportStatus::Running))
-        pause_task("X", &any()) resume_task("X") run_task("X") skip_next("X") touch_task("X", &any())
-        backfill("X", &BackfillRequest { from, to }) explain_task("X", &any()) list_fires("X") preview_schedule(&any())
-        list_tasks(&any()) batch(&[]) bulk(&BulkRequest::new(Filter::default(), BulkAction::Run))
+        backfill("X", &BackfillRequest::new(from, to)) list_fires("X")
+        bulk(&BulkRequest::new(Filter::default(), BulkAction::Run))
         list_operations() get_operation("X") cancel_operation("X") list_failed(&any()) redrive(&any()) forecast()
-        resolve_fires(&any()) get_request("X", None) get_deletion("X") undelete_task("X", &any(), &any())
+        resolve_fires(&any()) get_request("X", None) get_deletion("X")
         list_periods("X", &any()) resolve_period("X", "X", "") position_task("X", &any()) raise_generations()
         send_job_output("X", &any()) get_live_output("X")
         retry_runs(&any()) list_ledgers() purge_ledger("X", "")
-        import_ledger("X", &xcron_types::ledgers::LedgerContent::new(xcron_types::periods::PeriodUnit::Day, any()))
-        list_runs(&any()) stats(&any()) count_tasks(&any()) test_callback(&any()) list_alert_messages("X")
+        import_ledger("X", &xcron_types::ledgers::LedgerContent::new(xcron_types::v1::PeriodUnit::Day, any()))
+        list_runs(&any()) stats(&any()) list_alert_messages("X")
         list_calendars() get_calendar("X") put_calendar("X", &any()) delete_calendar("X") clock()
         list_flows() get_flow("X") put_flow("X", &any()) pause_flow("X", &any()) resume_flow("X")
         list_channels() get_channel("X") put_channel("X", &channel) delete_channel("X") test_channel("X")
         list_alerts() get_alert("X") put_alert("X", &any()) delete_alert("X")
         list_namespaces() get_namespace("X") put_namespace("X", &any()) get_default_quota() put_default_quota(&any()) limits()
-        update_flow("X", &any()) update_channel("X", &any()) update_alert_rule("X", &any())
+        update_flow("X", &any()) update_channel("X", &any()) update_alert("X", &any())
         update_namespace("X", &any()) update_default_quota(&any())
         list_tokens() create_token(&token) revoke_token("X") whoami() get_secret("X") audit()
         cluster() cluster_settings() activity() init_cluster() drain_node("X") remove_node("X") set_replicas(&xcron_types::cluster::SetReplicas { replicas: None })

@@ -39,7 +39,7 @@ async fn a_write_passes_a_dead_and_a_crashing_node_with_one_key() {
     let (dead, _socket) = closed_port();
     let ((crashing, first), (healthy, second)) = (server(String::new()).await, server(response(WRITTEN)).await);
     let client = Client::builder().endpoints([dead, crashing, healthy]).build();
-    let written = client.expect("valid").run_task("a").await.expect("done");
+    let written = client.expect("valid").tasks().run("a").await.expect("done");
     let (first, second) = (first.await.expect("no panic"), second.await.expect("no panic"));
     assert!(
         written.revision == 1 && first.is_some() && first == second,
@@ -51,7 +51,7 @@ async fn a_write_passes_a_dead_and_a_crashing_node_with_one_key() {
 async fn a_refused_connection_is_not_sent() {
     let (dead, _socket) = closed_port();
     let client = Client::builder().endpoint(&dead).retries(0).build().expect("valid");
-    let error = client.run_task("a").await.expect_err("refused");
+    let error = client.tasks().run("a").await.expect_err("refused");
     assert!(matches!(error, Error::NotSent { .. }), "{error:?}");
 }
 
@@ -60,7 +60,7 @@ async fn a_missing_or_truncated_response_is_an_unknown_outcome() {
     for response in [String::new(), response("{")] {
         let (address, key) = server(response).await;
         let client = Client::builder().endpoint(&address).retries(0).build().expect("valid");
-        let error = client.run_task("a").await.expect_err("cut off");
+        let error = client.tasks().run("a").await.expect_err("cut off");
         let key = key.await.expect("no panic");
         assert!(
             matches!(&error, Error::Unknown { idempotency_key, .. } if *idempotency_key == key),
@@ -78,7 +78,8 @@ async fn a_redirect_is_not_taken_for_the_success_of_a_write() {
     .await;
     let error = Client::new(&address)
         .expect("valid")
-        .run_task("a")
+        .tasks()
+        .run("a")
         .await
         .expect_err("redirected");
     assert_eq!(error.status(), Some(http::StatusCode::FOUND));

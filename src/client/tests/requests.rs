@@ -43,8 +43,8 @@ fn invalid_settings_are_refused_when_the_client_is_built() {
 async fn the_token_is_sent_but_never_shown() {
     let script = Script::new([ok(WRITTEN)]);
     let client = script.builder(&["a"]).token("s3cret").build().expect("valid");
-    assert!(!format!("{client:?} {:?}", client.run_task("a")).contains("s3cret"));
-    client.run_task("a").await.expect("done");
+    assert!(!format!("{client:?} {:?}", client.tasks().run("a")).contains("s3cret"));
+    client.tasks().run("a").await.expect("done");
     assert_eq!(script.headers("authorization"), [Some("Bearer s3cret".to_owned())]);
 }
 
@@ -52,9 +52,10 @@ async fn the_token_is_sent_but_never_shown() {
 async fn the_namespace_goes_only_to_operations_that_have_one() {
     let script = Script::new([ok(""), ok(""), ok(""), ok("")]);
     let client = script.client().with_namespace(namespace("default"));
-    client.get_task("t").raw().await.expect("done");
+    client.tasks().get("t").raw().await.expect("done");
     client
-        .get_task("t")
+        .tasks()
+        .get("t")
         .namespace(&namespace("x"))
         .raw()
         .await
@@ -73,10 +74,12 @@ async fn ids_and_parameters_are_escaped() {
         label,
         ..Filter::default()
     };
-    script.client().delete_task("ci#2/run?é").raw().await.expect("done");
+    script.client().tasks().delete("ci#2/run?é").raw().await.expect("done");
     script
         .client()
-        .list_tasks(&filter)
+        .tasks()
+        .list()
+        .query(&filter)
         .page_size(5)
         .raw()
         .await
@@ -89,9 +92,9 @@ async fn ids_and_parameters_are_escaped() {
 async fn an_empty_id_or_a_bad_header_is_refused_before_sending() {
     let client = Script::default().client();
     for result in [
-        client.delete_task("").raw().await,
-        client.run_task("").raw().await,
-        client.run_task("a").idempotency_key("a\nb").raw().await,
+        client.tasks().delete("").raw().await,
+        client.tasks().run("").raw().await,
+        client.tasks().run("a").idempotency_key("a\nb").raw().await,
     ] {
         assert!(matches!(result, Err(Error::Invalid(_))), "{result:?}");
     }
@@ -102,7 +105,8 @@ async fn the_raw_body_keeps_fields_of_a_later_release() {
     let body = r#"{"id":"a", "revision":1, "new":1.50}"#;
     let response = Script::new([ok(body)])
         .client()
-        .run_task("a")
+        .tasks()
+        .run("a")
         .send()
         .await
         .expect("done");
@@ -115,7 +119,8 @@ async fn a_response_of_another_service_is_shown_in_short() {
     for status in [200, 404] {
         let error = Script::new([respond(status, &[], &[&page])])
             .client()
-            .run_task("a")
+            .tasks()
+            .run("a")
             .await;
         let error = error.expect_err("not a node");
         assert!(error.is_foreign() && error.to_string().len() < 400, "{error}");

@@ -16,7 +16,8 @@ async fn a_write_keeps_its_key_over_failover_and_retries() {
     let script = Script::new([Step::Interrupt, reject(Code::Unknown, &[]), Step::Hang, ok(WRITTEN)]);
     script
         .client()
-        .run_task("a")
+        .tasks()
+        .run("a")
         .await
         .expect("the fourth attempt succeeds");
     let keys = script.headers(KEY);
@@ -28,10 +29,10 @@ async fn a_write_keeps_its_key_over_failover_and_retries() {
 async fn each_write_has_its_own_key_and_a_read_has_none() {
     let script = Script::new([ok(WRITTEN), ok(WRITTEN), ok(WRITTEN), ok("{}")]);
     let client = script.client();
-    client.run_task("a").await.expect("done");
-    client.run_task("a").await.expect("done");
-    client.run_task("a").idempotency_key("mine").await.expect("done");
-    client.get_task("a").raw().await.expect("done");
+    client.tasks().run("a").await.expect("done");
+    client.tasks().run("a").await.expect("done");
+    client.tasks().run("a").idempotency_key("mine").await.expect("done");
+    client.tasks().get("a").raw().await.expect("done");
     let keys = script.headers(KEY);
     assert_ne!(keys[0], keys[1]);
     assert_eq!(keys[2..], [Some("mine".to_owned()), None]);
@@ -41,8 +42,8 @@ async fn each_write_has_its_own_key_and_a_read_has_none() {
 async fn the_client_stays_with_the_endpoint_that_works() {
     let script = Script::new([Step::Refuse, ok(WRITTEN), ok(WRITTEN)]);
     let client = script.builder(&["a", "b"]).retries(0).build().expect("valid");
-    client.run_task("a").await.expect("done");
-    client.clone().run_task("a").await.expect("done");
+    client.tasks().run("a").await.expect("done");
+    client.clone().tasks().run("a").await.expect("done");
     assert_eq!(script.hosts(), "abb");
 }
 
@@ -76,7 +77,7 @@ async fn a_write_without_a_key_is_not_repeated() {
         .no_idempotency_keys()
         .build()
         .expect("valid");
-    let error = client.run_task("a").await.expect_err("interrupted");
+    let error = client.tasks().run("a").await.expect_err("interrupted");
     assert!(
         matches!(
             error,
@@ -99,7 +100,7 @@ async fn a_redrive_by_filter_is_not_repeated() {
 #[tokio::test]
 async fn a_later_rejection_does_not_hide_an_unknown_outcome() {
     let script = Script::new([Step::Interrupt, reject(Code::Finished, &[])]);
-    let error = script.client().run_task("a").await.expect_err("rejected");
+    let error = script.client().tasks().run("a").await.expect_err("rejected");
     let Error::Unknown {
         idempotency_key,
         source,
@@ -114,7 +115,7 @@ async fn a_later_rejection_does_not_hide_an_unknown_outcome() {
 #[tokio::test]
 async fn a_final_rejection_is_returned_at_once() {
     let script = Script::new([reject(Code::TaskNotFound, &[])]);
-    let error = script.client().run_task("a").await.expect_err("rejected");
+    let error = script.client().tasks().run("a").await.expect_err("rejected");
     assert_eq!(
         (error.code(), error.to_string()),
         (Some(&Code::TaskNotFound), "why".to_owned())
@@ -125,7 +126,7 @@ async fn a_final_rejection_is_returned_at_once() {
 async fn retries_end_after_each_endpoint_and_the_configured_number() {
     let script = Script::new(std::iter::repeat_with(|| Step::Refuse).take(9));
     let client = script.builder(&["a", "b", "c"]).retries(2).build().expect("valid");
-    let error = client.run_task("a").await.expect_err("unreachable");
+    let error = client.tasks().run("a").await.expect_err("unreachable");
     assert!(matches!(error, Error::NotSent { .. }), "{error:?}");
     assert_eq!(script.hosts(), "abcab");
 }
@@ -135,14 +136,14 @@ async fn retries_end_after_each_endpoint_and_the_configured_number() {
 async fn retry_after_is_obeyed_on_the_same_node() {
     let script = Script::new([reject(Code::TooManyRequests, &[("retry-after", "7")]), ok(WRITTEN)]);
     let start = Instant::now();
-    script.client().run_task("a").await.expect("done");
+    script.client().tasks().run("a").await.expect("done");
     assert_eq!((start.elapsed().as_secs(), script.hosts()), (7, "aa".to_owned()));
 }
 
 #[tokio::test]
 async fn a_long_retry_after_is_left_to_the_caller() {
     let script = Script::new([reject(Code::QuotaExceeded, &[("retry-after", "3600")])]);
-    let error = script.client().run_task("a").await.expect_err("throttled");
+    let error = script.client().tasks().run("a").await.expect_err("throttled");
     let hour = Some(Duration::from_hours(1));
     assert!(
         matches!(error, Error::Rejected { retry_after, .. } if retry_after == hour),
@@ -154,7 +155,7 @@ async fn a_long_retry_after_is_left_to_the_caller() {
 async fn a_read_that_times_out_has_no_unknown_outcome() {
     let script = Script::new([Step::Hang, Step::Stall]);
     let client = script.builder(&["a", "b"]).retries(0).build().expect("valid");
-    let error = client.get_task("a").await.expect_err("timed out");
+    let error = client.tasks().get("a").await.expect_err("timed out");
     assert!(matches!(error, Error::NoResponse { .. }), "{error:?}");
 }
 
@@ -168,7 +169,7 @@ async fn a_request_about_one_node_does_not_fail_over() {
 #[test]
 fn an_in_process_client_needs_no_runtime_and_sends_each_request_once() {
     let script = Script::new([reject(Code::Unavailable, &[])]);
-    let request = Client::with_transport(script.clone()).run_task("a");
+    let request = Client::with_transport(script.clone()).tasks().run("a");
     let result = futures_util::FutureExt::now_or_never(request.into_future()).expect("it never waits");
     assert_eq!(result.expect_err("rejected").code(), Some(&Code::Unavailable));
     assert_eq!(

@@ -7,7 +7,7 @@ use crate::tests::{Script, Step, ok, reject, respond};
 use xcron_types::events::{Event, EventsQuery, LostEvent};
 use xcron_types::id::Namespace;
 use xcron_types::problem::Code;
-use xcron_types::task::{BatchItem, NewTask};
+use xcron_types::v1::{BatchItem, TaskSpec};
 
 fn page(body: &str, next: &str) -> Step {
     respond(200, &[("link", &format!("<{next}>; rel=\"next\""))], &[body])
@@ -67,8 +67,8 @@ async fn an_oversized_line_fails() {
 #[tokio::test]
 async fn a_batch_stream_with_missing_results_fails() {
     let script = Script::new([ok("{\"index\":0,\"status\":201}\n")]);
-    let items = std::iter::repeat_with(|| BatchItem::Create(NewTask::default())).take(2);
-    let results = script.client().batch_stream(items).await.expect("open");
+    let items = std::iter::repeat_with(|| BatchItem::Create(TaskSpec::default())).take(2);
+    let results = script.client().tasks().batch_stream(items).await.expect("open");
     assert_eq!(
         results.map(|result| result.is_ok()).collect::<Vec<_>>().await,
         [true, false]

@@ -152,10 +152,9 @@ mod tests {
             voters: leader.map(str::to_owned).into_iter().collect(),
             ..GroupStatus::default()
         };
-        ClusterStatus {
-            groups: vec![group(0), group(1)],
-            ..ClusterStatus::default()
-        }
+        let mut status = ClusterStatus::default();
+        status.groups = vec![group(0), group(1)];
+        status
     }
 
     #[test]

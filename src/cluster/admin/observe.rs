@@ -21,7 +21,7 @@ use xcron_core::activity::NodeActivity;
 use xcron_core::features::alerts::channel::Channel;
 use xcron_core::features::alerts::message::AlertMessage;
 use xcron_runtime::recent::Recent;
-use xcron_types::cluster::{NamedStatus, NodeSettings};
+use xcron_types::cluster::NodeSettings;
 use xcron_types::health::HealthFinding;
 
 /// A little less than a second, so that whoever asks every second gets a new observation each time.
@@ -76,14 +76,7 @@ pub struct Observing {
     pub(super) own: Box<dyn OwnActivity>,
     pub(super) checkup: Checkup,
     observer: Mutex<Observer>,
-    recent: Recent<RecentState>,
-}
-
-/// The result of one round of questions to all nodes.
-pub(super) struct RecentState {
-    pub observation: Arc<Observation>,
-    /// The observation's status with its typed problems, for which the released `Observation` has no field.
-    pub named: NamedStatus,
+    recent: Recent<Observation>,
 }
 
 impl Observing {
@@ -102,12 +95,12 @@ impl Cluster {
         self.0.observing.own.collect(self.0.trusted_clock.best_ms()).await
     }
 
-    pub(super) async fn recent_state(&self) -> Arc<RecentState> {
+    pub(super) async fn recent_observation(&self) -> Arc<Observation> {
         let parts = &self.0;
         let observe = async {
             // Read before the nodes are asked: the seconds before it are complete in their answers.
             let now_ms = parts.trusted_clock.best_ms();
-            let (named, others, own) = join3(
+            let (status, others, own) = join3(
                 self.status_with_problems(),
                 self.ask_all(Request::Activity),
                 self.own_activity(),
@@ -119,9 +112,8 @@ impl Cluster {
             });
             let nodes = others.chain([(parts.node, own)]).collect();
 
-            let status = named.status.clone();
-            let observation = Arc::new(parts.observing.observer.lock().observe(now_ms, status, nodes));
-            (RecentState { observation, named }, OBSERVATION_KEPT)
+            let observation = parts.observing.observer.lock().observe(now_ms, status, nodes);
+            (observation, OBSERVATION_KEPT)
         };
         parts
             .observing

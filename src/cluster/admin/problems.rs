@@ -10,13 +10,13 @@ use crate::admin::status::{self, Answer, Request};
 use crate::admin::{Cluster, names, verify};
 use crate::router::DirectoryAge;
 use xcron_core::directory::Directory;
-use xcron_types::cluster::{ClusterProblem, ClusterStatus, NamedStatus, NodeAddress};
+use xcron_types::cluster::{ClusterProblem, ClusterStatus, NodeAddress};
 use xcron_types::id::NodeId;
 
 impl Cluster {
     /// Queries all nodes, and returns the cluster's status with the nodes' names and all problems.
-    pub(super) async fn status_with_problems(&self) -> NamedStatus {
-        let (status, faulty_replicas, stale_settings_problems) =
+    pub(super) async fn status_with_problems(&self) -> ClusterStatus {
+        let (mut status, faulty_replicas, stale_settings_problems) =
             join3(self.reports(), self.faulty_replicas(), self.stale_settings_problems()).await;
 
         // Operators see the problems in this order, so the most severe kinds are added first.
@@ -27,11 +27,11 @@ impl Cluster {
         problems.extend(self.zone_problems(&status).await);
 
         let node_names = names::by_id(&self.0.view.borrow());
-        let mut named_status = NamedStatus::new(status, node_names);
+        status.set_names(node_names);
         for problem in problems {
-            named_status.push_problem(problem);
+            status.push_problem(problem);
         }
-        named_status
+        status
     }
 
     /// Returns a problem if gossip from another cluster has recently reached this node. Only a node that creates its

@@ -163,11 +163,10 @@ mod tests {
             voters: voters.iter().copied().map(node_text).collect(),
             ..GroupStatus::default()
         };
-        ClusterStatus {
-            nodes: running.iter().map(node).collect(),
-            groups: groups.iter().map(group).collect(),
-            ..ClusterStatus::default()
-        }
+        let mut status = ClusterStatus::default();
+        status.nodes = running.iter().map(node).collect();
+        status.groups = groups.iter().map(group).collect();
+        status
     }
 
     #[test]

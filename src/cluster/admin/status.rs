@@ -318,12 +318,11 @@ pub(super) fn picture(
         let is_gone = sources.removed.contains(&member.facts.node) && !node.alive && node.replicas == Some(0);
         (!is_gone).then_some(node)
     });
-    ClusterStatus {
-        cluster: format!("{cluster:032x}"),
-        problems: Vec::new(),
-        copies_wanted,
-        nodes: nodes.collect(),
-        directory: Some(sources.group(GroupId::DIRECTORY)),
-        groups,
-    }
+    let mut status = ClusterStatus::default();
+    status.cluster = format!("{cluster:032x}");
+    status.copies_wanted = copies_wanted;
+    status.nodes = nodes.collect();
+    status.directory = Some(sources.group(GroupId::DIRECTORY));
+    status.groups = groups;
+    status
 }

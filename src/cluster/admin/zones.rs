@@ -279,14 +279,13 @@ mod tests {
             alive: true,
             ..NodeStatus::default()
         };
-        ClusterStatus {
-            nodes: nodes.split(' ').map(node).collect(),
-            groups: vec![GroupStatus {
-                voters: voters.split_whitespace().map(str::to_owned).collect(),
-                ..GroupStatus::default()
-            }],
-            ..ClusterStatus::default()
-        }
+        let mut status = ClusterStatus::default();
+        status.nodes = nodes.split(' ').map(node).collect();
+        status.groups = vec![GroupStatus {
+            voters: voters.split_whitespace().map(str::to_owned).collect(),
+            ..GroupStatus::default()
+        }];
+        status
     }
 
     #[test]

@@ -22,7 +22,7 @@ use xcron_core::target::Target;
 use xcron_core::task::{StoredReport, Task};
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::job_output::{LiveOutputList, OutputUpdate};
-use xcron_types::jobs::{ClaimResponse, ReportResponse};
+use xcron_types::jobs::ReportResponse;
 
 /// The API's operations on long jobs. A change is durable once its call has succeeded.
 pub trait JobCalls: Send + Sync + 'static {
@@ -37,7 +37,7 @@ pub trait JobCalls: Send + Sync + 'static {
         _sender: ReportSender,
         _ticket: JobTicket,
         _report: StoredReport,
-    ) -> BoxFuture<'_, CallResult<Option<ClaimResponse>>> {
+    ) -> BoxFuture<'_, CallResult<Option<ReportResponse>>> {
         Box::pin(async { Ok(None) })
     }
 

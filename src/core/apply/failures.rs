@@ -6,9 +6,9 @@ use crate::apply::{Batch, Tally, View};
 use crate::reason::Reason;
 use crate::task::{FireKey, Life, LiveFire, Outcome, RunRef, TaskState, Verdict};
 use crate::template::uses_last_success;
-use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::FAILED_MS_MAX;
+use xcron_types::v1::ResolvedBy;
 
 /// Only a person who resolves a failure leaves a note.
 pub(crate) const NO_NOTE: &str = "";

@@ -9,9 +9,9 @@ use crate::op::ledger::{Action, LedgerOp};
 use crate::op::{Reply, Stamp};
 use crate::reason::Reason;
 use crate::task::{Life, LiveFire, Phase, TaskState};
-use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::LEDGER_KEPT_MS;
+use xcron_types::v1::ResolvedBy;
 
 impl<V: View> Batch<'_, V> {
     /// Applies an operation on a task's ledger: its record of which periods (days, weeks or months) are done. Refuses

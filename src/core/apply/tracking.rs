@@ -18,9 +18,9 @@ use crate::task::lifecycle::{ClearedState, Restarts};
 use crate::task::parked::ParkedRun;
 use crate::task::tracking::{Execution, ExecutionStatus, Tracked, Tracking};
 use crate::task::{FireKey, Life, LongJob, Outcome, PauseState, RunRef, TaskState};
-use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::STOPPING_SILENCE_MS;
+use xcron_types::v1::ResolvedBy;
 
 /// A snapshot of a task before an operation, for comparison afterwards. Taking one allocates nothing for an ordinary
 /// task.

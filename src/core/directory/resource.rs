@@ -12,7 +12,7 @@ use crate::features::alerts::rule::Rule;
 use crate::flow::{FlowLimits, Pace, Rate, parts_of};
 use crate::form;
 use xcron_schedule::Calendar;
-use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
+use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::json::{self, Invalid, RawJson, must_be};
 
@@ -272,7 +272,7 @@ impl Resource for Channel {
 impl Resource for Rule {
     const WORD: &'static str = "alert";
     const NOUN: &'static str = "alert rule";
-    type Definition = AlertRuleDefinition;
+    type Definition = AlertDefinition;
 
     fn table(directory: &Directory) -> &BTreeMap<String, Self> {
         &directory.rules

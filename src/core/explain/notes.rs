@@ -295,7 +295,7 @@ mod tests {
 
     fn schedule_notes(schedule: &Value) -> String {
         let given = serde_json::from_str(&schedule.to_string()).expect("a schedule");
-        let (schedule, bounds) = crate::form::schedule::read(given, 0).expect("valid");
+        let (schedule, bounds) = crate::form::schedule::from_spec(given, 0).expect("valid");
         notes(&schedule, &bounds, Language::English).concat()
     }
 

@@ -2,7 +2,7 @@
 
 use crate::directory::Directory;
 use crate::export::limit_lines_of;
-use xcron_types::task::{Progress, Schedule};
+use xcron_types::v1::{Progress, Schedule};
 
 /// The field `original` of an exported line: the schedule as its client wrote it, and how far it has come.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]

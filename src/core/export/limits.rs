@@ -7,7 +7,7 @@ use crate::directory::resource::{RESOURCES, ResourceKind};
 use crate::export::alerting::{NamedLine, format_json_line, is_selected, resource_lines};
 use crate::flow::parts_of;
 use crate::quota::FullQuota;
-use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
+use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 
 const CALENDARS: &ResourceKind = &RESOURCES[0];
@@ -23,7 +23,7 @@ pub struct LimitLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub channel: Option<NamedLine<ChannelDefinition>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub alert: Option<NamedLine<AlertRuleDefinition>>,
+    pub alert: Option<NamedLine<AlertDefinition>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub calendar: Option<NamedLine<CalendarDefinition>>,
 }

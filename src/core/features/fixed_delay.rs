@@ -19,8 +19,8 @@ use crate::apply::{Batch, View};
 use crate::secondary_index::WITH_FIXED_DELAY;
 use crate::task::{Outcome, Schedule, TaskState, TaskView, Trigger, Verdict};
 use xcron_schedule::Series;
-use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
+use xcron_types::v1::ResolvedBy;
 
 impl Schedule {
     /// The time from the end of a run to the next due time, if the schedule is a fixed delay.

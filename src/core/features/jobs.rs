@@ -39,15 +39,9 @@ pub(crate) use standing::{has_same_schedule, job_of_attempt};
 pub const ACCEPTED: u16 = 202;
 
 /// The response that lets a job go on, or confirms its final report.
-const ACKNOWLEDGE: ReportResponse = ReportResponse {
-    cancel: false,
-    late: false,
-};
+const ACKNOWLEDGE: ReportResponse = ReportResponse::new(false, false);
 /// The response that tells a job to stop.
-const STOP: ReportResponse = ReportResponse {
-    cancel: true,
-    late: false,
-};
+const STOP: ReportResponse = ReportResponse::new(true, false);
 
 /// The leader's settings for tasks that have none of their own.
 #[derive(Clone, Copy, Debug, Default)]
@@ -91,10 +85,7 @@ fn response_to_late_report(report: &StoredReport, end_reason: Reason) -> ReportR
     );
 
     // Only the sender of a heartbeat is still working. After a final report, there is nothing left to cancel.
-    ReportResponse {
-        cancel: is_work_unwanted && is_heartbeat(report),
-        late: true,
-    }
+    ReportResponse::new(is_work_unwanted && is_heartbeat(report), true)
 }
 
 /// Whether a report only says that its job is still running. Any other report is final: it has the job's result.
@@ -473,7 +464,7 @@ fn cancellable_runs_in_progress(state: &TaskState) -> Vec<FireKey> {
 }
 
 fn is_started_or_backfill(live: &LiveFire) -> bool {
-    let is_backfill = xcron_types::task::Trigger::from(live.fire.trigger) == xcron_types::task::Trigger::Backfill;
+    let is_backfill = xcron_types::v1::Trigger::from(live.fire.trigger) == xcron_types::v1::Trigger::Backfill;
     is_backfill || matches!(live.phase, Phase::Running { .. } | Phase::Retrying { .. })
 }
 

@@ -8,7 +8,7 @@ use http::HeaderValue;
 
 use crate::form::headers::header_fault;
 use crate::form::range::duration_within;
-use crate::form::{handling, json, sizes, url};
+use crate::form::{handling, sizes, url};
 use crate::target::target_of;
 use crate::task::secret::{self, ASTERISKS};
 use crate::task::{BodyForm, Callback, HIDDEN, Method, OnResult, RareCallbackOptions, Success, Verdicts};
@@ -24,11 +24,6 @@ const USE_NODE_TIMEOUT: u64 = 0;
 const ANY_2XX: u16 = 2;
 const ANY_4XX: u16 = 4;
 const ANY_5XX: u16 = 5;
-
-/// Like [`from_spec`], for the type of earlier releases.
-pub fn read(given: xcron_types::task::Callback) -> Result<Callback, Invalid> {
-    from_spec(json::convert(given).map_err(|error| malformed(format!("`callback` {error}")))?)
-}
 
 /// Validates a callback from a request, and converts it to its stored form.
 ///

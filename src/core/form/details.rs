@@ -5,9 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::task::secret::UrlVisibility;
 use crate::task::{AttemptDetail, AttemptRecord, BodyFault, Captured, StoredReport};
-use xcron_types::fires::{Attempt, AttemptError, AttemptReport, AttemptResponse, ReportedStatus};
+use xcron_types::fires::{Attempt, AttemptReport, ReportedStatus};
 use xcron_types::id::NodeHex;
 use xcron_types::json::Timestamp;
+use xcron_types::v1::{AttemptError, AttemptResponse};
 
 /// Converts an attempt to its API form.
 ///
@@ -91,20 +92,18 @@ pub fn captured(
                 (None, None)
             };
 
-            let response = AttemptResponse {
-                status: *status,
-                content_type: content_type.clone(),
-                body,
-                body_base64,
-                truncated: *is_truncated,
-            };
+            let mut response = AttemptResponse::default();
+            response.status = *status;
+            response.content_type.clone_from(content_type);
+            response.body = body;
+            response.body_base64 = body_base64;
+            response.truncated = *is_truncated;
             (Some(response), None, *rejection)
         }
         Some(Captured::Error { message, address }) => {
-            let error = AttemptError {
-                message: shows_text.then(|| message.clone()),
-                address: address.clone(),
-            };
+            let mut error = AttemptError::default();
+            error.message = shows_text.then(|| message.clone());
+            error.address.clone_from(address);
             (None, Some(error), None)
         }
         None => (None, None, None),

@@ -4,7 +4,6 @@ use crate::form::{json, schedule};
 use crate::release::Feature;
 use crate::task::secret;
 use xcron_types::json::parse;
-use xcron_types::periods::PeriodFields;
 use xcron_types::v1::{CallbackPatch, RetryPreset, Schedule, TaskPatch};
 
 /// Returns the newest feature that a JSON merge patch of a task uses. Nodes of releases before that feature cannot
@@ -34,7 +33,7 @@ fn of_parsed_patch(patch: &str) -> Feature {
 /// patch requires.
 fn of_patch_text(patch: &str) -> Feature {
     let top_level_fields = json::fields(patch.as_bytes());
-    let changes_period = PeriodFields::NAMES
+    let changes_period = ["period", "needs", "ledger"]
         .iter()
         .any(|name| top_level_fields.contains_key(*name));
     let changes_overdue_after = top_level_fields.contains_key("overdue_after");

@@ -43,11 +43,6 @@ pub fn integer<'a>(raw: &'a RawValue, field: &str, wanted: &str) -> Result<&'a s
     Ok(text)
 }
 
-/// Converts between a type of the API and its namesake of earlier releases, which has the same JSON form.
-pub(crate) fn convert<T: serde::de::DeserializeOwned>(value: impl serde::Serialize) -> serde_json::Result<T> {
-    serde_json::from_str(&serde_json::to_string(&value)?)
-}
-
 /// The text of the value at a path such as `retry.persistent`, even if it is `null`.
 pub(crate) fn value_at<'j>(object: &'j str, path: &str) -> Option<&'j str> {
     path.split('.').try_fold(object, |object, name| {

@@ -3,8 +3,7 @@
 use crate::task::{Definition, InitialState};
 use xcron_types::json::{Invalid, RawJson, Timestamp, must_be, parse};
 use xcron_types::limits::NOTE_CHARS_MAX;
-use xcron_types::tasks::PauseRequest;
-use xcron_types::v1::Progress;
+use xcron_types::v1::{PauseRequest, Progress};
 
 #[derive(serde::Deserialize)]
 struct Paused {
@@ -48,7 +47,10 @@ fn parse_paused(paused: Option<&RawJson>) -> Result<Option<PauseRequest>, Invali
 
 /// Validates a pause request, and returns its optional end time and its note. `note_field` is the field name for
 /// errors.
-pub fn pause(PauseRequest { until, note }: PauseRequest, note_field: &str) -> Result<(Option<u64>, String), Invalid> {
+pub fn pause(
+    PauseRequest { until, note, .. }: PauseRequest,
+    note_field: &str,
+) -> Result<(Option<u64>, String), Invalid> {
     let note = note.unwrap_or_default();
     if note.chars().count() > NOTE_CHARS_MAX {
         return Err(must_be(note_field, format_args!("at most {NOTE_CHARS_MAX} characters")));

@@ -3,7 +3,7 @@
 //! A patch is applied to the JSON of the stored definition, and the result is read like a new one. So a field has one reader, and
 //! the task as a whole is always valid.
 
-use crate::features::periods::{self, rule::PeriodRule};
+use crate::features::periods::{self, form::PeriodFields, rule::PeriodRule};
 use crate::form::callback::{self, check_name};
 use crate::form::range::{duration_within, integer_within};
 use crate::form::{fixed_delay, json, outset, retry, schedule, show, sizes};
@@ -13,27 +13,14 @@ use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::merge::merge;
 use xcron_types::json::{Fault, Invalid, JsonMembers, check_fields, from_members, malformed, must_be, parse};
 use xcron_types::limits::{HISTORY_FIRES_MAX, LABEL_CHARS_MAX, LABELS_MAX, NAME_CHARS_MAX, RETENTION_MS_MAX};
-use xcron_types::periods::{PeriodFields, WithPeriod};
-use xcron_types::task::NewTask;
-use xcron_types::tasks::{Task, UnfinishedWork};
-use xcron_types::v1::{self as api, DeleteTask, TaskPatch, TaskSpec};
+use xcron_types::v1::{self as api, DeleteTask, TaskInfo, TaskPatch, TaskSpec};
 
-#[doc(hidden)]
-pub use crate::compat::patch_needs_second_release;
 pub use crate::form::callback::{check_url, refuse_hidden};
 pub use crate::form::error::DefinitionError;
 
 /// Reads a new task of this namespace, and its id if the client has chosen one. The caller checks its [`sizes`].
 pub fn new_task(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<(Option<TaskId>, Definition), Invalid> {
     read_new(from_members(JsonMembers::parse(bytes)?)?, namespace, now_ms)
-}
-
-/// Parses a new task strictly, with the fields of release 0.3.0 only.
-pub fn with_period(mut members: JsonMembers<'_>) -> Result<WithPeriod<NewTask>, Invalid> {
-    Ok(WithPeriod {
-        fields: PeriodFields::take(&mut members)?,
-        base: from_members(members)?,
-    })
 }
 
 fn read_new(mut task: TaskSpec, namespace: &Namespace, now_ms: u64) -> Result<(Option<TaskId>, Definition), Invalid> {
@@ -129,9 +116,7 @@ pub fn replacement(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definit
 fn of_response(bytes: &[u8]) -> Option<Result<TaskSpec, Invalid>> {
     let mut members = JsonMembers::parse(bytes).ok()?;
     members.get("revision").and(members.get("status"))?;
-    members
-        .0
-        .retain(|(name, _)| !Task::READ_ONLY.contains(&&**name) && !UnfinishedWork::FIELDS.contains(&&**name));
+    members.0.retain(|(name, _)| !TaskInfo::READ_ONLY.contains(&&**name));
     Some(from_members(members))
 }
 
@@ -248,8 +233,11 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Definition
     if given.schedule.fixed_delay == Some(true) {
         fixed_delay::check_periods(&given)?;
     }
-    let mut fields = PeriodFields::new(given.period.take().map(Into::into), given.needs.take());
-    fields.ledger = given.ledger.take();
+    let fields = PeriodFields {
+        period: given.period.take(),
+        needs: given.needs.take(),
+        ledger: given.ledger.take(),
+    };
     let overdue_after_ms = duration_within("overdue_after", given.overdue_after, 1_000..=RETENTION_MS_MAX)
         .map_err(|_| must_be("overdue_after", r#"a duration from 1s to 365d, such as "15m""#))?;
     let TaskSpec {

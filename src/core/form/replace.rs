@@ -19,7 +19,6 @@ pub fn is_written_back(body: &str) -> bool {
 }
 
 /// Whether `body` is certainly an edited response about the task `id`, because it has fields that only a node sets.
-#[doc(hidden)]
 pub fn is_response_about(id: &str, body: &str) -> bool {
     // The search spares a fresh definition the parsing.
     if !body.contains(r#""revision""#) || value_at(body, "revision").is_none() {
@@ -175,40 +174,4 @@ fn kept_fields_note(kept: &[&str]) -> String {
     let nulls: Vec<&str> = kept.iter().copied().filter(|field| *field != "needs").collect();
     let nulls = nulls.join("` and `");
     format!("The task keeps its `{fields}`, which the request omits. To remove `{fields}`, set `{nulls}` to null.")
-}
-
-/// Parses the `body` of a request that replaces a task, after copying `period` into it from the task's `stored`
-/// definition. If `body` omits `needs`, that is copied too.
-///
-/// Call this only if `stored` has `period` and `body` does not.
-///
-/// Returns the new definition, and a note that tells the client which stored fields were kept.
-///
-/// Exists for programs written against release 0.4.0. Newer ones call [`keeping`], which handles any field.
-pub fn keeping_period(
-    body: &[u8],
-    stored: &Definition,
-    namespace: &str,
-    now_ms: u64,
-) -> Result<(Definition, String), Invalid> {
-    const BYTE_ORDER_MARK: char = '\u{feff}';
-
-    // Refuse anything but a JSON object.
-    xcron_types::json::JsonMembers::parse(body)?;
-    let body = String::from_utf8_lossy(body);
-    let body = body.trim_start_matches(BYTE_ORDER_MARK);
-
-    let fields_to_fill_in: &[&str] = if is_omitted(body, "needs") {
-        &["period", "needs"]
-    } else {
-        &["period"]
-    };
-
-    // `keeping` copies these fields from `stored` into `body`, and parses the result.
-    let (definition, note_for_client) = keeping(fields_to_fill_in, body, stored, namespace, now_ms)?;
-
-    // The note is missing only if nothing was copied, which means that `stored` wrongly lacks `period`. This function
-    // must still return a note, so use the usual text.
-    let note_for_client = note_for_client.unwrap_or_else(|| kept_fields_note(&["period"]));
-    Ok((definition, note_for_client))
 }

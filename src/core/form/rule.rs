@@ -6,21 +6,17 @@ use crate::features::alerts::rule::{Conditions, Rule, RuleOption};
 use crate::form::callback::check_name;
 use crate::form::range::duration_within;
 use crate::form::read::labels;
-use xcron_types::alerts::{AlertConditions, AlertDefinition, AlertMatch, AlertRuleDefinition, AlertWhen, WhenFailed};
+use xcron_types::alerts::{AlertConditions, AlertDefinition, AlertMatch, WhenFailed};
 use xcron_types::json::{Bounded, Duration, Invalid, malformed, must_be};
 use xcron_types::limits::{
     ALERT_CONDITION_MS_MAX, ALERT_DIGEST_MS_MAX, ALERT_DURATION_MS_MIN, RULE_CHANNELS_MAX, RULE_TASKS_MAX,
 };
 
-mod compat;
-
-pub use compat::read;
-
 const SECOND_MS: u64 = 1_000;
 const DEFAULT_DIGEST_MS: u64 = 60_000;
 
 /// Validates an alert rule and converts it to its stored form, with `now_ms` as its creation time.
-pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invalid> {
+pub fn read_rule(given: AlertDefinition, now_ms: u64) -> Result<Rule, Invalid> {
     let selector = given.matches;
     if selector.tasks.is_some() && !selector.labels.is_empty() {
         return Err(malformed("`match` must have either `labels` or `tasks`, not both"));
@@ -101,29 +97,21 @@ fn task_conditions_or_default(when: Option<AlertConditions>) -> AlertConditions 
     conditions
 }
 
-pub fn show_rule(rule: &Rule) -> AlertRuleDefinition {
-    let mut shown: AlertRuleDefinition = show(rule).convert();
-    let when = shown.when.get_or_insert_default();
+/// Converts a stored rule to its API form, with its defaults filled in.
+pub fn show_rule(rule: &Rule) -> AlertDefinition {
+    let mut when = AlertConditions::default();
+    when.failed = rule.when.failed_after.map(|after| WhenFailed {
+        after: Some(Bounded(after.into())),
+    });
+    when.skipped = rule.when.skipped;
+    when.late = rule.when.late_ms.map(Duration::from_millis);
+    when.running_longer_than = rule.when.running_longer_than_ms.map(Duration::from_millis);
+    when.no_success_for = rule.when.no_success_for_ms.map(Duration::from_millis);
     when.lost = rule.when.lost;
     when.overdue = rule.when.overdue;
     when.cluster = rule.option(RuleOption::Cluster);
     when.incidents = rule.option(RuleOption::Incidents);
     when.ignore = rule.ignores_tasks();
-    shown
-}
-
-/// Like [`show_rule`], for an export. An operator imports that, so a team's rule must say that it leaves out the cluster.
-pub(crate) fn export_rule(rule: &Rule) -> AlertRuleDefinition {
-    let mut exported = show_rule(rule);
-    if rule.option(RuleOption::OfTeam).is_some() {
-        exported.when.get_or_insert_default().cluster.get_or_insert(false);
-    }
-    exported
-}
-
-/// Converts a rule to the older API type, which lacks the conditions that were added after release 0.2.0.
-pub fn show(rule: &Rule) -> AlertDefinition {
-    let when = rule.when;
 
     // `rule.labels` also stores the rule's options, which `task_labels` leaves out.
     let labels = rule.task_labels().map(|(name, value)| (name.clone(), value.clone()));
@@ -133,23 +121,24 @@ pub fn show(rule: &Rule) -> AlertDefinition {
         Some(rule.tasks.clone())
     };
 
-    AlertDefinition {
-        matches: AlertMatch {
-            labels: labels.collect(),
-            tasks,
-        },
-        channels: rule.channels.clone(),
-        when: Some(AlertWhen {
-            failed: when.failed_after.map(|after| WhenFailed {
-                after: Some(Bounded(after.into())),
-            }),
-            skipped: when.skipped,
-            late: when.late_ms.map(Duration::from_millis),
-            running_longer_than: when.running_longer_than_ms.map(Duration::from_millis),
-            no_success_for: when.no_success_for_ms.map(Duration::from_millis),
-        }),
-        digest: Some(Duration::from_millis(rule.digest_ms)),
+    let mut shown = AlertDefinition::default();
+    shown.matches = AlertMatch {
+        labels: labels.collect(),
+        tasks,
+    };
+    shown.channels.clone_from(&rule.channels);
+    shown.when = Some(when);
+    shown.digest = Some(Duration::from_millis(rule.digest_ms));
+    shown
+}
+
+/// Like [`show_rule`], for an export. An operator imports that, so a team's rule must say that it leaves out the cluster.
+pub(crate) fn export_rule(rule: &Rule) -> AlertDefinition {
+    let mut exported = show_rule(rule);
+    if rule.option(RuleOption::OfTeam).is_some() {
+        exported.when.get_or_insert_default().cluster.get_or_insert(false);
     }
+    exported
 }
 
 /// Validates a list of 1 to `count_max` names, and returns it sorted and without duplicates.

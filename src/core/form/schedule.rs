@@ -1,8 +1,8 @@
 //! Checks the schedule of a task in a request, and converts it.
 
 use crate::form::callback::check_name;
+use crate::form::fixed_delay;
 use crate::form::range::{duration_within, integer_within};
-use crate::form::{fixed_delay, json};
 use crate::task::{Bounds, CalendarUse, Dialect, Exclusion, Schedule};
 use xcron_schedule::{
     Cron, CronError, DayChoice, LocalClock, Rhythm, Seed, Series, Timetable, is_classic, split_timezone,
@@ -13,8 +13,8 @@ use xcron_types::limits::{
     BUSINESS_DAYS_MAX, CRON_BYTES_MAX, EXCLUSIONS_MAX, INSTANT_MS_MAX, INTERVAL_MS_MIN, JITTER_MS_MAX, SCHEDULES_MAX,
     TIMEZONE_BYTES_MAX,
 };
-use xcron_types::task::OnHoliday;
 use xcron_types::v1 as api;
+use xcron_types::v1::OnHoliday;
 
 pub use crate::form::error::{ScheduleEnd, ScheduleError};
 
@@ -30,12 +30,6 @@ struct Reading<'r> {
     /// `None` if the client has named none.
     zone: Option<&'r str>,
     now_ms: u64,
-}
-
-/// Like [`from_spec`], for the type of earlier releases.
-pub fn read(given: xcron_types::task::Schedule, now_ms: u64) -> Result<(Schedule, Bounds), Invalid> {
-    let given = json::convert(given).map_err(|error| malformed(format!("`schedule` {error}")))?;
-    from_spec(given, now_ms)
 }
 
 /// Checks the field `schedule` of a request.
@@ -210,10 +204,11 @@ fn calendar(given: &api::CalendarRule, schedule: &Schedule, dialect: Dialect) ->
             "`schedule.calendar` requires cron expressions, which give each run a date",
         ));
     }
-    let choice = match (given.business_day, given.on_holiday.map(OnHoliday::from)) {
+    let choice = match (given.business_day, given.on_holiday) {
         (None, None | Some(OnHoliday::Skip)) => DayChoice::Same,
         (None, Some(OnHoliday::Next)) => DayChoice::Next,
         (None, Some(OnHoliday::Previous)) => DayChoice::Previous,
+        (None, Some(other)) => return Err(bad(format!("`schedule.calendar.on_holiday` does not support {other}"))),
         (Some(_), Some(_)) => {
             return Err(bad(
                 "`schedule.calendar.business_day` cannot be combined with `on_holiday`",

@@ -14,16 +14,11 @@ use crate::task::{
     OnResult, Outcome, Overlap, Schedule, TaskState, Verdicts, secret,
 };
 use xcron_schedule::DayChoice;
-use xcron_types::failures::{FailureResolution, ResolvedBy, TrackedOutcome};
 use xcron_types::id::{TaskId, TaskKey};
-use xcron_types::json::diff::{self, FieldChange};
+use xcron_types::json::diff;
 use xcron_types::json::{Duration, RawJson, ScheduleTime, Timestamp};
-use xcron_types::task::{self as released, ResultNotification};
-use xcron_types::v1::{self as api, NotifyOn, StatusPattern};
-
-mod compat;
-
-pub use compat::{complete, public, schedule, whole};
+use xcron_types::task::ResultNotification;
+use xcron_types::v1::{self as api, FailureResolution, FieldChange, NotifyOn, ResolvedBy, StatusPattern};
 
 /// The definition with its secrets, and with each URL as `url` writes it. Most fields that have their defaults are left out. Fails if
 /// the stored body is not JSON, which the API never accepts.
@@ -63,7 +58,7 @@ pub fn spec(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<a
     shown.overdue_after = overdue_after_ms.map(Duration::from_millis);
 
     let periods = period_fields(stored);
-    shown.period = periods.period.map(Into::into);
+    shown.period = periods.period;
     shown.needs = periods.needs;
     Ok(shown)
 }
@@ -83,20 +78,16 @@ pub fn changes(old: &Definition, new: &Definition) -> Result<Vec<FieldChange>, s
     let (shown, secret) = (diff::changes(&hidden(old)?, &hidden(new)?)?, RawJson::of(&HIDDEN)?);
     let show = |FieldChange { field, .. }| {
         let known = shown.iter().find(|change| change.field == field).cloned();
-        known.unwrap_or(FieldChange {
-            field,
-            from: Some(secret.clone()),
-            to: Some(secret.clone()),
-        })
+        known.unwrap_or(FieldChange::new(field, Some(secret.clone()), Some(secret.clone())))
     };
     let mut all: Vec<_> = diff::changes(&literal(old)?, &literal(new)?)?
         .into_iter()
         .map(show)
         .collect();
 
-    // Released responses list these fields last.
+    // These fields are listed last.
     all.sort_by_key(|change| {
-        released::TaskSpec::LATER_FIELDS
+        ["period", "needs", "overdue_after"]
             .iter()
             .any(|name| change.field.starts_with(name))
     });
@@ -283,27 +274,26 @@ fn exclusion(stored: &Exclusion) -> api::Exclusion {
 }
 
 /// An outcome of the task with this key.
-pub fn outcome(outcome: &Outcome, task: TaskKey) -> released::Outcome {
-    released::Outcome {
-        fire_id: (outcome.attempts > 0).then(|| outcome.run().id(task).to_string()),
-        due_at: Timestamp::from_millis(outcome.fire.due_ms),
-        trigger: outcome.fire.trigger.into(),
-        dues: outcome.count,
-        verdict: outcome.verdict,
-        reason: outcome.reason.name().into_owned(),
-        cause: outcome.reason.cause().map(str::to_owned),
-        attempts: outcome.attempts,
-        http_status: outcome.http_status(),
-        sent: outcome.is_sent,
-        at: Timestamp::from_millis(outcome.at_ms),
-        revision: outcome.revision,
-    }
+pub fn outcome(ended: &Outcome, task: TaskKey) -> api::Outcome {
+    let due_at = Timestamp::from_millis(ended.fire.due_ms);
+    let reason = ended.reason.name().into_owned();
+
+    let mut shown = api::Outcome::new(due_at, ended.verdict, reason, Timestamp::from_millis(ended.at_ms));
+    shown.fire_id = (ended.attempts > 0).then(|| ended.run().id(task).to_string());
+    shown.trigger = ended.fire.trigger.into();
+    shown.dues = ended.count;
+    shown.cause = ended.reason.cause().map(str::to_owned);
+    shown.attempts = ended.attempts;
+    shown.http_status = ended.http_status();
+    shown.sent = ended.is_sent;
+    shown.revision = ended.revision;
+    shown
 }
 
 /// The same with what the task's state knows of the run now.
-pub fn tracked_outcome(ended: &Outcome, task: TaskKey, state: &TaskState) -> TrackedOutcome {
+pub fn tracked_outcome(ended: &Outcome, task: TaskKey, state: &TaskState) -> api::Outcome {
     let resolution = state.tracking.resolution(ended.run()).filter(|_| ended.is_undone());
-    let mut shown = TrackedOutcome::from(outcome(ended, task));
+    let mut shown = outcome(ended, task);
     shown.period = ended.fire.trigger.period().map(PeriodRun::label);
     shown.open = state.is_open_failure(ended);
     shown.redriving =
@@ -317,17 +307,15 @@ pub fn tracked_outcome(ended: &Outcome, task: TaskKey, state: &TaskState) -> Tra
     shown.resolution = resolution
         .map(|known| FailureResolution::new(known.by, Timestamp::from_millis(known.at_ms), known.note.clone()));
     if shown.open || resolution.is_some() {
-        shown.outcome.fire_id = Some(ended.run().id(task).to_string());
+        shown.fire_id = Some(ended.run().id(task).to_string());
     }
     shown
 }
 
 /// The same for one that is known to be open.
-pub fn open_failure(ended: &Outcome, task: TaskKey, is_redriven: bool) -> TrackedOutcome {
-    let mut shown = TrackedOutcome::from(released::Outcome {
-        fire_id: Some(ended.run().id(task).to_string()),
-        ..outcome(ended, task)
-    });
+pub fn open_failure(ended: &Outcome, task: TaskKey, is_redriven: bool) -> api::Outcome {
+    let mut shown = outcome(ended, task);
+    shown.fire_id = Some(ended.run().id(task).to_string());
     shown.period = ended.fire.trigger.period().map(PeriodRun::label);
     (shown.open, shown.redriving, shown.in_doubt) = (true, is_redriven, ended.is_in_doubt());
     shown
@@ -335,12 +323,9 @@ pub fn open_failure(ended: &Outcome, task: TaskKey, is_redriven: bool) -> Tracke
 
 /// The body of the request that notifies `on_result` of an outcome.
 pub fn result_body(task: &TaskId, ended: &Outcome) -> Vec<u8> {
-    let body = ResultNotification {
-        task: task.id().to_owned(),
-        namespace: task.namespace().to_owned(),
-        outcome: outcome(ended, task.key()),
-    };
-    let period = ended.fire.trigger.period().map(PeriodRun::label);
-    let body = xcron_types::widened::Widened::new(body, xcron_types::periods::OfPeriod { period });
+    let mut shown = outcome(ended, task.key());
+    shown.period = ended.fire.trigger.period().map(PeriodRun::label);
+
+    let body = ResultNotification::new(task.id().to_owned(), task.namespace().to_owned(), shown);
     serde_json::to_vec(&body).expect("strings and numbers always encode")
 }

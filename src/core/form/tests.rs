@@ -80,7 +80,7 @@ fn full() -> Definition {
 }
 
 fn json(definition: &Definition) -> String {
-    let form = show::whole(definition, |url| url.into()).expect("good bodies");
+    let form = show::spec(definition, |url| url.into()).expect("good bodies");
     serde_json::to_string(&form).expect("it encodes")
 }
 
@@ -132,7 +132,7 @@ fn a_definition_survives_its_form() {
 #[test]
 fn secrets_are_hidden_in_answers_only() {
     let definition = full();
-    let form = show::public(&definition, |url| url.into()).expect("good bodies");
+    let form = show::public_spec(&definition, |url| url.into()).expect("good bodies");
     let public = serde_json::to_string(&form).expect("it encodes");
     assert!(public.contains(&format!(r#""x-api-key":"{HIDDEN}""#)), "{public}");
     assert!(json(&definition).contains(r#""x-api-key":"k""#));
@@ -399,9 +399,11 @@ fn an_item_of_a_batch_deletes_or_creates() {
 
 #[test]
 fn the_names_of_the_api_select_their_stored_values() {
-    let presets = xcron_types::task::RetryPreset::ALL.map(|(name, _)| name);
-    assert_eq!(presets, RetryPolicy::PRESETS.map(|(name, _)| name));
-    let notified = xcron_types::task::NotifyOn::ALL.map(|(name, _)| name);
+    let presets = xcron_types::v1::RetryPreset::ALL.map(|(name, _)| name);
+    let [counted @ .., persistent] = presets;
+    assert_eq!(counted, RetryPolicy::PRESETS.map(|(name, _)| name));
+    assert_eq!(persistent, "persistent");
+    let notified = xcron_types::v1::NotifyOn::ALL.map(|(name, _)| name);
     assert_eq!(notified, crate::task::Verdicts::TOLD.map(|(_, verdict)| verdict.name()));
 }
 

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use xcron_types::failures::ResolvedBy;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Invalid;
+use xcron_types::v1::ResolvedBy;
 
 /// Sent between nodes: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

@@ -4,9 +4,9 @@ use crate::task::fire::RunRef;
 use crate::task::outcome::Outcome;
 use crate::task::state::TaskState;
 use crate::task::tracking::Resolution;
-use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::FAILED_KEPT;
 use xcron_types::task::Verdict;
+use xcron_types::v1::ResolvedBy;
 
 impl TaskState {
     /// The task's open failures: first those that a user can still retry or mark as resolved, then those whose manual

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::reason::Reason;
 use xcron_schedule::period::Unit;
 use xcron_types::id::{FireId, TaskKey};
-use xcron_types::task as api;
+use xcron_types::v1 as api;
 
 /// What started a fire. It is stored, and part of the identity of a fire: append-only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -65,12 +65,6 @@ pub struct Origin {
     pub revision: u32,
     /// Trigger and number, if the schedule has not started it ([`FireId::new`]).
     pub beside: Option<(u8, u32)>,
-}
-
-impl From<Trigger> for xcron_types::v1::Trigger {
-    fn from(trigger: Trigger) -> Self {
-        api::Trigger::from(trigger).into()
-    }
 }
 
 impl From<Trigger> for api::Trigger {

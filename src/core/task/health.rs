@@ -4,7 +4,7 @@ use crate::reason::Reason;
 use crate::secondary_index;
 use crate::task::{Life, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
 use xcron_types::limits::{HISTORY_FIRES_MIN, HISTORY_MS};
-use xcron_types::tasks::Health;
+use xcron_types::v1::Health;
 
 impl Outcome {
     /// Whether this outcome says how the task's own work ended.

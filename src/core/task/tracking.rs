@@ -45,8 +45,8 @@ use serde::{Deserialize, Serialize};
 use crate::task::fire::{FireKey, RunRef};
 use crate::task::outcome::Outcome;
 use crate::task::parked::ParkedRun;
-use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::{EXECUTIONS_KEPT, HOLDERS_MAX, STOPPING_MS_MAX};
+use xcron_types::v1::ResolvedBy;
 
 /// A task's run-tracking state. Takes no storage for a task that has had no edit, job or failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

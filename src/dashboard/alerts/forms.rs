@@ -13,7 +13,6 @@ use crate::saved;
 use crate::visit::{PageResult, Visit};
 use xcron_types::alerts::{Alert, AlertDefinition, ChannelDefinition, ChannelKind};
 use xcron_types::language::Phrase;
-use xcron_types::widened::{Notes, Widened};
 
 #[derive(Template)]
 #[template(path = "alert_form.html")]
@@ -216,13 +215,13 @@ async fn channel_names(visit: &Visit) -> Result<Vec<String>, PageError> {
     Ok(channels.into_iter().map(|channel| channel.name).collect())
 }
 
-async fn put_channel(visit: &Visit, name: &str) -> Result<Notes, PageError> {
+async fn put_channel(visit: &Visit, name: &str) -> Result<Vec<String>, PageError> {
     let json = channel_form(visit, "name").to_json(visit)?;
 
     // The form's JSON replaces this body, so that the API validates the input and words the errors.
     let placeholder = ChannelDefinition::new(ChannelKind::Webhook, "");
     let request = visit.api.put_channel(name, &placeholder).json(json);
-    Ok(visit.in_namespace(request).decode_as().await?)
+    Ok(visit.in_namespace(request).await?.notes)
 }
 
 pub(crate) async fn save_channel(visit: Arc<Visit>) -> PageResult {
@@ -283,7 +282,7 @@ fn task_to_alert_on(visit: &Visit) -> Option<&str> {
 /// The name that the form would give its rule, if a rule with that name already watches `task`.
 async fn rule_watching<'v>(visit: &'v Visit, task: &str) -> Option<&'v str> {
     let name = visit.fields.given("name")?;
-    let rule = visit.in_namespace(visit.api.get_alert_rule(name)).await.ok()?;
+    let rule = visit.in_namespace(visit.api.get_alert(name)).await.ok()?;
     let watched_tasks = rule.definition.matches.tasks?;
     watched_tasks.iter().any(|id| id == task).then_some(name)
 }
@@ -306,7 +305,7 @@ async fn prefill_rule(visit: &Visit, form: &mut Form) -> Result<(), PageError> {
         return Ok(());
     };
 
-    let stored = visit.in_namespace(visit.api.get_alert_rule(name)).await?.definition;
+    let stored = visit.in_namespace(visit.api.get_alert(name)).await?.definition;
     let json = serde_json::to_string(&stored).expect("plain structs always encode");
     form.fill(&json, &visit.times);
 
@@ -342,7 +341,7 @@ pub(crate) async fn save_rule(visit: Arc<Visit>) -> PageResult {
 
     let saved_rule = put_rule(&visit, name, &form).await?;
     let next_page = page_after_saving(&visit, &saved_rule).await;
-    Ok(saved::respond(&visit, &saved_rule.fields, next_page))
+    Ok(saved::respond(&visit, &saved_rule.notes, next_page))
 }
 
 /// Whether the submitted rule form includes the fields for a new channel. One of them is `kind`, the channel's service.
@@ -359,13 +358,13 @@ async fn create_submitted_channel(visit: &Visit) -> Result<&str, PageError> {
 }
 
 /// Stores the rule in `form` under `name`, and returns it as the API has saved it.
-async fn put_rule(visit: &Visit, name: &str, form: &Form) -> Result<Widened<Alert, Notes>, PageError> {
+async fn put_rule(visit: &Visit, name: &str, form: &Form) -> Result<Alert, PageError> {
     let json = form.to_json(visit)?;
 
     // The client requires a typed body. Replace it with the form's raw JSON, so that the API validates the input.
     let placeholder = AlertDefinition::default();
     let request = visit.api.put_alert(name, &placeholder).json(json);
-    Ok(visit.in_namespace(request).decode_as().await?)
+    Ok(visit.in_namespace(request).await?)
 }
 
 /// Returns the path of the page to show after saving `rule`. Its query parameter `done` selects the page's message.
@@ -388,7 +387,7 @@ async fn submitted_rule_name(visit: &Visit) -> Result<&str, PageError> {
         return Ok(name);
     }
 
-    let rules = visit.in_namespace(visit.api.list_alert_rules()).await?.alerts;
+    let rules = visit.in_namespace(visit.api.list_alerts()).await?.alerts;
     require_unused_name(visit, "name", rules.into_iter().map(|rule| rule.name))
 }
 

@@ -11,7 +11,7 @@ fn leaves(schemas: &Value, schema: &Value, path: &str, found: &mut Vec<String>) 
     if let Some(name) = schema["$ref"].as_str().and_then(|name| name.rsplit('/').next()) {
         leaves(schemas, &schemas[name], path, found);
     } else if let Some(fields) = schema["properties"].as_object() {
-        for (name, field) in fields.iter().filter(|(_, field)| field["deprecated"] != true) {
+        for (name, field) in fields {
             leaves(schemas, field, format!("{path}.{name}").trim_start_matches('.'), found);
         }
     } else if let Some(kinds) = schema["anyOf"].as_array() {

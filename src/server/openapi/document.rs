@@ -12,14 +12,9 @@ use crate::compat::envelope::Envelope;
 use crate::http::operation::{BODIES, COMMON, Operation};
 use crate::http::signature::{Endpoint, JSON, NDJSON, Parameter, RequestBody, SchemaFn};
 use crate::openapi::normalize::{Normalize, without_null};
-use crate::openapi::renamed;
 use crate::openapi::webhooks::webhooks;
 use crate::routes;
-use xcron_types::operations::BulkUpdate;
-use xcron_types::periods::Backfilled;
 use xcron_types::problem::{self, Code, Problem, Retry};
-use xcron_types::v1::TaskSpec;
-use xcron_types::widened::{Notes, widen};
 
 /// The tags, by the beginning of their paths.
 const TAGS: [(&str, &str); 7] = [
@@ -77,39 +72,9 @@ impl Schemas {
         }
     }
 
-    /// Adds the action `update`, which the released types of a bulk request cannot have.
-    fn add_bulk_update(&mut self) {
-        let update = self.requests.subschema_for::<BulkUpdate>();
-        let schemas = self.requests.definitions_mut();
-        schemas["BulkRequest"]["properties"]["update"] = update.to_value();
-        if let Some(actions) = schemas["BulkAction"]["enum"].as_array_mut() {
-            actions.push(BulkUpdate::ACTION.into());
-        }
-    }
-
     /// A type that is both sent and received gets its request schema, which requires fewer fields, so clients have one type for it.
     #[inline]
     fn into_components(mut self) -> Map<String, Value> {
-        for generator in [&mut self.requests, &mut self.responses] {
-            widen::<TaskSpec>(generator, &["TestCallRequest"], &["period"]);
-            widen::<xcron_types::periods::OfPeriod>(generator, &["ResultNotification"], &["period"]);
-            widen::<Backfilled>(generator, &["BackfillResponse"], &["periods", "notes"]);
-            widen::<Notes>(generator, &["BulkPreview", "Calendar", "RunTaskResponse"], &["notes"]);
-            widen::<Notes>(
-                generator,
-                &[
-                    "Alert",
-                    "Channel",
-                    "DefaultQuota",
-                    "Flow",
-                    "NamespaceStatus",
-                    "NodeDraining",
-                    "Operation",
-                ],
-                &["notes"],
-            );
-        }
-        self.add_bulk_update();
         let mut all = self.responses.take_definitions(true);
         for (name, schema) in self.requests.take_definitions(true) {
             let fields = |schema: &Value| {
@@ -129,7 +94,6 @@ impl Schemas {
             patch.as_object_mut().and_then(|patch| patch.remove("required"));
             all.insert(format!("{name}Patch"), patch);
         }
-        renamed::add_to(&mut all);
         all
     }
 }

@@ -27,17 +27,15 @@ pub(super) fn parts() -> crate::ChannelParts {
 /// A directory with what the examples of the OpenAPI document refer to.
 pub(super) fn directory() -> Directory {
     let slack = ChannelDefinition::new(ChannelKind::Slack, "https://chat.example/hook");
-    let to_ops = AlertDefinition {
-        channels: vec!["ops".to_owned()],
-        ..AlertDefinition::default()
-    };
+    let mut to_ops = AlertDefinition::default();
+    to_ops.channels.push("ops".to_owned());
     let mut directory = Directory::default();
     for namespace in ["default", "billing"] {
         for name in ["chat", "ops"] {
             let channel = channel::read(slack.clone(), None).expect("valid");
             directory.channels.insert(format!("{namespace}/{name}"), channel);
         }
-        let rule = rule::read(to_ops.clone(), NOW_MS).expect("valid");
+        let rule = rule::read_rule(to_ops.clone(), NOW_MS).expect("valid");
         directory.rules.insert(format!("{namespace}/billing-failures"), rule);
     }
     directory

@@ -33,12 +33,10 @@ use xcron_types::id::TaskId;
 use xcron_types::imports::TaskPosition;
 use xcron_types::json::{self, Invalid, Timestamp, malformed, must_be};
 use xcron_types::limits::{REPLAYS_MAX, REQUEST_BYTES_MAX};
-use xcron_types::periods::{BackfillRange, Backfilled, DateOrTime, RunPeriod};
+use xcron_types::periods::RunPeriod;
 use xcron_types::problem::Code;
-use xcron_types::tasks::{
-    BackfillResponse, EmptyRequest, PauseRequest, RunTaskResponse, TaskRevision, TouchRequest, WriteQuery,
-};
-use xcron_types::widened::{Notes, Widened};
+use xcron_types::tasks::{BackfillRequest, BackfillResponse, DateOrTime, EmptyRequest, RunTaskResponse, WriteQuery};
+use xcron_types::v1::{PauseRequest, TaskRevision, TouchRequest};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -55,16 +53,6 @@ pub(super) fn routes() -> Routes {
 const ACTIONS: &[Code] = &[Code::TaskNotFound, Code::BadSchedule];
 
 type ActionResult = Result<WithEtag<Json<TaskRevision>>, ApiError>;
-
-/// A JSON response with the fields of `T` and a list of warnings. Its `ETag` is the task's revision.
-type ResponseWithNotes<T> = WithEtag<Json<Widened<T, Notes>>>;
-
-fn response_with_notes<T>(revision: u32, body: T, warning: Option<String>) -> ResponseWithNotes<T> {
-    let notes = Notes {
-        notes: Vec::from_iter(warning),
-    };
-    WithEtag(revision, Json(Widened::new(body, notes)))
-}
 
 /// Like [`error_wording`], but an error about a time names the request's `field`.
 fn error_wording_for_time_field(done: &'static str, field: &'static str) -> ErrorWording {
@@ -126,7 +114,7 @@ static RUN: Operation = Operation {
 async fn run(
     State(api): Shared,
     Action(action, request): Action<RunPeriod, BODY_OPTIONAL>,
-) -> Result<WithExtension<ResponseWithNotes<RunTaskResponse>, Change>, ApiError> {
+) -> Result<WithExtension<WithEtag<Json<RunTaskResponse>>, Change>, ApiError> {
     check_run_note(&request)?;
 
     let must_identify = request.identify;
@@ -146,13 +134,12 @@ async fn run(
     // The idempotency key `stored_key` tells the new run from the others.
     let report = started_run::report_after_write(&api, timeout, task, stored_key, must_identify).await?;
 
-    let body = RunTaskResponse {
-        id,
-        revision,
-        run: report.run,
-    };
-    let response = response_with_notes(revision, body, report.warning);
-    Ok(WithExtension(response, audit_change))
+    let mut body = RunTaskResponse::default();
+    body.id = id;
+    body.revision = revision;
+    body.run = report.run;
+    body.notes.extend(report.warning);
+    Ok(WithExtension(WithEtag(revision, Json(body)), audit_change))
 }
 
 /// The result of the write that starts a manual run.
@@ -209,10 +196,7 @@ static TOUCH: Operation = Operation {
 };
 
 /// Reschedules the task's next run to the time `at`, or to `after` from now. The API calls this a "touch".
-async fn touch(
-    State(api): Shared,
-    Action(action, request): Action<TouchRequest, BODY_REQUIRED>,
-) -> Result<ResponseWithNotes<TaskRevision>, ApiError> {
+async fn touch(State(api): Shared, Action(action, request): Action<TouchRequest, BODY_REQUIRED>) -> ActionResult {
     let when = match (request.at, request.after) {
         (Some(at), None) => When::At(at.as_millis()),
         (None, Some(after)) => When::After(after.as_millis()),
@@ -226,10 +210,10 @@ async fn touch(
     let id = action.task.id().to_owned();
     let written = action.write(&api, action_name, Intent::Touch(when), wording).await?;
 
-    let revision = written.revision;
+    let mut response = TaskRevision::new(id, written.revision);
     // A callback can contain the run's date, as `{{due}}`. A move to another day may then repeat or skip a date.
-    let warning = warning_if_touch_changed_date(written);
-    Ok(response_with_notes(revision, TaskRevision { id, revision }, warning))
+    response.notes.extend(warning_if_touch_changed_date(written));
+    Ok(WithEtag(response.revision, Json(response)))
 }
 
 /// Warns if a touch has changed the date that the run's callback will contain through the placeholder `{{due}}`.
@@ -291,8 +275,8 @@ static BACKFILL: Operation = Operation {
 async fn backfill(
     State(api): Shared,
     Query(query): Query<WriteQuery>,
-    Action(action, range): Action<BackfillRange, BODY_REQUIRED>,
-) -> Result<WithEtag<Json<Widened<BackfillResponse, Backfilled>>>, ApiError> {
+    Action(action, range): Action<BackfillRequest, BODY_REQUIRED>,
+) -> Result<WithEtag<Json<BackfillResponse>>, ApiError> {
     let range_error = || Err(must_be("from", "before `to`").into());
     // Two timestamps can be compared before the task is read.
     if matches!((range.from, range.to), (DateOrTime::Time(from), DateOrTime::Time(to)) if from >= to) {
@@ -333,14 +317,14 @@ async fn backfill(
         revision = action.write(&api, "backfill", intent, wording).await?.revision;
     }
 
-    let response = BackfillResponse {
-        id: id.id().to_owned(),
-        revision,
-        fires: plan.run_count,
-        next_from: plan.next_from_ms.map(Timestamp::from_millis),
-    };
-    // `Widened` serialises both structs as one JSON object.
-    Ok(WithEtag(revision, Json(Widened::new(response, plan.details))))
+    let mut response = BackfillResponse::default();
+    id.id().clone_into(&mut response.id);
+    response.revision = revision;
+    response.fires = plan.run_count;
+    response.next_from = plan.next_from_ms.map(Timestamp::from_millis);
+    response.periods = plan.periods;
+    response.notes.extend(plan.warning);
+    Ok(WithEtag(revision, Json(response)))
 }
 
 /// The part of a backfill that one request queues.
@@ -350,8 +334,9 @@ struct BackfillPlan {
     to_ms: u64,
     /// Where the next request continues, if the range has too many runs for one.
     next_from_ms: Option<u64>,
-    /// The periods and warnings for the response.
-    details: Backfilled,
+    /// For a task with `period`: the labels of the periods that run.
+    periods: Option<Vec<String>>,
+    warning: Option<String>,
 }
 
 /// Plans the backfill of a task that records which periods (days, weeks or months) are done. Only the failed and missed
@@ -369,23 +354,14 @@ fn plan_period_backfill(
     };
     let run_count = periods.len();
 
-    let mut details = Backfilled::default();
-    details.periods = Some(periods);
-    if run_count == 0 {
-        add_warning(&mut details, NO_PERIOD_TO_BACKFILL.to_owned());
-    }
-
     Ok(BackfillPlan {
         run_count,
         to_ms,
         // One request queues all periods, so the client need not continue.
         next_from_ms: None,
-        details,
+        periods: Some(periods),
+        warning: (run_count == 0).then(|| NO_PERIOD_TO_BACKFILL.to_owned()),
     })
-}
-
-fn add_warning(details: &mut Backfilled, warning: String) {
-    details.notes.notes.push(warning);
 }
 
 /// Plans a backfill with one run for each past due time in `range_ms`, up to the limit for one request.
@@ -415,19 +391,14 @@ async fn plan_due_time_backfill(
         move || dues_to_backfill(&task, from_ms, to_ms).map_err(|error| ApiError::new(Code::BadSchedule, error));
     let due_times = offload_if_slow(api, namespace, search).await?;
 
-    let mut details = Backfilled::default();
-    // The warning goes into the response's notes only if something will run.
-    if !due_times.is_empty() {
-        details.notes.notes.extend(warning);
-    }
-
     // One request queues at most `REPLAYS_MAX` runs. The next request continues at the due time after those.
     let next_from_ms = due_times.get(REPLAYS_MAX).copied();
     Ok(BackfillPlan {
         run_count: due_times.len().min(REPLAYS_MAX),
         to_ms: next_from_ms.unwrap_or(to_ms),
         next_from_ms,
-        details,
+        periods: None,
+        warning: if due_times.is_empty() { None } else { warning },
     })
 }
 
@@ -520,6 +491,6 @@ impl PreparedAction {
     pub(super) async fn apply(self, api: &ApiState, name: &str, intent: Intent, words: ErrorWording) -> ActionResult {
         let id = self.task.id().to_owned();
         let revision = self.write(api, name, intent, words).await?.revision;
-        Ok(WithEtag(revision, Json(TaskRevision { id, revision })))
+        Ok(WithEtag(revision, Json(TaskRevision::new(id, revision))))
     }
 }

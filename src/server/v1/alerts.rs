@@ -18,7 +18,7 @@ use xcron_core::features::alerts::incidents::may_name_other_namespace;
 use xcron_core::features::alerts::rows::KeptMessage;
 use xcron_core::features::alerts::rule::{Rule, RuleOption};
 use xcron_core::release::Feature;
-use xcron_types::alerts::{AlertMessageList, AlertRule, AlertRuleDefinition, ListedMessage};
+use xcron_types::alerts::{Alert, AlertDefinition, AlertMessageList, ListedMessage};
 use xcron_types::id::DEFAULT;
 use xcron_types::json::{Invalid, Timestamp, malformed};
 use xcron_types::problem::Code;
@@ -226,19 +226,23 @@ impl ApiResource for Rule {
     const NAME: &'static str = "The alert rule's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "billing-failures";
     const NOT_FOUND: Code = Code::AlertNotFound;
-    type Response = AlertRule;
+    type Response = Alert;
 
-    fn to_response(&self, _: &ResourceRequest, name: &str) -> AlertRule {
-        AlertRule {
-            name: name.to_owned(),
-            definition: self.show(),
-            created_at: Timestamp::from_millis(self.created_ms),
-            unconfirmed_groups: Vec::new(),
-        }
+    fn to_response(&self, _: &ResourceRequest, name: &str, owner: Option<String>) -> Alert {
+        let mut alert = Alert::default();
+        name.clone_into(&mut alert.name);
+        alert.definition = self.show();
+        alert.created_at = Timestamp::from_millis(self.created_ms);
+        alert.owner = owner;
+        alert
+    }
+
+    fn notes_of(response: &mut Alert) -> &mut Vec<String> {
+        &mut response.notes
     }
 
     /// Validates a rule's definition, and converts it to the stored form.
-    fn from_definition(request: &ResourceRequest, given: AlertRuleDefinition) -> Result<Self, Invalid> {
+    fn from_definition(request: &ResourceRequest, given: AlertDefinition) -> Result<Self, Invalid> {
         // A rule without `when` alerts by default on lost runs: those skipped or cancelled although nobody asked for
         // it. These alerts need `Feature::Tracking` on every node. Until an upgrade provides that, turn them off, so
         // that the rule is not refused because of a default.
@@ -263,7 +267,7 @@ impl ApiResource for Rule {
         Ok(rule)
     }
 
-    fn own_notes(&self, request: &ResourceRequest, _: &mut AlertRule) -> Vec<String> {
+    fn own_notes(&self, request: &ResourceRequest) -> Vec<String> {
         let namespace = request.caller.namespace.as_str();
         let covered_cluster = request
             .stored_resource::<Self>()
@@ -274,7 +278,7 @@ impl ApiResource for Rule {
         Vec::new()
     }
 
-    async fn after_write(&self, request: &ResourceRequest, response: &mut AlertRule) -> Result<(), ApiError> {
+    async fn after_write(&self, request: &ResourceRequest, response: &mut Alert) -> Result<(), ApiError> {
         response.unconfirmed_groups = send_to_all_groups(request).await?;
         Ok(())
     }

@@ -37,14 +37,11 @@ use xcron_core::intent::{self, Condition, Intent, Rejection};
 use xcron_core::quota::Exceeded;
 use xcron_core::task::TaskView;
 use xcron_types::id::{FireId, Namespace, TaskId};
-use xcron_types::json::{self, Invalid, JsonMembers, malformed, must_be, one_of};
+use xcron_types::json::{self, Invalid, malformed, must_be, one_of};
 use xcron_types::limits::{BULK_CONFIRM_MS, CLOCK_OFFSET_MS_MAX};
-use xcron_types::operations::{
-    self, BulkAction, BulkPreview, BulkRequest, BulkUpdate, OperationError, OperationStatus,
-};
+use xcron_types::operations::{self, BulkAction, BulkPreview, BulkRequest, OperationError, OperationStatus};
 use xcron_types::problem::Code;
-use xcron_types::tasks::PauseRequest;
-use xcron_types::widened::{Notes, Widened};
+use xcron_types::v1::PauseRequest;
 
 mod filter;
 mod update;
@@ -105,11 +102,15 @@ enum Action {
 }
 
 impl Action {
-    fn name(&self) -> &'static str {
+    fn kind(&self) -> BulkAction {
         match self {
-            Self::Uniform(action, _) => action.name(),
-            Self::Update(_) => BulkUpdate::ACTION,
+            Self::Uniform(action, _) => *action,
+            Self::Update(_) => BulkAction::Update,
         }
+    }
+
+    fn name(&self) -> &'static str {
+        self.kind().name()
     }
 
     /// The write for one task, or `None` if the task is left out.
@@ -128,20 +129,13 @@ impl Action {
     }
 }
 
-/// Parses the body. It has an update exactly if its action is `update`, which [`BulkRequest`] cannot express.
-fn parse(body: &[u8]) -> Result<(BulkRequest<json::RawJson>, Option<BulkUpdate>), Invalid> {
-    let mut members = JsonMembers::parse(body)?;
-    let is_update = members
-        .get("action")
-        .is_some_and(|name| name.get().trim_matches('"') == BulkUpdate::ACTION);
-    let update = match members.get("update") {
-        Some(update) if is_update => Some(json::parse(update.get().as_bytes())?),
-        None if !is_update => None,
-        _ => return Err(malformed("`update` and the action \"update\" require each other")),
-    };
-
-    members.0.retain(|(name, _)| name != "update");
-    Ok((json::from_members(members)?, update))
+/// Parses the body, which must have an update exactly if its action is `update`.
+fn parse(body: &[u8]) -> Result<BulkRequest<json::RawJson>, Invalid> {
+    let request: BulkRequest<json::RawJson> = json::parse(body)?;
+    if request.update.is_some() != (request.action == BulkAction::Update) {
+        return Err(malformed("`update` and the action \"update\" require each other"));
+    }
+    Ok(request)
 }
 
 async fn bulk(
@@ -152,8 +146,8 @@ async fn bulk(
     Query(PreviewQuery { count_up_to }): Query<PreviewQuery>,
     namespace: Namespace,
     body: JsonBytes<BulkRequest>,
-) -> Result<Either<Json<Widened<BulkPreview<String>, Notes>>, StartedOperation>, ApiError> {
-    let (mut request, update) = parse(&body.bytes)?;
+) -> Result<Either<Json<BulkPreview>, StartedOperation>, ApiError> {
+    let mut request = parse(&body.bytes)?;
     drop(body);
     let confirm = match (request.dry_run, request.confirm.take()) {
         (Some(true), _) => None,
@@ -165,7 +159,7 @@ async fn bulk(
         }
     };
     let (query, mut filter) = filter::parse(&request.filter, &namespace)?;
-    let action = match update {
+    let action = match request.update.take() {
         Some(update) => {
             refuse_pause_options(&request)?;
             Action::Update(Box::new(
@@ -214,13 +208,16 @@ async fn bulk(
 fn intent_of<F>(request: &BulkRequest<F>) -> Result<Intent, Invalid> {
     refuse_pause_options(request)?;
 
-    let (until, note) = (request.until, request.note.clone());
     match request.action {
-        BulkAction::Pause => pause_intent(PauseRequest { until, note }),
-        BulkAction::Unknown => {
-            let mut names = BulkAction::ALL.map(|(name, _)| name).to_vec();
-            names.push(BulkUpdate::ACTION);
-            Err(must_be("action", one_of(&names)))
+        BulkAction::Pause => {
+            let mut pause = PauseRequest::default();
+            pause.until = request.until;
+            pause.note.clone_from(&request.note);
+            pause_intent(pause)
+        }
+        // An update has another write for each task, so it never gets here.
+        BulkAction::Update | BulkAction::Unknown => {
+            Err(must_be("action", one_of(&BulkAction::ALL.map(|(name, _)| name))))
         }
         BulkAction::Resume => Ok(Intent::Resume),
         BulkAction::Delete => Ok(Intent::Delete(Condition::None)),
@@ -243,7 +240,7 @@ async fn preview(
     order: &Order,
     mut matching: Matching,
     count_up_to: Option<u64>,
-) -> Result<Json<Widened<BulkPreview<String>, Notes>>, ApiError> {
+) -> Result<Json<BulkPreview>, ApiError> {
     let began = api.clock.monotonic();
     let (mut count, mut samples, mut newest_ms) = (0, Vec::new(), 0);
     let mut has_waiting_run = false;
@@ -269,19 +266,16 @@ async fn preview(
     // Every counted task is older than the dry run, even if a node with a faster clock has accepted it.
     let now_ms = api.clock.wall_ms();
     let counted_ms = newest_ms.clamp(now_ms, now_ms + CLOCKS_APART_MS);
-    let preview = BulkPreview {
-        action: order.action.name().to_owned(),
-        count,
-        more: !matching.is_over(),
-        samples,
-        confirm: order.token(api.cluster.id(), counted_ms),
-    };
+    let mut preview = BulkPreview::new(order.action.kind(), order.token(api.cluster.id(), counted_ms));
+    preview.count = count;
+    preview.more = !matching.is_over();
+    preview.samples = samples;
 
-    let mut notes = order.action.notes();
+    preview.notes = order.action.notes();
     if matches!(order.action, Action::Uniform(BulkAction::Run, _)) && (has_waiting_run || preview.more) {
-        notes.push(SECOND_RUN_WARNING.to_owned());
+        preview.notes.push(SECOND_RUN_WARNING.to_owned());
     }
-    Ok(Json(Widened::new(preview, Notes { notes })))
+    Ok(Json(preview))
 }
 
 impl Order {
@@ -311,11 +305,11 @@ impl Order {
 }
 
 /// A new operation, and its path.
-struct StartedOperation(operations::Operation<String>, String);
+struct StartedOperation(operations::Operation, String);
 
 impl Output for StartedOperation {
     fn describe(signature: &mut Signature) {
-        Accepted::<operations::Operation<String>>::describe(signature);
+        Accepted::<operations::Operation>::describe(signature);
         signature.response_header("Location", "The path of the operation.");
     }
 
@@ -342,7 +336,7 @@ fn start(
     let path = location("operations", &id.to_string(), order.namespace.as_str());
     let operation = api
         .operations
-        .begin(id, order.action.name(), order.namespace, order.filter, now_ms);
+        .begin(id, order.action.kind(), order.namespace, order.filter, now_ms);
     let operation = operation
         .map_err(|too_many| ApiError::new(Code::TooManyRequests, too_many.to_string()).retry_after(RETRY_AFTER_MS))?;
     let work = Work {

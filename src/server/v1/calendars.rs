@@ -19,7 +19,6 @@ use xcron_types::language::Language;
 use xcron_types::limits::CALENDAR_DELAY_MS;
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
-use xcron_types::widened::{Notes, Widened};
 
 mod dry_run;
 
@@ -113,18 +112,20 @@ impl ApiResource for xcron_schedule::Calendar {
     const NAME: &'static str = "The calendar's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "cn";
     const NOT_FOUND: Code = Code::CalendarNotFound;
-    type Response = Widened<Calendar, Notes>;
+    type Response = Calendar;
 
-    fn to_response(&self, request: &ResourceRequest, name: &str) -> Self::Response {
-        let calendar = Calendar {
-            name: name.to_owned(),
-            definition: self.show(),
-            updated_at: Some(Timestamp::from_millis(self.since_ms)),
-            warning: running_out_warning(name, &self.days, request.api.clock.wall_ms(), Language::English),
-            unconfirmed_groups: Vec::new(),
-            effect: None,
-        };
-        Widened::new(calendar, Notes::default())
+    fn to_response(&self, request: &ResourceRequest, name: &str, owner: Option<String>) -> Calendar {
+        let mut calendar = Calendar::default();
+        name.clone_into(&mut calendar.name);
+        calendar.definition = self.show();
+        calendar.updated_at = Some(Timestamp::from_millis(self.since_ms));
+        calendar.warning = running_out_warning(name, &self.days, request.api.clock.wall_ms(), Language::English);
+        calendar.owner = owner;
+        calendar
+    }
+
+    fn notes_of(response: &mut Calendar) -> &mut Vec<String> {
+        &mut response.notes
     }
 
     /// Adds to the response which runs would change if this calendar replaced the stored one.
@@ -148,12 +149,8 @@ impl ApiResource for xcron_schedule::Calendar {
         response.effect = Some(effect);
         // A dry run stores nothing, so there is no time of update.
         response.updated_at = None;
-        response.fields.notes = notes;
+        response.notes = notes;
         Ok(())
-    }
-
-    fn own_notes(&self, _: &ResourceRequest, response: &mut Self::Response) -> Vec<String> {
-        std::mem::take(&mut response.fields.notes)
     }
 
     /// Sends the newly written calendar to the Raft groups. If its dates have changed, also adds notes on the affected
@@ -176,7 +173,7 @@ impl ApiResource for xcron_schedule::Calendar {
             self,
         ));
         if let Some(Ok(calendar_tasks)) = within(request.timeout(), reading).await {
-            response.fields.notes = calendar_tasks.notes;
+            response.notes = calendar_tasks.notes;
         }
 
         let has_real_clock = request.api.test_clock.is_none();

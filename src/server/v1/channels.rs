@@ -27,7 +27,6 @@ use xcron_types::alerts::{Channel, ChannelDefinition, ChannelFailure, ChannelTes
 use xcron_types::id::{FireId, Namespace, TaskKey};
 use xcron_types::json::{Invalid, Timestamp};
 use xcron_types::problem::Code;
-use xcron_types::resources::Owned;
 use xcron_types::tasks::EmptyRequest;
 use xcron_types::tokens::Scope;
 
@@ -184,22 +183,21 @@ impl ApiResource for channel::Channel {
     const NOT_FOUND: Code = Code::ChannelNotFound;
     type Response = Channel;
 
-    fn to_response(&self, request: &ResourceRequest, name: &str) -> Channel {
+    fn to_response(&self, request: &ResourceRequest, name: &str, owner: Option<String>) -> Channel {
         let key = flow_key(&request.caller.namespace, name);
-        Channel {
-            name: name.to_owned(),
-            definition: self.show(),
-            target: self.target.clone(),
-            changed: None,
-            used_by: request.directory.users_of(&key).map(str::to_owned).collect(),
-            failing: None,
-            waiting: None,
-            last_sent_at: None,
-        }
+
+        let mut channel = Channel::new(name.to_owned(), self.show(), self.target.clone());
+        channel.used_by = request.directory.users_of(&key).map(str::to_owned).collect();
+        channel.owner = owner;
+        channel
+    }
+
+    fn notes_of(response: &mut Channel) -> &mut Vec<String> {
+        &mut response.notes
     }
 
     /// Adds to each channel whether its messages are failing or waiting, and when the last one was sent.
-    async fn add_status(request: &ResourceRequest, channels: &mut [Owned<Channel>]) {
+    async fn add_status(request: &ResourceRequest, channels: &mut [Channel]) {
         let caller = &request.caller;
         let namespace = caller.namespace.as_str();
         let has_rules = request.directory.rules_of(namespace).next().is_some();
@@ -216,7 +214,7 @@ impl ApiResource for channel::Channel {
         };
 
         for channel in channels {
-            set_delivery_status(&mut channel.resource, &deliveries);
+            set_delivery_status(channel, &deliveries);
         }
     }
 
@@ -236,7 +234,7 @@ impl ApiResource for channel::Channel {
         Ok(())
     }
 
-    fn own_notes(&self, request: &ResourceRequest, _: &mut Channel) -> Vec<String> {
+    fn own_notes(&self, request: &ResourceRequest) -> Vec<String> {
         let old = decrypted(request, request.stored_resource().ok());
         match (old, decrypted(request, Some(self))) {
             (Some(old), Some(new)) if old.url != new.url || old.secret != new.secret => {

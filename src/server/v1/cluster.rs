@@ -9,14 +9,13 @@ use xcron_cluster::admin::status::fewer_replicas;
 use xcron_cluster::admin::{DrainError, Removable, RemoveError};
 use xcron_core::directory::Edit;
 use xcron_types::cluster::{
-    Activity, ClockAccepted, ClusterProblem, ClusterSettings, NamedStatus, NodeDraining, NodeRemoved, Replicas,
+    Activity, ClockAccepted, ClusterProblem, ClusterSettings, ClusterStatus, NodeDraining, NodeRemoved, Replicas,
     SetReplicas, StatusQuery, Verification, VerifyQuery,
 };
 use xcron_types::json::{self, must_be};
 use xcron_types::limits::REPLICAS_MAX;
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
-use xcron_types::widened::{Notes, Widened};
 
 #[inline]
 pub(crate) fn routes() -> Routes {
@@ -49,8 +48,8 @@ async fn node_id(api: &ApiState, text: &str, prefers_alive: bool) -> Result<Stri
     if names.values().all(|name| name != text) {
         return Ok(text.to_owned());
     }
-    let named = NamedStatus::new(api.cluster.status().await, names);
-    let id = named
+    let status = api.cluster.status().await;
+    let id = status
         .id_of(text, prefers_alive)
         .map_err(|error| ApiError::malformed(error.to_string()))?;
     Ok(id.unwrap_or(text).to_owned())
@@ -64,11 +63,14 @@ static STATUS: Operation = Operation {
     ..Operation::get("/v1/cluster")
 };
 
-async fn status(State(api): Shared, QueryFirst(query): QueryFirst<StatusQuery>) -> Result<Json<NamedStatus>, ApiError> {
+async fn status(
+    State(api): Shared,
+    QueryFirst(query): QueryFirst<StatusQuery>,
+) -> Result<Json<ClusterStatus>, ApiError> {
     let mut status = if query.cached == Some(true) {
-        api.cluster.cached_named_status().await
+        api.cluster.cached_status().await
     } else {
-        api.cluster.named_status().await
+        api.cluster.status().await
     };
 
     let directory = api.directory.known().unwrap_or_default();
@@ -177,7 +179,7 @@ static DRAIN: Operation = Operation {
 async fn drain(
     State(api): Shared,
     Path(NodeInPath(segment)): Path<NodeInPath>,
-) -> Result<Accepted<Widened<NodeDraining, Notes>>, ApiError> {
+) -> Result<Accepted<NodeDraining>, ApiError> {
     let node = segment.strip_suffix(":drain").ok_or_else(|| {
         let message = format!("unknown node action {segment:?}; expected {{id}}:drain");
         ApiError::new(Code::NotFound, message)
@@ -197,7 +199,7 @@ async fn drain(
         };
         ApiError::new(code, error.to_string())
     })?;
-    Ok(Accepted(Widened::new(NodeDraining { draining: true }, Notes { notes })))
+    Ok(Accepted(NodeDraining::new(notes)))
 }
 
 static REMOVE: Operation = Operation {

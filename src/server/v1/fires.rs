@@ -22,7 +22,7 @@ use xcron_core::secondary_index;
 use xcron_core::target::Target;
 use xcron_core::task::{AttemptRecord, Phase, TaskView, Verdict};
 use xcron_types::common::{Label, PageQuery};
-use xcron_types::failures::{OpenQuery, TrackedOutcome};
+use xcron_types::failures::OpenQuery;
 use xcron_types::fires::{Attempt, FailedFilter, FailedFire, FailedPage, Fire, FireInProgress, FirePage};
 use xcron_types::id::{FireId, Namespace, TaskId};
 use xcron_types::json::{Timestamp, must_be};
@@ -58,7 +58,7 @@ async fn history(
     TaskInPath(id): TaskInPath,
     Query(page): Query<PageQuery>,
     Query(filter): Query<HistoryFilter>,
-) -> Result<Page<Json<FirePage<TrackedOutcome>>>, ApiError> {
+) -> Result<Page<Json<FirePage>>, ApiError> {
     let tokens = PageTokens::new(&api, format!("{:x} {id}", api.cluster.id()));
     let before = match page.token() {
         Some(token) => tokens.read(token, |before| before.parse().ok())?,
@@ -80,15 +80,17 @@ async fn history(
         attempts.iter().map(shown).collect()
     };
     let open = |fire: &OpenFire| in_progress(fire, &id, log(&fire.attempts));
-    let fire = |fire: &EndedFire| Fire {
-        outcome: show::tracked_outcome(&fire.outcome, id.key(), &state),
-        log: log(&fire.attempts),
+    let fire = |fire: &EndedFire| {
+        Fire::new(
+            show::tracked_outcome(&fire.outcome, id.key(), &state),
+            log(&fire.attempts),
+        )
     };
-    let page = FirePage {
-        fires: found.ended.fires.iter().map(fire).collect(),
-        in_progress: found.open.iter().map(open).collect(),
-        next_page_token: found.ended.next.map(|before| tokens.token(&before.to_string())),
-    };
+
+    let mut page = FirePage::default();
+    page.fires = found.ended.fires.iter().map(fire).collect();
+    page.in_progress = found.open.iter().map(open).collect();
+    page.next_page_token = found.ended.next.map(|before| tokens.token(&before.to_string()));
     let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
     Ok(Page(Json(page), link))
 }
@@ -125,7 +127,7 @@ async fn failed(
     Query(filter): Query<FailedFilter>,
     Query(open): Query<OpenQuery>,
     Query(page): Query<PageQuery>,
-) -> Result<Page<Json<FailedPage<TrackedOutcome>>>, ApiError> {
+) -> Result<Page<Json<FailedPage>>, ApiError> {
     let wanted = Wanted::new(namespace, &filter)?;
     let tokens = wanted.tokens(&api);
     let from = match page.token() {
@@ -168,17 +170,16 @@ async fn failed(
         .fires
         .iter()
         .filter(|fire| (wanted.includes(fire) || (is_everywhere && wanted.matches(fire))) && is_listed(fire));
-    let fires = fires.map(|fire| FailedFire {
-        task: fire.task.id().to_owned(),
-        namespace: fire.task.namespace().to_owned(),
-        target: fire.origin.clone(),
-        outcome: show::open_failure(&fire.outcome, fire.task.key(), fire.is_redriven),
+    let fires = fires.map(|fire| {
+        let (task, namespace) = (fire.task.id().to_owned(), fire.task.namespace().to_owned());
+        let outcome = show::open_failure(&fire.outcome, fire.task.key(), fire.is_redriven);
+        FailedFire::new(task, namespace, fire.origin.clone(), outcome)
     });
-    let page = FailedPage {
-        fires: fires.collect(),
-        next_page_token: found.next.map(|next| tokens.token(&due_text(next))),
-        incomplete: incomplete(&found.missing),
-    };
+
+    let mut page = FailedPage::default();
+    page.fires = fires.collect();
+    page.next_page_token = found.next.map(|next| tokens.token(&due_text(next)));
+    page.incomplete = incomplete(&found.missing);
     let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
     Ok(Page(Json(page), link))
 }

@@ -22,15 +22,12 @@ use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, FlowPaus
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::{Timestamp, must_be};
 use xcron_types::limits::{FLOW_NAME_BYTES_MAX, NOTE_CHARS_MAX};
-use xcron_types::measured::MeasuredFlow;
 use xcron_types::problem::Code;
-use xcron_types::resources::{Owned, ResourceQuery};
+use xcron_types::resources::ResourceQuery;
 use xcron_types::tasks::EmptyRequest;
 use xcron_types::tokens::Scope;
-use xcron_types::widened::{Notes, Widened};
 
-type Shown = Owned<MeasuredFlow>;
-type WriteResult = Result<WithExtension<Json<Widened<Shown, Notes>>, Change>, ApiError>;
+type WriteResult = Result<WithExtension<Json<Flow>, Change>, ApiError>;
 
 const EDITS: &[Code] = &[Code::NameTaken, Code::Unknown];
 
@@ -76,7 +73,7 @@ async fn list(
     State(api): Shared,
     namespace: Namespace,
     QueryFirst(query): QueryFirst<FlowListQuery>,
-) -> Result<Json<List<flow::FlowLimits, MeasuredFlow>>, ApiError> {
+) -> Result<Json<List<flow::FlowLimits, Flow>>, ApiError> {
     let (observed, measured) = match query.activity {
         Some(true) => Some(tokio::join!(biased; api.cluster.observe(), api.cluster.measure(namespace.as_str()))),
         _ => None,
@@ -87,9 +84,8 @@ async fn list(
     let keys: BTreeSet<&String> = keys.filter(|key| parts_of(key).0 == namespace.as_str()).collect();
     let flows = keys.into_iter().map(|key| {
         let mut shown = public(&directory, key);
-        shown.resource.flow.activity =
-            active.map(|active| public_activity(active.get(key).copied().unwrap_or_default()));
-        shown.resource.learned = measured
+        shown.activity = active.map(|active| public_activity(active.get(key).copied().unwrap_or_default()));
+        shown.learned = measured
             .as_ref()
             .and_then(|measured| measured.learned.get(key).copied());
         shown
@@ -109,10 +105,10 @@ async fn get(
     State(api): Shared,
     Path(FlowName(name)): Path<FlowName>,
     namespace: Namespace,
-) -> Result<Json<Shown>, ApiError> {
+) -> Result<Json<Flow>, ApiError> {
     let mut shown = public(&*known(&api)?, &flow_key(&namespace, &name));
     if is_timers_flow(&name) && api.tasks.supports(Feature::HandlerFlows) {
-        shown.resource.handler_flows = Some(true);
+        shown.handler_flows = Some(true);
     }
     Ok(Json(shown))
 }
@@ -177,9 +173,9 @@ async fn set_limits(
     let new = flow::FlowLimits::read(limits.clone(), 0)?;
     let notes = side_effects::of_limits(&stored_limits(&call), &limits);
 
-    let Json(changed) = edit(call, queries, |key| new.put(key, 0)).await?;
-    let body = Widened::new(changed, Notes { notes });
-    Ok(WithExtension(Json(body), Some(Change::of("limits", &limits))))
+    let Json(mut changed) = edit(call, queries, |key| new.put(key, 0)).await?;
+    changed.notes = notes;
+    Ok(WithExtension(Json(changed), Some(Change::of("limits", &limits))))
 }
 
 static PAUSE: Operation = Operation {
@@ -198,7 +194,7 @@ async fn pause(
     caller: ResourceCaller,
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     body: Option<Json<PauseFlow>>,
-) -> Result<Json<Shown>, ApiError> {
+) -> Result<Json<Flow>, ApiError> {
     let note = body.and_then(|Json(body)| body.note).unwrap_or_default();
     if note.chars().count() > NOTE_CHARS_MAX {
         return Err(must_be("note", format!("at most {NOTE_CHARS_MAX} characters")).into());
@@ -224,7 +220,7 @@ async fn resume(
     Path(FlowName(name)): Path<FlowName>,
     caller: ResourceCaller,
     _: Option<JsonBytes<EmptyRequest>>,
-) -> Result<Json<Shown>, ApiError> {
+) -> Result<Json<Flow>, ApiError> {
     let call = caller.call(known(&api)?, api, name);
     edit(call, Default::default(), |key| Edit::PauseFlow(key, None)).await
 }
@@ -234,7 +230,7 @@ async fn edit(
     call: ResourceRequest,
     (query, write): (FlowWriteQuery, ResourceQuery),
     edit: impl FnOnce(String) -> Edit,
-) -> Result<Json<Shown>, ApiError> {
+) -> Result<Json<Flow>, ApiError> {
     let (key, bytes) = (call.resource_key(), call.name.len());
     let is_imported = query.imported == Some(true) && !call.caller.is_limited_to_one_namespace();
     if bytes > FLOW_NAME_BYTES_MAX && !is_imported && !call.directory.flows.contains_key(&key) {
@@ -253,19 +249,19 @@ async fn edit(
     Ok(Json(public(after, &key)))
 }
 
-fn public(directory: &Directory, key: &str) -> Shown {
+fn public(directory: &Directory, key: &str) -> Flow {
     let flow::FlowLimits { pace, pause } = directory.flows.get(key).cloned().unwrap_or_default();
-    let flow = Flow {
-        name: parts_of(key).1.to_owned(),
-        rate: pace.rate.map(|rate| rate.to_string()),
-        concurrency: pace.concurrency,
-        paused: pause.map(|pause| FlowPause {
-            at: Timestamp::from_millis(pause.at_ms),
-            note: pause.note,
-        }),
-        activity: None,
-    };
-    Owned::new(flow.into(), directory.owner(flow::FlowLimits::WORD, key).cloned())
+
+    let mut flow = Flow::default();
+    parts_of(key).1.clone_into(&mut flow.name);
+    flow.rate = pace.rate.map(|rate| rate.to_string());
+    flow.concurrency = pace.concurrency;
+    flow.paused = pause.map(|pause| FlowPause {
+        at: Timestamp::from_millis(pause.at_ms),
+        note: pause.note,
+    });
+    flow.owner = directory.owner(flow::FlowLimits::WORD, key).cloned();
+    flow
 }
 
 fn public_activity(flow: activity::FlowActivity) -> FlowActivity {

@@ -27,7 +27,7 @@ use xcron_core::features::overdue::item::command;
 use xcron_core::flow::parts_of;
 use xcron_core::release::Feature;
 use xcron_schedule::Day;
-use xcron_types::cluster::{ClusterProblem, ClusterStatus, GroupStatus, NamedStatus, NodeSettings};
+use xcron_types::cluster::{ClusterProblem, ClusterStatus, GroupStatus, NodeSettings};
 use xcron_types::health::{ExpiredResolved, FindingKind, FindingSeverity, HealthFinding, HealthReport, ResolveExpired};
 use xcron_types::id::Namespace;
 use xcron_types::json::Timestamp;
@@ -110,7 +110,7 @@ impl ReportInputs {
 
         // During a rolling restart, an operator stops the next node as soon as the report is clean. A cached status
         // could be clean by mistake, so a caller with `sees_cluster` gets a fresh one.
-        let read_fresh_status = OptionFuture::from(sees_cluster.then(|| api.cluster.named_status()));
+        let read_fresh_status = OptionFuture::from(sees_cluster.then(|| api.cluster.status()));
         let (unfinished_work, fresh, cached, node_reports, calendar_and_channel_findings) = join5(
             api.health.work(only_namespace),
             read_fresh_status,
@@ -201,7 +201,7 @@ impl ReportInputs {
 /// The state of the cluster's nodes and Raft groups.
 struct ClusterState {
     /// The status as of this request. It is read only for a caller with access to all namespaces.
-    fresh: Option<NamedStatus>,
+    fresh: Option<ClusterStatus>,
     /// The state as of about a second ago, which all callers share.
     cached: Arc<Observation>,
 }
@@ -211,7 +211,7 @@ impl ClusterState {
     #[inline]
     fn status(&self) -> &ClusterStatus {
         match &self.fresh {
-            Some(fresh) => &fresh.status,
+            Some(fresh) => fresh,
             None => &self.cached.status,
         }
     }

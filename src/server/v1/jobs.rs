@@ -32,13 +32,13 @@ use xcron_outbound::deliver::ReportTo;
 use xcron_runtime::clock::Clock;
 use xcron_types::id::{FireId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
-use xcron_types::jobs::{CancelRunRequest, ClaimResponse, ClaimedReport, ReportStatus};
+use xcron_types::jobs::{CancelRunRequest, ReportRequest, ReportResponse, ReportStatus};
 use xcron_types::json::{self, malformed, must_be};
 use xcron_types::limits::{
     CLAIMANT_BYTES_MAX, JOB_MESSAGE_BYTES_MAX, REPORT_BYTES_MAX, REPORTS_PER_SECOND_MAX, REQUEST_BYTES_MAX,
 };
 use xcron_types::problem::Code;
-use xcron_types::tasks::TaskRevision;
+use xcron_types::v1::TaskRevision;
 
 /// The two parts of the error for a report whose result is unknown.
 const MAYBE_STORED: &str = "the report may or may not have been stored";
@@ -149,7 +149,7 @@ async fn cancel_run(
     let revision = send_cancel(&api, context.timeout, request).await?;
 
     let id = task.id().to_owned();
-    Ok(WithEtag(revision, Json(TaskRevision { id, revision })))
+    Ok(WithEtag(revision, Json(TaskRevision::new(id, revision))))
 }
 
 /// Returns the idempotency key to store for a cancel. It is random if the client has sent none.
@@ -234,7 +234,7 @@ async fn report(
     State(api): Shared,
     Path(Token(token)): Path<Token>,
     UnreadReport(request): UnreadReport,
-) -> Result<Json<ClaimResponse>, ApiError> {
+) -> Result<Json<ReportResponse>, ApiError> {
     let result = forward_report(&api, &token, request).await;
 
     let label = match &result {
@@ -257,7 +257,7 @@ async fn report(
 
 /// Validates a job's heartbeat or outcome, and forwards it to the task's leader. The response tells the job's worker
 /// whether it must stop.
-async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
+async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> Result<ReportResponse, ApiError> {
     let jobs = &api.jobs;
     let timeout = request.context.timeout;
 
@@ -265,7 +265,7 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
     // The ticket in the URL identifies the job.
     let (ticket, mut sender) = verify_report_url(api, token)?;
 
-    let body: ClaimedReport = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
+    let body: ReportRequest = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
     add_sender_details(&mut sender, &body)?;
     let mut report = validate_report(body, token)?;
 
@@ -301,7 +301,7 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
 /// If several workers have received the same job, each names itself in `claimant` to claim the sole right to run it.
 /// `in_doubt` means that the job has failed, but may still have done its work.
 #[inline]
-fn add_sender_details(sender: &mut ReportSender, report: &ClaimedReport) -> Result<(), ApiError> {
+fn add_sender_details(sender: &mut ReportSender, report: &ReportRequest) -> Result<(), ApiError> {
     sender.claimant = hash_claimant(report.claimant.as_deref())?;
     sender.is_in_doubt = report.in_doubt == Some(true);
     if sender.is_in_doubt && report.status != ReportStatus::Failed {
@@ -330,7 +330,7 @@ fn failed_report_error(failed: Failed) -> ApiError {
 }
 
 enum ReportResult {
-    Handled(ClaimResponse),
+    Handled(ReportResponse),
     /// The report uses a feature that some node lacks.
     NeedsUpgrade,
 }
@@ -358,7 +358,7 @@ async fn store_report(
     let response = jobs.calls.report(ticket, report).await?;
     // A successful claim is answered with a token. This report made no claim.
     let claim_token = None;
-    Ok(ReportResult::Handled(ClaimResponse::new(response, claim_token)))
+    Ok(ReportResult::Handled(response.with_fence(claim_token)))
 }
 
 /// Whether a job could run twice if its report were stored without the details about its `sender`.
@@ -410,7 +410,7 @@ fn hash_claimant(given: Option<&str>) -> Result<Option<u128>, ApiError> {
 
 /// Validates a report, and converts it for storage. Redacts the secret `token` from its texts, because a job that
 /// prints its environment would otherwise show it to everyone who reads an alert.
-fn validate_report(request: ClaimedReport, token: &str) -> Result<StoredReport, ApiError> {
+fn validate_report(request: ReportRequest, token: &str) -> Result<StoredReport, ApiError> {
     let has_succeeded = match request.status {
         // A heartbeat has no outcome yet.
         ReportStatus::Running => None,
@@ -466,7 +466,7 @@ struct UnreadReport(Incoming);
 
 impl Input for UnreadReport {
     fn describe(signature: &mut Signature) {
-        signature.body::<ClaimedReport>(true);
+        signature.body::<ReportRequest>(true);
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {

@@ -26,8 +26,8 @@ use xcron_types::id::{GroupId, Namespace, TaskId, TaskKey};
 use xcron_types::json::{Timestamp, one_of};
 use xcron_types::limits::{DETAILED_TASKS_MAX, LIST_PAGE_BYTES_MAX, NAME_CHARS_MAX, SORTED_TASKS_MAX};
 use xcron_types::periods::PeriodFilter;
-use xcron_types::tasks::{self, Health, KindFilter, ListDetails, ListOrder, StatusFilter};
-use xcron_types::v1::{TaskInfo, TaskPage};
+use xcron_types::tasks::{self, KindFilter, ListDetails, ListOrder};
+use xcron_types::v1::{Health, StatusFilter, TaskInfo, TaskPage};
 
 mod count;
 mod details;
@@ -334,6 +334,7 @@ impl Filter {
             Some(StatusFilter::Pending) => state.life == Life::Pending,
             Some(StatusFilter::Paused) => state.life == Life::Pending && state.pause.is_some(),
             Some(StatusFilter::Finished) => state.life == Life::Finished,
+            Some(_) => false,
         };
         let Definition {
             name,
@@ -396,7 +397,7 @@ impl Filter {
             Health::Failing => Some(Facet::Label(secondary_index::periodic())),
             Health::Paused => Some(Facet::Paused),
             Health::Failed => Some(Facet::Failed),
-            Health::Scheduled | Health::Succeeded | Health::Skipped | Health::Unknown => None,
+            _ => None,
         });
         let rare = by_health.or(failed).or(paused);
         if rare.is_none() && !self.id_prefix.is_empty() {

@@ -24,11 +24,9 @@ use xcron_core::quota::FullQuota;
 use xcron_schedule::Calendar;
 use xcron_types::id::Namespace;
 use xcron_types::language::Language;
-use xcron_types::measured::{MeasuredNamespace, MeasuredNamespaces};
-use xcron_types::namespaces::{DefaultQuota, NamespaceStatus, Quota, SetQuota};
+use xcron_types::namespaces::{DefaultQuota, NamespaceList, NamespaceStatus, Quota, SetQuota};
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
-use xcron_types::widened::{Notes, Widened};
 
 #[inline]
 pub(crate) fn routes() -> Routes {
@@ -62,11 +60,11 @@ async fn list(
     State(api): Shared,
     visibility: UrlVisibility,
     only: Option<Namespace>,
-) -> Result<Json<MeasuredNamespaces>, ApiError> {
+) -> Result<Json<NamespaceList>, ApiError> {
     let directory = known(&api)?;
     if let Some(only) = only {
         let namespaces = vec![status(&api, &directory, only.as_str(), visibility).await];
-        return Ok(Json(MeasuredNamespaces { namespaces }));
+        return Ok(Json(NamespaceList { namespaces }));
     }
     let with_quotas = directory.with_quotas();
     let with_rules = directory
@@ -80,10 +78,8 @@ async fn list(
         .chain(with_quotas.iter().map(|name| name.as_str()))
         .collect();
     let mut namespaces = join_all(names.into_iter().map(|name| status(&api, &directory, name, visibility))).await;
-    namespaces.retain(|MeasuredNamespace { status: namespace, .. }| {
-        with_quotas.contains(&namespace.name) || !namespace.problems.is_empty()
-    });
-    Ok(Json(MeasuredNamespaces { namespaces }))
+    namespaces.retain(|namespace| with_quotas.contains(&namespace.name) || !namespace.problems.is_empty());
+    Ok(Json(NamespaceList { namespaces }))
 }
 
 static GET: Operation = Operation {
@@ -98,7 +94,7 @@ async fn get(
     visibility: UrlVisibility,
     Path(name): Path<Namespace>,
     only: Option<Namespace>,
-) -> Result<Json<MeasuredNamespace>, ApiError> {
+) -> Result<Json<NamespaceStatus>, ApiError> {
     if let Some(only) = only.filter(|only| *only != name) {
         let message = format!("the request is restricted to namespace {only}, but its path names {name}");
         return Err(ApiError::new(Code::NotAllowed, message));
@@ -129,7 +125,7 @@ async fn put(
     Path(name): Path<Namespace>,
     Query(mode): Query<QuotaQuery>,
     Json(quota): Json<SetQuota>,
-) -> WriteResult<MeasuredNamespace> {
+) -> WriteResult<NamespaceStatus> {
     let written = write(&api, &context, Some(&name), mode, &NewQuota::Whole(quota)).await?;
     Ok(written.response_for_namespace(&api, &name).await)
 }
@@ -150,7 +146,7 @@ async fn patch(
     Path(name): Path<Namespace>,
     Query(mode): Query<QuotaQuery>,
     body: JsonBytes<MergePatch>,
-) -> WriteResult<MeasuredNamespace> {
+) -> WriteResult<NamespaceStatus> {
     let written = write(&api, &context, Some(&name), mode, &NewQuota::Patch(body)).await?;
     Ok(written.response_for_namespace(&api, &name).await)
 }
@@ -163,7 +159,7 @@ static GET_DEFAULT: Operation = Operation {
 
 async fn get_default(State(api): Shared) -> Result<Json<DefaultQuota>, ApiError> {
     let quota = public(known(&api)?.default_quota);
-    Ok(Json(DefaultQuota { quota }))
+    Ok(Json(DefaultQuota::new(quota)))
 }
 
 static PUT_DEFAULT: Operation = Operation {
@@ -207,7 +203,7 @@ async fn patch_default(
 }
 
 type WriteResult<T> = Result<WriteResponse<T>, ApiError>;
-type WriteResponse<T> = WithExtension<Json<Widened<T, Notes>>, Change>;
+type WriteResponse<T> = WithExtension<Json<T>, Change>;
 
 #[derive(Clone, Copy, Deserialize, JsonSchema)]
 struct QuotaQuery {
@@ -224,22 +220,21 @@ enum NewQuota {
 struct WrittenQuota {
     /// The directory with the new quota, even after a dry run.
     directory: Directory,
-    notes: Notes,
+    notes: Vec<String>,
     change: Change,
 }
 
 impl WrittenQuota {
-    async fn response_for_namespace(self, api: &ApiState, name: &Namespace) -> WriteResponse<MeasuredNamespace> {
-        let status = status(api, &self.directory, name.as_str(), UrlVisibility::Whole).await;
-        WithExtension(Json(Widened::new(status, self.notes)), Some(self.change))
+    async fn response_for_namespace(self, api: &ApiState, name: &Namespace) -> WriteResponse<NamespaceStatus> {
+        let mut status = status(api, &self.directory, name.as_str(), UrlVisibility::Whole).await;
+        status.notes = self.notes;
+        WithExtension(Json(status), Some(self.change))
     }
 
     fn response_for_default(self) -> WriteResponse<DefaultQuota> {
-        let quota = public(self.directory.default_quota);
-        WithExtension(
-            Json(Widened::new(DefaultQuota { quota }, self.notes)),
-            Some(self.change),
-        )
+        let mut response = DefaultQuota::new(public(self.directory.default_quota));
+        response.notes = self.notes;
+        WithExtension(Json(response), Some(self.change))
     }
 }
 
@@ -277,7 +272,7 @@ async fn write(
         let notes = side_effects::of_limits(&old, &wanted);
         Ok(WrittenQuota {
             directory,
-            notes: Notes { notes },
+            notes,
             change: Change::of("quota", &wanted),
         })
     })
@@ -295,15 +290,14 @@ fn stored_form(wanted: SetQuota) -> FullQuota {
     }
 }
 
-async fn status(api: &ApiState, directory: &Directory, name: &str, visibility: UrlVisibility) -> MeasuredNamespace {
-    NamespaceStatus {
-        name: name.to_owned(),
-        quota: public(directory.own_quota(name)),
-        effective: Some(public(directory.quota(name))),
-        pending: api.tasks.pending_of(name),
-        problems: problems(api, directory, name, visibility).await,
-    }
-    .into()
+async fn status(api: &ApiState, directory: &Directory, name: &str, visibility: UrlVisibility) -> NamespaceStatus {
+    let mut status = NamespaceStatus::default();
+    name.clone_into(&mut status.name);
+    status.quota = public(directory.own_quota(name));
+    status.effective = Some(public(directory.quota(name)));
+    status.pending = api.tasks.pending_of(name);
+    status.problems = problems(api, directory, name, visibility).await;
+    status
 }
 
 async fn problems(api: &ApiState, directory: &Directory, name: &str, visibility: UrlVisibility) -> Vec<String> {

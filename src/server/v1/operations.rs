@@ -11,7 +11,6 @@ use crate::{ApiState, Shared};
 use xcron_types::id::Namespace;
 use xcron_types::operations::{self, OperationList};
 use xcron_types::problem::Code;
-use xcron_types::widened::{Notes, Widened};
 
 #[inline]
 pub(super) fn routes() -> Routes {
@@ -28,7 +27,7 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/operations")
 };
 
-async fn list(State(api): Shared, namespace: Namespace) -> Result<Json<OperationList<String>>, ApiError> {
+async fn list(State(api): Shared, namespace: Namespace) -> Result<Json<OperationList>, ApiError> {
     let operations = api
         .operations
         .all(&namespace)
@@ -45,13 +44,11 @@ static GET: Operation = Operation {
     ..Operation::get("/v1/operations/{id}")
 };
 
-async fn get(
-    State(api): Shared,
-    id: IdInPath,
-    namespace: Namespace,
-) -> Result<Json<Widened<operations::Operation<String>, Notes>>, ApiError> {
+async fn get(State(api): Shared, id: IdInPath, namespace: Namespace) -> Result<Json<operations::Operation>, ApiError> {
     let job = find(&api, id, &namespace)?;
-    Ok(Json(Widened::new(job.snapshot(), Notes { notes: job.notes() })))
+    let mut operation = job.snapshot();
+    operation.notes = job.notes();
+    Ok(Json(operation))
 }
 
 static CANCEL: Operation = Operation {
@@ -66,7 +63,7 @@ async fn cancel(
     State(api): Shared,
     id: IdInPath,
     namespace: Namespace,
-) -> Result<Accepted<operations::Operation<String>>, ApiError> {
+) -> Result<Accepted<operations::Operation>, ApiError> {
     let job = find(&api, id, &namespace)?;
     job.cancel();
     Ok(Accepted(job.snapshot()))

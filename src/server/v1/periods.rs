@@ -27,7 +27,7 @@ use xcron_types::json::one_of;
 use xcron_types::ledgers::{LedgerContent, LedgerPage, PurgeLedger};
 use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, ResolvePeriod};
 use xcron_types::problem::Code;
-use xcron_types::tasks::TaskRevision;
+use xcron_types::v1::TaskRevision;
 
 #[inline]
 pub(super) fn routes() -> Routes {

@@ -22,8 +22,7 @@ use xcron_types::alerts::Removed;
 use xcron_types::id::TaskId;
 use xcron_types::json::{Invalid, RawJson};
 use xcron_types::problem::Code;
-use xcron_types::resources::{Owned, ResourceQuery};
-use xcron_types::widened::{Notes, Widened};
+use xcron_types::resources::ResourceQuery;
 
 /// The type-specific behaviour of a [`Resource`], such as a calendar or a channel, in the generic list, get, put and
 /// delete routes.
@@ -34,14 +33,13 @@ pub(super) trait ApiResource: Resource<Definition: JsonSchema + Send> + Send + S
 
     type Response: Serialize + JsonSchema + Send;
 
-    fn to_response(&self, request: &ResourceRequest, name: &str) -> Self::Response;
+    fn to_response(&self, request: &ResourceRequest, name: &str, owner: Option<String>) -> Self::Response;
+
+    fn notes_of(response: &mut Self::Response) -> &mut Vec<String>;
 
     /// Adds live status, such as delivery failures, to the response. This needs a separate read, because the status is
     /// stored in the tasks' Raft groups, while the resource is in the directory (the replicated cluster settings).
-    fn add_status(
-        _request: &ResourceRequest,
-        _response: &mut [Owned<Self::Response>],
-    ) -> impl Future<Output = ()> + Send {
+    fn add_status(_request: &ResourceRequest, _response: &mut [Self::Response]) -> impl Future<Output = ()> + Send {
         async {}
     }
 
@@ -60,9 +58,10 @@ pub(super) trait ApiResource: Resource<Definition: JsonSchema + Send> + Send + S
         async { Ok(()) }
     }
 
-    /// Returns the notes on a write that a comparison of the visible definitions cannot give. Takes any notes out of
-    /// `response`.
-    fn own_notes(&self, request: &ResourceRequest, response: &mut Self::Response) -> Vec<String>;
+    /// Returns the notes on a write that a comparison of the visible definitions cannot give.
+    fn own_notes(&self, _request: &ResourceRequest) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Deletes the resource, and returns the Raft groups that have not confirmed the delete.
     fn delete(request: &ResourceRequest) -> impl Step<Vec<u16>> {
@@ -100,7 +99,7 @@ impl<R: ApiResource> PathParameter for Name<R> {
     }
 }
 
-pub(super) struct List<R, T>(pub(super) Vec<Owned<T>>, pub(super) PhantomData<R>);
+pub(super) struct List<R, T>(pub(super) Vec<T>, pub(super) PhantomData<R>);
 
 impl<R: Resource, T: Serialize> Serialize for List<R, T> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -115,7 +114,7 @@ impl<R: Resource, T: JsonSchema> JsonSchema for List<R, T> {
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let field = format!("{}s", R::WORD);
-        let items = generator.subschema_for::<Owned<T>>();
+        let items = generator.subschema_for::<T>();
 
         json_schema!({
             "description": format!("The {}s of a namespace.", R::NOUN),
@@ -140,14 +139,9 @@ impl ResourceRequest {
         })
     }
 
-    fn response_with_owner<R: ApiResource>(
-        &self,
-        directory: &Directory,
-        name: &str,
-        resource: &R,
-    ) -> Owned<R::Response> {
+    fn response_with_owner<R: ApiResource>(&self, directory: &Directory, name: &str, resource: &R) -> R::Response {
         let owner = directory.owner(R::WORD, &flow_key(&self.caller.namespace, name));
-        Owned::new(resource.to_response(self, name), owner.cloned())
+        resource.to_response(self, name, owner.cloned())
     }
 }
 
@@ -168,17 +162,14 @@ async fn get<R: ApiResource>(
     State(api): Shared,
     Path(Name(name, _)): Path<Name<R>>,
     caller: ResourceCaller,
-) -> Result<Json<Owned<R::Response>>, ApiError> {
+) -> Result<Json<R::Response>, ApiError> {
     let request = ResourceRequest::for_read(api, caller, name).await?;
     let mut response = request.response_with_owner(&request.directory, &request.name, request.stored_resource::<R>()?);
     R::add_status(&request, std::slice::from_mut(&mut response)).await;
     Ok(Json(response))
 }
 
-/// The JSON body that describes a resource of type `R`, together with its owner.
-type ResponseBody<R> = Owned<<R as ApiResource>::Response>;
-
-type WriteResult<R> = Result<WithExtension<Json<Widened<ResponseBody<R>, Notes>>, Change>, ApiError>;
+type WriteResult<R> = Result<WithExtension<Json<<R as ApiResource>::Response>, Change>, ApiError>;
 
 /// Creates or replaces a resource, such as a calendar, in the directory (the cluster's replicated settings). A dry run
 /// only reports what the write would change.
@@ -225,41 +216,20 @@ async fn store<R: ApiResource>(
 
     // A dry run changes nothing, so it has no change to record in the audit log.
     let audit_change = if query.dry_run == Some(true) {
-        add_predicted_effects(new_version, &request, &mut body).await?;
+        new_version.add_dry_run_effects(&request, &mut body).await?;
         None
     } else {
-        propagate_and_add_status(new_version, &request, &mut body).await?;
+        new_version.after_write(&request, &mut body).await?;
+        R::add_status(&request, std::slice::from_mut(&mut body)).await;
         Some(new_version.audit_change())
     };
 
-    let mut notes = new_version.own_notes(&request, &mut body.resource);
+    let notes = R::notes_of(&mut body);
+    notes.extend(new_version.own_notes(&request));
     if let Ok(old) = request.stored_resource::<R>() {
         notes.extend(side_effects::of_resource(&old.show(), &new_version.show(), &requested));
     }
-    Ok(WithExtension(Json(Widened::new(body, Notes { notes })), audit_change))
-}
-
-/// Adds the effects that storing `new_version` would have to the response's `body`.
-async fn add_predicted_effects<R: ApiResource>(
-    new_version: &R,
-    request: &ResourceRequest,
-    body: &mut ResponseBody<R>,
-) -> Result<(), ApiError> {
-    let body_without_owner = &mut body.resource;
-    new_version.add_dry_run_effects(request, body_without_owner).await
-}
-
-/// Does the follow-up work after `new_version` has been stored, such as sending it to every Raft group. Adds the result
-/// and the resource's live status to the response's `body`.
-async fn propagate_and_add_status<R: ApiResource>(
-    new_version: &R,
-    request: &ResourceRequest,
-    body: &mut ResponseBody<R>,
-) -> Result<(), ApiError> {
-    let body_without_owner = &mut body.resource;
-    new_version.after_write(request, body_without_owner).await?;
-    R::add_status(request, std::slice::from_mut(body)).await;
-    Ok(())
+    Ok(WithExtension(Json(body), audit_change))
 }
 
 fn edit_that_stores<R: ApiResource>(request: &ResourceRequest, definition: R::Definition) -> Result<Edit, Invalid> {

@@ -33,9 +33,8 @@ use xcron_outbound::deliver::{
 };
 use xcron_runtime::clock::Clock;
 use xcron_types::id::{FireId, Namespace, TaskId, TaskKey};
-use xcron_types::json::{Invalid, JsonMembers, from_members};
+use xcron_types::json::{self, Invalid};
 use xcron_types::limits::{REPORT_LATE_MS_MAX, TEST_CALLS_MAX, TEST_CALLS_PER_NAMESPACE_MAX};
-use xcron_types::periods::{PeriodFields, WithPeriod};
 use xcron_types::problem::Code;
 use xcron_types::task::Capture;
 use xcron_types::v1::{Schedule, TaskSpec, TestCallRequest, TestCallResult};
@@ -173,7 +172,7 @@ async fn test(
     namespace: Namespace,
     body: JsonBytes<TestCallRequest>,
 ) -> Result<WithExtension<Json<TestCallResult>, Change>, ApiError> {
-    let request = parse_request(&body.bytes)?;
+    let request = json::parse(&body.bytes)?;
     let _permit = api.test_calls.try_permit(&namespace, api.clock.as_ref())?;
 
     // `view` is the temporary task with its state. The future is boxed to keep this handler's own future small.
@@ -193,16 +192,6 @@ async fn test(
     let origin = origin_text(&callback.url).unwrap_or_default();
     let audit_change = Change::of(&format!("test call to {origin}"), &result.reason);
     Ok(WithExtension(Json(result), Some(audit_change)))
-}
-
-/// Parses the body of a test call. The fields about periods have a type of their own, so they are split off first.
-#[inline]
-fn parse_request(body: &[u8]) -> Result<WithPeriod<TestCallRequest>, ApiError> {
-    let mut members = JsonMembers::parse(body)?;
-    Ok(WithPeriod {
-        fields: PeriodFields::take(&mut members)?,
-        base: from_members(members)?,
-    })
 }
 
 /// Sends a test call, and describes how it ended. Fails only if this node lacks the resources to try.
@@ -317,8 +306,8 @@ fn evaluate(outcome: &CallOutcome, rules: &Reading, run_id: FireId) -> TestCallR
     result.reason = reason.name().into_owned();
     result.cause = fault_in_body.or(reason.cause()).map(str::to_owned);
     result.sent = outcome.is_sent;
-    result.response = response.map(Into::into);
-    result.error = error.map(Into::into);
+    result.response = response;
+    result.error = error;
     result
 }
 
@@ -336,10 +325,9 @@ async fn build_test_task(
     api: &ApiState,
     timeout: Option<Duration>,
     namespace: &Namespace,
-    request: WithPeriod<TestCallRequest>,
+    request: TestCallRequest,
 ) -> Result<TaskView, ApiError> {
-    // `WithPeriod` adds the optional period fields to the `base` request.
-    let requested_id = request.base.id.as_deref();
+    let requested_id = request.id.as_deref();
     let has_requested_id = requested_id.is_some();
     let id = task_id("id", requested_id.unwrap_or("test"), namespace)?;
 
@@ -369,21 +357,16 @@ async fn build_test_task(
 /// Converts the request for a test call into a task's definition, with the same validation as for a real task.
 #[inline]
 fn validate_as_task_definition(
-    request: WithPeriod<TestCallRequest>,
+    request: TestCallRequest,
     namespace: &Namespace,
     now_ms: u64,
 ) -> Result<Definition, Invalid> {
-    // The request is a plain test call, plus the optional fields that describe a task's period.
-    let WithPeriod {
-        base: test_call,
-        fields: period_fields,
-    } = request;
-    let mut spec = TaskSpec::new(test_call.schedule.unwrap_or_else(Schedule::manual), test_call.callback);
-    spec.flow = test_call.flow;
+    let mut spec = TaskSpec::new(request.schedule.unwrap_or_else(Schedule::manual), request.callback);
+    spec.flow = request.flow;
+    spec.period = request.period;
 
     // `read::whole` validates a complete definition while parsing it, so the task has to go through JSON.
-    let json =
-        serde_json::to_vec(&WithPeriod::new(spec, period_fields)).expect("a body that was read from JSON encodes");
+    let json = serde_json::to_vec(&spec).expect("a body that was read from JSON encodes");
     read::whole(&json, namespace.as_str(), now_ms)
 }
 

@@ -19,7 +19,7 @@ use xcron_types::id::Namespace;
 use xcron_types::json::{Duration, Invalid, Timestamp, must_be};
 use xcron_types::limits::TOKEN_NAME_CHARS_MAX;
 use xcron_types::problem::Code;
-use xcron_types::tokens::{CreatedToken, Identity, IdentityInCluster, NewToken, Scope, Token, TokenList, TokenRevoked};
+use xcron_types::tokens::{CreatedToken, Identity, NewToken, Scope, Token, TokenList, TokenRevoked};
 
 const LIFETIME_MIN: Duration = Duration::from_secs(1);
 /// Ten years.
@@ -225,14 +225,13 @@ static WHOAMI: Operation = Operation {
     ..Operation::public("/v1/whoami")
 };
 
-async fn whoami(State(api): Shared, caller: Caller) -> Result<Json<IdentityInCluster>, ApiError> {
-    let identity = Identity {
-        name: caller.name.to_string(),
-        scope: caller.scope.name().to_owned(),
-        namespace: caller.namespace.map(|namespace| namespace.to_string()),
-    };
-    let cluster = Some(format!("{:032x}", api.cluster.id()));
-    Ok(Json(IdentityInCluster { identity, cluster }))
+async fn whoami(State(api): Shared, caller: Caller) -> Result<Json<Identity>, ApiError> {
+    let mut identity = Identity::default();
+    identity.name = caller.name.to_string();
+    caller.scope.name().clone_into(&mut identity.scope);
+    identity.namespace = caller.namespace.map(|namespace| namespace.to_string());
+    identity.cluster = Some(format!("{:032x}", api.cluster.id()));
+    Ok(Json(identity))
 }
 
 fn public(name: &str, token: &access::Token) -> Token {

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::json::Timestamp;
-use crate::task::Trigger;
+use crate::v1::Trigger;
 
 /// One message of an alert rule. Counts all of its events, and describes a few in full.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

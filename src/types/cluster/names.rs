@@ -1,34 +1,13 @@
-//! The cluster's status with its node names and typed problems. Validates names, and resolves them to node ids.
+//! The node names and typed problems of a cluster's status. Validates names, and resolves them to node ids.
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use crate::cluster::problem::{ClusterProblem, if_understood};
+use crate::cluster::problem::ClusterProblem;
 use crate::cluster::status::{ClusterStatus, NodeStatus};
 use crate::limits::NODE_NAME_BYTES_MAX;
 
 /// The number of hexadecimal digits in a full node id.
 const ID_DIGITS: usize = 16;
-
-/// The status of a cluster, as one node sees it.
-// The names are in this separate type, because a new field in `ClusterStatus` or `NodeStatus` would break programs that
-// build those structs with literals.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "ClusterStatus")]
-#[non_exhaustive]
-pub struct NamedStatus {
-    /// The cluster's status, without the node names.
-    #[serde(flatten)]
-    pub status: ClusterStatus,
-    /// The name of each node that has one, by node id. A node that was replaced has the same name as its successor.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub names: BTreeMap<String, String>,
-    /// The code and the values of each entry of `problems`, in the same order.
-    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "if_understood")]
-    problem_details: Vec<ClusterProblem>,
-}
 
 /// The error for a name that matches several nodes equally well.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -47,15 +26,11 @@ pub fn is_node_name(text: &str) -> bool {
     begins_well && text.len() <= NODE_NAME_BYTES_MAX && text.bytes().all(is_allowed) && !is_id
 }
 
-impl NamedStatus {
-    /// Combines a status with node names, dropping the names of nodes that `status` does not list.
-    pub fn new(status: ClusterStatus, mut names: BTreeMap<String, String>) -> Self {
-        names.retain(|id, _| status.nodes.iter().any(|node| node.id == *id));
-        Self {
-            status,
-            names,
-            problem_details: Vec::new(),
-        }
+impl ClusterStatus {
+    /// Sets the names of the nodes, without those of nodes that this status does not list.
+    pub fn set_names(&mut self, mut names: BTreeMap<String, String>) {
+        names.retain(|id, _| self.nodes.iter().any(|node| node.id == *id));
+        self.names = names;
     }
 
     /// Returns the cluster's problems, most severe first. Those from a node of another release may have only a message.
@@ -67,18 +42,18 @@ impl NamedStatus {
             .collect()
     }
 
-    /// Appends a problem, and its English message to `status.problems`.
+    /// Appends a problem, and its English message to `problems`.
     pub fn push_problem(&mut self, problem: ClusterProblem) {
         // The two lists are matched by position.
         let untyped = self.untyped_problems();
         self.problem_details.extend(untyped);
 
-        self.status.problems.push(problem.to_string());
+        self.problems.push(problem.to_string());
         self.problem_details.push(problem);
     }
 
     fn untyped_problems(&self) -> Vec<ClusterProblem> {
-        let messages = self.status.problems.iter().skip(self.problem_details.len());
+        let messages = self.problems.iter().skip(self.problem_details.len());
         messages
             .cloned()
             .map(|message| ClusterProblem::Other { message })
@@ -91,7 +66,7 @@ impl NamedStatus {
     /// nodes, one that may still hold replicas wins. A remaining tie is an error.
     pub fn id_of(&self, name: &str, prefers_alive: bool) -> Result<Option<&str>, AmbiguousName> {
         let has_name = |node: &&NodeStatus| self.names.get(&node.id).is_some_and(|own| own == name);
-        let namesakes = self.status.nodes.iter().filter(has_name);
+        let namesakes = self.nodes.iter().filter(has_name);
 
         let rank = |node: &NodeStatus| NamesakeRank::of(node, prefers_alive);
         let best_rank = namesakes.clone().map(rank).max();
@@ -134,11 +109,11 @@ mod tests {
 
     /// Builds a status whose nodes are all named `web`. Each tuple is a node's id, whether it is alive, and its number
     /// of replicas.
-    fn namesakes(nodes: &[(&str, bool, usize)]) -> NamedStatus {
-        let mut named = NamedStatus::default();
+    fn namesakes(nodes: &[(&str, bool, usize)]) -> ClusterStatus {
+        let mut named = ClusterStatus::default();
         for &(id, alive, replicas) in nodes {
             named.names.insert(id.into(), "web".into());
-            named.status.nodes.push(NodeStatus {
+            named.nodes.push(NodeStatus {
                 id: id.into(),
                 alive,
                 replicas: Some(replicas),

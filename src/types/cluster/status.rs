@@ -1,9 +1,11 @@
 //! The response of `GET /v1/cluster`, and what can be derived from it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::cluster::problem::{ClusterProblem, if_understood};
 
 /// The query string of `GET /v1/cluster`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -16,6 +18,7 @@ pub struct StatusQuery {
 
 /// The status of a cluster, as one node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ClusterStatus {
     /// The cluster's id, in hexadecimal.
     pub cluster: String,
@@ -31,6 +34,12 @@ pub struct ClusterStatus {
     /// The group that holds tokens, flows and quotas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<GroupStatus>,
+    /// The name of each node that has one, by node id. A node that was replaced has the same name as its successor.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub names: BTreeMap<String, String>,
+    /// The code and the values of each entry of `problems`, in the same order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "if_understood")]
+    pub(super) problem_details: Vec<ClusterProblem>,
 }
 
 /// The status of one node.

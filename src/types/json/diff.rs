@@ -2,22 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::json::merge::canonical;
 use crate::json::{JsonMembers, RawJson};
-use crate::v1::{self, same_schema};
-
-/// A type of earlier releases. [`v1::FieldChange`] is its successor, and describes the fields.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FieldChange {
-    pub field: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub from: Option<RawJson>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub to: Option<RawJson>,
-}
+use crate::v1::FieldChange;
 
 /// Returns the fields that differ between `old` and `new`, sorted by path. Objects are compared member by member, and
 /// other values as a whole.
@@ -82,10 +72,6 @@ fn as_object_or_empty_if_absent(value: Option<&RawValue>) -> Option<JsonMembers<
 fn last_member<'j>(object: &JsonMembers<'j>, name: &str) -> Option<&'j RawValue> {
     let (_, value) = object.0.iter().rfind(|(other, _)| other == name)?;
     Some(*value)
-}
-
-same_schema! {
-    FieldChange => v1::FieldChange,
 }
 
 #[cfg(test)]

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::json;
 
 use super::*;
-use crate::task::{Definition, DefinitionPatch, NewTask, RetryPreset, RetryRule};
+use crate::v1::{RetryPreset, RetryRule, TaskPatch, TaskSpec};
 
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
@@ -87,7 +86,7 @@ fn duplicate_fields_and_keys_are_rejected() {
 
 #[test]
 fn an_unknown_field_is_rejected_with_the_one_that_was_meant() {
-    let error = parse::<NewTask>(br#"{"retry":{"max_attempt":1}}"#).expect_err("misspelt");
+    let error = parse::<TaskSpec>(br#"{"retry":{"max_attempt":1}}"#).expect_err("misspelt");
     assert_eq!(
         (error.field(), error.meant()),
         (Some("retry.max_attempt"), Some("retry.max_attempts"))
@@ -139,46 +138,35 @@ fn an_entry_of_a_tasks_collection_is_reported_as_the_whole_field() {
         (r#"{"schedule":{"any":[1]}}"#, "schedule.any[0]"),
     ] {
         assert_eq!(
-            parse::<NewTask>(request.as_bytes()).expect_err(request).field(),
+            parse::<TaskSpec>(request.as_bytes()).expect_err(request).field(),
             Some(field)
         );
     }
 }
 
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(remote = "Self")]
-#[schemars(!remote)]
-struct Response {
-    id: String,
-    #[serde(flatten, skip_deserializing)]
-    definition: Definition,
-}
-
-crate::flattened!(Response, definition);
-
 #[test]
 fn raw_json_keeps_its_bytes_in_both_directions() {
     let text = r#"{"id":"a","callback":{"url":"u","body":{ "n" : 1.50, "s":"\u00e9" }}}"#;
-    let request: NewTask = parse(text.as_bytes()).expect("valid");
+    let request: TaskSpec = parse(text.as_bytes()).expect("valid");
     assert_eq!(serde_json::to_string(&request).expect("it encodes"), text);
-    let response: Response = serde_json::from_str(text).expect("valid");
+    let response: TaskSpec = serde_json::from_str(text).expect("valid");
     assert_eq!(serde_json::to_string(&response).expect("it encodes"), text);
 }
 
 #[test]
 fn a_response_may_have_fields_of_a_newer_node() {
     let text = r#"{"id":"a","new":1,"schedule":{"new":1},"callback":{"new":1},"retry":{"max_attempts":2,"new":1}}"#;
-    let Response { definition, .. } = serde_json::from_str(text).expect("tolerated");
+    let definition: TaskSpec = serde_json::from_str(text).expect("tolerated");
     assert!(matches!(definition.retry, Some(RetryRule::Policy(policy)) if policy.max_attempts == Some(2)));
 }
 
 #[test]
 fn a_patch_writes_only_what_it_changes() {
-    let patch = DefinitionPatch {
+    let patch = TaskPatch {
         name: Patch::Reset,
         labels: Patch::Set([("a".to_owned(), None)].into()),
         retry: Patch::Set(RetryPreset::Quick.into()),
-        ..DefinitionPatch::default()
+        ..TaskPatch::default()
     };
     let text = serde_json::to_string(&patch).expect("it encodes");
     assert_eq!(text, r#"{"name":null,"labels":{"a":null},"retry":"quick"}"#);
@@ -187,7 +175,7 @@ fn a_patch_writes_only_what_it_changes() {
 
 #[test]
 fn the_schema_of_a_patch_allows_null_without_nested_unions() {
-    let schema = schemars::schema_for!(DefinitionPatch);
+    let schema = schemars::schema_for!(TaskPatch);
     let fields = &schema.as_value()["properties"];
     assert_eq!(
         fields["labels"]["additionalProperties"]["type"],

@@ -1,38 +1,9 @@
-//! The fields `period`, `needs` and `ledger` of a task.
+//! The fields `needs` and `ledger` of a task.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::json::{Duration, Timestamp, is_default};
-use crate::task::stored::PeriodUnit;
-use crate::v1::{self, same_schema};
-
-/// A type of earlier releases. [`v1::PeriodPolicy`] is its successor, and describes the fields.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct PeriodPolicy {
-    pub unit: PeriodUnit,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub offset: Option<i32>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub first: Option<String>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub catch_up: Option<u16>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub in_order: bool,
-}
-
-impl PeriodPolicy {
-    pub fn new(unit: PeriodUnit) -> Self {
-        Self {
-            unit,
-            offset: None,
-            first: None,
-            catch_up: None,
-            in_order: false,
-        }
-    }
-}
 
 /// Makes each period wait for other tasks, until all their periods that share a date with it have succeeded or been
 /// resolved. For example, a month waits for all its days.
@@ -71,32 +42,4 @@ pub struct ExportedLedger {
     /// Only `POST /v1/tasks/{id}/import-ledger` reads this field.
     #[serde(default, skip_serializing_if = "is_default")]
     pub former_holidays: Vec<String>,
-}
-
-impl From<PeriodPolicy> for v1::PeriodPolicy {
-    fn from(value: PeriodPolicy) -> Self {
-        Self {
-            unit: value.unit.into(),
-            offset: value.offset,
-            first: value.first,
-            catch_up: value.catch_up,
-            in_order: value.in_order,
-        }
-    }
-}
-
-impl From<v1::PeriodPolicy> for PeriodPolicy {
-    fn from(value: v1::PeriodPolicy) -> Self {
-        Self {
-            unit: value.unit.into(),
-            offset: value.offset,
-            first: value.first,
-            catch_up: value.catch_up,
-            in_order: value.in_order,
-        }
-    }
-}
-
-same_schema! {
-    PeriodPolicy => v1::PeriodPolicy,
 }

@@ -1,11 +1,10 @@
 //! How a run ended.
 
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
 
-use crate::json::Timestamp;
 use crate::named_enum;
-use crate::task::stored::Trigger;
+use crate::v1::Outcome;
 
 // Variants are stored by position, so add new ones only at the end.
 named_enum! {
@@ -22,38 +21,10 @@ named_enum! {
     }
 }
 
-/// How a run ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Outcome {
-    /// The `webhook-id` of the run's callbacks, or `null` if there was no attempt.
-    pub fire_id: Option<String>,
-    /// When the run was due.
-    pub due_at: Timestamp,
-    /// How the run was started. `result` is an `on_result` notification.
-    pub trigger: Trigger,
-    /// How many consecutive due times this outcome covers. More than 1 only for skipped runs.
-    pub dues: u64,
-    /// The final result.
-    pub verdict: Verdict,
-    /// The reason for the verdict, such as `http_200`, `timeout` or `misfire`.
-    pub reason: String,
-    /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cause: Option<String>,
-    /// The number of attempts.
-    pub attempts: u16,
-    /// The status of the last response, or `null` if there was none.
-    pub http_status: Option<u16>,
-    /// Whether any byte of the last attempt may have left the node.
-    pub sent: bool,
-    /// When the outcome became final.
-    pub at: Timestamp,
-    /// The revision of the task that ran.
-    pub revision: u32,
-}
-
 /// The body of the request to `callback.on_result.url`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(transform = without_later_state)]
+#[non_exhaustive]
 pub struct ResultNotification {
     /// The id of the task.
     pub task: String,
@@ -61,4 +32,25 @@ pub struct ResultNotification {
     pub namespace: String,
     #[serde(flatten)]
     pub outcome: Outcome,
+}
+
+impl ResultNotification {
+    /// The notification of an outcome of this task.
+    pub fn new(task: String, namespace: String, outcome: Outcome) -> Self {
+        Self {
+            task,
+            namespace,
+            outcome,
+        }
+    }
+}
+
+/// Removes the fields that tell what became of a failure. A notification is composed when the run ends, so it never has
+/// them.
+fn without_later_state(schema: &mut Schema) {
+    if let Some(serde_json::Value::Object(fields)) = schema.get_mut("properties") {
+        for name in ["open", "redriving", "in_doubt", "stopping", "resolution"] {
+            fields.remove(name);
+        }
+    }
 }

@@ -1,33 +1,34 @@
-//! The closed enums that the engine stores and matches on. Each converts from and into its namesake in [`crate::v1`].
+//! The stored forms of the enums in a task's definition. Each converts from and into its namesake in [`crate::v1`].
 //!
-//! Variants are stored by position, and released programs match on them, so these enums never change.
+//! Unlike those, they are exhaustive, so that a new variant makes the compiler find every decision of the engine about
+//! it. Variants are stored by position, so add new ones only at the end.
 
 use crate::{named_enum, v1};
 
-macro_rules! closed_enums {
-    ($($(#[derive($derive:path)])? pub enum $type:ident { $($(#[$meta:meta])* $variant:ident = $name:literal,)* $(_ => $unknown:ident,)? })*) => {$(
+macro_rules! stored_enums {
+    ($($(#[derive($derive:path)])? pub enum $type:ident { $($(#[$meta:meta])* $variant:ident = $name:literal,)* })*) => {$(
         named_enum! {
-            /// The closed form of the enum with this name in the module `v1`.
+            /// The stored form of the enum with this name in the module `v1`.
             $(#[derive($derive)])?
-            pub enum $type { $($(#[$meta])* $variant = $name,)* $(_ => $unknown,)? }
+            pub enum $type { $($(#[$meta])* $variant = $name,)* }
             schema = v1::$type;
         }
 
         impl From<v1::$type> for $type {
             fn from(value: v1::$type) -> Self {
-                match value { $(v1::$type::$variant => Self::$variant,)* $(v1::$type::$unknown => Self::$unknown,)? }
+                match value { $(v1::$type::$variant => Self::$variant,)* }
             }
         }
 
         impl From<$type> for v1::$type {
             fn from(value: $type) -> Self {
-                match value { $($type::$variant => Self::$variant,)* $($type::$unknown => Self::$unknown,)? }
+                match value { $($type::$variant => Self::$variant,)* }
             }
         }
     )*};
 }
 
-closed_enums! {
+stored_enums! {
     #[derive(Default)]
     pub enum MisfirePolicy {
         #[default]
@@ -61,25 +62,11 @@ closed_enums! {
     }
 
     #[derive(Default)]
-    pub enum OnHoliday {
-        #[default]
-        Skip = "skip",
-        Next = "next",
-        Previous = "previous",
-    }
-
-    #[derive(Default)]
     pub enum Capture {
         #[default]
         Failures = "failures",
         Always = "always",
         Never = "never",
-    }
-
-    pub enum NotifyOn {
-        Delivered = "delivered",
-        Failed = "failed",
-        Skipped = "skipped",
     }
 
     #[derive(Default)]
@@ -91,61 +78,6 @@ closed_enums! {
         Delete = "DELETE",
         Get = "GET",
         Head = "HEAD",
-    }
-
-    #[derive(Default)]
-    pub enum Health {
-        #[default]
-        Scheduled = "scheduled",
-        Running = "running",
-        Retrying = "retrying",
-        Failing = "failing",
-        Paused = "paused",
-        Succeeded = "succeeded",
-        Failed = "failed",
-        Skipped = "skipped",
-        _ => Unknown,
-    }
-
-    #[derive(Default)]
-    pub enum TaskStatus {
-        #[default]
-        Pending = "pending",
-        Finished = "finished",
-        _ => Unknown,
-    }
-
-    pub enum StatusFilter {
-        Pending = "pending",
-        Paused = "paused",
-        Finished = "finished",
-    }
-
-    #[derive(Default)]
-    pub enum Trigger {
-        #[default]
-        Schedule = "schedule",
-        Manual = "manual",
-        Backfill = "backfill",
-        Redrive = "redrive",
-        Result = "result",
-        _ => Unknown,
-    }
-
-    pub enum ResolvedBy {
-        Redrive = "redrive",
-        Backfill = "backfill",
-        LaterRun = "later_run",
-        LateSuccess = "late_success",
-        Person = "person",
-        _ => Unknown,
-    }
-
-    pub enum PeriodUnit {
-        Day = "day",
-        BusinessDay = "business_day",
-        Week = "week",
-        Month = "month",
     }
 }
 

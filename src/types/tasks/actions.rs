@@ -3,26 +3,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::json::Timestamp;
-
-pub(super) mod compat;
+use crate::json::{Date, Timestamp};
 
 /// The optional body of an action that has no fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct EmptyRequest {}
 
-/// Runs a task now.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(deny_unknown_fields)]
-pub struct RunTaskRequest {
-    /// Return the new run's id and due time, at the cost of one more read. Defaults to `false`.
-    #[serde(default, skip_serializing_if = "crate::json::is_default")]
-    pub identify: bool,
-}
-
 /// The response to running a task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct RunTaskResponse {
     /// The task's id.
     pub id: String,
@@ -32,6 +22,9 @@ pub struct RunTaskResponse {
     /// task's recent runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<StartedRun>,
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// The run that a request has started.
@@ -43,18 +36,52 @@ pub struct StartedRun {
     pub due_at: Timestamp,
 }
 
-/// Repeats the scheduled runs of a time range in the past.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// Repeats the scheduled runs of a past time range. For a task with `period`, runs the failed and missed periods that
+/// begin in the range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct BackfillRequest {
-    /// The start of the range, inclusive.
-    pub from: Timestamp,
+    /// The start of the range, inclusive. A date stands for its beginning in the task's time zone.
+    pub from: DateOrTime,
     /// The end of the range, exclusive.
-    pub to: Timestamp,
+    pub to: DateOrTime,
+}
+
+impl BackfillRequest {
+    /// A request for the range from `from` until `to`.
+    pub fn new(from: DateOrTime, to: DateOrTime) -> Self {
+        Self { from, to }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+pub enum DateOrTime {
+    Time(Timestamp),
+    Date(Date),
+}
+
+impl std::str::FromStr for DateOrTime {
+    type Err = <Timestamp as std::str::FromStr>::Err;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().map(Self::Date).or_else(|_| text.parse().map(Self::Time))
+    }
+}
+
+impl<'de> Deserialize<'de> for DateOrTime {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?
+            .parse()
+            .map_err(serde::de::Error::custom)
+    }
 }
 
 /// The runs that a backfill queued.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct BackfillResponse {
     /// The task's id.
     pub id: String,
@@ -64,4 +91,10 @@ pub struct BackfillResponse {
     pub fires: usize,
     /// The `from` of the next request; null if the whole range was queued.
     pub next_from: Option<Timestamp>,
+    /// For a task with `period`: the labels of the periods that run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub periods: Option<Vec<String>>,
+    /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }

@@ -8,8 +8,7 @@ use crate::explain::TextLanguage;
 use crate::json::{Bounded, Timestamp};
 use crate::limits::{LISTED_OUTCOMES_MAX, NAME_CHARS_MAX, SORTED_TASKS_MAX, TASK_ID_BYTES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
-use crate::task::ID_PATTERN;
-use crate::task::stored::{Health, StatusFilter};
+use crate::v1::{Health, ID_PATTERN, StatusFilter};
 
 /// Selects tasks, for a list or a bulk operation. A task must match every field. An empty filter matches the whole namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -71,13 +70,6 @@ pub struct Filter {
 /// Returns the schema of `label`: an array of labels, or a single label, which a bulk request also accepts.
 fn one_or_more_labels(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({"anyOf": [generator.subschema_for::<Vec<Label>>(), generator.subschema_for::<Label>()]})
-}
-
-impl Health {
-    /// The default for responses of release 0.1.0, which have no `health` field.
-    pub(crate) fn unknown() -> Self {
-        Self::Unknown
-    }
 }
 
 named_enum! {

@@ -1,8 +1,7 @@
 //! A client reads what this release and later ones send.
 
 use crate::events::Event;
-use crate::explain::Explanation;
-use crate::tasks::{Health, Task, TaskRevision, TaskStatus, WriteResponse};
+use crate::v1::{TaskInfo, TaskStatus};
 
 const TASK: &str = concat!(
     r#"{"id":"t","namespace":"default","revision":1,"status":"pending","health":"scheduled","consecutive_failures":0,"#,
@@ -14,34 +13,15 @@ const TASK: &str = concat!(
 
 #[test]
 fn a_task_keeps_its_field_order_and_the_bytes_of_its_body() {
-    let task: Task = serde_json::from_str(TASK).expect("a task");
+    let task: TaskInfo = serde_json::from_str(TASK).expect("a task");
     assert_eq!(serde_json::to_string(&task).expect("encoded"), TASK);
 }
 
 #[test]
 fn a_task_from_a_later_release_is_read() {
     let later = TASK.replace(r#""status":"pending""#, r#""status":"archived","archive":{"name":"x"}"#);
-    let task: Task = serde_json::from_str(&later).expect("a task");
+    let task: TaskInfo = serde_json::from_str(&later).expect("a task");
     assert_eq!((task.status, task.status.name()), (TaskStatus::Unknown, "unknown"));
-}
-
-#[test]
-fn a_task_from_the_first_release_has_an_unknown_health() {
-    let first = TASK.replace(r#""health":"scheduled","consecutive_failures":0,"#, "");
-    let task: Task = serde_json::from_str(&first).expect("a task");
-    assert_eq!((task.health, task.consecutive_failures), (Health::Unknown, 0));
-}
-
-#[test]
-fn a_write_response_is_a_revision_or_an_explanation() {
-    let (written, dry_run) = (
-        r#"{"id":"t","revision":2}"#,
-        r#"{"id":null,"text":["Runs."],"next":[]}"#,
-    );
-    let revision: TaskRevision = serde_json::from_str(written).expect("a revision");
-    let explanation: Explanation = serde_json::from_str(dry_run).expect("an explanation");
-    let json = |response: WriteResponse| serde_json::to_string(&response).expect("encoded");
-    assert_eq!([json(revision.into()), json(explanation.into())], [written, dry_run]);
 }
 
 #[test]

@@ -52,32 +52,4 @@ macro_rules! setters {
     )*};
 }
 
-/// Declares types of earlier releases, with the traits that they all have.
-macro_rules! records {
-    ($($item:item)*) => {$(
-        /// A type of earlier releases. [`crate::v1`] has its successor, and describes the fields.
-        #[derive(Clone, Debug, PartialEq, serde::Serialize)]
-        $item
-    )*};
-}
-
-/// Gives a type of earlier releases the JSON schema of its successor, so that a document has one schema for both.
-macro_rules! same_schema {
-    ($($type:ty => $successor:ty,)*) => {$(
-        impl schemars::JsonSchema for $type {
-            fn schema_name() -> std::borrow::Cow<'static, str> {
-                <$successor>::schema_name()
-            }
-
-            fn schema_id() -> std::borrow::Cow<'static, str> {
-                <$successor>::schema_id()
-            }
-
-            fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
-                <$successor>::json_schema(generator)
-            }
-        }
-    )*};
-}
-
-pub(crate) use {object, records, same_schema, setters};
+pub(crate) use {object, setters};

@@ -23,9 +23,9 @@ pub const KNOWN_FIELDS_HEADER: &str = "xcron-known-fields";
 
 /// The request header in which a `PUT` names the task from which its definition was read. If that is the task that it
 /// replaces, an unchanged schedule neither restarts a countdown nor runs a finished task again.
-#[doc(hidden)]
 pub const READ_FROM_HEADER: &str = "xcron-read-from";
-/// The fields that tasks have gained since release 0.2.0. A `PUT` does not remove one that its client may not know.
+
+/// The fields of a task that a `PUT` does not remove by omitting them, unless its client is known to have them.
 pub const LATER_FIELDS: &[&str] = &[
     "period",
     "needs",
@@ -98,7 +98,7 @@ object! {
         [
             /// The state of an imported task's periods. Set by `xcron import`.
             ledger: Option<ExportedLedger>,
-            #[doc(hidden)]
+            /// Set when the definition is read from a node, for the header [`READ_FROM_HEADER`].
             #[serde(skip)]
             read_from: ReadFrom,
         ]
@@ -114,7 +114,6 @@ object! {
 }
 
 /// The id of the task from which a [`TaskSpec`] was read. It is no part of the definition, so comparisons ignore it.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ReadFrom {
@@ -237,9 +236,7 @@ object! {
 
 /// Parses an optional duration string. The error for a bare number shows an example, because people often use one to
 /// mean minutes or seconds.
-pub(crate) fn duration_text<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
-    deserializer: D,
-) -> Result<T, D::Error> {
+fn duration_text<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
     let Ok(text) = Option::<String>::deserialize(deserializer) else {
         return Err(D::Error::custom(r#"must be a duration in a string, such as "15m""#));
     };

@@ -52,6 +52,13 @@ pub struct FieldChange {
     pub to: Option<RawJson>,
 }
 
+impl FieldChange {
+    /// The change of the field at this path.
+    pub fn new(field: String, from: Option<RawJson>, to: Option<RawJson>) -> Self {
+        Self { field, from, to }
+    }
+}
+
 /// A callback with its placeholders replaced. Secret values are hidden.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]

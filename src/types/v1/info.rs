@@ -27,13 +27,9 @@ pub struct TaskInfo {
     pub revision: u32,
     /// Whether the task has runs left.
     pub status: TaskStatus,
-    /// How the task is doing. Absent from nodes of release 0.1.0.
-    #[serde(default = "Health::unknown")]
-    #[schemars(!default)]
+    /// How the task is doing.
     pub health: Health,
     /// How many of the latest runs have failed in a row. Skipped and cancelled runs neither count nor reset it.
-    #[serde(default)]
-    #[schemars(!default)]
     pub consecutive_failures: u32,
     /// The definition. Secret values are hidden.
     #[serde(flatten, skip_deserializing)]
@@ -71,6 +67,29 @@ pub struct TaskInfo {
 }
 
 impl TaskInfo {
+    /// The JSON fields that only a node sets: all except the definition and the namespace. A `PUT` of an edited response
+    /// ignores them.
+    pub const READ_ONLY: &[&str] = &[
+        "id",
+        "revision",
+        "status",
+        "health",
+        "consecutive_failures",
+        "created_at",
+        "next_due_at",
+        "next_start_at",
+        "counts",
+        "paused",
+        "queued",
+        "retrying",
+        "claimed",
+        "running",
+        "outcomes",
+        "schedule_text",
+        "overdue",
+        "open_failures",
+    ];
+
     /// When the next run starts: its due time, plus any jitter. Task lists with `order=due` are sorted by this time.
     pub fn next_start(&self) -> Option<Timestamp> {
         self.next_start_at.or(self.next_due_at)
@@ -107,12 +126,6 @@ pub struct UnfinishedWork {
     /// Omitted if there are none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub open_failures: u64,
-}
-
-impl UnfinishedWork {
-    /// The JSON names of this struct's fields. A request that replaces a task ignores them, as it does those in
-    /// [`crate::tasks::Task::READ_ONLY`].
-    pub const FIELDS: &[&str] = &["overdue", "open_failures"];
 }
 
 /// The number of scheduled runs with each verdict.

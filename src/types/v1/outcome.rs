@@ -57,6 +57,32 @@ pub struct Outcome {
     pub period: Option<String>,
 }
 
+impl Outcome {
+    /// The outcome of one scheduled run without an attempt, which ended at `at`.
+    pub fn new(due_at: Timestamp, verdict: Verdict, reason: String, at: Timestamp) -> Self {
+        Self {
+            due_at,
+            verdict,
+            reason,
+            at,
+            fire_id: None,
+            trigger: Trigger::Schedule,
+            dues: 1,
+            cause: None,
+            attempts: 0,
+            http_status: None,
+            sent: false,
+            revision: 1,
+            open: false,
+            redriving: false,
+            in_doubt: false,
+            stopping: false,
+            resolution: None,
+            period: None,
+        }
+    }
+}
+
 named_enum! {
     /// How a run was started.
     #[derive(Default)]
@@ -90,6 +116,17 @@ pub struct FailureResolution {
     pub note: Option<String>,
 }
 
+impl FailureResolution {
+    /// Creates a resolution. An empty `note` becomes `None`.
+    pub fn new(by: ResolvedBy, at: Timestamp, note: String) -> Self {
+        Self {
+            by,
+            at,
+            note: Some(note).filter(|note| !note.is_empty()),
+        }
+    }
+}
+
 named_enum! {
     /// The way in which an open failure was closed.
     #[non_exhaustive]
@@ -106,5 +143,12 @@ named_enum! {
         /// Someone resolved the failure by hand.
         Person = "person",
         _ => Unknown,
+    }
+}
+
+impl ResolvedBy {
+    /// Returns the phrase that follows "resolved by" in a message, such as "a later run".
+    pub fn words(self) -> String {
+        format!("a {}", self.name().replace('_', " "))
     }
 }

@@ -19,6 +19,17 @@ pub struct TaskRevision {
     pub notes: Vec<String>,
 }
 
+impl TaskRevision {
+    /// A response without notes.
+    pub fn new(id: String, revision: u32) -> Self {
+        Self {
+            id,
+            revision,
+            notes: Vec::new(),
+        }
+    }
+}
+
 /// The response to a delete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]

@@ -56,10 +56,3 @@ named_enum! {
         _ => Unknown,
     }
 }
-
-impl Health {
-    /// The default for responses of release 0.1.0, which have no `health` field.
-    pub(crate) fn unknown() -> Self {
-        Self::Unknown
-    }
-}

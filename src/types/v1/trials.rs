@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::json::Bounded;
 use crate::v1::callback::Callback;
 use crate::v1::declare::{ID_PATTERN, setters};
+use crate::v1::period::PeriodPolicy;
 use crate::v1::schedule::Schedule;
 
 /// A schedule to preview.
@@ -57,6 +58,19 @@ pub struct TestCallRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(pattern(ID_PATTERN))]
     pub flow: Option<String>,
+    /// Runs the task once for each day, business day, week or month.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub period: Option<PeriodPolicy>,
+}
+
+impl TestCallRequest {
+    /// A test of this callback, with the defaults for everything else.
+    pub fn new(callback: Callback) -> Self {
+        Self {
+            callback,
+            ..Self::default()
+        }
+    }
 }
 
 /// The result of a test call.

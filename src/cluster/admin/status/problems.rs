@@ -195,14 +195,11 @@ mod tests {
             copies: *copies,
             ..GroupStatus::default()
         });
-        ClusterStatus {
-            cluster: String::new(),
-            problems: Vec::new(),
-            copies_wanted: 3,
-            nodes: ["a", "b", "c"].map(node).into(),
-            directory: None,
-            groups: groups.collect(),
-        }
+        let mut status = ClusterStatus::default();
+        status.copies_wanted = 3;
+        status.nodes = ["a", "b", "c"].map(node).into();
+        status.groups = groups.collect();
+        status
     }
 
     #[test]

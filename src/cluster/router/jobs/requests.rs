@@ -14,7 +14,7 @@ use xcron_core::release::Feature;
 use xcron_core::task::StoredReport;
 use xcron_types::id::{FireId, GroupId, TaskId};
 use xcron_types::job_output::{LiveOutputList, OutputUpdate};
-use xcron_types::jobs::{ClaimResponse, ReportResponse};
+use xcron_types::jobs::ReportResponse;
 
 requests! { |replicas, group|
     ReportJob(ticket: JobTicket, report: StoredReport) -> JobsReply {
@@ -72,7 +72,7 @@ impl JobCalls for Router {
     fn report(&self, ticket: JobTicket, report: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>> {
         Box::pin(async move {
             match self.call(ReportJob(ticket, report)).await? {
-                JobsReply::Reported { cancel, late } => Ok(ReportResponse { cancel, late }),
+                JobsReply::Reported { cancel, late } => Ok(ReportResponse::new(cancel, late)),
                 _ => Err(Failed::Unknown),
             }
         })
@@ -85,7 +85,7 @@ impl JobCalls for Router {
         sender: ReportSender,
         ticket: JobTicket,
         report: StoredReport,
-    ) -> BoxFuture<'_, CallResult<Option<ClaimResponse>>> {
+    ) -> BoxFuture<'_, CallResult<Option<ReportResponse>>> {
         Box::pin(async move {
             if !self.may_support_claims() {
                 return Ok(None);
@@ -93,14 +93,14 @@ impl JobCalls for Router {
 
             // `late` means that the job had already ended in another way, which this report does not change.
             let (response, fence) = match self.call(ReportJobBy(sender, ticket, report)).await? {
-                JobsReply::Reported { cancel, late } => (ReportResponse { cancel, late }, None),
+                JobsReply::Reported { cancel, late } => (ReportResponse::new(cancel, late), None),
                 // The winner of a claim gets a fencing token, and is never told to cancel the job.
-                JobsReply::ClaimWon { late, fence } => (ReportResponse { cancel: false, late }, Some(fence)),
+                JobsReply::ClaimWon { late, fence } => (ReportResponse::new(false, late), Some(fence)),
                 JobsReply::ClaimsUnsupported => return Ok(None),
                 // The other replies belong to other requests.
                 _ => return Err(Failed::Unknown),
             };
-            Ok(Some(ClaimResponse::new(response, fence)))
+            Ok(Some(response.with_fence(fence)))
         })
     }
 

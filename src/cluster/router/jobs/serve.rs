@@ -20,7 +20,7 @@ use xcron_core::op::tracking::{ReportSender, RuledReport, TrackingOp};
 use xcron_core::op::{Op, Reply, Stamp};
 use xcron_core::task::{AttemptDetail, AttemptKey, StoredReport, TaskState, TaskView};
 use xcron_types::id::TaskKey;
-use xcron_types::jobs::ClaimResponse;
+use xcron_types::jobs::ReportResponse;
 use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
 
 /// The text that is stored instead of a job's output while the disk is nearly full.
@@ -44,13 +44,13 @@ struct ReportPlan {
 
 /// The step that follows once a [`ReportPlan`] has taken effect.
 enum NextStep {
-    Respond(ClaimResponse),
+    Respond(ReportResponse),
     /// The response depends on the operation's effect, as for a new claim on the job.
     PlanAgain,
 }
 
 impl ReportPlan {
-    fn respond_only(response: ClaimResponse) -> Self {
+    fn respond_only(response: ReportResponse) -> Self {
         Self {
             op: None,
             next_step: NextStep::Respond(response),
@@ -97,7 +97,7 @@ fn response_for_missing_task(
     ticket: &JobTicket,
     sender: ReportSender,
     report: &StoredReport,
-) -> ClaimResponse {
+) -> ReportResponse {
     // The cluster was restored from a backup that is older than the task. The job's work may still be wanted.
     let was_task_lost_in_restore = state.is_none() && sender.is_from_before_restore;
     if was_task_lost_in_restore {
@@ -109,15 +109,12 @@ fn response_for_missing_task(
 
     // Usually this tells the worker to cancel the job. The exception is a job that had ended before the task was
     // deleted, whose report may simply be acknowledged.
-    let report_response = response(state, ticket, report);
-    // A fencing token goes to the one worker that wins the right to run a job. Without a task, no worker can win.
-    let fencing_token = None;
-    ClaimResponse::new(report_response, fencing_token)
+    response(state, ticket, report)
 }
 
 /// Returns a response that accepts a report, and lets the worker continue. All flags of the default are off.
-fn acknowledgement_without_cancel() -> ClaimResponse {
-    ClaimResponse::default()
+fn acknowledgement_without_cancel() -> ReportResponse {
+    ReportResponse::default()
 }
 
 /// Reads the report that arrived for an attempt after its job had already ended, if one is stored.
@@ -127,8 +124,8 @@ fn stored_late_report(group: &Group, task: TaskKey, attempt: AttemptKey) -> Resu
     Ok(detail.and_then(|detail| detail.late_report))
 }
 
-fn reply_for_worker(response: &ClaimResponse) -> JobsReply {
-    let ClaimResponse { cancel, late, .. } = *response;
+fn reply_for_worker(response: &ReportResponse) -> JobsReply {
+    let ReportResponse { cancel, late, .. } = *response;
     match response.fence {
         Some(fence) => JobsReply::ClaimWon { late, fence },
         None => JobsReply::Reported { cancel, late },

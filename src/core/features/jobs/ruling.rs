@@ -10,7 +10,7 @@ use crate::op::job::{JobOp, JobTicket};
 use crate::op::tracking::{ReportKind, ReportSender, RuledReport, TrackingOp, WorkerUpdate};
 use crate::task::tracking::{Execution, ExecutionStatus};
 use crate::task::{AttemptKey, LiveFire, LongJob, StoredReport, TaskState, TaskView};
-use xcron_types::jobs::{ClaimResponse, ReportResponse};
+use xcron_types::jobs::ReportResponse;
 use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS};
 
 /// The leader's decision on a job's report: the operation to propose, if any, and the response.
@@ -19,7 +19,7 @@ use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS};
 pub struct ReportDecision {
     pub op: Option<RuledReport>,
     /// The response to send once `op` is applied. `None` means that the leader must decide again after applying `op`.
-    pub response: Option<ClaimResponse>,
+    pub response: Option<ReportResponse>,
 }
 
 /// The task's record of one worker's work on a run.
@@ -104,7 +104,7 @@ fn claim_response(
     sender: ReportSender,
     report: &StoredReport,
     ruling: ReportKind,
-) -> Option<ClaimResponse> {
+) -> Option<ReportResponse> {
     let is_sender_unwanted = match ruling {
         // The claim has yet to be granted, or a restored cluster has yet to adopt the job.
         ReportKind::WinsClaim | ReportKind::StartedBeforeRestore => return None,
@@ -130,7 +130,7 @@ fn claim_response(
     } else {
         None
     };
-    Some(ClaimResponse::new(job_response, fencing_token))
+    Some(job_response.with_fence(fencing_token))
 }
 
 /// Whether a worker that reports after its job has ended is still busy with work that is no longer wanted.

@@ -32,18 +32,9 @@ const DEFAULTS: JobDefaults = JobDefaults {
     retention_ms: 1_000,
     failed_retention_ms: 9_000,
 };
-const GO_ON: ReportResponse = ReportResponse {
-    cancel: false,
-    late: false,
-};
-const CANCEL: ReportResponse = ReportResponse {
-    cancel: true,
-    late: false,
-};
-const LATE: ReportResponse = ReportResponse {
-    cancel: false,
-    late: true,
-};
+const GO_ON: ReportResponse = ReportResponse::new(false, false);
+const CANCEL: ReportResponse = ReportResponse::new(true, false);
+const LATE: ReportResponse = ReportResponse::new(false, true);
 const RUNNING: Option<bool> = None;
 const SUCCEEDED: Option<bool> = Some(true);
 const FAILED: Option<bool> = Some(false);

@@ -11,8 +11,8 @@ use crate::features::periods::ledger::{
 use crate::reason::Reason;
 use crate::task::tracking::ExecutionStatus;
 use crate::task::{FireKey, Life, LiveFire, Outcome, PeriodRun, Phase, StartedBy, TaskState, Verdict};
-use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::REPLAYS_MAX;
+use xcron_types::v1::ResolvedBy;
 
 /// What [`advance_periods`] has done that its caller must follow up on.
 #[derive(Default)]

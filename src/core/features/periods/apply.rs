@@ -17,9 +17,9 @@ use crate::op::period::{Change, ConsumedDueTimes, DuePeriods, PeriodOp, Review, 
 use crate::op::{Op, Reply, Stamp};
 use crate::reason::Reason;
 use crate::task::{FireKey, Outcome, PeriodRun, TaskState};
-use xcron_types::failures::ResolvedBy;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::ANSWERED_KEPT;
+use xcron_types::v1::ResolvedBy;
 
 mod parents;
 mod time;

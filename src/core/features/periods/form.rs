@@ -17,7 +17,8 @@ use xcron_types::id::TaskId;
 use xcron_types::json::{Duration, Invalid, Timestamp, malformed, must_be};
 use xcron_types::ledgers::{LedgerContent, RetiredLedger};
 use xcron_types::limits::{ALERT_CONDITION_MS_MAX, PARENTS_MAX, PERIODS_UNFINISHED_MAX};
-use xcron_types::periods::{ExportedLedger, Needs, PeriodFields, PeriodPolicy, PeriodUnit};
+use xcron_types::periods::{ExportedLedger, Needs};
+use xcron_types::v1::{PeriodPolicy, PeriodUnit};
 
 const DEFAULT_CATCH_UP: u16 = 31;
 const DEFAULT_OFFSET: i32 = -1;
@@ -34,6 +35,14 @@ const RESOLVED: char = 'r';
 const MISSED: char = 'm';
 const UNFINISHED: char = 'u';
 const UNFINISHED_RERUN: char = 'a';
+
+/// The fields of a task's definition that concern its periods, in their API form.
+#[derive(Debug, Default)]
+pub struct PeriodFields {
+    pub period: Option<PeriodPolicy>,
+    pub needs: Option<Needs>,
+    pub ledger: Option<ExportedLedger>,
+}
 
 /// Validates a request's `period`, `needs` and `ledger`, and converts them to their stored form. `None` if the request
 /// has none of them.
@@ -156,7 +165,10 @@ pub fn period_fields(definition: &Definition) -> PeriodFields {
     }
 
     if rule.needs.is_empty() {
-        return PeriodFields::new(Some(period), None);
+        return PeriodFields {
+            period: Some(period),
+            ..PeriodFields::default()
+        };
     }
 
     let mut needs = Needs::default();
@@ -164,7 +176,11 @@ pub fn period_fields(definition: &Definition) -> PeriodFields {
     if rule.alert_after_ms != DEFAULT_ALERT_AFTER_MS {
         needs.alert_after = Some(Duration::from_millis(rule.alert_after_ms));
     }
-    PeriodFields::new(Some(period), Some(needs))
+    PeriodFields {
+        period: Some(period),
+        needs: Some(needs),
+        ledger: None,
+    }
 }
 
 /// Converts a stored unit to the API's type, which lists the units in the same order.

@@ -15,7 +15,7 @@ use crate::secondary_index::{Facet, facets_of, label};
 use crate::stored::{decode_state, encode_state};
 use crate::task::{Captured, OnResult, StoredReport, Trigger};
 use xcron_types::limits::OUTCOMES_KEPT;
-use xcron_types::tasks::Health;
+use xcron_types::v1::Health;
 
 const RETRY: AttemptResult = AttemptResult::Retry { at_ms: 9_000 };
 const FAILED: usize = Verdict::Failed as usize;

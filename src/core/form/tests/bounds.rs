@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use xcron_types::instant::{duration, duration_ms};
-use xcron_types::task::NewTask;
+use xcron_types::v1::TaskSpec;
 
 /// Each field of a new task with its schema, under the keys that lead there. An array of objects has its first item, `0`.
 pub fn fields() -> Vec<(Vec<String>, Value)> {
@@ -25,7 +25,7 @@ pub fn fields() -> Vec<(Vec<String>, Value)> {
     let mut all = Vec::new();
     collect(
         &[],
-        settings.into_generator().root_schema_for::<NewTask>().as_value(),
+        settings.into_generator().root_schema_for::<TaskSpec>().as_value(),
         &mut all,
     );
     all

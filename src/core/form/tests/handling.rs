@@ -1,11 +1,9 @@
-//! `capture`, `success_if`, `completion` and `batch`: their checks, patches and stored bytes, and that the first release never gets them.
+//! `capture`, `success_if`, `completion` and `batch`: their checks, patches and stored bytes.
 
 use serde_json::{Value, json};
 
 use super::*;
-use crate::form::read::patch_needs_second_release;
-use crate::release::{FIRST, SECOND};
-use crate::stored::{decode_task, encode_task, task_since};
+use crate::stored::{decode_task, encode_task};
 use crate::task::testing::task;
 
 fn read(mut callback: Value) -> Result<Definition, Invalid> {
@@ -15,7 +13,7 @@ fn read(mut callback: Value) -> Result<Definition, Invalid> {
 }
 
 fn shown(definition: &Definition) -> Value {
-    json!(show::public(definition, |url| url.into()).expect("JSON").callback)
+    json!(show::public_spec(definition, |url| url.into()).expect("JSON").callback)
 }
 
 fn all() -> Value {
@@ -36,20 +34,6 @@ fn the_fields_are_shown_as_written_and_stored_in_frozen_bytes() {
     let sections = b"\x17\x01\x02\x18\x0f\x02/a\x03\x010\x03\"x\"\x04null\x19\x06\xd0\x0f\x01\xe8\x07\x01";
     assert!(bytes.ends_with(sections), "{bytes:x?}");
     assert_eq!(decode_task(&bytes).ok(), Some(task));
-}
-
-#[test]
-fn each_field_waits_for_the_second_release() {
-    let needs = |callback: Value| {
-        let is_new_patch = patch_needs_second_release(&json!({ "callback": callback }).to_string());
-        let definition = read(callback).expect("valid");
-        let is_new = definition.callback.needs_second_release();
-        (is_new_patch, is_new, task_since(&encode_task(&task("t", definition))))
-    };
-    assert_eq!(needs(json!({})), (false, false, FIRST));
-    for field in ["capture", "success_if", "completion"] {
-        assert_eq!(needs(json!({field: all()[field]})), (true, true, SECOND), "{field}");
-    }
 }
 
 #[test]
@@ -119,12 +103,6 @@ fn a_batch_is_shown_with_its_maximum_and_stored_in_frozen_bytes() {
     let bytes = encode_task(&task);
     assert!(bytes.ends_with(b"\x1a\x02\xe8\x07"), "{bytes:x?}");
     assert_eq!(decode_task(&bytes).ok(), Some(task));
-}
-
-#[test]
-fn a_batch_waits_for_the_second_release() {
-    let definition = read(json!({"batch": {}})).expect("valid");
-    assert!(definition.callback.needs_second_release() && patch_needs_second_release(r#"{"callback":{"batch":{}}}"#));
 }
 
 #[test]

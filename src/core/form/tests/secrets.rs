@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::form::read::{patch_needs_second_release, refuse_hidden};
+use crate::form::read::refuse_hidden;
 use crate::task::{Callback, secret};
 use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, HEADER_BYTES_MAX, URL_BYTES_MAX};
 
@@ -31,7 +31,7 @@ fn changed(old: &Definition, callback: &Value) -> Result<Callback, Invalid> {
 #[test]
 fn a_masked_task_that_is_sent_back_is_the_stored_one() {
     let old = stored();
-    let shown = show::public(&old, |url| secret::masked(url).into()).expect("JSON");
+    let shown = show::public_spec(&old, |url| secret::masked(url).into()).expect("JSON");
     let shown = serde_json::to_string(&shown).expect("it encodes");
     assert!(
         !shown.contains("hush") && shown.contains(r#""accept":"all""#),
@@ -82,30 +82,6 @@ fn a_mark_ends_only_with_the_value_that_it_hides() {
     }
     let refused = changed(&stored(), &json!({"secret_headers": ["x-pim"]})).expect_err("misspelt");
     assert_eq!(refused.field(), Some("callback.secret_headers"));
-}
-
-#[test]
-fn marks_and_hidden_parameters_need_the_second_release() {
-    for (callback, is_new) in [
-        (
-            json!({"url": "http://a/?token=t&q=***", "headers": {"a": "***"}}),
-            false,
-        ),
-        (json!({"url": "http://a/?token=***"}), true),
-        (
-            json!({"url": "http://a/", "on_result": {"url": "http://a/?sig=***"}}),
-            true,
-        ),
-        (
-            json!({"url": "http://a/", "headers": {"a": "b"}, "secret_headers": ["a"]}),
-            true,
-        ),
-    ] {
-        let definition = whole(&task(&callback), "default", NOW).expect("valid");
-        assert_eq!(definition.callback.needs_second_release(), is_new, "{callback}");
-        let patch = json!({ "callback": callback }).to_string();
-        assert_eq!(patch_needs_second_release(&patch), is_new, "{callback}");
-    }
 }
 
 #[test]

@@ -14,9 +14,9 @@ use crate::reason::Reason;
 use crate::spent::skip_spent_due_times;
 use crate::task::{FireKey, Life, LiveFire, Outcome, TaskState, Trigger};
 use crate::template::uses_last_success;
-use xcron_types::failures::ResolvedBy;
 use xcron_types::id::FireId;
 use xcron_types::limits::{LIVE_FIRES_MAX, REPLAYS_MAX, TOUCH_BEFORE_MS};
+use xcron_types::v1::ResolvedBy;
 
 /// How far ahead the due times that a touch passes over are counted as skipped.
 const COUNTED_AHEAD_MS: u64 = 366 * 24 * 60 * 60 * 1_000;

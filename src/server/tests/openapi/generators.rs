@@ -29,8 +29,7 @@ fn the_references_are_exactly_the_named_schemas() {
         .into_iter()
         .filter_map(|value| value["$ref"].as_str());
     let references = references.filter_map(|reference| reference.strip_prefix("#/components/schemas/"));
-    let present = names().filter(|name| schema(name)["deprecated"] != true);
-    assert_eq!(references.collect::<BTreeSet<_>>(), present.collect());
+    assert_eq!(references.collect::<BTreeSet<_>>(), names().collect());
 }
 
 /// schemars numbers the second type with a name.

@@ -101,7 +101,7 @@ fn replace_outcomes(entry: &mut TaskInfo, outcomes: &[Outcome], TaskView { task,
     let task_key = task.id.key();
     entry.outcomes = outcomes
         .iter()
-        .map(|outcome| show::tracked_outcome(outcome, task_key, state).into())
+        .map(|outcome| show::tracked_outcome(outcome, task_key, state))
         .collect();
 }
 

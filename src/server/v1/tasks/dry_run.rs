@@ -293,7 +293,7 @@ fn diff(old: &Task, new: &Task) -> Option<TaskDiff> {
 
     let mut diff = TaskDiff::default();
     diff.revision = old.revision;
-    diff.changes = changes.into_iter().map(Into::into).collect();
+    diff.changes = changes;
     Some(diff)
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn task_info(TaskView { task, state }: &TaskView, visibility: UrlVisi
         // `Deleted` is listed only for completeness: reads never return a deleted task, which has no definition.
         Life::Finished | Life::Deleted => TaskStatus::Finished,
     };
-    info.health = state.health().into();
+    info.health = state.health();
     info.consecutive_failures = state.consecutive_failures();
     info.definition = definition;
 
@@ -58,7 +58,7 @@ pub(crate) fn task_info(TaskView { task, state }: &TaskView, visibility: UrlVisi
     info.outcomes = state
         .outcomes
         .iter()
-        .map(|ended| show::tracked_outcome(ended, key, state).into())
+        .map(|ended| show::tracked_outcome(ended, key, state))
         .collect();
 
     info.counts.delivered = state.counts.delivered;

@@ -1,11 +1,9 @@
 //! Tests of the wording of problems, and of their way to a client.
 
-use std::collections::BTreeMap;
-
 use serde_json::json;
 
 use super::*;
-use crate::cluster::{ClusterStatus, NamedStatus};
+use crate::cluster::ClusterStatus;
 use crate::health::HealthFinding;
 use crate::language::Language;
 
@@ -49,14 +47,13 @@ fn punctuation_in_a_value_is_not_translated() {
 
 #[test]
 fn typed_and_untyped_problems_reach_a_client_in_order() {
-    let status = ClusterStatus {
+    let mut sent = ClusterStatus {
         problems: vec!["untyped".into()],
         ..ClusterStatus::default()
     };
-    let mut sent = NamedStatus::new(status, BTreeMap::new());
     sent.push_problem(degraded());
 
-    let received: NamedStatus = serde_json::from_value(json!(sent)).expect("valid");
+    let received: ClusterStatus = serde_json::from_value(json!(sent)).expect("valid");
     let untyped = ClusterProblem::Other {
         message: "untyped".into(),
     };
@@ -69,7 +66,7 @@ fn a_status_of_a_later_release_keeps_its_messages() {
     sent["problems"] = json!(["Flooded"]);
     sent["problem_details"] = json!([{"code": "flooded"}]);
 
-    let received: NamedStatus = serde_json::from_value(sent).expect("valid");
+    let received: ClusterStatus = serde_json::from_value(sent).expect("valid");
     assert_eq!(received.problems()[0].text(Language::Chinese), "Flooded");
 }
 

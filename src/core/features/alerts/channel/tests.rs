@@ -21,5 +21,5 @@ fn channel(kind: ChannelKind, url: &str) -> Channel {
 }
 
 fn read_rule(json: &str) -> Result<Rule, Invalid> {
-    form::rule::read(parse(json.as_bytes())?, 7)
+    form::rule::read_rule(parse(json.as_bytes())?, 7)
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::features::jobs::ruling::{decide_claimed, decide_release};
 use crate::op::tracking::{ReportSender, TrackingOp};
-use xcron_types::jobs::ClaimResponse;
+use xcron_types::jobs::ReportResponse;
 use xcron_types::limits::STOPPING_MS_MAX;
 
 fn by(claimant: u128) -> ReportSender {
@@ -24,7 +24,7 @@ impl Leader {
         sender: ReportSender,
         sent: JobTicket,
         has_succeeded: Option<bool>,
-    ) -> (Option<Op<'static>>, Option<ClaimResponse>) {
+    ) -> (Option<Op<'static>>, Option<ReportResponse>) {
         let kept = |attempt| Ok::<_, Infallible>(self.detail(attempt).late_report);
         let Ok(decided) = decide_claimed(&self.view(), (sent, sender), &self.said(has_succeeded), DEFAULTS, kept);
         (
@@ -35,7 +35,7 @@ impl Leader {
         )
     }
 
-    fn tell(&mut self, sender: ReportSender, sent: JobTicket, has_succeeded: Option<bool>) -> ClaimResponse {
+    fn tell(&mut self, sender: ReportSender, sent: JobTicket, has_succeeded: Option<bool>) -> ReportResponse {
         let (op, response) = self.ruled(sender, sent, has_succeeded);
         assert!(op.is_none_or(|op| self.apply(op) == Reply::Done));
         response.unwrap_or_else(|| self.tell(sender, sent, has_succeeded))

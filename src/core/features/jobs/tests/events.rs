@@ -87,13 +87,7 @@ fn heartbeats_never_extend_the_timeout() {
     }
     leader.wait_until(DUE + TIMEOUT);
     assert_eq!(leader.outcomes(), [(Verdict::Failed, Reason::JobTimeout)]);
-    assert_eq!(
-        leader.report(sent, RUNNING),
-        ReportResponse {
-            cancel: true,
-            late: true
-        }
-    );
+    assert_eq!(leader.report(sent, RUNNING), ReportResponse::new(true, true));
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::intent::{Condition, Intent, Rejection};
-use xcron_types::failures::ResolvedBy;
 use xcron_types::limits::{FAILED_KEPT, HISTORY_FIRES_MIN, HISTORY_MS, HISTORY_PAGE_OUTCOMES};
+use xcron_types::v1::ResolvedBy;
 
 impl Leader {
     /// Fails the next run of the schedule, and returns its id.

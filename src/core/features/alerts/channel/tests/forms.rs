@@ -115,7 +115,7 @@ fn a_bad_channel_is_refused_with_its_cause_and_without_its_secrets() {
 fn a_rule_reports_every_failure_of_its_namespace_by_default() {
     let rule = read_rule(r#"{"channels":["b","a","b"]}"#).expect("valid");
     let shown = json!({"channels": ["a", "b"], "when": {"failed": {"after": 1}}, "digest": "1m"});
-    assert_eq!(json!(form::rule::show(&rule)), shown);
+    assert_eq!(json!(form::rule::show_rule(&rule)), shown);
     assert!(rule.matches("any", &[]));
 }
 
@@ -127,7 +127,7 @@ fn a_shown_rule_is_the_same_rule() {
             r#"{{"match":{matches},"channels":["c"],"when":{when},"digest":"5s"}}"#
         ));
         assert_eq!(
-            form::rule::read(form::rule::show(rule.as_ref().expect("valid")), 7),
+            form::rule::read_rule(form::rule::show_rule(rule.as_ref().expect("valid")), 7),
             rule
         );
     }
