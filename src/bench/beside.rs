@@ -15,7 +15,7 @@ use crate::load::request;
 use crate::units::{micros, new_histogram};
 use crate::wall::wall_us;
 use xcron_runtime::clock::Clock;
-use xcron_types::tasks::{TaskDeleted, TaskPage, TaskRevision};
+use xcron_types::v1::{TaskDeleted, TaskPage, TaskRevision};
 
 /// Whether a response is that of a successful request.
 type Check = fn(&[u8]) -> bool;

@@ -5,7 +5,7 @@ use std::io::Write;
 use crate::ledger::CreateAnswer;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::problem::{Certainty, Problem};
-use xcron_types::tasks::{BatchResponse, BatchResult, TaskRevision};
+use xcron_types::v1::{BatchResponse, BatchResult, TaskRevision};
 
 /// What became of a task.
 pub fn outcome(result: &BatchResult) -> CreateAnswer {
@@ -91,24 +91,19 @@ pub fn result(response: &[u8]) -> Result<BatchResult, String> {
         let problem = problem.map_err(|error| format!("the response is neither a task nor a problem: {error}"))?;
         (problem.status, None, Some(problem))
     };
-    Ok(BatchResult {
-        index: 0,
-        status,
-        id,
-        revision: None,
-        deleted: None,
-        fired: None,
-        notes: Vec::new(),
-        problem,
-    })
+    let mut result = BatchResult::default();
+    result.status = status;
+    result.id = id;
+    result.problem = problem;
+    Ok(result)
 }
 
 /// The results of `count` tasks. The error shows the start of the response.
 pub fn results(response: &[u8], count: usize) -> Result<Vec<BatchResult>, String> {
     let start = || String::from_utf8_lossy(&response[..response.len().min(200)]).into_owned();
     match serde_json::from_slice(response) {
-        Ok(BatchResponse { results }) if results.len() == count => Ok(results),
-        Ok(BatchResponse { results }) => Err(format!("{} results for {count} tasks", results.len())),
+        Ok(BatchResponse { results, .. }) if results.len() == count => Ok(results),
+        Ok(BatchResponse { results, .. }) => Err(format!("{} results for {count} tasks", results.len())),
         Err(error) => Err(format!("the response has no results ({error}): {:?}", start())),
     }
 }

@@ -11,9 +11,7 @@ use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use crate::resource_write::{WriteMode, merge_patch};
 use xcron_client::Request;
-use xcron_types::alerts::{
-    AlertConditions, AlertMatch, AlertRule, AlertRuleDefinition, AlertWhen, ChannelKind, Removed, WhenFailed,
-};
+use xcron_types::alerts::{Alert, AlertConditions, AlertDefinition, AlertMatch, ChannelKind, Removed, WhenFailed};
 use xcron_types::common::{Label, Page};
 use xcron_types::json::Duration;
 use xcron_types::problem::Code;
@@ -148,7 +146,7 @@ fn path_of(option: String) -> String {
 
 impl Fields {
     /// Builds the alert rule that the flags describe. Fails if a label is given twice.
-    fn definition(self) -> anyhow::Result<AlertRuleDefinition> {
+    fn definition(self) -> anyhow::Result<AlertDefinition> {
         let conditions = self.conditions();
 
         let mut labels = BTreeMap::new();
@@ -161,12 +159,12 @@ impl Fields {
         }
         let tasks = if self.task.is_empty() { None } else { Some(self.task) };
 
-        Ok(AlertRuleDefinition {
-            matches: AlertMatch { labels, tasks },
-            channels: self.channel,
-            when: conditions,
-            digest: self.digest,
-        })
+        let mut rule = AlertDefinition::default();
+        rule.matches = AlertMatch { labels, tasks };
+        rule.channels = self.channel;
+        rule.when = conditions;
+        rule.digest = self.digest;
+        Ok(rule)
     }
 
     /// The rule's conditions, as the flags set them. `None` if no flag sets any, so that the server's defaults apply.
@@ -185,14 +183,15 @@ impl Fields {
     fn reported_run_events(&self) -> AlertConditions {
         let after = self.failed_after.map(Into::into);
         let reports_failures = self.failed || after.is_some();
-        let when = AlertWhen {
-            failed: reports_failures.then_some(WhenFailed { after }),
-            skipped: self.skipped,
-            late: self.late,
-            running_longer_than: self.running_longer_than,
-            no_success_for: self.no_success_for,
-        };
-        AlertConditions::new(when, self.lost)
+
+        let mut when = AlertConditions::default();
+        when.failed = reports_failures.then_some(WhenFailed { after });
+        when.skipped = self.skipped;
+        when.late = self.late;
+        when.running_longer_than = self.running_longer_than;
+        when.no_success_for = self.no_success_for;
+        when.lost = self.lost;
+        when
     }
 }
 
@@ -210,7 +209,7 @@ fn add_default_events(when: &mut AlertConditions) {
     }
 }
 
-fn watched(alert: &AlertRule) -> String {
+fn watched(alert: &Alert) -> String {
     let AlertMatch { labels, tasks } = &alert.definition.matches;
     let labels = labels.iter().map(|(name, value)| format!("{name}={value}"));
     let all: Vec<String> = labels.chain(tasks.iter().flatten().cloned()).collect();
@@ -222,7 +221,7 @@ fn watched(alert: &AlertRule) -> String {
 }
 
 /// Summarises a rule's conditions for a table cell.
-fn describe_conditions(alert: &AlertRule) -> String {
+fn describe_conditions(alert: &Alert) -> String {
     let when = alert.definition.when.unwrap_or_default();
 
     let mut parts = Vec::new();
@@ -255,13 +254,13 @@ fn describe_conditions(alert: &AlertRule) -> String {
     parts.join(", ")
 }
 
-const ALERTS: Table<AlertRule> = Table {
+const ALERTS: Table<Alert> = Table {
     columns: &[
-        Column::id("name", |alert: &AlertRule| alert.name.clone()),
+        Column::id("name", |alert: &Alert| alert.name.clone()),
         Column::text("tasks", watched),
         Column::text("when", describe_conditions),
-        Column::text("channels", |alert: &AlertRule| alert.definition.channels.join(", ")),
-        Column::text("digest", |alert: &AlertRule| optional(alert.definition.digest)).minor(),
+        Column::text("channels", |alert: &Alert| alert.definition.channels.join(", ")),
+        Column::text("digest", |alert: &Alert| optional(alert.definition.digest)).minor(),
     ],
     id: |alert| alert.name.clone(),
     if_empty: "no alert rules; create one with 'xcron alert set NAME --channel CHANNEL'",
@@ -272,11 +271,11 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
     let client = api.sdk();
     match command {
         Command::List => {
-            let response = client.list_alert_rules().raw().await?;
+            let response = client.list_alerts().raw().await?;
             show.table(&rows(&response.body, "alerts")?, &ALERTS)
         }
         Command::Show { name } => {
-            let response = client.get_alert_rule(checked_name(&name)?).raw().await?;
+            let response = client.get_alert(checked_name(&name)?).raw().await?;
             show.one(&response.body, ID_FIELD)
         }
         Command::Set { name, fields, mode } => {
@@ -284,7 +283,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             if let Some(when) = &mut rule.when {
                 add_default_events(when);
             }
-            let request = client.put_alert_rule(checked_name(&name)?, &rule);
+            let request = client.put_alert(checked_name(&name)?, &rule);
             write_rule(api, show, &name, &rule.matches, request, mode).await
         }
         Command::Update {
@@ -294,7 +293,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             mode,
         } => {
             let given = fields.definition()?;
-            let request = client.update_alert_rule(checked_name(&name)?, &merge_patch(&given, &reset, path_of)?);
+            let request = client.update_alert(checked_name(&name)?, &merge_patch(&given, &reset, path_of)?);
             write_rule(api, show, &name, &given.matches, request, mode).await
         }
         Command::Delete { name } => {
@@ -315,14 +314,14 @@ async fn write_rule(
     show: Show,
     name: &str,
     matches: &AlertMatch,
-    request: Request<AlertRule>,
+    request: Request<Alert>,
     mode: WriteMode,
 ) -> anyhow::Result<()> {
     let has_task_filter = *matches != AlertMatch::default();
     let is_narrowing = has_task_filter && stored_rule_covers_all_tasks(api, name).await;
 
     let response = mode.send(request).await?;
-    let alert: AlertRule = serde_json::from_slice(&response.body)?;
+    let alert: Alert = serde_json::from_slice(&response.body)?;
 
     // A Raft group that has no leader cannot confirm the change, and keeps the old rules until it has one.
     warn_if_groups_use_old_rules(&alert.unconfirmed_groups);
@@ -335,7 +334,7 @@ async fn write_rule(
 }
 
 /// Warns of each channel that gets nothing of `--cluster`, because the cluster's problems are sent only as incidents.
-async fn warn_if_cluster_is_not_reported(api: &Api, rule: &AlertRuleDefinition) {
+async fn warn_if_cluster_is_not_reported(api: &Api, rule: &AlertDefinition) {
     let when = rule.when.unwrap_or_default();
     if when.cluster != Some(true) || when.incidents == Some(true) {
         return;
@@ -354,7 +353,7 @@ async fn warn_if_cluster_is_not_reported(api: &Api, rule: &AlertRuleDefinition) 
 
 /// Whether the rule is known to exist, and to match every task of its namespace.
 async fn stored_rule_covers_all_tasks(api: &Api, name: &str) -> bool {
-    let rule = api.auxiliary_client().get_alert_rule(name).await;
+    let rule = api.auxiliary_client().get_alert(name).await;
     rule.is_ok_and(|rule| rule.definition.matches == AlertMatch::default())
 }
 

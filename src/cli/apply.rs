@@ -20,7 +20,7 @@ use crate::{complain, print};
 use xcron_client::Client;
 use xcron_types::id::{DEFAULT, Namespace, TaskId};
 use xcron_types::json::Timestamp;
-use xcron_types::tokens::IdentityInCluster;
+use xcron_types::tokens::Identity;
 
 mod compare;
 mod document;
@@ -214,7 +214,7 @@ struct Target {
     /// A client for `namespace`. It retries, and moves on to other nodes.
     client: Client,
     namespace: Namespace,
-    caller: IdentityInCluster,
+    caller: Identity,
     /// The node's time at the start of the command.
     now: Timestamp,
 }
@@ -228,7 +228,7 @@ impl Target {
         // Begin without retries, so that an unreachable node is reported at once.
         let client_without_retries = api.auxiliary_client();
         let now = client_without_retries.clock().await?.now;
-        let caller: IdentityInCluster = client_without_retries.whoami().decode_as().await?;
+        let caller: Identity = client_without_retries.whoami().decode_as().await?;
 
         let namespace = target_namespace(api, &caller, destination)?;
         let client = api.with_failover().await?.with_namespace(namespace.clone());
@@ -248,7 +248,7 @@ impl Target {
         check_and_annotate(client, items, options, &mut plan).await?;
 
         // A token that is restricted to one namespace has tighter limits.
-        let token_restriction = self.caller.identity.namespace.as_deref();
+        let token_restriction = self.caller.namespace.as_deref();
         limits::check_plan_fits(client, items, &plan.steps, self.namespace.as_str(), token_restriction).await?;
         Ok(plan)
     }
@@ -283,13 +283,9 @@ async fn check_and_annotate(
 /// or the token selects, else `default`.
 ///
 /// Fails if the files name a different namespace than the selected one, or a different cluster than the caller's.
-fn target_namespace(
-    api: &Api,
-    caller: &IdentityInCluster,
-    destination: &RequiredDestination,
-) -> anyhow::Result<Namespace> {
+fn target_namespace(api: &Api, caller: &Identity, destination: &RequiredDestination) -> anyhow::Result<Namespace> {
     let flag_or_env_namespace = api.requested_namespace();
-    let token_namespace = caller.identity.namespace.as_deref();
+    let token_namespace = caller.namespace.as_deref();
     let selected = flag_or_env_namespace.or(token_namespace);
 
     if let Some(namespace) = selected {

@@ -14,7 +14,6 @@ use xcron_types::calendars::{Calendar, CalendarDefinition, CalendarEffect, RunCh
 use xcron_types::json::Date;
 use xcron_types::text::escaped;
 use xcron_types::text_file;
-use xcron_types::widened::Notes;
 
 mod columns;
 mod dates;
@@ -384,8 +383,7 @@ impl EditFlags {
         // Every Raft group must adopt the new calendar. One that has no leader right now has not confirmed that yet.
         warnings.extend(unconfirmed_groups_warning(&calendar.unconfirmed_groups));
         warnings.extend(dates.likely_mistakes(new));
-        // The typed response lacks the node's notes, so read them from the raw body.
-        warnings.extend(serde_json::from_slice::<Notes>(&response.body)?.notes);
+        warnings.extend(calendar.notes);
 
         for warning in warnings {
             complain(&format!("warning: {warning}"));

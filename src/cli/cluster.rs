@@ -15,7 +15,7 @@ use crate::exit::usage;
 use crate::online::{Api, Online};
 use crate::output::{Form, Show};
 use crate::{complain, print};
-use xcron_types::cluster::{NamedStatus, SetReplicas};
+use xcron_types::cluster::SetReplicas;
 
 pub(super) use init::wait_until_replicated;
 pub(super) use tables::nodes_table;
@@ -126,17 +126,17 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn status(api: &Api, show: Show, groups: bool) -> anyhow::Result<()> {
-    let (request, form) = (api.sdk().cluster_with_names(), show.form());
+    let (request, form) = (api.sdk().cluster(), show.form());
     if matches!(form, Form::Json | Form::Yaml) {
         return show.one(&request.raw().await?.body, "cluster");
     }
-    let NamedStatus { status, names, .. } = request.await?;
+    let status = request.await?;
     if form == Form::Id {
         let ids = status.nodes.iter().map(|node| format!("{}\n", node.id));
         return Ok(print(&ids.collect::<String>())?);
     }
     let is_wide = form == Form::Wide;
-    print(&nodes_table(&status, &names, is_wide))?;
+    print(&nodes_table(&status, &status.names, is_wide))?;
     print(&tables::format_builds(&status))?;
     if let Some(summary) = xcron_cluster::admin::zone_summary(&status) {
         print(&format!("{summary}\n"))?;
@@ -182,11 +182,10 @@ mod tests {
             copies: Some(1),
             ..GroupStatus::default()
         };
-        ClusterStatus {
-            copies_wanted: 1,
-            nodes: vec![node(&first, 1), node(&second, 0)],
-            groups: vec![group],
-            ..ClusterStatus::default()
-        }
+        let mut status = ClusterStatus::default();
+        status.copies_wanted = 1;
+        status.nodes = vec![node(&first, 1), node(&second, 0)];
+        status.groups = vec![group];
+        status
     }
 }

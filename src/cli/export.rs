@@ -12,7 +12,7 @@ use futures_util::TryStreamExt;
 
 use crate::backup::Point;
 use crate::complain;
-use crate::exit::{CliError, Exit, usage};
+use crate::exit::usage;
 use crate::online::{Api, Online};
 use xcron_core::export::{GroupSet, LimitLine, alerting_lines, is_exported, ledger_text, limit_lines_of, text};
 use xcron_server::config::Config;

@@ -12,8 +12,7 @@ use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use crate::resource_write::{WriteMode, merge_patch};
 use xcron_core::flow::timers_flow_of;
-use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, PauseFlow};
-use xcron_types::measured::{MeasuredFlow, MeasuredFlows};
+use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowList, FlowListQuery, PauseFlow};
 use xcron_types::v1::TaskStatus;
 
 pub(super) const EXAMPLES: &str = "\
@@ -96,17 +95,15 @@ fn activity(flow: &Flow, cell: fn(&FlowActivity) -> String) -> String {
 }
 
 /// The flow's adaptive limit, unless a `concurrency` replaces it.
-fn adaptive_limit(flow: &MeasuredFlow) -> Option<usize> {
+fn adaptive_limit(flow: &Flow) -> Option<usize> {
     Some(flow.learned.filter(|_| flow.concurrency.is_none())?.connect_limit)
 }
 
-const LEARNED: Table<MeasuredFlow> = Table {
+const LEARNED: Table<Flow> = Table {
     columns: &[
-        Column::id("flow", |flow: &MeasuredFlow| flow.name.clone()),
-        Column::text("connect limit per node", |flow: &MeasuredFlow| {
-            optional(adaptive_limit(flow))
-        }),
-        Column::text("batch bytes", |flow: &MeasuredFlow| {
+        Column::id("flow", |flow: &Flow| flow.name.clone()),
+        Column::text("connect limit per node", |flow: &Flow| optional(adaptive_limit(flow))),
+        Column::text("batch bytes", |flow: &Flow| {
             optional(flow.learned.and_then(|learned| learned.batch_bytes))
         }),
     ],
@@ -152,7 +149,7 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let query = FlowListQuery { activity: Some(true) };
             let response = client.list_flows().query(&query).raw().await?;
             show.table(&rows(&response.body, "flows")?, &FLOWS)?;
-            let MeasuredFlows { mut flows } = serde_json::from_slice(&response.body)?;
+            let FlowList { mut flows } = serde_json::from_slice(&response.body)?;
             flows.retain(|flow| {
                 adaptive_limit(flow)
                     .or(flow.learned.and_then(|it| it.batch_bytes))

@@ -1,13 +1,19 @@
 //! What `set` and `update` have in common for flows, quotas, channels and alert rules.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::complain;
 use crate::exit::usage;
 use crate::output::print_notes;
 use xcron_client::{Request, Response};
-use xcron_types::widened::Notes;
+
+/// The notes in the response to any write.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Notes {
+    #[serde(default)]
+    pub(crate) notes: Vec<String>,
+}
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct WriteMode {

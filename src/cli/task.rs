@@ -319,15 +319,10 @@ async fn pause(
 ) -> anyhow::Result<()> {
     let until = on_node_clock(api, until).await?;
     if tasks.is_filter() {
-        let until = schedule::in_zone_of(api, None, until).await?;
-        return tasks
-            .apply(
-                api,
-                show,
-                BulkAction::Pause,
-                Some(xcron_types::tasks::PauseRequest { until, note }),
-            )
-            .await;
+        let mut pause = PauseRequest::default();
+        pause.until = schedule::in_zone_of(api, None, until).await?;
+        pause.note = note;
+        return tasks.apply(api, show, BulkAction::Pause, Some(pause)).await;
     }
     let pause = async |id: &str| {
         let (until, note) = (schedule::in_zone_of(api, Some(id), until).await?, note.clone());

@@ -18,7 +18,7 @@ use crate::request::{Refusal, RunRequest};
 use crate::run_store::{RunState, RunStore};
 use crate::runs::{ClaimResult, Worker};
 use crate::{command, parameters};
-use xcron_types::jobs::{ClaimedReport, ReportStatus};
+use xcron_types::jobs::{ReportRequest, ReportStatus};
 use xcron_types::limits::BODY_BYTES_MAX;
 use xcron_types::{json, webhook};
 
@@ -243,7 +243,7 @@ async fn respond_when_claim_is_decided(
 }
 
 /// Turns the result of a test call's command into the status and text of the response.
-fn test_call_response(report: ClaimedReport) -> (StatusCode, String) {
+fn test_call_response(report: ReportRequest) -> (StatusCode, String) {
     let status = if report.status == ReportStatus::Succeeded {
         StatusCode::OK
     } else {

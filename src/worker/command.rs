@@ -23,7 +23,7 @@ use crate::relay::NewOutput;
 use crate::request::RunRequest;
 use crate::run_store::private_file;
 use xcron_types::job_output::OutputUpdate;
-use xcron_types::jobs::{ClaimedReport, ReportRequest, ReportStatus};
+use xcron_types::jobs::{ReportRequest, ReportStatus};
 
 /// The running binary, even after an upgrade has replaced the file on disk.
 pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
@@ -42,7 +42,7 @@ pub(crate) async fn run(
     output_log_path: PathBuf,
     live_output: &watch::Sender<OutputUpdate>,
     stop: impl Future<Output = String>,
-) -> ClaimedReport {
+) -> ReportRequest {
     let launch = build_launch(job, &request.body, request.variables, lock_path, output_log_path);
     let mut guard = match spawn_guard(&job.directory, lock_path) {
         Ok(guard) => guard,
@@ -160,7 +160,7 @@ async fn publish_output(output: NewOutput, job: &str, id: &str, live_output: &wa
 }
 
 /// Kills what is left of a command whose guard has died, and returns the final report.
-async fn kill_orphans_and_report_in_doubt(lock: &Path, reason: &str) -> ClaimedReport {
+async fn kill_orphans_and_report_in_doubt(lock: &Path, reason: &str) -> ReportRequest {
     let marker = format!("XCRON_PROGRESS_FILE={}", lock.with_extension("progress").display());
     if kill_orphans(&lock.with_extension("pid"), &marker).await {
         in_doubt(failure(reason.to_owned()))
@@ -190,7 +190,7 @@ pub(crate) fn is_running(lock: &Path) -> bool {
 /// Recovers a command's result after a worker crash: waits for the surviving guard process (the command's supervisor)
 /// to release `lock`, and reads the exit that the guard wrote there. Without a recorded exit, the returned report says
 /// that the run failed and is in doubt, meaning that its work may have been done.
-pub(crate) async fn recover(lock: &Path) -> ClaimedReport {
+pub(crate) async fn recover(lock: &Path) -> ReportRequest {
     while is_running(lock) {
         sleep(POLL_INTERVAL).await;
     }
@@ -201,13 +201,13 @@ pub(crate) async fn recover(lock: &Path) -> ClaimedReport {
     }
 }
 
-pub(crate) fn failure(message: String) -> ClaimedReport {
-    let mut report = ClaimedReport::from(ReportRequest::new(ReportStatus::Failed));
+pub(crate) fn failure(message: String) -> ReportRequest {
+    let mut report = ReportRequest::from(ReportRequest::new(ReportStatus::Failed));
     report.message = Some(message);
     report
 }
 
-fn in_doubt(mut report: ClaimedReport) -> ClaimedReport {
+fn in_doubt(mut report: ReportRequest) -> ReportRequest {
     let message = report.message.get_or_insert_default();
     message.push_str("; the command may have done all, part or none of its work");
     report.in_doubt = Some(true);
@@ -216,7 +216,7 @@ fn in_doubt(mut report: ClaimedReport) -> ClaimedReport {
 
 /// Turns a command's exit into the final report: a success, a failure, or a failure that is marked as in doubt because
 /// the work may have been done. `stop_reason` is reported if the worker terminated the command.
-fn final_report(exit: Exit, stop_reason: &str) -> ClaimedReport {
+fn final_report(exit: Exit, stop_reason: &str) -> ReportRequest {
     let is_in_doubt = is_outcome_uncertain(&exit);
     let status = if has_success_code(&exit) && !is_in_doubt {
         ReportStatus::Succeeded
@@ -224,7 +224,7 @@ fn final_report(exit: Exit, stop_reason: &str) -> ClaimedReport {
         ReportStatus::Failed
     };
 
-    let mut report = ClaimedReport::from(ReportRequest::new(status));
+    let mut report = ReportRequest::from(ReportRequest::new(status));
     report.message = Some(describe_exit(&exit, stop_reason));
     report.output = non_empty(exit.output);
     if is_in_doubt { in_doubt(report) } else { report }

@@ -1,11 +1,11 @@
 //! Interprets the results of sending one report to each of a run's report URLs.
 
 use xcron_client::{Error, Reporter};
-use xcron_types::jobs::{ClaimResponse, REPORTS_PATH};
+use xcron_types::jobs::{REPORTS_PATH, ReportResponse};
 
 /// The result that the worker acts on, after sending one report to all of a run's report URLs.
 pub(crate) enum OverallResult<'r> {
-    Accepted(&'r ClaimResponse),
+    Accepted(&'r ReportResponse),
     FailedTemporarily,
     /// Every URL has failed with an error that a retry cannot fix.
     FailedPermanently,
@@ -13,7 +13,7 @@ pub(crate) enum OverallResult<'r> {
 
 /// Combines the results for a run's report URLs, given oldest first. The newest that is not a permanent error decides,
 /// because its URL belongs to the attempt that xcron is waiting for.
-pub(crate) fn overall_result(results: &[Result<ClaimResponse, Error>]) -> OverallResult<'_> {
+pub(crate) fn overall_result(results: &[Result<ReportResponse, Error>]) -> OverallResult<'_> {
     let deciding = results
         .iter()
         .rfind(|result| !result.as_ref().is_err_and(Reporter::is_permanent));
@@ -25,16 +25,16 @@ pub(crate) fn overall_result(results: &[Result<ClaimResponse, Error>]) -> Overal
     }
 }
 
-pub(crate) fn is_accepted(results: &[Result<ClaimResponse, Error>]) -> bool {
+pub(crate) fn is_accepted(results: &[Result<ReportResponse, Error>]) -> bool {
     matches!(overall_result(results), OverallResult::Accepted(_))
 }
 
-pub(crate) fn is_cancelled(results: &[Result<ClaimResponse, Error>]) -> bool {
+pub(crate) fn is_cancelled(results: &[Result<ReportResponse, Error>]) -> bool {
     matches!(overall_result(results), OverallResult::Accepted(response) if response.cancel)
 }
 
 /// Joins the errors into one log message, with the secret part of each report URL removed.
-pub(crate) fn describe_errors(results: &[Result<ClaimResponse, Error>]) -> String {
+pub(crate) fn describe_errors(results: &[Result<ReportResponse, Error>]) -> String {
     let mut messages = Vec::new();
     for error in results.iter().filter_map(|result| result.as_ref().err()) {
         let causes = anyhow::Chain::new(error);
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
     use xcron_types::jobs::ReportResponse;
 
-    fn unreachable() -> Result<ClaimResponse, Error> {
+    fn unreachable() -> Result<ReportResponse, Error> {
         Err(Error::NotSent {
             url: "http://a/v1/reports/ab.secret".to_owned(),
             source: "refused".into(),
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn a_job_is_cancelled_only_if_its_newest_valid_report_url_says_so() {
-        let says = |cancel| Ok(ClaimResponse::new(ReportResponse { cancel, late: false }, None));
+        let says = |cancel| Ok(ReportResponse::new(cancel, false));
         let invalid = || Err(Error::Invalid(String::new()));
         assert!(is_cancelled(&[says(true), invalid()]));
         assert!(is_cancelled(&[says(false), says(true)]));

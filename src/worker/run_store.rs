@@ -26,7 +26,7 @@ use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use xcron_types::jobs::ClaimedReport;
+use xcron_types::jobs::ReportRequest;
 use xcron_types::limits::{WORKER_REMEMBERED_MAX, WORKER_REMEMBERED_MS, WORKER_REPORT_URLS_MAX, WORKER_RUNS_MAX};
 
 /// Minimum time for which a finished run is remembered. A signature is valid for five minutes either side of its
@@ -45,7 +45,7 @@ pub(crate) struct Record {
     pub(crate) heartbeat_ms: u64,
     pub(crate) ended: Option<Ending>,
     /// The final report while it still has to be sent. Cleared once a node accepts it or the worker gives up.
-    pub(crate) unreported: Option<ClaimedReport>,
+    pub(crate) unreported: Option<ReportRequest>,
     /// The random id with which this worker claims the run, that is, asks xcron for the sole right to execute it.
     /// `None` if the stored run was started without a claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -243,7 +243,7 @@ impl RunStore {
         });
     }
 
-    pub(crate) fn end(&mut self, id: &str, ending: Ending, report: ClaimedReport) {
+    pub(crate) fn end(&mut self, id: &str, ending: Ending, report: ReportRequest) {
         self.update(id, |record| {
             record.ended = Some(ending);
             record.unreported = Some(report);

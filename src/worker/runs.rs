@@ -33,7 +33,7 @@ use crate::timing::{self, Backoff, HeartbeatSchedule, TimeLimit};
 use xcron_client::{Error, OutputSender, Reporter};
 use xcron_runtime::clock::Clock;
 use xcron_types::job_output::OutputUpdate;
-use xcron_types::jobs::{ClaimResponse, ClaimedReport, ReportRequest, ReportStatus};
+use xcron_types::jobs::{ReportRequest, ReportResponse, ReportStatus};
 use xcron_types::json;
 use xcron_types::limits::WORKER_REMEMBERED_MS;
 
@@ -45,7 +45,7 @@ const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
 const TIMESTAMP_STEP: Duration = Duration::from_secs(1);
 
 /// The result of sending a report to one of a run's report URLs.
-type ReportResult = Result<ClaimResponse, Error>;
+type ReportResult = Result<ReportResponse, Error>;
 
 /// The result of asking xcron for the sole right to execute a run. `Won` is saved to disk first, so that a repeated
 /// request or a restart cannot contradict the response "started".
@@ -248,7 +248,7 @@ impl Run {
     /// deletes the run's record otherwise.
     async fn claim(&self) -> ClaimResult {
         // A claim is an ordinary report that the run is running.
-        let mut claim = ClaimedReport::from(ReportRequest::new(ReportStatus::Running));
+        let mut claim = ReportRequest::from(ReportRequest::new(ReportStatus::Running));
         claim.message = Some("started".to_owned());
 
         let mut backoff = Backoff::new();
@@ -298,7 +298,7 @@ impl Run {
 
     /// Runs the command while sending heartbeats, and returns the final report. `fence` is xcron's fencing token, with
     /// which the command's database can reject writes from earlier executions.
-    async fn run_with_heartbeats(&self, job: &Job, mut request: RunRequest, fence: Option<u64>) -> ClaimedReport {
+    async fn run_with_heartbeats(&self, job: &Job, mut request: RunRequest, fence: Option<u64>) -> ReportRequest {
         let time_limit = TimeLimit::shorter_of(job.timeout, request.headers.timeout);
 
         request.set_variable("XCRON_PROGRESS_FILE", self.path("progress").display());
@@ -322,7 +322,7 @@ impl Run {
     ///
     /// First waits for any command of the same job that a crashed worker has left running. The server cannot prevent
     /// that overlap, because it gives up on a run whose heartbeats have stopped.
-    async fn run_command(&self, job: &Job, request: RunRequest, stop: impl Future<Output = String>) -> ClaimedReport {
+    async fn run_command(&self, job: &Job, request: RunRequest, stop: impl Future<Output = String>) -> ReportRequest {
         let mut stop = pin!(stop);
         let has_leftover = |run_store: &RunStore| run_store.has_run_from_before_restart(&request.job);
         if self.worker.with_run_store(|run_store| has_leftover(run_store)) {
@@ -383,7 +383,7 @@ impl Run {
 
     /// Waits for a command from before the worker's restart to end, and returns its final report. Sends heartbeats
     /// meanwhile.
-    async fn recover_result(&self) -> ClaimedReport {
+    async fn recover_result(&self) -> ReportRequest {
         let lock_path = self.command_lock_path();
         // The command's supervising process began to terminate it when the worker died, so a cancellation adds nothing.
         let ignored_cancellation = Notify::new();
@@ -487,22 +487,19 @@ impl Run {
 
     /// Adds the claimant id (which identifies this execution to xcron) and the log's location to a report, and sends it
     /// to each of the run's report URLs. Returns one result per URL, oldest URL first.
-    async fn send_to_all_urls(&self, record: &Record, mut report: ClaimedReport) -> Vec<ReportResult> {
+    async fn send_to_all_urls(&self, record: &Record, mut report: ReportRequest) -> Vec<ReportResult> {
         let never_started = record.is_unconfirmed && record.ended.is_some();
         let log = if never_started { None } else { record.log.as_deref() };
         report.message = report.message.map(|text| message_with_log(&text, log));
         report.claimant.clone_from(&record.claimant);
 
         let config = self.worker.config();
-        let requests = record
-            .reports
-            .iter()
-            .map(|path| config.reporter.send_claimed(path, &report));
+        let requests = record.reports.iter().map(|path| config.reporter.send(path, &report));
         join_all(requests).await
     }
 
     /// Logs the run's result, and stores it until it has been reported.
-    fn save_result(&self, report: ClaimedReport) {
+    fn save_result(&self, report: ReportRequest) {
         let job = self.load_record().job;
         let has_succeeded = report.status == ReportStatus::Succeeded;
         if has_succeeded {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::TARGET_QUEUE_MS_MAX;
-use xcron_types::task::NewTask;
+use xcron_types::v1::TaskSpec;
 
 use crate::flows::call;
 use crate::harness::command::ends;
@@ -110,7 +110,7 @@ async fn a_run_that_gives_up_waiting_is_queued_again_without_a_pause() {
     let (node, (listener, callback)) = (test_clock::start(), busy_target().await);
     let task = json!({"schedule": {"at": "2027-01-01T00:00:00Z"}, "callback": callback});
     for _ in 0..TASKS {
-        let request = node.client().create_task(&NewTask::default());
+        let request = node.client().tasks().create(&TaskSpec::default());
         request.json(task.to_string()).await.expect("valid");
     }
     tokio::time::sleep(Duration::from_millis(TARGET_QUEUE_MS_MAX + 1_000)).await;

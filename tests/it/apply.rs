@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use xcron_client::TestNode;
 use xcron_client::types::namespaces::SetQuota;
-use xcron_types::task::Definition;
+use xcron_types::v1::TaskSpec;
 
 use crate::harness::command::TeamTokens;
 use crate::harness::command::{ends, xcron};
@@ -380,8 +380,8 @@ async fn what_get_returns_can_be_sent_back_by_put() {
     setup.ends("apply --yes --owner shop", CLEARING, 0, "");
     setup.types("task pause clearing", 0, "");
     let client = setup.node.client();
-    let body = client.get_task("clearing").raw().await.expect("it exists").body;
-    let written = client.replace_task("clearing", &Definition::default()).json(body).await;
+    let body = client.tasks().get("clearing").raw().await.expect("it exists").body;
+    let written = client.tasks().put("clearing", &TaskSpec::default()).json(body).await;
     assert_eq!(written.expect("it is accepted").revision, 1);
 }
 

@@ -5,8 +5,8 @@ use std::process::Command;
 use serde_json::{Value, json};
 use xcron_client::Client;
 use xcron_types::json::Duration;
-use xcron_types::task::{BatchItem, Definition, DeleteTask};
 use xcron_types::tasks::Fired;
+use xcron_types::v1::{BatchItem, TaskSpec};
 
 use crate::harness::cluster::free_address;
 use crate::harness::eventually;
@@ -34,12 +34,12 @@ impl Fixture {
         }
     }
 
-    fn task(&self, after: &str, path: &str) -> Definition {
+    fn task(&self, after: &str, path: &str) -> TaskSpec {
         definition(&json!({"schedule": {"after": after}, "callback": {"url": self.sink.url(path), "timeout": "60s"}}))
     }
 
     async fn delete(&self, id: &str) -> Option<Fired> {
-        self.sdk.delete_task(id).await.expect("deleted").fired
+        self.sdk.tasks().delete(id).await.expect("deleted").fired
     }
 
     /// The exit code, standard output and standard error of `xcron task`.
@@ -53,7 +53,7 @@ impl Fixture {
     }
 }
 
-fn definition(json: &Value) -> Definition {
+fn definition(json: &Value) -> TaskSpec {
     serde_json::from_str(&json.to_string()).expect("a definition")
 }
 
@@ -66,11 +66,11 @@ async fn a_delete_tells_a_response_from_a_request_in_flight_and_from_a_refused_c
         ("hanging", fixture.task("1ms", "/hang")),
         ("refused", definition(&closed)),
     ] {
-        fixture.sdk.replace_task(id, &task).await.expect("created");
+        fixture.sdk.tasks().put(id, &task).await.expect("created");
     }
     fixture.sink.wait_for("hanging", 1).await;
     for id in ["failing", "refused"] {
-        let retrying = async || fixture.sdk.get_task(id).await.ok()?.retrying.pop();
+        let retrying = async || fixture.sdk.tasks().get(id).await.ok()?.retrying.pop();
         eventually("a recorded attempt", retrying).await;
     }
     assert_eq!(fixture.delete("failing").await, Some(Fired::Yes));
@@ -85,9 +85,9 @@ async fn a_delete_tells_a_response_from_a_request_in_flight_and_from_a_refused_c
 async fn refused_deletes_do_not_keep_a_task_from_running() {
     let fixture = Fixture::start().await;
     let task = fixture.task("300ms", "/ok");
-    fixture.sdk.replace_task("t", &task).await.expect("created");
+    fixture.sdk.tasks().put("t", &task).await.expect("created");
     eventually("the callback", async || {
-        let refused = fixture.sdk.delete_task("t").if_match(9).await;
+        let refused = fixture.sdk.tasks().delete("t").if_match(9).await;
         assert!(refused.is_err_and(|error| error.to_string().contains("revision 1")));
         fixture.sink.of("t").pop()
     })
@@ -98,32 +98,42 @@ async fn refused_deletes_do_not_keep_a_task_from_running() {
 async fn a_revived_task_runs_under_a_new_id_and_survives_a_late_delete() {
     let fixture = Fixture::start().await;
     let (sdk, task) = (&fixture.sdk, fixture.task("1ms", "/ok"));
-    let batch = [BatchItem::Delete(DeleteTask { delete: "t".to_owned() })];
+    let batch = [BatchItem::delete("t")];
     let delete_twice = async || {
-        let single = sdk.delete_task("t").idempotency_key("single").await.expect("deleted");
-        let batch = sdk.batch(&batch).idempotency_key("batch").await.expect("deleted");
+        let single = sdk
+            .tasks()
+            .delete("t")
+            .idempotency_key("single")
+            .await
+            .expect("deleted");
+        let batch = sdk
+            .tasks()
+            .batch(&batch)
+            .idempotency_key("batch")
+            .await
+            .expect("deleted");
         assert_eq!(
             (single.fired, batch.results[0].fired),
             (Some(Fired::Yes), Some(Fired::Yes))
         );
     };
-    sdk.replace_task("t", &task).await.expect("created");
-    eventually("the outcome", async || sdk.get_task("t").await.ok()?.outcomes.pop()).await;
+    sdk.tasks().put("t", &task).await.expect("created");
+    eventually("the outcome", async || sdk.tasks().get("t").await.ok()?.outcomes.pop()).await;
     delete_twice().await;
-    let dry_run = sdk.replace_task("t", &task).restart().dry_run().await.map(drop);
-    for refused in [sdk.replace_task("t", &task).await.map(drop), dry_run] {
+    let dry_run = sdk.tasks().put("t", &task).restart().dry_run().await.map(drop);
+    for refused in [sdk.tasks().put("t", &task).await.map(drop), dry_run] {
         let message = refused.expect_err("reserved").to_string();
         assert!(
             message.contains("reserved until 2") && message.contains("revive=true"),
             "{message}"
         );
     }
-    sdk.replace_task("t", &task).revive().dry_run().await.expect("valid");
-    assert!(sdk.get_task("t").await.is_err(), "a dry run revives nothing");
-    let revived = sdk.replace_task("t", &task).revive().send().await.expect("revived");
+    sdk.tasks().put("t", &task).revive().dry_run().await.expect("valid");
+    assert!(sdk.tasks().get("t").await.is_err(), "a dry run revives nothing");
+    let revived = sdk.tasks().put("t", &task).revive().send().await.expect("revived");
     assert_eq!((revived.status.as_u16(), revived.value.revision), (201, 2));
     delete_twice().await;
-    assert_eq!(sdk.get_task("t").await.expect("it is there").revision, 2);
+    assert_eq!(sdk.tasks().get("t").await.expect("it is there").revision, 2);
     let arrivals = fixture.sink.wait_for("t", 2).await;
     assert_ne!(arrivals[0].fire, arrivals[1].fire);
 }
@@ -132,7 +142,7 @@ async fn a_revived_task_runs_under_a_new_id_and_survives_a_late_delete() {
 async fn max_wait_lets_a_task_run_that_is_restarted_without_a_break() {
     let fixture = Fixture::start().await;
     let task = fixture.task("1h", "/ok");
-    let restart = || fixture.sdk.replace_task("t", &task).restart();
+    let restart = || fixture.sdk.tasks().put("t", &task).restart();
     let arrivals = eventually("three runs", async || {
         restart().max_wait(Duration::from_millis(400)).await.expect("restarted");
         Some(fixture.sink.of("t")).filter(|arrivals| arrivals.len() >= 3)
@@ -141,7 +151,8 @@ async fn max_wait_lets_a_task_run_that_is_restarted_without_a_break() {
     assert!(arrivals.is_sorted_by(|earlier, later| earlier.due_ms < later.due_ms));
     let alone = fixture
         .sdk
-        .replace_task("t", &task)
+        .tasks()
+        .put("t", &task)
         .max_wait(Duration::from_secs(1))
         .await;
     assert!(alone.is_err_and(|error| error.to_string().contains("`max_wait` requires `restart=true`")));
@@ -156,12 +167,12 @@ async fn a_revived_task_counts_for_the_quota() {
         .request(hyper::Method::PUT, "/v1/namespaces/default", r#"{"pending":1}"#)
         .await;
     assert!(set.as_ref().is_ok_and(|reply| reply.status.is_success()), "{set:?}");
-    let create = async |id| eventually("room", async || sdk.replace_task(id, &task).await.ok()).await;
+    let create = async |id| eventually("room", async || sdk.tasks().put(id, &task).await.ok()).await;
     create("old").await;
     fixture.delete("old").await;
     create("new").await;
     eventually("the refusal", async || {
-        let refused = sdk.replace_task("old", &task).revive().await.err();
+        let refused = sdk.tasks().put("old", &task).revive().await.err();
         fixture.delete("old").await;
         refused.filter(|error| error.to_string().contains("quota"))
     })

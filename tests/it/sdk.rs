@@ -39,8 +39,8 @@ use futures_util::TryStreamExt;
 use serde_json::Value;
 use xcron_client::types::fires::{FailedFilter, RedriveRequest};
 use xcron_client::types::operations::{BulkAction, BulkRequest, OperationStatus};
-use xcron_client::types::task::{Callback, NewTask, RetryPreset, Schedule};
-use xcron_client::types::tasks::{Filter, PauseRequest};
+use xcron_client::types::tasks::Filter;
+use xcron_client::types::v1::{Callback, PauseRequest, RetryPreset, Schedule, TaskSpec};
 use xcron_client::{Client, Error};
 
 use crate::harness::eventually;
@@ -70,8 +70,8 @@ async fn start_as_operator(place: &Place) -> (Node, Client) {
     (node, client)
 }
 
-fn tomorrow(id: &str, url: &str) -> NewTask {
-    NewTask::new(Schedule::after(Duration::from_hours(24)), Callback::new(url)).with_id(id)
+fn tomorrow(id: &str, url: &str) -> TaskSpec {
+    TaskSpec::new(Schedule::after(Duration::from_hours(24)), Callback::new(url)).with_id(id)
 }
 
 /// The SDK repeats these writes after an unknown outcome.
@@ -79,14 +79,12 @@ fn tomorrow(id: &str, url: &str) -> NewTask {
 async fn a_repeated_write_has_the_same_result() {
     let place = Place::new();
     let (_node, client) = start(&place).await;
-    let task = NewTask {
-        id: None,
-        ..tomorrow("", URL)
-    };
-    let create = client.create_task(&task).idempotency_key("k");
+    let mut task = tomorrow("", URL);
+    task.id = None;
+    let create = client.tasks().create(&task).idempotency_key("k");
     let created = create.clone().await.expect("created");
     assert_eq!(create.await.expect("repeated"), created);
-    let delete = client.delete_task(&created.id);
+    let delete = client.tasks().delete(&created.id);
     let deleted = delete.clone().await.expect("deleted");
     assert_eq!(delete.await.expect("repeated"), deleted);
 }
@@ -95,17 +93,17 @@ async fn a_repeated_write_has_the_same_result() {
 async fn a_dry_run_of_an_action_is_rejected_and_not_applied() {
     let place = Place::new();
     let (_node, client) = start(&place).await;
-    client.create_task(&tomorrow("a", URL)).await.expect("created");
-    let result = client.pause_task("a", &PauseRequest::default()).dry_run().await;
+    client.tasks().create(&tomorrow("a", URL)).await.expect("created");
+    let result = client.tasks().pause("a", &PauseRequest::default()).dry_run().await;
     assert!(matches!(result, Err(Error::Rejected { .. })), "{result:?}");
-    assert_eq!(client.get_task("a").await.expect("found").paused, None);
+    assert_eq!(client.tasks().get("a").await.expect("found").paused, None);
 }
 
 #[tokio::test]
 async fn a_bulk_action_is_previewed_confirmed_and_followed() {
     let place = Place::new();
     let (_node, client) = start(&place).await;
-    client.create_task(&tomorrow("a", URL)).await.expect("created");
+    client.tasks().create(&tomorrow("a", URL)).await.expect("created");
     let filter = Filter {
         id_prefix: Some("a".to_owned()),
         ..Filter::default()
@@ -115,19 +113,16 @@ async fn a_bulk_action_is_previewed_confirmed_and_followed() {
     let id = client.bulk(&bulk).await.expect("started").id;
     let is_done = async || Some(client.get_operation(&id).await.ok()?).filter(|it| it.status == OperationStatus::Done);
     assert_eq!(eventually("the operation's end", is_done).await.done, 1);
-    assert!(client.get_task("a").await.expect("found").paused.is_some());
+    assert!(client.tasks().get("a").await.expect("found").paused.is_some());
 }
 
 #[tokio::test]
 async fn a_failed_run_is_listed_and_redriven() {
     let (place, sink) = (Place::new(), Sink::start().await);
     let (_node, client) = start(&place).await;
-    let task = NewTask {
-        retry: Some(RetryPreset::None.into()),
-        ..tomorrow("a", &sink.url("/fail"))
-    };
-    client.create_task(&task).await.expect("created");
-    client.run_task("a").await.expect("started");
+    let task = tomorrow("a", &sink.url("/fail")).with_retry(RetryPreset::None);
+    client.tasks().create(&task).await.expect("created");
+    client.tasks().run("a").await.expect("started");
     let failed = async || client.list_failed(&FailedFilter::default()).await.ok()?.fires.pop();
     assert_eq!(eventually("the failed run", failed).await.task, "a");
     let redrive = RedriveRequest {
@@ -142,7 +137,7 @@ async fn a_failed_run_is_listed_and_redriven() {
 async fn an_export_is_a_stream_of_lines() {
     let place = Place::new();
     let (_node, client) = start_as_operator(&place).await;
-    client.create_task(&tomorrow("a", URL)).await.expect("created");
+    client.tasks().create(&tomorrow("a", URL)).await.expect("created");
     let lines = client
         .export(false)
         .lines::<Value>()

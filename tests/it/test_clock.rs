@@ -15,7 +15,7 @@ use xcron_client::{JobHeaders, Receiver, Reporter, TestNode};
 use xcron_types::clock::{AdvanceRequest, ClockAttempt};
 use xcron_types::flows::{FlowLimits, PauseFlow};
 use xcron_types::signature::SigningSecret;
-use xcron_types::task::NewTask;
+use xcron_types::v1::TaskSpec;
 
 use crate::harness::client::Client;
 use crate::harness::command::{captured, ends};
@@ -41,7 +41,7 @@ pub fn client_of(node: &TestNode) -> Client {
 }
 
 async fn create(node: &TestNode, task: Value) {
-    let request = node.client().create_task(&NewTask::default());
+    let request = node.client().tasks().create(&TaskSpec::default());
     request.json(task.to_string()).await.expect("valid");
 }
 
@@ -58,7 +58,7 @@ async fn a_file_is_applied_with_its_variables() {
             .is_err_and(|error| error.to_string().contains("SHOP"))
     );
     node.apply(&file, &[("SHOP", node.url())]).expect("it is valid");
-    assert!(node.client().get_task("a").await.is_ok());
+    assert!(node.client().tasks().get("a").await.is_ok());
 }
 
 /// Such as `a 01T00:30:00`.
@@ -70,7 +70,7 @@ fn told(attempts: xcron_client::Result<Vec<ClockAttempt>>) -> Vec<String> {
 }
 
 async fn reasons(node: &TestNode, id: &str) -> Vec<String> {
-    let outcomes = node.client().get_task(id).await.expect("it exists").outcomes;
+    let outcomes = node.client().tasks().get(id).await.expect("it exists").outcomes;
     outcomes
         .iter()
         .map(|outcome| json!(outcome)["reason"].as_str().unwrap_or_default().to_owned())
@@ -133,7 +133,7 @@ async fn a_deleted_id_is_free_after_its_retention() {
     let order = json!({"id": "order", "schedule": {"after": "30m"}, "callback": {"url": NOBODY}});
     create(&node, order.clone()).await;
     assert_eq!(
-        json!(node.client().delete_task("order").await.expect("it exists").fired),
+        json!(node.client().tasks().delete("order").await.expect("it exists").fired),
         "no"
     );
     assert_eq!(told(node.advance(25 * HOUR).await), [""; 0]);

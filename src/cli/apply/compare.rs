@@ -13,12 +13,11 @@ use xcron_core::explain::unlimited_flow;
 use xcron_core::form::schedule::ScheduleEnd;
 use xcron_core::form::{read, show, side_effects};
 use xcron_core::task::{Definition, HIDDEN};
-use xcron_types::alerts::AlertRuleDefinition;
-use xcron_types::json::diff::FieldChange;
+use xcron_types::alerts::AlertDefinition;
 use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp};
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
-use xcron_types::v1::{Explanation, PauseRequest, Schedule, TaskDiff, TaskRevision, TaskSpec};
+use xcron_types::v1::{Explanation, FieldChange, PauseRequest, Schedule, TaskDiff, TaskRevision, TaskSpec};
 
 pub(super) const SKIPPED: &str = "skipped: its time has passed, and its schedule has no future run";
 
@@ -498,5 +497,5 @@ fn has_year(expression: &str) -> bool {
 
 /// The channels that an alert rule's definition sends to. Empty for any other kind of definition.
 pub(super) fn channels_of(definition: &RawJson) -> Vec<String> {
-    serde_json::from_str(definition.as_str()).map_or(Vec::new(), |rule: AlertRuleDefinition| rule.channels)
+    serde_json::from_str(definition.as_str()).map_or(Vec::new(), |rule: AlertDefinition| rule.channels)
 }

@@ -13,8 +13,8 @@ use crate::resource::{self, NO_LIMITS};
 use xcron_client::Client;
 use xcron_core::directory::resource::{RESOURCES, ResourceKind};
 use xcron_core::task::{HIDDEN, secret};
-use xcron_types::tasks::{Filter, StatusFilter};
-use xcron_types::v1::TaskSpec;
+use xcron_types::tasks::Filter;
+use xcron_types::v1::{StatusFilter, TaskSpec};
 
 /// Maximum number of tasks in a YAML export, because `xcron apply` reads the whole file into memory.
 const TASKS_MAX: usize = 100_000;

@@ -11,7 +11,7 @@ use crate::apply::planner::{Action, Plan};
 use crate::apply::renames::{is_closed, labels_of_matching_periods, periods_of};
 use xcron_client::Client;
 use xcron_core::features::periods::notes::ADVICE;
-use xcron_types::alerts::AlertRuleDefinition;
+use xcron_types::alerts::AlertDefinition;
 use xcron_types::fires::FailedFilter;
 use xcron_types::v1::{TaskInfo, TaskSpec};
 
@@ -190,7 +190,7 @@ async fn task_references(
             Body::Task(task) => parents_if_has_period(task),
             Body::Resource(_, json) => {
                 // For a calendar, flow or channel, parsing fails, which leaves the list of ids empty.
-                let rule = serde_json::from_str::<AlertRuleDefinition>(json.as_str()).ok();
+                let rule = serde_json::from_str::<AlertDefinition>(json.as_str()).ok();
                 rule.and_then(|rule| rule.matches.tasks)
             }
         };

@@ -11,9 +11,8 @@ use crate::apply::needs;
 use crate::apply::runs::{self, Runs};
 use xcron_client::Client;
 use xcron_core::task::HIDDEN;
-use xcron_types::json::diff::FieldChange;
 use xcron_types::json::{RawJson, Timestamp};
-use xcron_types::v1::TaskInfo;
+use xcron_types::v1::{FieldChange, TaskInfo};
 
 /// Maximum number of concurrent requests while planning or applying.
 pub(super) const AT_ONCE: usize = 32;

@@ -3,9 +3,9 @@
 use crate::apply::planner::{Action, Plan, Step};
 use crate::apply::runs::{RunChange, Runs};
 use xcron_schedule::local_time;
-use xcron_types::json::diff::FieldChange;
 use xcron_types::json::{RawJson, Timestamp};
 use xcron_types::text::escaped;
+use xcron_types::v1::FieldChange;
 
 /// Maximum number of example runs shown for each kind of change: moved, added and removed.
 const RUNS_SHOWN: usize = 3;

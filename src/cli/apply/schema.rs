@@ -5,7 +5,7 @@ use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::json;
 
 use crate::apply::manifest::Kind;
-use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
+use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::flows::FlowLimits;
 use xcron_types::v1::TaskSpec;
@@ -43,7 +43,7 @@ fn derive_schema_from_api_types() -> serde_json::Value {
         calendars: Vec<CalendarDefinition>,
         flows: Vec<FlowLimits>,
         channels: Vec<ChannelDefinition>,
-        alerts: Vec<AlertRuleDefinition>,
+        alerts: Vec<AlertDefinition>,
     }
 
     let mut generator = SchemaSettings::draft07().into_generator();

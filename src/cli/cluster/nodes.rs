@@ -12,8 +12,7 @@ use crate::output::{Show, print_notes};
 use xcron_client::Client;
 use xcron_cluster::admin::zone_warning_for_drain;
 use xcron_runtime::clock::{Clock, SystemClock};
-use xcron_types::cluster::{ClusterStatus, NamedStatus};
-use xcron_types::widened::Notes;
+use xcron_types::cluster::ClusterStatus;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// `remove --wait` gives up after this many consecutive polls that cannot count the node's replicas.
@@ -35,16 +34,16 @@ enum Prefer {
 /// `xcron cluster drain`: moves all replicas off a live node, which then exits. If a live and a dead node have the same
 /// name, the name means the live one.
 pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -> anyhow::Result<()> {
-    let cluster = api.auxiliary_client().cluster_with_names().await?;
+    let cluster = api.auxiliary_client().cluster().await?;
     let id = resolve_node_id(&cluster, name_or_id, Prefer::LiveNode)?;
 
     // Learn the other nodes' addresses first, because the node that responds may be the one that leaves.
     let observer = if wait { Some(api.with_failover().await?) } else { None };
 
-    let response = api.sdk().drain_node(&id).decode_as::<Notes>().send().await?;
+    let response = api.sdk().drain_node(&id).send().await?;
     print_notes(&response.value.notes);
     // Warn if too few zones will remain to survive the loss of one. `cluster` is the state before the drain.
-    if let Some(warning) = zone_warning_for_drain(&cluster.status, &id) {
+    if let Some(warning) = zone_warning_for_drain(&cluster, &id) {
         complain(&format!("warning: {warning}"));
     }
     let message = format!("draining node {id}; it exits when its groups have moved");
@@ -59,7 +58,7 @@ pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -
 /// `xcron cluster remove`: removes a dead node, so that the other nodes take over its replicas. If a live and a dead
 /// node have the same name, the name means the dead one.
 pub(super) async fn remove(api: &Api, show: Show, name_or_id: &str, wait: bool) -> anyhow::Result<()> {
-    let cluster = api.auxiliary_client().cluster_with_names().await?;
+    let cluster = api.auxiliary_client().cluster().await?;
     let is_full_id = name_or_id.len() == ID_DIGITS && name_or_id.bytes().all(|digit| digit.is_ascii_hexdigit());
     let id = match resolve_node_id(&cluster, name_or_id, Prefer::DeadNode) {
         // Accept a full id that is not listed, because the node may have been removed already.
@@ -81,11 +80,11 @@ pub(super) async fn remove(api: &Api, show: Show, name_or_id: &str, wait: bool) 
 }
 
 /// Resolves a node name or an id prefix to the full node id. A matching name takes precedence.
-fn resolve_node_id(named: &NamedStatus, text: &str, prefer: Prefer) -> anyhow::Result<String> {
+fn resolve_node_id(named: &ClusterStatus, text: &str, prefer: Prefer) -> anyhow::Result<String> {
     let prefers_alive = prefer == Prefer::LiveNode;
     match named.id_of(text, prefers_alive) {
         Ok(Some(id)) => Ok(id.to_owned()),
-        Ok(None) => find(&named.status, text),
+        Ok(None) => find(named, text),
         Err(error) => Err(CliError::new(Exit::Usage, error.to_string()).into()),
     }
 }

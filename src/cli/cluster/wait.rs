@@ -158,14 +158,12 @@ mod tests {
             copies: Some(3),
             ..GroupStatus::default()
         };
-        ClusterStatus {
-            cluster: String::new(),
-            problems: vec!["a calendar runs out".to_owned()],
-            copies_wanted: 3,
-            nodes: ids.iter().map(node).collect(),
-            directory: None,
-            groups: vec![group],
-        }
+        let mut status = ClusterStatus::default();
+        status.problems = vec!["a calendar runs out".to_owned()];
+        status.copies_wanted = 3;
+        status.nodes = ids.iter().map(node).collect();
+        status.groups = vec![group];
+        status
     }
 
     #[test]

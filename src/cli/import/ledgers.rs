@@ -8,9 +8,9 @@ use crate::import::requests::{TaskResult, send};
 use xcron_client::{Client, Request};
 use xcron_types::id::DEFAULT;
 use xcron_types::ledgers::LedgerContent;
-use xcron_types::periods::{ExportedLedger, PeriodPolicy};
+use xcron_types::periods::ExportedLedger;
 use xcron_types::problem::{Code, Problem};
-use xcron_types::tasks::TaskRevision;
+use xcron_types::v1::{PeriodPolicy, TaskRevision};
 
 /// The fields of an exported task that are needed to import its ledger, the record of its periods' states.
 #[derive(Debug, Deserialize)]

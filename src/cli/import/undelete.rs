@@ -25,7 +25,6 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use futures_util::{StreamExt, stream};
-use serde_json::json;
 
 use crate::complain;
 use crate::exit::{CliError, Exit, usage};
@@ -42,9 +41,18 @@ use xcron_types::imports::{UndeleteQuery, UndeleteResult, Undeleted};
 use xcron_types::json::Timestamp;
 use xcron_types::problem::{Code, Problem, Retry};
 use xcron_types::v1::TaskSpec;
-use xcron_types::widened::Widened;
 
 const TASKS_AT_ONCE: usize = 32;
+
+/// The result for one task, as `-o json` prints it.
+#[derive(serde::Serialize)]
+struct JsonLine<'a> {
+    dry_run: bool,
+    id: &'a str,
+    namespace: &'a str,
+    #[serde(flatten)]
+    response: Undeleted,
+}
 
 /// The flags of `--undelete`.
 #[derive(Debug, clap::Args)]
@@ -310,8 +318,12 @@ impl Report {
         self.note_problems(&name, task, &response);
 
         if self.format.is_json() {
-            let names = json!({ "id": task.id, "namespace": task.namespace, "dry_run": self.is_dry_run });
-            return self.format.if_json(&Widened::new(names, response));
+            return self.format.if_json(&JsonLine {
+                dry_run: self.is_dry_run,
+                id: &task.id,
+                namespace: &task.namespace,
+                response,
+            });
         }
         if !self.has_printed_header {
             self.has_printed_header = true;

@@ -8,7 +8,7 @@ use crate::exit::usage;
 use crate::installed::SETTINGS;
 use crate::online::Api;
 use crate::setup::join_file::JoinFile;
-use xcron_types::alerts::{AlertConditions, AlertMatch, AlertRuleDefinition, ChannelDefinition, ChannelKind};
+use xcron_types::alerts::{AlertConditions, AlertDefinition, ChannelDefinition, ChannelKind};
 
 const CHANNEL: &str = "chat";
 
@@ -83,14 +83,11 @@ impl Alerting {
         // The empty match selects every task, and without other conditions the rule reports the default kinds of event.
         let mut when = AlertConditions::default();
         when.cluster = Some(true);
-        let rule = AlertRuleDefinition {
-            matches: AlertMatch::default(),
-            channels: vec![CHANNEL.to_owned()],
-            when: Some(when),
-            digest: None,
-        };
+        let mut rule = AlertDefinition::default();
+        rule.channels = vec![CHANNEL.to_owned()];
+        rule.when = Some(when);
         api.sdk().put_channel(CHANNEL, channel).await?;
-        api.sdk().put_alert_rule("all", &rule).await?;
+        api.sdk().put_alert("all", &rule).await?;
 
         if let Some(error) = api.sdk().test_channel(CHANNEL).await?.error {
             complain(&format!(

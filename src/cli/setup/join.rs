@@ -194,7 +194,7 @@ fn choose_name(own_node: &OwnNode, replace: Option<&str>, cluster: &RunningClust
 
 /// Returns the name of the node whose name or host is `wanted`. Fails if that node is unknown or still running.
 fn name_of_dead_node(wanted: &str, cluster: &RunningCluster) -> anyhow::Result<String> {
-    for node in &cluster.membership.status.nodes {
+    for node in &cluster.membership.nodes {
         let Some(name) = cluster.name_of(node) else { continue };
         let is_wanted = name == wanted || cluster.host_of(node).as_deref() == Some(wanted);
         if !is_wanted {
@@ -215,7 +215,7 @@ fn name_of_dead_node(wanted: &str, cluster: &RunningCluster) -> anyhow::Result<S
 }
 
 fn is_name_of_running_node(name: &str, cluster: &RunningCluster) -> bool {
-    let mut nodes = cluster.membership.status.nodes.iter();
+    let mut nodes = cluster.membership.nodes.iter();
     nodes.any(|node| node.responds && cluster.name_of(node) == Some(name))
 }
 

@@ -12,7 +12,7 @@ use crate::installed::SETTINGS;
 use crate::online::Api;
 use crate::setup::join_file::{ALLOW_TARGETS, JoinFile, default_settings};
 use xcron_runtime::secret::key_fingerprints;
-use xcron_types::cluster::{NamedStatus, NodeSettings, NodeStatus};
+use xcron_types::cluster::{ClusterStatus, NodeSettings, NodeStatus};
 
 pub(super) const GET_CURRENT_FILE: &str = "run 'xcron setup --print-join-file' on any node for a current file";
 
@@ -20,7 +20,7 @@ pub(super) struct RunningCluster {
     /// The cluster host that responded. `api` connects to it with the operator token.
     pub host: String,
     pub api: Api,
-    pub membership: NamedStatus,
+    pub membership: ClusterStatus,
     /// Each node's settings, by node id.
     pub settings_by_node: BTreeMap<String, NodeSettings>,
 }
@@ -29,7 +29,7 @@ impl RunningCluster {
     /// Asks the node on `host` for the cluster's members and their settings.
     pub(super) async fn query(file: &JoinFile, host: &str) -> anyhow::Result<Self> {
         let api = file.connect_as_operator(host)?;
-        let membership = api.sdk().cluster_with_names().await?;
+        let membership = api.sdk().cluster().await?;
 
         let settings = api.sdk().cluster_settings().await;
         let settings =
@@ -85,7 +85,6 @@ impl RunningCluster {
     /// The nodes that count as members: not draining, and either responding or possibly still holding replicas.
     pub(super) fn members(&self) -> impl Iterator<Item = &NodeStatus> {
         self.membership
-            .status
             .nodes
             .iter()
             .filter(|node| !node.draining && (node.responds || node.replicas != Some(0)))

@@ -2,8 +2,9 @@
 //! cannot control the terminal.
 
 use crate::output::times::Times;
-use xcron_types::fires::{Attempt, AttemptReport, AttemptResponse};
+use xcron_types::fires::{Attempt, AttemptReport};
 use xcron_types::text::{escaped, escaped_except};
+use xcron_types::v1::AttemptResponse;
 
 const EXCERPT_CHARS_MAX: usize = 120;
 

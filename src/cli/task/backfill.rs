@@ -12,10 +12,8 @@ use crate::task::written::report_notes;
 use xcron_client::Response;
 use xcron_schedule::{Day, LocalClock};
 use xcron_types::json::Timestamp;
-use xcron_types::periods::{BackfillRange, Backfilled, DateOrTime};
-use xcron_types::tasks::BackfillResponse;
+use xcron_types::tasks::{BackfillRequest, BackfillResponse, DateOrTime};
 use xcron_types::v1::Schedule;
-use xcron_types::widened::Widened;
 
 /// How long to wait when the task's queue of runs is full.
 const BUSY_DELAY: Duration = Duration::from_secs(1);
@@ -36,7 +34,7 @@ pub(super) struct Backfill {
     dry_run: bool,
 }
 
-type RangeResponse = Response<Widened<BackfillResponse, Backfilled>>;
+type RangeResponse = Response<BackfillResponse>;
 
 /// The result of queuing a whole range, which can take several requests.
 struct QueuedRange {
@@ -52,7 +50,7 @@ impl Backfill {
         // Parsing may need a request, because a time without an offset is in the task's time zone.
         let from = parse_bound(api, id, "--from", &self.from).await?;
         let to = parse_bound(api, id, "--to", &self.to).await?;
-        let range = BackfillRange { from, to };
+        let range = BackfillRequest::new(from, to);
 
         // With `--curl` the request is only printed, so no warning is needed.
         if !api.prints_curl_commands() {
@@ -68,7 +66,7 @@ impl Backfill {
     /// Tells the user how many runs of the task `id` were queued, as in "2 runs queued for 2027-03-02, 2027-03-03".
     fn summary(&self, id: &str, queued: usize, response: &RangeResponse) -> String {
         // For a task that processes days, weeks or months, the response names them.
-        let periods = match &response.value.fields.periods {
+        let periods = match &response.value.periods {
             Some(labels) if !labels.is_empty() => format!(" for {}", labels.join(", ")),
             _ => String::new(),
         };
@@ -82,7 +80,7 @@ impl Backfill {
 
     /// Queues all the runs of `range`. The server takes a limited number at a time, and each response says where the
     /// next request must start.
-    async fn queue_whole_range(&self, api: &Api, id: &str, mut range: BackfillRange) -> anyhow::Result<QueuedRange> {
+    async fn queue_whole_range(&self, api: &Api, id: &str, mut range: BackfillRequest) -> anyhow::Result<QueuedRange> {
         let mut queued = 0;
         loop {
             let result = self.send_until_accepted(api, id, &range).await;
@@ -100,9 +98,9 @@ impl Backfill {
     }
 
     /// Sends one backfill request, and repeats it for as long as the server throttles it.
-    async fn send_until_accepted(&self, api: &Api, id: &str, range: &BackfillRange) -> anyhow::Result<RangeResponse> {
+    async fn send_until_accepted(&self, api: &Api, id: &str, range: &BackfillRequest) -> anyhow::Result<RangeResponse> {
         loop {
-            let mut request = api.sdk().backfill_range(id, range);
+            let mut request = api.sdk().backfill(id, range);
             if self.dry_run {
                 request = request.param("dry_run", true);
             }
@@ -142,7 +140,7 @@ async fn parse_bound(api: &Api, id: &str, flag: &str, text: &str) -> anyhow::Res
 
 /// Warns if a run that is due within `range` is still in progress, because the backfill would do its work a second
 /// time. Does nothing if the task cannot be read.
-async fn warn_if_run_in_range_is_in_progress(api: &Api, id: &str, range: BackfillRange) {
+async fn warn_if_run_in_range_is_in_progress(api: &Api, id: &str, range: BackfillRequest) {
     let Ok(task) = api.auxiliary_client().tasks().get(id).await else {
         return;
     };

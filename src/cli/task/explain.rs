@@ -19,7 +19,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let due = in_zone_of(api, Some(id), due).await?;
     let query = ExplainQuery { due, language: None };
-    let response = api.sdk().explain_task(id, &query).send().await?;
+    let response = api.sdk().tasks().explain(id).query(&query).send().await?;
     if !show.is_for_people() {
         return show.one(&response.body, "id");
     }

@@ -17,7 +17,7 @@ use crate::values::{TimeFlag, on_node_clock, past_timestamp, period_label};
 use crate::{complain, print};
 use xcron_client::Request;
 use xcron_types::common::Label;
-use xcron_types::failures::{ResolveRequest, RetryRunsRequest, TrackedOutcome};
+use xcron_types::failures::{ResolveRequest, RetryRunsRequest};
 use xcron_types::fires::{Attempt, FailedPage, Fire, FireRef, RedriveRequest};
 use xcron_types::json::Bounded;
 use xcron_types::limits::LIST_TASKS_MAX;
@@ -131,7 +131,7 @@ struct FilterFlags {
     target: Option<String>,
 }
 
-type FailedFire = xcron_types::fires::FailedFire<TrackedOutcome>;
+type FailedFire = xcron_types::fires::FailedFire;
 
 const FAILED: Table<FailedFire> = Table {
     columns: &[
@@ -194,7 +194,7 @@ fn reason(FailedFire { outcome, .. }: &FailedFire) -> String {
 pub(crate) async fn list(
     api: &Api,
     show: Show,
-    request: Request<FailedPage<TrackedOutcome>>,
+    request: Request<FailedPage>,
     limit: u32,
     responses: bool,
 ) -> anyhow::Result<()> {
@@ -251,7 +251,15 @@ async fn latest_runs(api: &Api, id: &str) -> Vec<Fire> {
 
 /// The last attempt of a failed run. It is requested separately if the run is older than its task's `latest` runs.
 async fn last_attempt(api: &Api, run: &FailedFire, latest: &[Fire]) -> Option<Attempt> {
-    if let Some(found) = latest.iter().find(|other| other.outcome == run.outcome.outcome) {
+    // A retried run has several outcomes with one id.
+    let failure = &run.outcome;
+    let is_same = |Fire { outcome, .. }: &&Fire| {
+        outcome.fire_id == failure.fire_id
+            && outcome.due_at == failure.due_at
+            && outcome.at == failure.at
+            && outcome.trigger == failure.trigger
+    };
+    if let Some(found) = latest.iter().find(is_same) {
         return found.log.last().cloned();
     }
 

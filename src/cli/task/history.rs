@@ -13,8 +13,8 @@ use crate::task::paging::Items;
 use crate::task::schedule::look_up_zone;
 use crate::{complain, print};
 use xcron_client::Client;
-use xcron_types::failures::TrackedOutcome;
 use xcron_types::fires::{Attempt, FireInProgress, FirePage};
+use xcron_types::v1::Outcome;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct History {
@@ -28,7 +28,7 @@ pub(super) struct History {
     responses: bool,
 }
 
-type Fire = xcron_types::fires::Fire<TrackedOutcome>;
+type Fire = xcron_types::fires::Fire;
 
 /// A pipe gets all but the last.
 const COLUMNS: &[Column<Fire>] = &[
@@ -62,12 +62,7 @@ const WITH_RESPONSES: Table<Fire> = Table {
 impl History {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = validate_task_id(&self.id)?;
-        let mut runs = Items::read(
-            api.sdk().list_fires(id).decode_as::<FirePage<TrackedOutcome>>(),
-            "fires",
-            self.limit,
-        )
-        .await?;
+        let mut runs = Items::read(api.sdk().list_fires(id).decode_as::<FirePage>(), "fires", self.limit).await?;
         let in_progress = runs.beside::<FireInProgress>("in_progress")?;
         let zone = look_up_zone(api, show, id).await;
         for run in &mut runs.rows {
@@ -115,7 +110,7 @@ impl History {
 /// Reads an open failure with its last attempt, which the task keeps after the run has left its history.
 pub(super) async fn open_failure(client: &Client, id: &str, fire_id: &str) -> xcron_client::Result<Option<Fire>> {
     let request = client.list_fires(id).param("open_failure", fire_id);
-    match request.decode_as::<FirePage<TrackedOutcome>>().await {
+    match request.decode_as::<FirePage>().await {
         Ok(mut page) => Ok(page.fires.pop()),
         // The id is malformed.
         Err(error) if error.status() == Some(StatusCode::BAD_REQUEST) => Ok(None),
@@ -144,12 +139,9 @@ fn heading(run: &FireInProgress, times: &Times) -> String {
 
 /// Prints the outcomes in the JSON of a task, newest first.
 pub(super) fn print_latest(show: Show, task: &[u8], zone: Option<&str>) -> anyhow::Result<()> {
-    let run = |mut row: Row<TrackedOutcome>| {
+    let run = |mut row: Row<Outcome>| {
         row.zone = zone.map(str::to_owned);
-        row.map(|outcome| Fire {
-            outcome,
-            log: Vec::new(),
-        })
+        row.map(|outcome| Fire::new(outcome, Vec::new()))
     };
     let runs: Vec<_> = rows(task, "outcomes")?.into_iter().rev().map(run).collect();
     show.table(&runs, &RUNS)

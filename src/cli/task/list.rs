@@ -7,9 +7,9 @@ use crate::output::table::{Column, Table, optional};
 use crate::task::paging::Items;
 use crate::task::schedule;
 use xcron_types::common::Label;
-use xcron_types::tasks::{Filter, Health, KindFilter, ListOrder, StatusFilter};
+use xcron_types::tasks::{Filter, KindFilter, ListOrder};
 use xcron_types::timers::key_label;
-use xcron_types::v1::{self, TaskInfo};
+use xcron_types::v1::{self, Health, StatusFilter, TaskInfo};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct List {

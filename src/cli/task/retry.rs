@@ -9,16 +9,15 @@ use crate::task::wait;
 use crate::{complain, print_status};
 use xcron_client::{Client, Response};
 use xcron_core::features::overdue::item::command;
-use xcron_types::failures::TrackedOutcome;
 use xcron_types::fires::{FailedFilter, FireInProgress, FireRef, RedriveRequest, RedriveResponse};
 use xcron_types::id::{DEFAULT, Namespace};
 use xcron_types::json::Timestamp;
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus};
 use xcron_types::problem::Code;
-use xcron_types::task::Trigger;
 use xcron_types::tasks::StartedRun;
 use xcron_types::text::escaped;
+use xcron_types::v1::{Outcome, Trigger};
 
 pub(super) mod many;
 
@@ -239,7 +238,7 @@ fn unknown_period_error(id: &str, name: &str) -> CliError {
 }
 
 /// The task's open failures, except those that are already being retried.
-async fn open_failures(api: &Api, id: &str) -> anyhow::Result<Vec<TrackedOutcome>> {
+async fn open_failures(api: &Api, id: &str) -> anyhow::Result<Vec<Outcome>> {
     let request = api.auxiliary_client().list_open_failures(&FailedFilter::default());
     let page = request.param("task", id).await?;
 
@@ -254,10 +253,10 @@ async fn unfinished_runs(api: &Api, id: &str) -> anyhow::Result<Vec<UnfinishedRu
     for failure in open_failures(api, id).await? {
         runs.push(UnfinishedRun {
             // The id is optional for other outcomes, but the node always sets it for an open failure.
-            fire_id: failure.outcome.fire_id.unwrap_or_default(),
+            fire_id: failure.fire_id.unwrap_or_default(),
             period: failure.period,
-            due_at: failure.outcome.due_at,
-            reason: failure.outcome.reason,
+            due_at: failure.due_at,
+            reason: failure.reason,
             in_doubt: failure.in_doubt,
             has_failed_for_good: true,
             // "Redrive" is the API's word for a manual retry of a failed run.

@@ -11,10 +11,10 @@ use crate::output::{Show, print_notes};
 use crate::{complain, print, terminal};
 use xcron_types::common::Label;
 use xcron_types::operations::{BulkAction, BulkPreview, BulkRequest, Operation, OperationStatus};
-use xcron_types::tasks::{Filter, Health, PauseRequest, StatusFilter};
+use xcron_types::tasks::Filter;
 use xcron_types::text::escaped;
 use xcron_types::text::{counted, thousands};
-use xcron_types::widened::{Notes, Widened};
+use xcron_types::v1::{Health, PauseRequest, StatusFilter};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -63,9 +63,6 @@ impl Selectors {
     }
 }
 
-/// An operation with the name of its action, and its notes.
-pub(super) type NotedOperation = Widened<Operation<String>, Notes>;
-
 impl Selection {
     pub(super) fn is_filter(&self) -> bool {
         self.ids.is_empty()
@@ -95,15 +92,9 @@ impl Selection {
         pause: Option<PauseRequest>,
     ) -> anyhow::Result<()> {
         let mut request = BulkRequest::new(self.filter(action), action);
-        // `Widened` decodes one JSON object into two structs: the preview (`base`) and the notes (`fields`).
-        let response = api
-            .sdk()
-            .bulk_preview(&request)
-            .decode_as::<Widened<BulkPreview<String>, Notes>>()
-            .send()
-            .await?;
-        print_notes(&response.value.fields.notes);
-        let preview = response.value.base;
+        let response = api.sdk().bulk_preview(&request).send().await?;
+        let preview = response.value;
+        print_notes(&preview.notes);
 
         // The node may stop counting before it has seen all tasks, and then a count of zero proves nothing.
         let is_empty = preview.count == 0 && !preview.more;
@@ -125,7 +116,7 @@ impl Selection {
         // The node starts the operation only with the token from its preview.
         request.confirm = Some(preview.confirm);
 
-        let started = api.sdk().bulk(&request).decode_as().await?;
+        let started = api.sdk().bulk(&request).await?;
         let ended = wait_until_ended(api, started).await?;
         print_result(show, &ended)?;
         fail_if_unfinished(&ended)
@@ -133,7 +124,7 @@ impl Selection {
 }
 
 /// Prints the counts of a bulk operation that has ended.
-pub(super) fn print_result(show: Show, operation: &NotedOperation) -> anyhow::Result<()> {
+pub(super) fn print_result(show: Show, operation: &Operation) -> anyhow::Result<()> {
     if !show.is_for_people() {
         return show.print_for_programs(&operation.id, &serde_json::to_vec(operation)?);
     }
@@ -150,7 +141,7 @@ pub(super) fn print_result(show: Show, operation: &NotedOperation) -> anyhow::Re
     Ok(print(&format!("{}: {done} done{refused}\n", operation.action))?)
 }
 
-pub(super) fn fail_if_unfinished(operation: &NotedOperation) -> anyhow::Result<()> {
+pub(super) fn fail_if_unfinished(operation: &Operation) -> anyhow::Result<()> {
     if operation.status != OperationStatus::Done {
         let reason = operation.reason.as_deref().unwrap_or_default();
         bail!("the operation ended early ({}): {reason}", operation.status);
@@ -158,12 +149,12 @@ pub(super) fn fail_if_unfinished(operation: &NotedOperation) -> anyhow::Result<(
     Ok(())
 }
 
-pub(super) fn question(preview: &BulkPreview<String>) -> String {
+pub(super) fn question(preview: &BulkPreview) -> String {
     format!("{}? [y/N] ", summary(preview))
 }
 
 /// Describes an operation, as in `pause 2 tasks (a, b)`.
-pub(super) fn summary(preview: &BulkPreview<String>) -> String {
+pub(super) fn summary(preview: &BulkPreview) -> String {
     let at_least = if preview.more { "at least " } else { "" };
     let count = counted(preview.count, "task");
 
@@ -187,10 +178,10 @@ pub(crate) fn confirm(question: &str) -> anyhow::Result<bool> {
 }
 
 /// Waits for the operation to end.
-pub(super) async fn wait_until_ended(api: &Api, mut operation: NotedOperation) -> anyhow::Result<NotedOperation> {
+pub(super) async fn wait_until_ended(api: &Api, mut operation: Operation) -> anyhow::Result<Operation> {
     while operation.status == OperationStatus::Running {
         tokio::time::sleep(POLL_INTERVAL).await;
-        operation = (api.sdk().get_operation(&operation.id).decode_as().await)
+        operation = (api.sdk().get_operation(&operation.id).await)
             .context("lost track of the operation, which stops if its node does; repeat the command to continue")?;
         terminal::progress(&counted(operation.done, "task"));
     }
@@ -236,13 +227,10 @@ mod tests {
 
     #[test]
     fn the_question_says_how_many() {
-        let preview = BulkPreview {
-            action: "pause".to_owned(),
-            count: 41_200,
-            more: true,
-            samples: vec!["a".to_owned(), "b".to_owned()],
-            confirm: String::new(),
-        };
+        let mut preview = BulkPreview::new(BulkAction::Pause, String::new());
+        preview.count = 41_200;
+        preview.more = true;
+        preview.samples = vec!["a".to_owned(), "b".to_owned()];
         assert_eq!(question(&preview), "pause at least 41,200 tasks (a, b, ...)? [y/N] ");
     }
 }

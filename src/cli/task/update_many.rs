@@ -10,7 +10,7 @@ use crate::task::body;
 use crate::task::selection::{
     Selectors, confirm, fail_if_unfinished, print_result, question, summary, wait_until_ended,
 };
-use xcron_types::operations::BulkUpdate;
+use xcron_types::operations::{BulkRequest, BulkUpdate};
 use xcron_types::tasks::Filter;
 use xcron_types::text::counted;
 
@@ -82,7 +82,8 @@ impl UpdateFlags {
             ..self.selectors.filter()
         };
 
-        let mut request = api.sdk().bulk_update_preview(&filter, &update);
+        let mut bulk = BulkRequest::update(filter, update);
+        let mut request = api.sdk().bulk_preview(&bulk);
         let is_reviewed = self.dry_run || !self.yes;
         if !is_reviewed {
             // Nobody reviews the count, so do not read all tasks twice.
@@ -93,7 +94,7 @@ impl UpdateFlags {
 
         let is_empty = preview.count == 0 && !preview.more;
         let shown_notes = if is_reviewed || is_empty {
-            &preview.fields.notes[..]
+            &preview.notes[..]
         } else {
             &[]
         };
@@ -108,15 +109,12 @@ impl UpdateFlags {
             bail!("cancelled; nothing was changed");
         }
 
-        let started = api
-            .sdk()
-            .bulk_update(&filter, &update, &preview.confirm)
-            .decode_as()
-            .await?;
+        bulk.confirm = Some(preview.confirm);
+        let started = api.sdk().bulk(&bulk).await?;
         let ended = wait_until_ended(api, started).await?;
 
         // The preview may not have seen all tasks.
-        print_notes(ended.fields.notes.iter().filter(|note| !shown_notes.contains(note)));
+        print_notes(ended.notes.iter().filter(|note| !shown_notes.contains(note)));
         print_result(show, &ended)?;
 
         fail_if_unfinished(&ended)?;

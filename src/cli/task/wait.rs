@@ -23,10 +23,10 @@ use xcron_types::json::Timestamp;
 use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 use xcron_types::periods::{PeriodQuery, PeriodState, RunPeriod};
 use xcron_types::problem::Code;
-use xcron_types::task::{Outcome, Trigger, Verdict};
-use xcron_types::tasks::{RunTaskRequest, RunTaskResponse, StartedRun};
+use xcron_types::task::Verdict;
+use xcron_types::tasks::{RunTaskResponse, StartedRun};
 use xcron_types::text::escaped;
-use xcron_types::v1::{RunningJob, TaskInfo};
+use xcron_types::v1::{Outcome, RunningJob, TaskInfo, Trigger};
 
 /// The interval between polls of the task starts at this value, and doubles up to [`POLL_INTERVAL_MAX`].
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -111,7 +111,7 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
     api.refuse_curl()?;
 
     let client = api.with_failover().await?;
-    let response = start_request(&client, id, period)?.send().await?;
+    let response = start_request(&client, id, period).send().await?;
     report_notes(&response.body);
 
     // The response lacks the run if later runs or writes have already pushed it out of the task's recent runs.
@@ -127,14 +127,17 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
 
 /// Builds the request that starts a manual run, optionally of one `period`. The option `identify` makes the node
 /// respond with the new run's id.
-fn start_request(client: &Client, id: &str, period: Option<RunPeriod>) -> anyhow::Result<Request<RunTaskResponse>> {
+fn start_request(client: &Client, id: &str, period: Option<RunPeriod>) -> Request<RunTaskResponse> {
     if let Some(mut period) = period {
         period.identify = true;
-        return Ok(client.run_period(id, &period).decode_as());
+        return client.run_period(id, &period).decode_as();
     }
 
-    let body = serde_json::to_vec(&RunTaskRequest { identify: true })?;
-    Ok(client.tasks().run(id).json(body).decode_as())
+    client
+        .tasks()
+        .run(id)
+        .json(r#"{"identify":true}"#.to_owned())
+        .decode_as()
 }
 
 /// Polls a run until it ends, and prints each change of its state. Fails unless the run succeeds. `trigger` is what

@@ -2,16 +2,16 @@
 
 use crate::online::Api;
 use crate::output::{Show, print_notes};
+use crate::resource_write::Notes;
 use crate::task::schedule::zone;
 use crate::{complain, print};
 use xcron_client::Request;
 use xcron_schedule::local_time;
-use xcron_types::tasks::WriteResponse;
 use xcron_types::text::escaped;
 use xcron_types::v1::{RenderedRequest, TaskRevision};
 
 pub(super) fn report_notes(body: &[u8]) {
-    let notes = serde_json::from_slice(body).map(|written: WriteResponse| written.notes);
+    let notes = serde_json::from_slice(body).map(|written: Notes| written.notes);
     print_notes(&notes.unwrap_or_default());
 }
 

@@ -80,7 +80,8 @@ async fn job(State(app): State<Arc<App>>, headers: HeaderMap, body: Bytes) -> Re
 async fn create(State(app): State<Arc<App>>, body: Bytes) -> (StatusCode, String) {
     match app
         .client
-        .create_task(&serde_json::from_slice(&body).expect("a task"))
+        .tasks()
+        .create(&serde_json::from_slice(&body).expect("a task"))
         .await
     {
         Ok(created) => (StatusCode::OK, created.id),

@@ -3,7 +3,6 @@
 use hyper::Method;
 use serde_json::{Value, json};
 use xcron_types::json::merge::merge;
-use xcron_types::periods::PeriodFields;
 
 use super::Setup;
 use crate::harness::client::Client;
@@ -43,7 +42,8 @@ impl Setup {
         let child = self
             .node
             .client()
-            .read_task("child")
+            .tasks()
+            .get("child")
             .await
             .expect("it exists")
             .definition;
@@ -52,7 +52,7 @@ impl Setup {
 
     /// Replaces the task `child` with a `PUT` of the fields in `task`, plus a fixed schedule and callback. Returns the
     /// response's body.
-    async fn replace_child(&self, headers: &[(&'static str, &'static str)], mut task: Value) -> String {
+    async fn replace_child(&self, mut task: Value) -> String {
         (task["schedule"], task["callback"]) = (json!({"cron": "0 2 * * *"}), json!({"url": NOBODY}));
         let address = self
             .node
@@ -61,9 +61,6 @@ impl Setup {
             .parse()
             .expect("an address");
         let mut client = Client::new(address);
-        for (name, value) in headers {
-            client = client.with_header(name, value);
-        }
         let response = client
             .request(Method::PUT, "/v1/tasks/child?namespace=default", task.to_string())
             .await;
@@ -83,7 +80,7 @@ async fn a_replace_removes_only_what_it_means_to() {
         (json!({"overlap": "skip"}), [false, false], false),
     ] {
         setup.ends(APPLY, &family("parent", NOBODY), 0, "applied");
-        let response = setup.replace_child(&[], fields.clone()).await;
+        let response = setup.replace_child(fields.clone()).await;
         assert_eq!(setup.child_fields().await, expected, "{fields}: {response}");
         assert_eq!(
             response.contains("keeps its `period`"),
@@ -94,25 +91,14 @@ async fn a_replace_removes_only_what_it_means_to() {
 }
 
 #[tokio::test]
-async fn the_apply_of_0_3_0_is_told_from_a_read_and_replace() {
-    for (fields, is_kept) in [(json!({}), false), (json!({"delivery": "at_least_once"}), true)] {
-        let setup = Setup::with_family(NOBODY);
-        let response = setup
-            .replace_child(&[("if-match", "\"1\""), ("idempotency-key", "k")], fields)
-            .await;
-        assert!(response.contains(r#""revision":2"#), "{response}");
-        assert_eq!(setup.child_fields().await, [is_kept; 2]);
-    }
-}
-
-#[tokio::test]
-async fn the_released_rust_calls_read_and_replace_without_a_loss() {
+async fn the_rust_sdk_reads_and_replaces_without_a_loss() {
     let setup = Setup::with_family("http://127.0.0.1:9/{{period}}");
     let client = setup.node.client();
-    let mut child = client.get_task("child").await.expect("it exists");
+    let mut child = client.tasks().get("child").await.expect("it exists");
     child.definition.name = Some("edited".to_owned());
     client
-        .replace_task("child", &child.definition)
+        .tasks()
+        .put("child", &child.definition)
         .if_match(child.revision)
         .await
         .expect("valid");
@@ -120,15 +106,13 @@ async fn the_released_rust_calls_read_and_replace_without_a_loss() {
 }
 
 #[tokio::test]
-async fn a_rust_replace_with_empty_period_fields_removes_them() {
+async fn a_rust_replace_without_the_period_fields_removes_them() {
     let setup = Setup::with_family(NOBODY);
     let client = setup.node.client();
-    let child = client.get_task("child").await.expect("it exists").definition;
-    client
-        .replace_task("child", &child)
-        .with_period(&PeriodFields::default())
-        .await
-        .expect("valid");
+    let mut child = client.tasks().get("child").await.expect("it exists").definition;
+    child.period = None;
+    child.needs = None;
+    client.tasks().put("child", &child).await.expect("valid");
     assert_eq!(setup.child_fields().await, [false; 2]);
 }
 

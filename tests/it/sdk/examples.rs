@@ -2,7 +2,6 @@
 
 use serde_json::json;
 use xcron_client::Client;
-use xcron_client::types::explain::ExplainQuery;
 use xcron_client::types::problem::Code;
 use xcron_client::types::task::Verdict;
 
@@ -20,7 +19,7 @@ async fn the_nightly_clearing_runs_on_demand() {
     assert_eq!((outcome.verdict, sink.of("clearing").len()), (Verdict::Delivered, 1));
     let history = client.list_fires("clearing").await.expect("a page");
     assert_eq!(history.fires[0].outcome, outcome);
-    let explanation = client.explain_task("clearing", &ExplainQuery::default()).await;
+    let explanation = client.tasks().explain("clearing").await;
     let next = explanation.expect("explained").next[0].at.to_string();
     assert!(next.ends_with("T17:00:00.000Z"), "{next}");
 }
@@ -34,7 +33,7 @@ async fn the_price_change_has_the_corrected_body() {
     assert_eq!((task.revision, &body["price"], body.get("sale")), (2, &json!(89), None));
     assert_eq!(task.next_due_at, "2100-01-01T00:00:00Z".parse().ok());
     let stale = client
-        .replace_task(&task.id, &tomorrow("", URL).into())
+        .tasks().put(&task.id, &tomorrow("", URL))
         .if_match(1)
         .await;
     assert_eq!(stale.expect_err("outdated").code(), Some(&Code::Outdated));
@@ -80,7 +79,7 @@ async fn the_receiver_accepts_only_its_own_secret() {
     let (_node, client) = crate::sdk::start_as_operator(&place).await;
     for (sign_with, reason) in [("shop", "http_204"), ("other", "http_401")] {
         let id = verify_signature::run(&client, sign_with).await.expect("it runs");
-        let outcome = eventually("the outcome", async || client.get_task(&id).await.ok()?.outcomes.pop()).await;
+        let outcome = eventually("the outcome", async || client.tasks().get(&id).await.ok()?.outcomes.pop()).await;
         assert_eq!(outcome.reason, reason);
     }
 }

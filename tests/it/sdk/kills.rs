@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
-use xcron_client::types::task::{Callback, NewTask, Schedule};
 use xcron_client::types::tasks::Filter;
+use xcron_client::types::v1::{Callback, Schedule, TaskSpec};
 use xcron_client::{Client, Error};
 
 use crate::harness::cluster::Cluster;
@@ -28,11 +28,11 @@ async fn write(client: &Client, url: &str, writer: usize, is_over: &AtomicBool) 
     let mut written = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
         let name = format!("{writer}-{}", written.len());
-        let mut task = NewTask::new(Schedule::manual(), Callback::new(url));
+        let mut task = TaskSpec::new(Schedule::manual(), Callback::new(url));
         task.name = Some(name.clone());
-        let id = client.create_task(&task).await.map(|created| created.id);
+        let id = client.tasks().create(&task).await.map(|created| created.id);
         let run = match &id {
-            Ok(id) => Some(client.run_task(id).await.map(drop)),
+            Ok(id) => Some(client.tasks().run(id).await.map(drop)),
             Err(_) => None,
         };
         written.push(Written { name, id, run });
@@ -69,7 +69,14 @@ async fn through_kills_each_acknowledged_write_takes_effect_once() {
     let (written, ()) = tokio::join!(writers, kills);
     cluster.at_rest().await;
 
-    let tasks: Vec<_> = (client.list_tasks(&Filter::default()).items().try_collect().await).expect("listed");
+    let tasks: Vec<_> = (client
+        .tasks()
+        .list()
+        .query(&Filter::default())
+        .items()
+        .try_collect()
+        .await)
+        .expect("listed");
     let mut copies = BTreeMap::<_, usize>::new();
     for task in tasks {
         *copies.entry(task.definition.name.unwrap_or_default()).or_default() += 1;

@@ -2,7 +2,6 @@
 
 use futures_util::TryStreamExt;
 use xcron_client::Client;
-use xcron_client::types::tasks::Filter;
 
 use crate::harness::node::Place;
 use crate::sdk::examples::order_timeout::{Orders, State, on_order, on_payment, on_timeout};
@@ -10,7 +9,7 @@ use crate::sdk::examples::price_change::{Price, on_price};
 use crate::sdk::{URL, start};
 
 async fn timers(client: &Client) -> Vec<String> {
-    let tasks = client.list_tasks(&Filter::default()).items().map_ok(|task| task.id);
+    let tasks = client.tasks().list().items().map_ok(|task| task.id);
     tasks.try_collect().await.expect("listed")
 }
 

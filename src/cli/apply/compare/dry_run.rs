@@ -3,9 +3,8 @@
 use crate::apply::compare::{Comparer, ComparisonError, put_task_request, sets_paused};
 use xcron_client::Error;
 use xcron_types::json::RawJson;
-use xcron_types::json::diff::FieldChange;
 use xcron_types::problem::Code;
-use xcron_types::v1::{Explanation, TaskDiff, TaskSpec};
+use xcron_types::v1::{Explanation, FieldChange, TaskDiff, TaskSpec};
 
 pub(super) enum DryRunError {
     /// The node has refused the task, or could not be reached.
@@ -86,10 +85,6 @@ fn show_needs_as_changed_to(new_needs: RawJson, diff: &mut TaskDiff) {
         stored_needs = removal.from;
     }
 
-    let real_change = FieldChange {
-        field: "needs".to_owned(),
-        from: stored_needs,
-        to: Some(new_needs),
-    };
-    diff.changes.push(real_change.into());
+    let real_change = FieldChange::new("needs".to_owned(), stored_needs, Some(new_needs));
+    diff.changes.push(real_change);
 }

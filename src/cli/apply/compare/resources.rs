@@ -7,7 +7,8 @@ use xcron_core::directory::resource::ResourceKind;
 use xcron_core::form::side_effects::NEW_CHANNEL_SECRET;
 use xcron_core::task::HIDDEN;
 use xcron_types::json::RawJson;
-use xcron_types::json::diff::{FieldChange, changes};
+use xcron_types::json::diff::changes;
+use xcron_types::v1::FieldChange;
 
 /// Writing this as a resource's owner removes the owner.
 const NO_OWNER: &str = "";
@@ -202,9 +203,6 @@ impl Comparer<'_> {
 }
 
 fn text_change(field: &str, from: Option<&str>, to: Option<&str>) -> FieldChange {
-    FieldChange {
-        field: field.to_owned(),
-        from: from.and_then(|text| RawJson::of(&text).ok()),
-        to: to.and_then(|text| RawJson::of(&text).ok()),
-    }
+    let as_json = |text: &str| RawJson::of(&text).ok();
+    FieldChange::new(field.to_owned(), from.and_then(as_json), to.and_then(as_json))
 }

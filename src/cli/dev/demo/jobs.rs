@@ -56,11 +56,10 @@ impl Clearing {
     }
 
     fn heartbeat(&self) -> ReportRequest {
-        ReportRequest {
-            progress: Some(f64::from(self.batches) / f64::from(BATCHES)),
-            message: Some(format!("clearing batch {} of {BATCHES}", self.batches)),
-            ..ReportRequest::new(ReportStatus::Running)
-        }
+        let mut report = ReportRequest::new(ReportStatus::Running);
+        report.progress = Some(f64::from(self.batches) / f64::from(BATCHES));
+        report.message = Some(format!("clearing batch {} of {BATCHES}", self.batches));
+        report
     }
 
     fn output_update(&self) -> OutputUpdate {
@@ -77,10 +76,9 @@ impl Clearing {
 
 /// The report of a job that has printed `output`, and then `last_line`.
 fn final_report(status: ReportStatus, output: &str, last_line: &str) -> ReportRequest {
-    ReportRequest {
-        output: Some(format!("{output}{last_line}\n")),
-        ..ReportRequest::new(status)
-    }
+    let mut report = ReportRequest::new(status);
+    report.output = Some(format!("{output}{last_line}\n"));
+    report
 }
 
 /// The duration in milliseconds and the report of the clearing job that was due at `due`. The duration stays below the

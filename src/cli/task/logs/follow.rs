@@ -15,8 +15,7 @@ use xcron_types::fires::Attempt;
 use xcron_types::job_output::LiveOutput;
 use xcron_types::json::Timestamp;
 use xcron_types::runs::RunStatus;
-use xcron_types::task::Trigger;
-use xcron_types::v1::TaskInfo;
+use xcron_types::v1::{TaskInfo, Trigger};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many polls wait for a stopping job's last output. A job whose worker has died never sends it.

@@ -5,13 +5,12 @@ use crate::output::words::for_people;
 use crate::task::history::open_failure;
 use crate::task::wait::{explanation, output};
 use xcron_client::{Client, Request};
-use xcron_types::failures::TrackedOutcome;
 use xcron_types::fires::{Attempt, Fire, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::job_output::LiveOutput;
 use xcron_types::json::Timestamp;
 use xcron_types::runs::RunStatus;
-use xcron_types::task::Trigger;
 use xcron_types::text::escaped;
+use xcron_types::v1::{Outcome, Trigger};
 
 /// Size of the history's pages after the first, which is kept small because it usually has the wanted run.
 pub(super) const PAGE_SIZE: usize = 250;
@@ -19,7 +18,7 @@ pub(super) const PAGE_SIZE: usize = 250;
 /// The reasons with which a run fails because of its long job.
 const JOB_FAILURES: [&str; 3] = ["job_failed", "job_timeout", "heartbeat_lost"];
 
-type HistoryPage = FirePage<TrackedOutcome>;
+type HistoryPage = FirePage;
 
 pub(in crate::task) struct Run {
     pub(in crate::task) fire_id: String,
@@ -27,7 +26,7 @@ pub(in crate::task) struct Run {
     pub(super) trigger: Trigger,
     pub(super) status: RunStatus,
     /// `None` while the run is in progress.
-    pub(super) outcome: Option<TrackedOutcome>,
+    pub(super) outcome: Option<Outcome>,
     /// The latest attempts, oldest first.
     pub(in crate::task) log: Vec<Attempt>,
 }
@@ -118,7 +117,7 @@ impl Run {
     }
 
     /// Returns `None` for a skipped run, which has neither an id nor output.
-    fn finished(run: Fire<TrackedOutcome>) -> Option<Self> {
+    fn finished(run: Fire) -> Option<Self> {
         Some(Self {
             fire_id: run.outcome.fire_id.clone()?,
             due_at: run.outcome.due_at,
