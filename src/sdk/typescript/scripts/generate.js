@@ -30,9 +30,6 @@ async function readDocument() {
 }
 
 const document = await readDocument();
-// Release 0.1.0, whose names these are, had no SDK.
-const present = Object.entries(document.components.schemas).filter(([, schema]) => !schema.deprecated);
-document.components.schemas = Object.fromEntries(present);
 const takesNamespace = ({ parameters = [] }) => parameters.some((it) => it.in === "query" && it.name === "namespace");
 const unscoped = Object.entries(document.paths).flatMap(([path, methods]) =>
   Object.entries(methods)
