@@ -86,7 +86,8 @@ run_steps() {
     load)
         XCRON=$built/xcron step 'each kind of deployment' scripts/deployments.sh
         XCRON=$built/xcron step 'backup during a failure' python3 -B scripts/rehearse.py
-        step 'a greedy team' python3 -B scripts/teams.py "$built/xcron"
+        required_step 'build: release' cargo build --locked --release
+        step 'a greedy team' python3 -B scripts/teams.py "${built%/*}/release/xcron"
         ;;
     integrations)
         XCRON=$built/xcron step 'backups to MinIO' with_tool minio python3 -B scripts/integrations.py s3

@@ -99,10 +99,20 @@ def upgrade_and_rotate(trial: Trial) -> None:
     until(lambda: trial.run(f"{trial.program} check"))
 
 
-def main(trial: Trial) -> None:
+def start_with_public_keys(trial: Trial) -> None:
+    """A new cluster refuses a PEM file, so the files are replaced once the cluster exists."""
+    (trial.folder / "header-keys").write_text(trial.xcron("key generate"))
+    trial.found(3, FLAGS)
+    trial.kill()
+
     for name in "secret", "header-keys":
         (trial.folder / name).write_text(f"{BEGIN}{os.urandom(32).hex()}\n-----END TEST KEY-----\n")
-    trial.found(3, FLAGS)
+    trial.start(3, FLAGS)
+    trial.settle()
+
+
+def main(trial: Trial) -> None:
+    start_with_public_keys(trial)
     accepted_secrets.append(trial.xcron("secret shop").split()[0])
     shop, stop = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Shop), threading.Event()
     threading.Thread(target=shop.serve_forever, daemon=True).start()
