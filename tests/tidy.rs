@@ -466,6 +466,28 @@ fn unfinished_work_is_found() {
 }
 
 #[test]
+fn only_a_migration_names_a_release() {
+    let what = "only a migration may name a release";
+    for comment in [
+        "// Release 0.3.0 lacks it.",
+        "// Since 0.1.0.",
+        "// Older releases lack it.",
+    ] {
+        breaks("src/fire/flows.rs", comment, what);
+        passes("src/cluster/format1/group.rs", comment);
+    }
+    passes("src/fire/flows.rs", "// The network 10.0.1.0, and 0.1.0.0.");
+    assert_eq!(check_text("src/sdk/go/timers.go", "// Since 0.4.0.").len(), 1);
+}
+
+#[test]
+fn only_the_core_names_a_marker() {
+    let code = "fn f() { g(TrackingOp::KeepCauses); }";
+    breaks("src/fire/flows.rs", code, "knows the markers");
+    passes("src/core/history.rs", code);
+}
+
+#[test]
 fn a_path_of_one_machine_is_found() {
     for place in [
         concat!("/ho", "me/me/x"),

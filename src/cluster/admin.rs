@@ -157,7 +157,6 @@ pub trait ClusterCalls: Send + Sync + 'static {
     fn id(&self) -> u128;
 
     /// The id of the node that serves these calls.
-    #[doc(hidden)]
     fn own_node(&self) -> Option<NodeId> {
         None
     }
@@ -189,13 +188,11 @@ pub trait ClusterCalls: Send + Sync + 'static {
     }
 
     /// Fills in when a run last succeeded at each of the targets.
-    #[doc(hidden)]
     fn successes(&self, targets: Successes) -> BoxFuture<'_, Successes> {
         Box::pin(std::future::ready(targets))
     }
 
     /// The findings about nodes that are down, are refused, or keep crashing.
-    #[doc(hidden)]
     fn roster_findings(&self, _status: &ClusterStatus) -> Vec<HealthFinding> {
         Vec::new()
     }

@@ -2,7 +2,6 @@
 //! `router` takes a request to its group, and `admin` serves the operator.
 
 pub mod admin;
-mod compat;
 pub mod format1;
 pub mod gossip;
 pub mod net;

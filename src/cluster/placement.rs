@@ -37,7 +37,6 @@ use room::RoomCheck;
 use successors::{fitness, healthier, sort_by_fitness};
 
 pub use leaving::{hand_everything_over, remove_lost_replicas, settle_members};
-pub(crate) use plans::all_nodes_spread_by_zone;
 pub use plans::{current_plan, wanted_replicas};
 pub use room::AskForRoom;
 pub use successors::HandOver;

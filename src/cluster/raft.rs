@@ -68,7 +68,6 @@ mod slots;
 mod tombstone;
 mod transfer;
 #[cfg(feature = "testing")]
-#[doc(hidden)]
 pub mod transfer_log;
 mod verifier;
 mod verify;
@@ -80,13 +79,8 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use crate::compat::compact_logs;
 pub use compact::compact_followed_logs;
 pub use delete_barrier::DeleteBarrier;
-#[doc(hidden)]
-pub use delete_barrier::DeleteBarrier as Bar;
-/// The name in release 0.5.0.
-pub use delete_barrier::DeleteBarrier as SendFence;
 pub use error::{ChangeError, ProposeError, StartError};
 pub use fires::FireGuard;
 pub use group::{Group, Leadership};

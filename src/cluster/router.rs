@@ -38,15 +38,10 @@ mod wire;
 mod tests;
 
 use crate::peer::BoxFuture;
-use crate::raft::Group;
 use crate::router::details::DeletedAt;
 use xcron_core::intent::{Rejection, Request, Written};
-use xcron_core::op::Op;
-use xcron_core::op::ledger::LedgerOp;
-use xcron_core::op::tracking::TrackingOp;
 use xcron_core::quota::Exceeded;
 use xcron_core::reason::Reason;
-use xcron_core::release::{FIRST, Feature};
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
 use xcron_core::task::{TaskState, TaskView};
@@ -153,12 +148,7 @@ pub trait Tasks: Send + Sync + 'static {
         facet: Option<Facet>,
         from: Cursor,
         consistency: Consistency,
-    ) -> BoxFuture<'r, CallResult<Page>> {
-        match selection::index_for_older_release(namespace.as_str(), facet, consistency) {
-            Some(facet) => self.find(FoundBy::Facet(facet), from),
-            None => self.page(from, consistency),
-        }
-    }
+    ) -> BoxFuture<'r, CallResult<Page>>;
 
     /// [`Self::failures`] for a namespace, likewise.
     fn failures_of<'r>(
@@ -236,16 +226,6 @@ pub trait Tasks: Send + Sync + 'static {
     /// The number of groups that hold tasks.
     fn group_count(&self) -> u16;
 
-    /// Whether a node of release 0.1.0 is in the cluster.
-    fn has_older_node(&self) -> bool {
-        false
-    }
-
-    /// Whether all nodes read this feature.
-    fn supports(&self, feature: Feature) -> bool {
-        !self.has_older_node() || feature.is_read_by(FIRST)
-    }
-
     /// The first part of a group for a backup, or that of the cursor. `None`: there is no such group, or the cursor is lost.
     fn backup(&self, group: GroupId, cursor: Option<BackupCursor>) -> BoxFuture<'_, CallResult<Option<BackupPage>>>;
 
@@ -274,42 +254,4 @@ pub trait LeaderHints: Send + Sync + 'static {
 
     /// The newest release (`core/release.rs`) that all known nodes can read, including nodes that have just disappeared.
     fn release(&self) -> u16;
-
-    /// Whether all known nodes read this feature.
-    fn supports(&self, feature: Feature) -> bool {
-        feature == Feature::Base || feature.is_read_by(self.release())
-    }
-
-    /// Whether [`Self::release`] accounts for this node. After a restart, gossip knows nothing of a node that is down.
-    fn knows(&self, _node: NodeId) -> bool {
-        true
-    }
-
-    /// Whether attempts and deletes may enter the group's log in the form that release 0.1.0 cannot read. No client has asked for that
-    /// form, so a replica of an unknown release prevents the first such operation.
-    fn may_record(&self, group: &Group) -> bool {
-        let knows_all = || group.members().members.keys().all(|node| self.knows(*node));
-        self.supports(Feature::Runs) && (group.store().is_recording() || knows_all())
-    }
-
-    /// The operation with which the group begins the newest behaviour that all of its members have, if it has yet to.
-    fn start_op(&self, group: &Group) -> Option<Op<'static>> {
-        let all_support =
-            |feature| self.supports(feature) && group.members().members.keys().all(|node| self.knows(*node));
-        if !group.store().keeps_causes() && all_support(Feature::JobOutput) {
-            return Some(Op::Tracking(Box::new(TrackingOp::KeepCauses)));
-        }
-        if !group.store().has_started_ledgers() && all_support(Feature::Ledgers) {
-            return Some(LedgerOp::start());
-        }
-        self.must_start_tracking(group)
-            .then(|| Op::Tracking(Box::new(TrackingOp::Start)))
-    }
-
-    /// Whether the group has yet to start tracking runs, and all of its members can.
-    fn must_start_tracking(&self, group: &Group) -> bool {
-        !group.store().has_started_tracking()
-            && self.supports(Feature::Tracking)
-            && group.members().members.keys().all(|node| self.knows(*node))
-    }
 }

@@ -121,7 +121,7 @@ impl Attempts {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowActivity {
-    /// Requests that ended in the last [`FLOW_RATE_SECS`]. Nodes of earlier releases count those that began.
+    /// Requests that ended in the last [`FLOW_RATE_SECS`].
     pub attempts: u32,
     pub in_flight: u64,
     /// Fires in its queue. More may wait in the due index.

@@ -11,12 +11,11 @@
 //! | Layer | Files |
 //! |---|---|
 //! | dispatch | `apply.rs` |
-//! | the effect of each operation | `features/*/apply.rs`, and the other files of `apply/` |
+//! | the effect of each operation | `history.rs`, `features/*/apply.rs`, and the other files of `apply/` |
 //! | the working set of a batch | `apply/batch.rs`, `apply/changes.rs`, `apply/touched.rs`, `view.rs` |
 //! | stored types | `op/`, `directory.rs`, `task/`, and each feature's rows |
 //! | shared rows and keys | `auxiliary.rs`, `group.rs` |
 
-use crate::auxiliary::{AuxRow, LedgersKept};
 use crate::directory::Directory;
 use crate::flow::RateLimitSlots;
 use crate::op::{Op, Reply};
@@ -57,15 +56,7 @@ impl<V: View> Batch<'_, V> {
     /// Applies one operation. An error comes from the view: drop the batch then; nothing of it was written.
     #[inline(never)] // Lets `cluster` reuse the copy that `storage` has compiled.
     pub fn apply(&mut self, op: &Op<'_>) -> Result<Reply, V::Error> {
-        if op.starts_recording() {
-            self.start_recording()?;
-        }
-        if op.starts_tracking() {
-            self.start_tracking()?;
-        }
-        if matches!(op, Op::Ledger(_)) {
-            self.put_row(LedgersKept::key([], self.view.home()), &LedgersKept)?;
-        }
+        self.begin_rules_of(op)?;
         let before = self.snapshot_before(op)?;
         let reply = self.execute(op)?;
         let defined = self.ledger_to_update.take();

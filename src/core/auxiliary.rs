@@ -9,25 +9,23 @@
 //! Applying an operation never scans auxiliary rows, because the result of a scan could depend on a replica's
 //! tombstones. Instead the leader scans, and names the keys in the operation.
 //!
-//! Replicas must write the same bytes for the same log, and 0.1.0 writes no auxiliary rows. So a group starts writing
-//! them at the first operation that 0.1.0 cannot read. A leader proposes that operation only when every node has
-//! announced a newer release; `downgrade_to` makes a node announce the older one.
+//! A row's type gains a field through [`AuxRow::SECTIONS`], which leaves the bytes of rows without that field as they are.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::group::hash_joined;
-use crate::stored::{self, RecordError};
+use crate::stored::{self, RecordError, Sections};
 use xcron_types::id::TaskKey;
 
-const ROW_V1: u8 = 1;
+pub(crate) const ROW_V1: u8 = 1;
+const WHAT: &str = "auxiliary row";
 
 /// The kind of an auxiliary row. Variants are stored by position, so add new ones only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum AuxKind {
-    /// A marker that is written once every node can read auxiliary rows. From then on, outcomes are listed and counted,
-    /// and raise alerts.
+    /// A marker of [`crate::history`].
     Recording,
     /// The response to an attempt, and the reports of its job.
     AttemptDetail,
@@ -55,9 +53,9 @@ pub enum AuxKind {
     FlowTurns,
     /// The latest messages that a rule has sent.
     AlertHistory,
-    /// A marker that is written once every node can read [`crate::task::tracking`]. From then on, operations maintain
-    /// that state. The index of parked runs (`features/recovery.rs`), [`CausesKept`] and the incident logs
-    /// (`features/alerts/incidents.rs`) have this kind too, under other sort keys.
+    /// The counters of [`GroupTracking`]. The index of parked runs (`features/recovery.rs`), a marker of
+    /// [`crate::history`] and the incident logs (`features/alerts/incidents.rs`) have this kind too, under other sort
+    /// keys.
     Tracking,
     /// An outbox shared by several rules: alert events that the Raft group which sends the namespace's alerts has not
     /// acknowledged yet.
@@ -77,8 +75,7 @@ pub enum AuxKind {
     RestoredLedgers,
     /// Whether the group is frozen by `xcron cluster freeze`, so that it refuses writes and starts no callbacks.
     Freeze,
-    /// A marker that is written once every node can read [`crate::release::Feature::Ledgers`]. From then on, operations
-    /// convert the ledgers (records of finished periods) that they touch to the newer format.
+    /// A marker of [`crate::history`].
     LedgersKept,
     /// The number of a namespace's open failures whose tasks have expired.
     ExpiredFailures,
@@ -130,9 +127,22 @@ impl AuxKey {
     }
 }
 
-/// The value type for one kind of auxiliary row. Implementors are stored, so their fields are frozen.
+/// The value type for one kind of auxiliary row. Implementors are stored, so their serialised fields are frozen.
+///
+/// To add a field, mark it `#[serde(skip)]`, give it a number in [`Self::SECTIONS`], and implement the two methods for
+/// sections.
 pub trait AuxRow: Serialize + DeserializeOwned {
     const KIND: AuxKind;
+    /// The numbers of the sections that may follow the frozen fields. Append-only.
+    const SECTIONS: &[u8] = &[];
+
+    /// Adds a section for each later field that has a value.
+    fn write_sections(&self, _sections: &mut Sections<'_>) {}
+
+    /// Sets the later fields. Not called for a row without sections.
+    fn read_sections(&mut self, _sections: &Sections<'_>) -> Result<(), RecordError> {
+        Ok(())
+    }
 
     fn key(order: impl Into<Vec<u8>>, home: TaskKey) -> AuxKey {
         AuxKey {
@@ -143,46 +153,24 @@ pub trait AuxRow: Serialize + DeserializeOwned {
     }
 
     fn encode(&self) -> Vec<u8> {
-        stored::versioned(ROW_V1, self)
+        let mut sections = Sections::default();
+        self.write_sections(&mut sections);
+
+        let mut bytes = stored::versioned(ROW_V1, self);
+        sections.append_if_any(&mut bytes);
+        bytes
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        stored::decode("auxiliary row", ROW_V1, bytes)
+        let (mut row, rest): (Self, _) = stored::decode_start(WHAT, ROW_V1, bytes)?;
+        if !rest.is_empty() {
+            row.read_sections(&Sections::decode_trailing(WHAT, rest, Self::SECTIONS)?)?;
+        }
+        Ok(row)
     }
 }
 
-/// Marker row: the group lists and counts outcomes, and raises alerts. See [`AuxKind::Recording`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recording;
-
-impl AuxRow for Recording {
-    const KIND: AuxKind = AuxKind::Recording;
-}
-
-/// Marker row: every replica of the group can read upgraded period ledgers. See [`AuxKind::LedgersKept`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LedgersKept;
-
-impl AuxRow for LedgersKept {
-    const KIND: AuxKind = AuxKind::LedgersKept;
-}
-
-/// Marker row: every replica of the group keeps the response and the output of each open failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct CausesKept;
-
-impl AuxRow for CausesKept {
-    const KIND: AuxKind = AuxKind::Tracking;
-}
-
-impl CausesKept {
-    pub fn row(home: TaskKey) -> AuxKey {
-        Self::key(*b"causes", home)
-    }
-}
-
-/// Group-wide counters for run tracking. The row's presence also turns tracking on: see [`AuxKind::Tracking`].
+/// Group-wide counters for run tracking. The row's presence is also a marker of [`crate::history`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupTracking {
     /// The fencing token (a rising number) given to the worker that most recently claimed a long job. Kept per group,
@@ -217,4 +205,65 @@ pub enum FreezeStage {
 
 impl AuxRow for Freeze {
     const KIND: AuxKind = AuxKind::Freeze;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A row's type as it is first stored.
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Before(u8);
+
+    impl AuxRow for Before {
+        const KIND: AuxKind = AuxKind::Freeze;
+    }
+
+    /// The same type after it has gained a field.
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct After(u8, #[serde(skip)] Option<u16>);
+
+    impl AuxRow for After {
+        const KIND: AuxKind = AuxKind::Freeze;
+        const SECTIONS: &[u8] = &[1];
+
+        fn write_sections(&self, sections: &mut Sections<'_>) {
+            sections.put(1, self.1);
+        }
+
+        fn read_sections(&mut self, sections: &Sections<'_>) -> Result<(), RecordError> {
+            self.1 = sections.get(WHAT, 1)?;
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_row_without_the_later_field_keeps_its_bytes() {
+        assert_eq!(After(7, None).encode(), Before(7).encode());
+        assert_eq!(After::decode(&Before(7).encode()), Ok(After(7, None)));
+    }
+
+    #[test]
+    fn a_later_field_is_stored_as_a_section() {
+        let bytes = After(7, Some(9)).encode();
+        assert_eq!(bytes, [1, 7, 1, 1, 1, 9]);
+        assert_eq!(After::decode(&bytes), Ok(After(7, Some(9))));
+    }
+
+    #[test]
+    fn an_unknown_section_is_refused_instead_of_dropped() {
+        let refused = Before::decode(&After(7, Some(9)).encode());
+        assert_eq!(refused, Err(RecordError::Section { what: WHAT, section: 1 }));
+    }
+
+    #[test]
+    fn surplus_bytes_are_damage() {
+        for surplus in [&[0][..], &[1], &[1, 1, 1, 9, 0]] {
+            let bytes = [&Before(7).encode(), surplus].concat();
+            assert!(
+                matches!(After::decode(&bytes), Err(RecordError::Damaged { .. })),
+                "{surplus:?}"
+            );
+        }
+    }
 }

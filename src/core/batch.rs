@@ -36,7 +36,6 @@ pub fn item_bytes(task: &TaskId, body: &[u8]) -> usize {
 }
 
 /// Whether a callback's body can be part of a batch request.
-#[doc(hidden)]
 pub fn is_json(body: &[u8]) -> bool {
     serde_json::from_slice::<IgnoredAny>(body).is_ok()
 }

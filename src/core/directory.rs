@@ -3,10 +3,10 @@
 //! Owns its content and the effect of an edit. `router/directory.rs` keeps the directory of each node up to date.
 //!
 //! The last backup's time is stored in the directory, because a backup job that never runs would report nothing. It
-//! has a reserved flow key, because a new section would prevent a downgrade to 0.1.0.
+//! has a reserved flow key (`directory/marks.rs`).
 //!
-//! A namespace's share of the directory is checked before the edit enters the log, so 0.1.0 applies edits identically.
-//! An edit based on an older revision is accepted unless a later edit touched the same item.
+//! A namespace's share of the directory is checked before the edit enters the log, so the limit can change without
+//! changing how edits apply. An edit based on an older revision is accepted unless a later edit touched the same item.
 //!
 //! Cost: A team's edit takes one more round trip.
 //!
@@ -25,7 +25,6 @@ use crate::features::alerts::channel::Channel;
 use crate::features::alerts::rule::Rule;
 use crate::flow::{FlowLimits, FlowPause, Pace};
 use crate::quota::{FireQuota, FullQuota, Quota};
-use crate::release::Feature;
 use xcron_schedule::{BusinessDays, Calendar};
 use xcron_types::id::NodeId;
 use xcron_types::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
@@ -114,36 +113,11 @@ pub enum Edit {
 }
 
 impl Edit {
-    /// Sets the quota of a namespace, or the default quota, in a form that the first release reads if there is one.
+    /// Sets the quota of a namespace, or the default quota.
     pub fn quota(namespace: Option<String>, quota: FullQuota) -> Self {
         match namespace {
             Some(name) if quota.fires() == FireQuota::default() => Self::LimitNamespace(name, quota.tasks()),
             namespace => Self::SetQuota(namespace, quota.tasks(), quota.fires()),
-        }
-    }
-
-    /// The first release that can read this edit, and the directory after it.
-    pub fn needs(&self) -> u16 {
-        self.feature().since()
-    }
-
-    pub fn feature(&self) -> Feature {
-        match self {
-            Self::Replicas(_)
-            | Self::AddToken(..)
-            | Self::RemoveToken(_)
-            | Self::PaceFlow(..)
-            | Self::PauseFlow(..)
-            | Self::LimitNamespace(..) => Feature::Base,
-            Self::WithOwner(_, edit) => edit.feature().max(Feature::ResourceOwners),
-            Self::HoldFiring(_) => Feature::FiringHold,
-            Self::RemoveNode(_) => Feature::RemovedNodes,
-            Self::SetQuota(..) => Feature::CallbackQuotas,
-            Self::PutRule(_, rule) if rule.has_options() => Feature::Incidents,
-            Self::PutRule(_, rule) if rule.when.overdue.is_some() => Feature::Overdue,
-            Self::PutRule(_, rule) if rule.when.lost => Feature::Tracking,
-            Self::PutChannel(..) | Self::RemoveChannel(_) | Self::PutRule(..) | Self::RemoveRule(_) => Feature::Alerts,
-            Self::PutCalendar(..) | Self::RemoveCalendar(_) => Feature::Calendars,
         }
     }
 }
@@ -275,7 +249,6 @@ fn put_new<T: Clone + PartialEq>(values: &mut BTreeMap<String, T>, name: &str, v
 mod tests {
     use super::*;
     use crate::access::{Scope, TokenDigest};
-    use crate::release::{FIRST, SECOND};
 
     fn token(text: &str) -> Token {
         Token {
@@ -360,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_a_backup_is_no_flow_of_a_user_and_the_first_release_reads_it() {
+    fn the_time_of_a_backup_is_no_flow_of_a_user() {
         let edit = Edit::backed_up(7);
         let directory = Directory::default().edited(&edit).expect("there is room");
         assert_eq!(
@@ -368,7 +341,6 @@ mod tests {
             (Some(7), 0)
         );
         assert!(xcron_types::id::Namespace::parse(crate::flow::parts_of(marks::LAST_BACKUP).0).is_err());
-        assert_eq!(edit.needs(), FIRST);
     }
 
     fn quota(pending: Option<u64>, attempts_per_second: Option<u32>) -> FullQuota {
@@ -398,10 +370,6 @@ mod tests {
     fn a_quota_without_limits_on_callbacks_removes_them_and_the_first_release_reads_it() {
         let limited = with_quota(&Directory::default(), Some("a"), quota(Some(1), Some(2))).expect("room");
         assert!(limited.has_fire_quotas());
-        let needs = |name: Option<&str>, quota| Edit::quota(name.map(str::to_owned), quota).needs();
-        assert_eq!(needs(Some("a"), quota(Some(1), None)), FIRST);
-        assert_eq!(needs(Some("a"), quota(None, Some(2))), SECOND);
-        assert_eq!(needs(None, quota(Some(1), None)), SECOND);
         let plain = with_quota(&limited, Some("a"), quota(Some(1), None)).expect("room");
         assert!(!plain.has_fire_quotas());
     }

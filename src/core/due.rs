@@ -240,7 +240,7 @@ fn why_skip(state: &TaskState, rules: &Rules, first: &DueAttempt, has_earlier: b
         .misfire
         .grace_ms
         .is_some_and(|grace_ms| clock.now_ms > due_ms.saturating_add(grace_ms));
-    // Release 0.1.0 may have stored a due time that jitter delays beyond the end.
+    // A stored due time may be one that jitter delays beyond the end.
     let is_late =
         is_late || (!state.is_touched && rules.timetable.as_ref().is_some_and(|table| due_ms >= table.end_ms));
     if state.waiting() >= LIVE_FIRES_MAX || (rules.overlap == Overlap::Skip && is_overlap) {

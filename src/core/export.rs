@@ -6,14 +6,12 @@
 //! `export/alerting.rs` those of channels, alert rules and calendars, and `export/plan.rs` decides what an import makes of a task's line.
 
 mod alerting;
-mod compat;
 mod groups;
 mod limits;
 mod plan;
 mod revivable;
 
 pub use alerting::{NamedLine, SealedChannel, alerting_lines};
-pub use compat::{Original, limit_lines};
 pub use groups::GroupSet;
 pub use limits::{FlowLine, LimitLine, QuotaLine, limit_lines_of};
 pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
@@ -263,7 +261,7 @@ pub fn text(task: &Task, state: &TaskState) -> Result<String, serde_json::Error>
     Ok(escaped_json(&serde_json::to_string(&line(task, state)?)?) + "\n")
 }
 
-/// The line of a retired ledger, with its end. It has the form of a finished task, which older releases skip.
+/// The line of a retired ledger, with its end. It has the form of a finished task.
 pub fn ledger_text(retired: &RetiredLedger) -> String {
     let RetiredLedger {
         id,

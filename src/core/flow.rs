@@ -20,8 +20,6 @@ mod turns;
 
 pub use ledger::{Ask, FlowLedger, Grant, TELL_US};
 pub use turns::{RateLimitSlot, RateLimitSlots};
-#[doc(hidden)]
-pub use turns::{RateLimitSlot as FlowTurn, RateLimitSlots as FlowTurns};
 
 /// So many callbacks in a time, evenly spread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

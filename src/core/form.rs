@@ -7,7 +7,6 @@ pub mod callback;
 pub mod channel;
 pub mod details;
 pub(crate) mod error;
-pub(crate) mod feature;
 mod fixed_delay;
 mod handling;
 pub mod headers;

@@ -2,13 +2,11 @@
 //! turns it into an operation or a [`Rejection`] ([`decide_with`]).
 
 mod budget;
-mod compat;
 mod decide;
 mod rehearse;
 mod reject;
 
 pub use budget::{dues_to_backfill, first_due_of_new, too_many_steps};
-pub use compat::{decide, rehearse, rehearse_with};
 pub use decide::{Decision, Moment, Sends, Undecided, decide_unread, decide_with, is_past, passed};
 pub use rehearse::rehearse_over;
 pub use reject::Rejection;
@@ -17,8 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::features::periods::packed::PackedLedger;
 use crate::features::periods::rule::PeriodRule;
-use crate::form::feature::of_patch;
-use crate::release::Feature;
 use crate::stored::as_record;
 use crate::task::Definition;
 use crate::task::lifecycle::CheckedDelete;
@@ -115,31 +111,6 @@ impl Intent {
             _ => None,
         }
     }
-
-    /// The newest feature that a leader needs to understand it.
-    pub fn feature(&self) -> Feature {
-        match self {
-            Self::Create(definition) => definition.feature(),
-            Self::Put(definition, condition) => definition.feature().max(condition.feature()),
-            Self::Arm(definition, condition, _) => {
-                Feature::newest([Feature::Lifecycle, definition.feature(), condition.feature()])
-            }
-            Self::Patch(patch, condition) => of_patch(patch).max(condition.feature()),
-            Self::RunPeriod(_) | Self::ResolvePeriod(..) => Feature::Periods,
-            Self::ImportLedger(_) | Self::PurgeLedger => Feature::Ledgers,
-            Self::Undelete(definition, _) => definition.feature().max(Feature::Undeletes),
-            Self::Delete(condition) => condition.feature(),
-            Self::Resolve(..) | Self::Position { .. } | Self::DeleteIfUnsent(_) => Feature::Tracking,
-            Self::WithOpenRuns(intent, _) => intent.feature().max(Feature::Tracking),
-            Self::Pause { .. }
-            | Self::Resume
-            | Self::Run
-            | Self::Touch(_)
-            | Self::Backfill { .. }
-            | Self::Redrive(_)
-            | Self::SkipNext => Feature::Base,
-        }
-    }
 }
 
 /// What a `PUT` does besides setting the definition. Sent between nodes: frozen.
@@ -158,8 +129,6 @@ impl Arming {
     /// a finished task stays finished.
     ///
     /// This struct is frozen, so the option is encoded as a `max_wait` without a restart, which no client can request.
-    /// A leader without [`Feature::KeptRuns`] ignores it.
-    #[doc(hidden)]
     pub fn keeping_run(revives: bool) -> Self {
         Self {
             revives,
@@ -186,15 +155,6 @@ pub enum Condition {
     Unclaimed,
 }
 
-impl Condition {
-    fn feature(self) -> Feature {
-        match self {
-            Self::None | Self::Revision(_) | Self::Absent => Feature::Base,
-            Self::Unclaimed => Feature::Lifecycle,
-        }
-    }
-}
-
 /// An instant, as a client gives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum When {
@@ -210,7 +170,7 @@ pub struct Written {
     pub revision: u32,
     /// The write has created the task. For a touch: the run now renders a new date.
     pub is_new: bool,
-    /// The verdict of a delete. Release 0.1.0 reads these bytes, so nodes send it beside them.
+    /// The verdict of a delete. The bytes of this struct are frozen, so nodes send it beside them.
     #[serde(skip)]
     pub fired: Option<Fired>,
 }

@@ -11,7 +11,6 @@ pub mod auxiliary;
 pub mod backup;
 pub mod batch;
 pub mod burst;
-mod compat;
 pub mod directory;
 pub mod drift;
 pub mod due;
@@ -22,6 +21,7 @@ pub mod flow;
 pub mod forecast;
 pub mod form;
 mod group;
+pub mod history;
 pub mod intent;
 pub mod op;
 pub mod origin;
@@ -41,11 +41,3 @@ pub mod template;
 pub mod verify;
 mod view;
 mod widened;
-
-// The paths of release 0.2.0.
-#[doc(hidden)]
-pub use {
-    features::alerts::{self as alert, channel, rule},
-    features::{calendars as calendar, jobs as job, runs},
-    xcron_schedule as schedule,
-};

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 pub mod alert;
 pub mod calendar;
 mod entry;
-mod feature;
 mod fire;
 pub mod job;
 pub mod ledger;
@@ -23,12 +22,9 @@ pub mod tracking;
 mod write;
 
 pub use entry::{EncodedOps, decode, join};
-pub use feature::needs;
 pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
 pub(crate) use lifecycle::Continuation;
 pub use lifecycle::{LifecycleOp, Rearm, Start, Undelete};
-/// The name in release 0.5.0.
-pub use write::ExpectedState as Seen;
 pub use write::{
     Amend, Backfill, Create, Delete, ExpectedState, Passed, Pause, Redrive, Replace, Resume, Run, SkipNext, Stamp,
     Touch,
@@ -97,7 +93,7 @@ pub enum Op<'a> {
         /// The encoded state. `None` removes the task.
         state: Option<Bytes>,
     },
-    /// Replaces [`Self::Settle`] once every node can read it.
+    /// Records an attempt and its response. Only old logs have [`Self::Settle`] instead.
     Attempted(Settle, Option<Box<Captured>>),
     Job(Box<job::JobOp>),
     Alert(Box<alert::AlertOp>),
@@ -151,28 +147,6 @@ impl<'a> Op<'a> {
             Self::With(_, op) => op.task_mut(),
             _ => None,
         }
-    }
-
-    /// Whether the group lists runs and raises alerts from this operation on (`core/apply/outcomes.rs`).
-    pub fn starts_recording(&self) -> bool {
-        matches!(
-            self,
-            Self::Attempted(..)
-                | Self::Job(_)
-                | Self::Alert(_)
-                | Self::Runs(_)
-                | Self::Lifecycle(_)
-                | Self::Calendar(_)
-                | Self::With(..)
-        ) || self.starts_tracking()
-    }
-
-    /// Whether the group keeps [`crate::task::tracking`] from this operation on.
-    pub fn starts_tracking(&self) -> bool {
-        matches!(
-            self.bare(),
-            Self::Tracking(_) | Self::ChangeSchedule(..) | Self::Period(_) | Self::Ledger(_)
-        )
     }
 
     /// The task of which this operation may end fires.
@@ -241,17 +215,7 @@ impl ledger::Action {
 }
 
 impl ledger::LedgerOp {
-    /// The operation that only writes the group's `LedgersKept` marker, which allows period ledgers to be converted
-    /// from the format of release 0.3.0.
-    pub fn start() -> Op<'static> {
-        Op::Ledger(Box::new(Self {
-            key: None,
-            stamp: Stamp::default(),
-            action: ledger::Action::Upgrade,
-        }))
-    }
-
-    /// The operation that converts one task's period ledger from the format of release 0.3.0.
+    /// The operation that upgrades one task's period ledger (`history/ledgers.rs`).
     pub fn upgrade(key: TaskKey, at_ms: u64) -> Op<'static> {
         ledger::Action::Upgrade.on(key, Stamp { request: 0, at_ms })
     }

@@ -13,7 +13,7 @@
 //!    several zones of very different sizes this may be impossible;
 //! 5. when a node joins or leaves, the other replicas stay where they were.
 //!
-//! [`plan_across_zones`] puts one more rule before rule 2: with three or more zones, no zone has a majority of a group's voters.
+//! [`plan`] puts one more rule before rule 2: with three or more zones, no zone has a majority of a group's voters.
 //!
 //! Each group first takes the nodes that follow its point on the ring (`ring.rs`), zone by zone. Then replicas move from nodes
 //! above their maximum to nodes with room, and nodes below their minimum get more (`settle.rs`). A simpler way is to choose nodes
@@ -100,13 +100,8 @@ impl Plan {
 }
 
 /// Places each of the `groups` on `replicas` of the candidates, or on all of them if there are fewer. A node that is listed twice
-/// counts once. Balance outranks zones here. Releases up to 0.3.0 compute this plan, so its results must never change.
+/// counts once. The plan gives up as much balance as is needed to survive the loss of any zone.
 pub fn plan(candidates: &[Candidate], groups: GroupCount, replicas: u8) -> Plan {
-    plan_within(candidates, groups, replicas, None)
-}
-
-/// Like [`plan`], but gives up as much balance as is needed to survive the loss of any zone.
-pub fn plan_across_zones(candidates: &[Candidate], groups: GroupCount, replicas: u8) -> Plan {
     plan_within(
         candidates,
         groups,

@@ -23,7 +23,7 @@ pub struct FireQuota {
     pub callbacks_in_flight: Option<u32>,
 }
 
-/// All limits of one namespace, as JSON has them. Those on callbacks are left out unless they are set: release 0.1.0 refuses them.
+/// All limits of one namespace, as JSON has them. Those on callbacks are left out unless they are set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FullQuota {
     pub pending: Option<u64>,

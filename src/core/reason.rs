@@ -147,8 +147,8 @@ impl NoAnswer {
 
 /// Why a fire got its outcome or a retry. Stored: append-only.
 ///
-/// A [`Cause`] is stored as a status above 999, which HTTP does not have. Release 0.1.0 cannot read a new variant, and one expired
-/// certificate must not close the way back to it.
+/// A [`Cause`] is stored as a status above 999, which HTTP does not have. Unlike a new variant, a new cause does not
+/// prevent a downgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 // The derived code becomes functions of the type, which the traits below call.
 #[serde(remote = "Self")]

@@ -29,7 +29,6 @@
 //! - The smallest `--replicas` of any node, instead of the largest: one wrong setting would shrink every group.
 //! - The leader's own value: groups would change with their leader.
 
-mod compat;
 pub mod safety;
 #[cfg(test)]
 mod tests;
@@ -38,7 +37,6 @@ mod zone_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use compat::next_step;
 use safety::Change;
 use xcron_types::id::NodeId;
 

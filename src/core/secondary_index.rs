@@ -36,7 +36,7 @@ pub enum Facet {
     Paused,
     /// It is pending, in this namespace ([`Facet::pending`]). Only counted.
     Pending(u64),
-    /// A long job of it is running. Release 0.1.0 knows neither it nor those that follow.
+    /// A long job of it is running.
     Running,
     /// A run of it waits for its next attempt.
     Retrying,

@@ -22,7 +22,7 @@ pub(crate) fn skip_spent_due_times(timetable: &Timetable, state: &TaskState, due
 }
 
 fn spent(timetable: &Timetable, state: &TaskState) -> impl Iterator<Item = u64> {
-    // Release 0.2.0 recorded skipped due times only as outcomes, so check those too.
+    // Before run tracking, skipped due times were recorded only as outcomes, so check those too.
     let skipped = state.outcomes.iter().filter(|ended| ended.reason == Reason::Asked);
     let all = skipped
         .map(|ended| ended.fire.due_ms)

@@ -1,8 +1,9 @@
 //! The stored bytes of values: one version byte, then the postcard encoding of a frozen struct.
 //!
-//! Owns the layout of values; `store/key.rs` has that of keys. A stored struct never changes. A later addition to a task or its
-//! state becomes a section: a number and bytes, written only if it has a value (`sections.rs`). Tests freeze the bytes.
-//! `tests/stored-v1.tsv` has records of the first release, which every later release must read.
+//! Owns the layout of values; `store/key.rs` has that of keys. A stored struct never changes. A later addition to a
+//! task, its state, the directory or an auxiliary row becomes a section: a number and bytes, written only if it has a
+//! value (`sections.rs`). Tests freeze the bytes. `tests/stored-v1.tsv` has the oldest records, which must stay
+//! readable.
 
 use std::borrow::Cow;
 
@@ -19,13 +20,13 @@ mod state;
 mod task;
 
 pub use directory::{decode_directory, directory_revision, encode_directory};
+pub use sections::Sections;
 pub use state::{
     StateOutline, decode_page, decode_state, encode_page, encode_state, is_state_recurring, outline_state,
 };
 pub(crate) use task::extract_as;
 pub use task::{
     DefinitionRecord, decode_task, encode_new_task, encode_task, extract_of, has_rezoned_exclusion, is_plain_one_shot,
-    task_since,
 };
 
 /// The stored bytes cannot be read by this release.
@@ -64,22 +65,44 @@ pub fn versioned<T: Serialize>(version: u8, record: &T) -> Vec<u8> {
 
 /// The reverse of [`versioned`]. Refuses another version, damaged bytes, and surplus bytes.
 pub fn decode<'a, T: Deserialize<'a>>(what: &'static str, version: u8, bytes: &'a [u8]) -> Result<T, RecordError> {
+    let (record, rest) = decode_start(what, version, bytes)?;
+    expect_end(what, rest)?;
+    Ok(record)
+}
+
+/// Like [`decode`], but returns the bytes that follow the record.
+pub(crate) fn decode_start<'a, T: Deserialize<'a>>(
+    what: &'static str,
+    version: u8,
+    bytes: &'a [u8],
+) -> Result<(T, &'a [u8]), RecordError> {
     let (found, rest) = bytes.split_first().ok_or(RecordError::Version { what, version: 0 })?;
     if *found != version {
         return Err(RecordError::Version { what, version: *found });
     }
-    whole(what, rest)
+    take(what, rest)
 }
 
 /// Decodes a record without a version byte. It must use all of the bytes.
 pub(super) fn whole<'a, T: Deserialize<'a>>(what: &'static str, bytes: &'a [u8]) -> Result<T, RecordError> {
-    let damaged = |reason: String| RecordError::Damaged { what, reason };
-    let (record, left) = postcard::take_from_bytes(bytes).map_err(|error| damaged(error.to_string()))?;
-    if left.is_empty() {
-        Ok(record)
-    } else {
-        Err(damaged(format!("{} bytes are left over", left.len())))
+    let (record, rest) = take(what, bytes)?;
+    expect_end(what, rest)?;
+    Ok(record)
+}
+
+fn take<'a, T: Deserialize<'a>>(what: &'static str, bytes: &'a [u8]) -> Result<(T, &'a [u8]), RecordError> {
+    postcard::take_from_bytes(bytes).map_err(|error| RecordError::Damaged {
+        what,
+        reason: error.to_string(),
+    })
+}
+
+fn expect_end(what: &'static str, rest: &[u8]) -> Result<(), RecordError> {
+    if rest.is_empty() {
+        return Ok(());
     }
+    let reason = format!("{} bytes are left over", rest.len());
+    Err(RecordError::Damaged { what, reason })
 }
 
 #[cfg(test)]

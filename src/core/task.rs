@@ -31,8 +31,6 @@ mod templated;
 pub mod testing;
 pub mod tracking;
 
-/// The name in release 0.5.0.
-pub use alerted::DurationCondition as Lasting;
 pub use alerted::{AlertMarks, Alerted, DurationCondition, RuleId};
 pub use callback::{BodyForm, Callback, OnResult, SEALED, Success};
 pub use definition::{Bounds, CalendarUse, Definition, Exclusion, Schedule};
@@ -40,22 +38,16 @@ pub use detail::{AttemptDetail, AttemptKey, Captured, StoredReport};
 pub use extract::{Extract, ResultCall};
 pub(crate) use fire::StartedBy;
 pub use fire::{FireKey, LiveFire, Origin, PeriodRun, Phase, RunRef, Trigger};
-/// The name in release 0.5.0.
-pub use handling::RareCallbackOptions as Handling;
 pub use handling::{BodyFault, Completion, RareCallbackOptions, SuccessIf};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};
 pub use job::{EndedJob, JobTerms, LongJob, TaskJobs};
 pub use outcome::{GONE, Outcome, Verdicts};
 pub use outset::InitialState;
-#[doc(hidden)]
-pub use outset::InitialState as Outset;
 pub use pause::PauseState;
 pub use policy::Misfire;
 pub use secret::{HIDDEN, is_secret};
 pub(crate) use start::Admission;
 pub use state::{Answered, Counts, Life, TaskState};
-/// The name in release 0.5.0.
-pub use templated::PinnedInputs as Fixed;
 pub use templated::{PinnedInputs, Templated};
 pub use xcron_types::task::{Delivery, Dialect, Method, MisfirePolicy, Overlap, Verdict};
 

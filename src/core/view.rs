@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::auxiliary::{AuxKey, AuxRow, GroupTracking, LedgersKept, Recording};
+use crate::auxiliary::AuxKey;
 use crate::directory::Directory;
 use crate::group::digest_of_row;
+use crate::history::KnownRules;
 use crate::stored::{RecordError, encode_state};
 use crate::task::{HistoryPage, Task, TaskState};
 use xcron_types::id::TaskKey;
@@ -37,18 +38,10 @@ pub trait View {
     fn auxiliary(&self, _key: &AuxKey) -> Result<Option<Bytes>, Self::Error> {
         Ok(None)
     }
-    /// Whether the group lists its runs and raises alerts, which release 0.1.0 does not do.
-    fn records_runs(&self) -> Result<bool, Self::Error> {
-        Ok(self.auxiliary(&Recording::key([], self.home()))?.is_some())
-    }
-    /// Whether the group keeps [`crate::task::tracking`].
-    fn is_tracking(&self) -> Result<bool, Self::Error> {
-        Ok(self.auxiliary(&GroupTracking::key([], self.home()))?.is_some())
-    }
 
-    /// Whether the group upgrades its ledgers, because every replica has [`crate::release::Feature::Ledgers`].
-    fn keeps_ledgers(&self) -> Result<bool, Self::Error> {
-        Ok(self.auxiliary(&LedgersKept::key([], self.home()))?.is_some())
+    /// A cache of the rules by which the group applies operations, if the view keeps one.
+    fn known_rules(&self) -> Option<&KnownRules> {
+        None
     }
 
     /// A key in this group: the home of the auxiliary rows that are about the whole group.

@@ -29,7 +29,6 @@ use crate::window::{Ticket, Work};
 use crate::windows::Windows;
 use xcron_cluster::admin::SuspectTargets;
 use xcron_cluster::raft::{Group, Groups};
-use xcron_cluster::router::LeaderHints;
 use xcron_cluster::router::jobs::LiveOutputs;
 use xcron_core::activity::{FlowActivity, NodeActivity};
 use xcron_core::flow::{parts_of, target_of_flow};
@@ -157,8 +156,6 @@ pub struct DispatchParts {
     /// For tasks that do not set `capture`.
     pub capture: Capture,
     pub space: Space,
-    /// Knows the oldest release in the cluster.
-    pub nodes: Arc<dyn LeaderHints>,
     /// Signs the report URLs of long jobs.
     pub report_urls: ReportUrls,
     /// For tasks without a policy of their own.

@@ -45,13 +45,8 @@ const SLEEP_MIN: Duration = Duration::from_millis(1);
 
 /// The way to the ledgers.
 pub trait Ledgers: Send + Sync + 'static {
-    /// Asks for callbacks of a flow. `None`: there was no answer.
-    fn ask(&self, flow: Target, ask: Ask, pace: Pace) -> BoxFuture<'static, Option<Grant>>;
-
-    /// Like [`Self::ask`], for runs of which the oldest was due at this time. The default ignores that time.
-    fn ask_by_age(&self, flow: Target, ask: Ask, pace: Pace, _oldest_due_ms: u64) -> BoxFuture<'static, Option<Grant>> {
-        self.ask(flow, ask, pace)
-    }
+    /// Asks for callbacks of a flow, whose oldest waiting run was due at `oldest_due_ms`. `None` means no response.
+    fn ask(&self, flow: Target, ask: Ask, pace: Pace, oldest_due_ms: u64) -> BoxFuture<'static, Option<Grant>>;
 
     /// How many groups this node leads, and how many there are. All nodes together lead each group once.
     fn led(&self) -> (usize, usize);

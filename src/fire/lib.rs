@@ -2,7 +2,6 @@
 //!
 //! `window.rs` holds the next due times of a group, and `group.rs` is its loop. `queues.rs` shares the limits fairly among
 //! namespaces and targets, `dispatch.rs` makes the attempts, and the crate `outbound` sends them.
-mod compat;
 pub mod dispatch;
 pub mod features;
 pub mod firing;
@@ -23,10 +22,3 @@ pub mod window;
 pub mod windows;
 
 pub use metrics::{AnswerClass, Metrics};
-
-// The paths of release 0.2.0.
-#[doc(hidden)]
-pub use {
-    features::{alerts, calendars, jobs},
-    xcron_outbound::{channels, deliver, target_rules},
-};

@@ -55,14 +55,8 @@ impl Scrub {
 
     async fn keep(self: Arc<Self>, group: LedGroup, log: Arc<LogLimit<()>>) -> Result<Infallible, StoreError> {
         let corrections = self.trusted_clock.corrections();
-        // A check begins again when the clock was corrected, or when the group can index a task anew.
-        let epoch = || {
-            (
-                *corrections.borrow(),
-                group.store().has_started_tracking(),
-                group.store().has_started_ledgers(),
-            )
-        };
+        // A check begins again when the clock was corrected.
+        let epoch = || *corrections.borrow();
         loop {
             let (began, mut next) = (epoch(), Some(Vec::new()));
             while let Some(from) = next.as_ref().filter(|_| epoch() == began) {
@@ -103,8 +97,8 @@ impl Scrub {
     ) -> Result<usize, StoreError> {
         let (store, mut ops) = (group.store(), Vec::new());
         for (_, key, state) in states {
-            // This also finds the ledgers of deleted tasks, which release 0.3.0 has not indexed.
-            if state.any_ledger().is_some_and(|ledger| !ledger.is_upgraded()) && store.has_started_ledgers() {
+            // This also finds the ledgers of deleted tasks, which are not indexed before their upgrade.
+            if state.any_ledger().is_some_and(|ledger| !ledger.is_upgraded()) {
                 group.commit(LedgerOp::upgrade(*key, now_ms)).await;
             }
             // A one-shot that is due or over need not be read.
@@ -112,7 +106,7 @@ impl Scrub {
                 continue;
             }
             let Some(task) = store.task(*key)? else { continue };
-            if store.has_started_tracking() && task.definition.schedule.is_periodic() && !state.is_recurring() {
+            if task.definition.schedule.is_periodic() && !state.is_recurring() {
                 let op = TrackingOp::Reindex {
                     key: *key,
                     revision: task.revision,

@@ -127,7 +127,7 @@ mod tests {
 
     /// How long the last of 300 creates waits.
     fn wait_ms(pace: &CreatePace, now: Duration) -> u128 {
-        let waits = (0..300).map(|_| pace.wait(ITEMS_PER_CREATE, now));
+        let waits = (0..300).map(|_| pace.wait_in("default", ITEMS_PER_CREATE, now));
         waits.max().unwrap_or_default().as_millis()
     }
 
@@ -142,16 +142,16 @@ mod tests {
     fn a_namespace_waits_behind_no_other_and_has_an_equal_part_of_the_rate() {
         let pace = late_for(5_001, 6 * MS);
         pace.wait_in("flood", 1_000_000, BEGIN);
-        assert_eq!(pace.wait(ITEMS_PER_CREATE, BEGIN), Duration::ZERO);
+        assert_eq!(pace.wait_in("default", ITEMS_PER_CREATE, BEGIN), Duration::ZERO);
         assert_eq!(wait_ms(&pace, BEGIN).div_ceil(10), 20, "1,500 a second");
     }
 
     #[test]
     fn the_waits_are_bounded_and_end_soon_after_the_lateness() {
         let pace = late_for(5_001, 6 * MS);
-        assert_eq!(pace.wait(1_000_000, BEGIN), Duration::ZERO);
-        assert_eq!(pace.wait(1_000_000, BEGIN), WAIT_MAX);
-        assert_eq!(pace.wait(1, BEGIN), WAIT_MAX);
+        assert_eq!(pace.wait_in("default", 1_000_000, BEGIN), Duration::ZERO);
+        assert_eq!(pace.wait_in("default", 1_000_000, BEGIN), WAIT_MAX);
+        assert_eq!(pace.wait_in("default", 1, BEGIN), WAIT_MAX);
         assert_eq!(wait_ms(&pace, BEGIN + 4 * HALF_LIFE), 0);
     }
 }

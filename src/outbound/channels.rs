@@ -46,8 +46,7 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// For compatibility: the messengers and the peer protocol of release 0.4.0 report refused recipients only in the
-    /// text of the reply.
+    /// Reads a reply that has passed through another node, which forwards only its text.
     pub fn from_untyped_reply(reply: String) -> Self {
         let is_partial = reply.starts_with(PARTLY_SENT);
         Self { reply, is_partial }

@@ -7,7 +7,7 @@
 //! A self-signed certificate marked as a CA is accepted only if the trust file holds exactly its bytes, and its dates
 //! and name are valid.
 //!
-//! Failure causes are stored as statuses from 1000, which 0.1.0 can read.
+//! Failure causes are stored as statuses from 1000.
 //!
 //! Rejected:
 //!
@@ -77,7 +77,6 @@ pub use self::names::PeerNames;
 pub use self::redact::{redact_live_output, redact_report};
 pub use headers::traceparent;
 /// For tests/fuzz.
-#[doc(hidden)]
 pub use response::decoded as decode_response;
 
 #[derive(Clone, Debug)]
@@ -151,7 +150,6 @@ pub struct Learned {
     /// The time that the request spent in the network and in queues, if the receiver has reported its handler's time.
     pub transit: Option<Duration>,
     /// How many transactional timers the receiver offers to take in one request.
-    #[doc(hidden)]
     pub offered_batch: Option<u16>,
 }
 
@@ -452,11 +450,6 @@ impl HttpDeliver {
         }));
         deliver.renew_credentials()?;
         Ok(deliver)
-    }
-
-    /// Sets, once, who knows the oldest release in the cluster. Results have a cause only while all nodes know causes.
-    pub fn ask_release(&self, release: impl Fn() -> u16 + Send + Sync + 'static) {
-        self.0.failure_reporter.release.get_or_init(|| Box::new(release));
     }
 
     /// Reads the file of credentials again, if there is one. This blocks.

@@ -6,7 +6,7 @@
 //! one search of each other namespace. See doc/design/schedules.md#search-budgets.
 //!
 //! Placeholders that count business days use the same budget and the same queue. Stored schedules are never refused:
-//! they fall back to 0.1.0's day-by-day search.
+//! they fall back to a day-by-day search.
 //!
 //! Known limits:
 //!

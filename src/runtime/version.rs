@@ -29,7 +29,7 @@ pub fn own() -> &'static str {
     &OWN
 }
 
-/// Formats a version string such as `0.2.0 (commit 1a2b3c4, tzdata 2026a)`, leaving out unknown parts.
+/// Formats a version string such as `1.2.3 (commit 1a2b3c4, tzdata 2026a)`, leaving out unknown parts.
 pub fn describe(version: &str, commit: Option<&str>, tzdata: Option<&str>) -> String {
     match (commit, tzdata) {
         (Some(commit), Some(tzdata)) => format!("{version} (commit {commit}, tzdata {tzdata})"),
@@ -46,10 +46,10 @@ mod tests {
     #[test]
     fn only_what_is_known_is_shown() {
         assert_eq!(
-            describe("0.2.0", Some("1a2b3c4"), Some("2026a")),
-            "0.2.0 (commit 1a2b3c4, tzdata 2026a)"
+            describe("1.2.3", Some("1a2b3c4"), Some("2026a")),
+            "1.2.3 (commit 1a2b3c4, tzdata 2026a)"
         );
-        assert_eq!(describe("0.2.0", None, Some("2026a")), "0.2.0 (tzdata 2026a)");
-        assert_eq!(describe("0.1.0", None, None), "0.1.0");
+        assert_eq!(describe("1.2.3", None, Some("2026a")), "1.2.3 (tzdata 2026a)");
+        assert_eq!(describe("1.2.3", None, None), "1.2.3");
     }
 }

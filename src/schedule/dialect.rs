@@ -238,8 +238,8 @@ fn item_with_oversized_step(expression: &str, dialect: Dialect) -> Option<&str> 
         .find_map(|(field, text)| text.split(',').find(|item| field.has_long_step(item)))
 }
 
-/// Whether a valid expression uses only Vixie cron syntax and the extensions that xcron 0.1.0 and the original API (the
-/// legacy routes under `/xcron/`) accept.
+/// Whether a valid expression uses only Vixie cron syntax and the extensions that the original API (the routes under
+/// `/xcron/`) accepts.
 pub fn is_classic(expression: &str) -> bool {
     let fields = split_timezone(expression.trim_ascii()).1;
     let is_foreign = fields.contains('(') || fields.starts_with("@every");

@@ -5,7 +5,6 @@
 
 mod business;
 mod calendar;
-mod compat;
 mod daily;
 mod days;
 mod dialect;

@@ -6,7 +6,6 @@
 
 mod check;
 mod cluster;
-mod downgrade;
 mod listen;
 mod load;
 mod macros;
@@ -26,6 +25,7 @@ use clap::builder::BoolishValueParser;
 use macros::settings;
 use serde::{Deserialize, Serialize};
 
+use xcron_core::release::{PREVIOUS, RELEASE};
 use xcron_core::retry::{ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
 use xcron_outbound::target_rules::{ProxyUrl, Targets};
 use xcron_runtime::networks::Networks;
@@ -36,7 +36,6 @@ use xcron_types::task::Capture;
 
 pub use check::InvalidSetting;
 pub use cluster::{OptionalAddress, Seeds, parse_groups};
-pub use downgrade::EarlierRelease;
 pub use listen::{HostNames, NotAListen};
 pub use load::{Flags, LoadError, Loaded, Source, check_file, file_warnings, load_file};
 pub use memory::memory_budget;
@@ -118,12 +117,11 @@ settings! {
         /// File of keys that encrypt secret task headers at rest, the same on every node. If empty, they are not
         /// encrypted
         header_key_file: PathBuf = PathBuf::new(), "FILE";
-        /// Store only what the previous release, 0.5.0, can read, so that the cluster can still be downgraded. Newer features are refused
+        /// Store only what the previous release can read, so that the cluster can still be downgraded. Newer features
+        /// are refused
         #[arg(action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         allow_downgrade: bool = false, "BOOL";
-        /// Like `allow_downgrade`, for the release with this version, such as 0.1.0
-        downgrade_to: EarlierRelease = EarlierRelease::default(), "VERSION";
         /// Replicas of each task, given enough nodes: 1, 3, 5 or 7
         replicas: u8 = REPLICAS_DEFAULT, "COUNT";
         /// How long a node must be down before its replicas are rebuilt on other nodes
@@ -322,6 +320,12 @@ impl Config {
             PrivateTargets::Allow => true,
             PrivateTargets::Deny => false,
         }
+    }
+
+    /// The release that this node announces to its peers. Announcing the previous one keeps the cluster from storing
+    /// data that would prevent a downgrade.
+    pub(crate) fn announced_release(&self) -> u16 {
+        if self.allow_downgrade { PREVIOUS } else { RELEASE }
     }
 
     /// Whether these are the settings of a first node, which founds a cluster by itself if it has no data.

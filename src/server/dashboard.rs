@@ -14,7 +14,6 @@ use tokio::task::JoinSet;
 use tower_service::Service as _;
 use tracing::Instrument;
 
-use crate::ApiState;
 use crate::auth::access::Identified;
 use crate::auth::audit::PERSON;
 use crate::dashboard::shared_reads::SharedReads;
@@ -24,7 +23,6 @@ use crate::http::shares::Tenant;
 use crate::openapi::pages;
 use xcron_client::{Client, Transport, TransportError};
 use xcron_core::form::schedule::ScheduleEnd;
-use xcron_core::release::Feature;
 use xcron_dashboard::Host;
 use xcron_runtime::entropy::SystemEntropy;
 use xcron_types::limits::REQUEST_BYTES_MAX;
@@ -35,10 +33,9 @@ pub(crate) use xcron_dashboard::{ASSETS_PATH, asset, not_ready};
 mod shared_reads;
 
 /// The routes of the dashboard, and those of `api`.
-pub(crate) fn with_pages(api: Router, state: Arc<ApiState>) -> Router {
+pub(crate) fn with_pages(api: Router) -> Router {
     let site = Site {
         api: api.clone(),
-        state,
         shared: Arc::default(),
     };
     let own = site.clone();
@@ -51,7 +48,6 @@ pub(crate) fn with_pages(api: Router, state: Arc<ApiState>) -> Router {
 #[derive(Clone)]
 struct Site {
     api: Router,
-    state: Arc<ApiState>,
     shared: Arc<SharedReads>,
 }
 
@@ -134,10 +130,6 @@ impl Host for Visitor {
 
     fn now_ms(&self) -> u64 {
         self.context.server.clock.wall_ms()
-    }
-
-    fn supports_persistent_retry(&self) -> bool {
-        self.site.state.tasks.supports(Feature::Recovery)
     }
 
     fn is_end_of_schedule(&self, problem: &Problem) -> bool {

@@ -24,7 +24,6 @@ use xcron_core::features::alerts::rules::rule_id;
 use xcron_core::features::alerts::shared::SharedOp;
 use xcron_core::features::alerts::successes::{Successes, targets_of};
 use xcron_core::flow::parts_of;
-use xcron_core::release::Feature;
 use xcron_types::health::HealthFinding;
 use xcron_types::id::{Namespace, NodeId, TaskId};
 
@@ -153,10 +152,6 @@ async fn review_all(api: &ApiState) {
     let Some(directory) = api.directory.known() else {
         return;
     };
-    // During an upgrade, wait until every node can store incidents.
-    if !api.tasks.supports(Feature::Incidents) {
-        return;
-    }
 
     let mailboxes = mailboxes_ready_for_review(api, &directory);
 

@@ -180,8 +180,8 @@ fn shared_app(state: Arc<ApiState>) -> App {
         .router
         .fallback(fallback::unknown_path)
         .method_not_allowed_fallback(fallback::wrong_method)
-        .with_state(state.clone());
-    dashboard::with_pages(calls, state)
+        .with_state(state);
+    dashboard::with_pages(calls)
 }
 
 /// All routes, with the description of each call.

@@ -8,7 +8,6 @@ mod assemble;
 mod audit_file;
 mod bootstrap;
 mod certificate;
-mod compat;
 mod damage;
 mod disk_monitor;
 mod error;
@@ -21,6 +20,7 @@ mod known_peers;
 mod metrics;
 mod newcomer;
 mod open;
+mod outdated_peers;
 mod readiness;
 mod recover;
 mod reload;
@@ -61,7 +61,6 @@ use xcron_cluster::gossip::ClusterView;
 use xcron_cluster::net;
 use xcron_cluster::raft::Groups;
 use xcron_cluster::router::{DirectoryFollower, Router};
-use xcron_core::release::Feature;
 use xcron_fire::dispatch::Dispatcher;
 use xcron_fire::firing::Firing;
 use xcron_fire::test_clock::{ObservedDeliver, TestClock};
@@ -133,7 +132,6 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
     let (awaited, monitor) = (newcomer::begin(&world)?, world.watchdog.clone());
     let node = Node::assemble(config, world, secret.clone()).await?;
     node.identity_store.note_sound()?;
-    node.check_downgrade()?;
     let verdicts = Verdicts::new(Readiness::Starting);
     let api = Arc::new(node.api(&verdicts, &basics, secret));
     if let Some(files) = certificate {
@@ -335,20 +333,6 @@ struct Node {
 }
 
 impl Node {
-    fn check_downgrade(&self) -> Result<(), NodeError> {
-        let release = self.config.announced_release();
-        let is_too_new = self.groups.iter().any(|group| {
-            (group.store().is_recording() && !Feature::Runs.is_read_by(release))
-                || (group.store().has_started_tracking() && !Feature::Tracking.is_read_by(release))
-                || (group.store().has_started_ledgers() && !Feature::Ledgers.is_read_by(release))
-                || (group.store().keeps_causes() && !Feature::JobOutput.is_read_by(release))
-        });
-        if is_too_new {
-            return Err(NodeError::TooLateToDowngrade(self.config.downgrade_to.to_string()));
-        }
-        Ok(())
-    }
-
     /// Stops in order, within the time that the reason allows.
     async fn stop(mut self, reason: Reason, front: ApiServer) {
         // The timeout of an attempt limits its time.

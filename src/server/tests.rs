@@ -30,15 +30,17 @@ use xcron_cluster::router::{
 use xcron_core::access::{Scope, Token, TokenDigest};
 use xcron_core::apply::View;
 use xcron_core::directory::{Directory, Edit};
-use xcron_core::intent::{Decision, Intent, Moment, Rejection, Request as Write, Undecided, Written, decide};
-use xcron_core::secondary_index::{FoundBy, facets_of};
+use xcron_core::intent::{
+    Decision, Intent, Moment, Rejection, Request as Write, Sends, Undecided, Written, decide_with,
+};
+use xcron_core::secondary_index::{self, Facet, FoundBy, facets_of};
 use xcron_core::task::{Definition, Task, TaskState, TaskView};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::events::Events;
 use xcron_runtime::readiness::Readiness;
-use xcron_types::id::TaskId;
 use xcron_types::id::TaskKey;
+use xcron_types::id::{DEFAULT, Namespace, TaskId};
 
 mod access;
 mod answers;
@@ -134,8 +136,6 @@ pub(crate) struct FakeTasks {
     pub(crate) view: Option<TaskView>,
     /// The tasks of each group.
     pub(crate) pages: Vec<Vec<TaskView>>,
-    /// A node of 0.1.0 is in the cluster.
-    pub(crate) has_older_node: bool,
     /// How far the clock is after [`NOW_MS`].
     pub(crate) later_ms: u64,
     /// Never answer.
@@ -175,7 +175,7 @@ impl Tasks for FakeTasks {
                 now_ms: NOW_MS + self.later_ms,
                 retention_ms: 1,
             };
-            match decide(&request, self, moment) {
+            match decide_with(&request, self, moment, Sends::unknown(0)) {
                 Ok(Decision::Already(written)) => Ok(written),
                 Ok(Decision::Propose(_, written)) => {
                     self.seen.written.lock().push(request);
@@ -189,10 +189,6 @@ impl Tasks for FakeTasks {
 
     fn write_all<'r>(&'r self, requests: &'r [Write]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(join_all(requests.iter().map(|request| self.write(request.clone()))))
-    }
-
-    fn has_older_node(&self) -> bool {
-        self.has_older_node
     }
 
     fn pause_per_write(&self) -> Duration {
@@ -220,6 +216,21 @@ impl Tasks for FakeTasks {
             .clone()
             .map_or_else(|| Ok(export::page(&self.pages, &from)), Err);
         Box::pin(async move { answer })
+    }
+
+    fn page_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        facet: Option<Facet>,
+        from: Cursor,
+        consistency: Consistency,
+    ) -> BoxFuture<'r, CallResult<Page>> {
+        let of_namespace =
+            (namespace.as_str() != DEFAULT).then(|| Facet::Label(secondary_index::namespace(namespace.as_str())));
+        match facet.or(of_namespace) {
+            Some(facet) if consistency == Consistency::Stale => self.find(FoundBy::Facet(facet), from),
+            _ => Tasks::page(self, from, consistency),
+        }
     }
 
     fn find(&self, index: FoundBy, from: Cursor) -> BoxFuture<'_, CallResult<Page>> {

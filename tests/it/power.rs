@@ -19,6 +19,7 @@ use rand::RngExt;
 use xcron_runtime::clock::SystemClock;
 use xcron_storage::identity::{DataDirectory, Identity, IdentityStore, Stage};
 use xcron_storage::store::fjall_kv::FjallKv;
+use xcron_storage::store::fjall_kv::StoreMemory;
 use xcron_storage::store::key::Table;
 use xcron_storage::store::kv::{Kv, ReadKv, Write};
 use xcron_storage::store::{DirSpools, Spools};
@@ -93,7 +94,8 @@ fn work(directory: &Path) {
     data.save(&identity).expect("there is room");
     let (log, writer) = open_log(&data);
     std::thread::spawn(move || writer.run());
-    let kv = FjallKv::open(&data.state(), CACHE_BYTES, TABLES_OPEN_MAX).expect("an empty store");
+    let kv = FjallKv::open_sized(&data.state(), StoreMemory::of_cache(CACHE_BYTES), TABLES_OPEN_MAX)
+        .expect("an empty store");
     let spools = data.open_spools().expect("free");
     identity.stage = Stage::Settled;
     data.save(&identity).expect("there is room");
@@ -215,7 +217,8 @@ fn expect_all_there(directory: &Path, acknowledged: &Acknowledged) {
     for (number, found) in (first..).zip(entries) {
         assert!(found == entry(number), "entry {number}");
     }
-    let kv = FjallKv::open(&data.state(), CACHE_BYTES, TABLES_OPEN_MAX).expect("undamaged");
+    let kv =
+        FjallKv::open_sized(&data.state(), StoreMemory::of_cache(CACHE_BYTES), TABLES_OPEN_MAX).expect("undamaged");
     for number in 1..=last + 1 {
         let is_there = |row: &Write| kv.get(row.table, &row.key).expect("readable").map(Vec::from) == row.value;
         let found = rows(number).into_iter().filter(is_there).count();

@@ -108,6 +108,32 @@ const NOT_IN_CORE: &[&str] = &[
     "tracing",
 ];
 
+/// The beginnings of the paths in `src/` that may name a release: the rules of old log entries, the migrations of
+/// stored data, and what names the upgrade step.
+const MAY_NAME_RELEASES: &[&str] = &[
+    "src/core/history",
+    "src/core/release.rs",
+    "src/cluster/format1",
+    "src/core/features/alerts/incidents/trouble.rs",
+    "src/schedule/daily.rs",
+    "src/storage/store/fjall_kv/journal.rs",
+    "src/storage/store/fjall_kv/open.rs",
+    "src/storage/store/fjall_kv/tests.rs",
+    "src/server/config/load.rs",
+];
+
+/// What names a release, besides a version such as `0.3.0`.
+const RELEASE_WORDS: &[&str] = &["d25d430", "older release", "earlier release", "first release"];
+
+/// The markers of `src/core/history.rs`, and the operations that only write them.
+const MARKERS: &[&str] = &[
+    "AuxKind::Recording",
+    "AuxKind::LedgersKept",
+    "TrackingOp::KeepCauses",
+    "TrackingOp::Start",
+    "RunsOp::Start",
+];
+
 /// All faults of a Rust file, as `path:line: fault`.
 pub fn check_rust(path: &str, text: &str) -> Vec<String> {
     let code = code::without_comments_and_literals(text);
@@ -127,6 +153,14 @@ pub fn check_rust(path: &str, text: &str) -> Vec<String> {
     }
     only(path, &paths, &mut found);
     core(path, &product, &paths, &mut found);
+    if path.starts_with("src/") && !path.starts_with("src/core/") {
+        words(
+            &product,
+            MARKERS,
+            "only src/core/history.rs knows the markers",
+            &mut found,
+        );
+    }
     words(
         &code,
         &["#[ignore", "#![ignore"],
@@ -172,6 +206,12 @@ pub fn check_text(path: &str, text: &str) -> Vec<String> {
                 .into_iter()
                 .any(|start| !line[..start].ends_with(|c: char| c.is_alphanumeric() || "_-.}".contains(c)))
         };
+        if must_name_no_release(path) && names_release(line) {
+            found.push(format!(
+                "{path}:{}: only a migration may name a release: state the fact about the data",
+                number + 1
+            ));
+        }
         if notes.iter().any(|note| at(note)) {
             found.push(format!(
                 "{path}:{}: a note to self: do it, or write an issue",
@@ -183,6 +223,23 @@ pub fn check_text(path: &str, text: &str) -> Vec<String> {
         }
     }
     found
+}
+
+fn must_name_no_release(path: &str) -> bool {
+    let is_source = [".rs", ".py", ".ts", ".js", ".go", ".java", ".html"]
+        .iter()
+        .any(|extension| path.ends_with(extension));
+    is_source && path.starts_with("src/") && !MAY_NAME_RELEASES.iter().any(|start| path.starts_with(start))
+}
+
+/// Whether the line names a release before this one.
+fn names_release(line: &str) -> bool {
+    let this_minor: u16 = env!("CARGO_PKG_VERSION_MINOR").parse().expect("a number");
+    let mut numbers = line
+        .split(|c: char| !c.is_ascii_digit() && c != '.')
+        .map(|number| number.trim_end_matches('.'));
+    let has_version = numbers.any(|number| (1..this_minor).any(|minor| number == format!("0.{minor}.0")));
+    has_version || RELEASE_WORDS.iter().any(|word| line.to_lowercase().contains(word))
 }
 
 /// Files that are compiled for tests only. Shared test code is in `testing.rs`, and `suite.rs` runs the test suite of a

@@ -6,6 +6,7 @@ use crate::dice::Dice;
 use crate::disk::{Disk, SimKv};
 use proptest::prelude::*;
 use xcron_storage::store::fjall_kv::FjallKv;
+use xcron_storage::store::fjall_kv::StoreMemory;
 use xcron_storage::store::key::Table;
 use xcron_storage::store::kv::{Kv, ReadKv, Write};
 
@@ -67,7 +68,7 @@ proptest! {
         let runtime = runtime.expect("a runtime");
         let disk = Disk::new(Dice::new(seed, "twin"));
         let open = |disk: &Disk| SimKv::new(disk.mount(), Arc::new(|_: &[Write], _: &dyn ReadKv| {}));
-        let mut real = Some(FjallKv::open(directory.path(), 8 << 20, 900).expect("an empty directory"));
+        let mut real = Some(FjallKv::open_sized(directory.path(), StoreMemory::of_cache(8 << 20), 900).expect("an empty directory"));
         let mut twin = open(&disk);
         let mut views = Vec::new();
         for step in steps {
@@ -89,7 +90,7 @@ proptest! {
                         prop_assert_eq!(everything(view.as_ref()), then);
                     }
                     drop(real.take());
-                    real = Some(FjallKv::open(directory.path(), 8 << 20, 900).expect("it was left in order"));
+                    real = Some(FjallKv::open_sized(directory.path(), StoreMemory::of_cache(8 << 20), 900).expect("it was left in order"));
                     twin = open(&disk);
                 }
             }

@@ -16,7 +16,6 @@ use crate::admin::vitals::{ProbeState, Vitals};
 use crate::gossip::{ClusterView, Member};
 use crate::placement::HandOver;
 use crate::raft::Groups;
-use xcron_core::release::Feature;
 use xcron_types::id::NodeId;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,18 +37,7 @@ pub(super) struct Checkup {
 struct CachedResponse {
     /// On the monotonic clock.
     received_at: Duration,
-    response: Response,
-}
-
-#[derive(Clone, Copy)]
-enum Response {
-    Vitals(Vitals),
-    /// An older release reports only its last log sync, which may be hours ago on an idle node. `changed_at` is when
-    /// the value last differed from the response before, which proves a recent sync.
-    LastSync {
-        sync_us: u64,
-        changed_at: Option<Duration>,
-    },
+    vitals: Vitals,
 }
 
 /// Keeps at most one probe in the log's queue, and starts one at every second health sample at most.
@@ -147,29 +135,23 @@ impl Cluster {
     async fn poll_peer(&self, peer: &Member, must_compare: bool, is_any_unfit: bool) {
         let has_link_trouble = !peer.is_alive || !self.0.routes.links.is_up(peer);
         let needs_vitals = must_compare || has_link_trouble || is_any_unfit;
-        let request = if supports_vitals(peer) && needs_vitals {
-            Request::Vitals
-        } else if must_compare {
-            // An older release has no vitals, but its activity includes the duration of its last log sync.
-            Request::Activity
-        } else {
+        if !needs_vitals {
             return;
-        };
+        }
 
         let node = peer.facts.node;
-        let answer = self.0.routes.ask(node, &request, POLL_DEADLINE).await;
+        let answer = self.0.routes.ask(node, &Request::Vitals, POLL_DEADLINE).await;
         self.cache_response(node, answer);
     }
 
     /// Caches a peer's answer to a health poll. If the answer is missing or invalid, the previous one stays cached.
     fn cache_response(&self, node: NodeId, answer: Option<Answer>) {
-        let received_at = self.0.clock.monotonic();
-        let mut cache = self.lock_response_cache();
-        let Some(answer) = answer else { return };
-
-        let previous_response = cache.get(&node).map(|cached| cached.response);
-        if let Some(response) = Response::from_answer(answer, previous_response, received_at) {
-            cache.insert(node, CachedResponse { received_at, response });
+        if let Some(Answer::Vitals(json)) = answer
+            && let Ok(vitals) = serde_json::from_str(&json)
+        {
+            let received_at = self.0.clock.monotonic();
+            self.lock_response_cache()
+                .insert(node, CachedResponse { received_at, vitals });
         }
     }
 
@@ -185,8 +167,8 @@ impl Cluster {
         for peer in self.running_peers(view) {
             let node = peer.facts.node;
             let reading = match cache.get(&node) {
-                Some(cached) => cached.response.reading(now),
-                None => reading_without_recent_response(peer),
+                Some(cached) => PeerReading::Measured(cached.vitals),
+                None => PeerReading::Unknown,
             };
             readings.insert(node, reading);
         }
@@ -218,90 +200,5 @@ impl Cluster {
             .filter(|(_, vitals)| vitals.disk_typical_ms.min(vitals.disk_latest_ms) >= DISK_SLOW_MS)
             .map(|(node, vitals)| (node, Duration::from_millis(vitals.disk_typical_ms)))
             .collect()
-    }
-}
-
-/// Whether the peer's release can respond to [`Request::Vitals`].
-fn supports_vitals(peer: &Member) -> bool {
-    let release = peer.facts.commands;
-    Feature::Recovery.is_read_by(release)
-}
-
-/// Returns what is known about a peer that has not responded to a poll recently. Gossip still shows its release.
-fn reading_without_recent_response(peer: &Member) -> PeerReading {
-    let runs_current_release = supports_vitals(peer);
-    if runs_current_release {
-        PeerReading::Unknown
-    } else {
-        PeerReading::OlderRelease { log_sync_ms: None }
-    }
-}
-
-impl Response {
-    /// Extracts a peer's measurements from its `answer` to a health poll. Returns `None` if the answer has none.
-    fn from_answer(answer: Answer, previous_response: Option<Self>, now: Duration) -> Option<Self> {
-        match answer {
-            // A current release sends all its measurements, which are called its vitals.
-            Answer::Vitals(json) => serde_json::from_str(&json).ok().map(Self::Vitals),
-            // An older release sends its activity report instead. The only useful figure in that report is how long
-            // the peer's last log sync took.
-            Answer::Activity(report) => Some(Self::from_last_sync(report.sync_us, previous_response, now)),
-            _ => None,
-        }
-    }
-
-    /// Records that a peer's last log sync took `sync_us`, and when that figure last changed.
-    ///
-    /// An idle peer repeats the same figure for hours. Only a change since its `previous_response` proves that the sync
-    /// is recent.
-    fn from_last_sync(sync_us: u64, previous_response: Option<Self>, now: Duration) -> Self {
-        let changed_at = match previous_response {
-            Some(Self::LastSync {
-                sync_us: previous_us,
-                changed_at,
-            }) if previous_us == sync_us => changed_at,
-            Some(Self::LastSync { .. }) => Some(now),
-            // There is no earlier figure to compare with.
-            Some(Self::Vitals(_)) | None => None,
-        };
-        Self::LastSync { sync_us, changed_at }
-    }
-
-    fn reading(self, now: Duration) -> PeerReading {
-        match self {
-            Self::Vitals(vitals) => PeerReading::Measured(vitals),
-            Self::LastSync { sync_us, changed_at } => {
-                let is_recent = changed_at.is_some_and(|at| now < at + RESPONSE_KEPT);
-                let log_sync_ms = is_recent.then_some(sync_us / 1_000);
-                PeerReading::OlderRelease { log_sync_ms }
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_last_sync_of_an_older_node_counts_only_while_it_keeps_changing() {
-        let mut before = None;
-
-        for (secs, sync_us, log_sync_ms) in [
-            (0, 2_000, None),
-            (1, 2_000, None),
-            (2, 3_000, Some(3)),
-            (3, 3_000, Some(3)),
-            (10, 3_000, None),
-        ] {
-            let now = Duration::from_secs(secs);
-            let response = Response::from_last_sync(sync_us, before, now);
-            assert_eq!(
-                response.reading(now),
-                PeerReading::OlderRelease { log_sync_ms },
-                "{secs}"
-            );
-            before = Some(response);
-        }
     }
 }

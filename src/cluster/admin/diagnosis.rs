@@ -16,7 +16,7 @@
 //! Votes wait for fsyncs too. If a group has no majority without a slow disk, a candidate waits two to four times that
 //! disk's latency before it stands again.
 //!
-//! The node gossips the state `store_behind`, which older releases already understand as a disk fault. The
+//! The node gossips the state `store_behind`, which stands for any fault of a disk. The
 //! measurements travel in requests, and only while a node shows a symptom.
 
 #[cfg(test)]
@@ -50,10 +50,6 @@ const CPU_STARVED_MS: u64 = 250;
 pub(super) enum PeerReading {
     /// The peer has not responded recently.
     Unknown,
-    /// The peer's release has no vitals. `log_sync_ms` is the duration of its last log sync, if that sync was recent.
-    OlderRelease {
-        log_sync_ms: Option<u64>,
-    },
     Measured(Vitals),
 }
 
@@ -61,7 +57,6 @@ impl PeerReading {
     fn disk_ms(&self) -> Option<u64> {
         match self {
             Self::Unknown => None,
-            Self::OlderRelease { log_sync_ms } => *log_sync_ms,
             Self::Measured(vitals) => Some(vitals.disk_worst_ms()),
         }
     }
@@ -78,8 +73,6 @@ impl PeerReading {
     fn loses_far_fewer_leases_than(&self, own: &Vitals) -> bool {
         match self {
             Self::Measured(peer) => peer.lost_leases < own.lost_leases / 2,
-            // An older release does not measure this, and gets the benefit of the doubt.
-            Self::OlderRelease { .. } => true,
             Self::Unknown => false,
         }
     }
@@ -88,8 +81,6 @@ impl PeerReading {
     fn has_responsive_disk(&self) -> bool {
         match self {
             Self::Measured(peer) => peer.disk_worst_ms() < DISK_STALLING_MS,
-            // An older release does not measure this, and gets the benefit of the doubt.
-            Self::OlderRelease { .. } => true,
             Self::Unknown => false,
         }
     }

@@ -16,10 +16,8 @@ use tokio::time::{sleep, timeout};
 use crate::admin::status::{Answer, ForwardedAlert, Request};
 use crate::admin::suspects::{BlockEvidence, Suspect, SuspectTargets};
 use crate::admin::{Cluster, REPORT_DEADLINE};
-use crate::gossip::Facts;
 use xcron_core::features::alerts::channel::Channel;
 use xcron_core::features::alerts::message::AlertMessage;
-use xcron_core::release::Feature;
 use xcron_types::id::{NodeHex, NodeId};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -49,12 +47,6 @@ struct Witness {
     node: NodeId,
     /// How long the peer took to connect.
     latency: Duration,
-}
-
-/// Whether the peer's release can respond to [`Request::Probe`].
-fn supports_probes(peer: &Facts) -> bool {
-    let release = peer.commands;
-    Feature::Zones.is_read_by(release)
 }
 
 impl Cluster {
@@ -230,7 +222,7 @@ impl Cluster {
         let mut probes = Vec::new();
         let mut delay = Duration::ZERO;
         for peer in view.live().map(|member| &member.facts) {
-            if voters.contains(&peer.node) && supports_probes(peer) {
+            if voters.contains(&peer.node) {
                 delay += pause;
                 probes.push(async move {
                     sleep(delay).await;
@@ -268,7 +260,7 @@ impl Cluster {
     ) -> Option<(NodeId, Duration)> {
         let view = self.0.view.borrow().clone();
         let mut peers: Vec<_> = view.live().map(|member| &member.facts).collect();
-        peers.retain(|peer| peer.node != view.me && supports_probes(peer));
+        peers.retain(|peer| peer.node != view.me);
 
         peers.sort_by_key(|peer| {
             let is_preferred = Some(peer.node) == preferred_peer;

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 
 use crate::gossip::{ClusterView, Member};
-use xcron_core::release::Feature;
 use xcron_types::id::{GroupId, NodeId};
 
 /// After this many consecutive failed pings to a node, calls to it are relayed through a third node.
@@ -94,9 +93,7 @@ impl Links {
             return None;
         }
 
-        let can_relay = |member: &&Member| {
-            Feature::Relays.is_read_by(member.facts.commands) && !member.facts.unreachable.contains(&to)
-        };
+        let can_relay = |member: &&Member| !member.facts.unreachable.contains(&to);
         let relay = view.live().filter(can_relay).find(|member| self.is_up(member));
         relay.map(|member| member.facts.node)
     }
@@ -106,7 +103,6 @@ impl Links {
 mod tests {
     use super::*;
     use crate::gossip::testing::view;
-    use xcron_core::release::FIRST;
 
     /// Records `times` rounds of pings in which only node 2 fails to respond.
     fn ping(links: &Links, view: &ClusterView, times: u32) {
@@ -124,8 +120,6 @@ mod tests {
         assert_eq!((links.relay_for(&view, 2), links.relay_for(&view, 3)), (Some(3), None));
         view.members.get_mut(&3).expect("shown").facts.unreachable = vec![2];
         assert_eq!(links.relay_for(&view, 2), Some(4));
-        view.members.get_mut(&4).expect("shown").facts.commands = FIRST;
-        assert_eq!(links.relay_for(&view, 2), None, "it cannot read the request");
     }
 
     #[test]

@@ -8,7 +8,6 @@ use futures_util::future::join3;
 use parking_lot::Mutex;
 use xcron_core::activity::Measurements;
 use xcron_core::features::alerts::successes::Successes;
-use xcron_core::release::Feature;
 
 use crate::admin::Cluster;
 use crate::admin::activity::{Observation, Observer};
@@ -61,7 +60,6 @@ pub trait OwnActivity: Send + Sync + 'static {
     }
 
     /// Fills in when a run of this node last succeeded at each of the targets.
-    #[doc(hidden)]
     fn successes(&self, targets: Successes) -> Successes {
         targets
     }
@@ -163,18 +161,9 @@ impl Cluster {
 
     pub(super) async fn measurements(&self, namespace: &str) -> Measurements {
         let mut all = self.own_measurements(namespace);
-        let is_understood = self
-            .0
-            .view
-            .borrow()
-            .members
-            .values()
-            .all(|member| Feature::Charging.is_read_by(member.facts.commands));
-        if is_understood {
-            for (_, answer) in self.ask_all(Request::Measure(namespace.to_owned())).await {
-                if let Answer::Measured(other) = answer {
-                    all.add(other);
-                }
+        for (_, answer) in self.ask_all(Request::Measure(namespace.to_owned())).await {
+            if let Answer::Measured(other) = answer {
+                all.add(other);
             }
         }
         all

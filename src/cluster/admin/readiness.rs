@@ -133,8 +133,7 @@ fn has_spare_node(status: &ClusterStatus, group: &GroupStatus) -> bool {
 }
 
 fn can_leaders_fire(status: &ClusterStatus, view: &ClusterView) -> bool {
-    // Nodes on an older release do not gossip `halted` (that they cannot start runs), so also check each node's health
-    // and clock offset.
+    // `halted` means that a node cannot start runs. Its health and clock offset may show that sooner.
     let able = view.live().map(|member| &member.facts).filter(|facts| {
         !facts.halted && facts.health != Health::Stalled && facts.clock_offset_ms.unsigned_abs() <= CLOCK_OFFSET_MS_MAX
     });

@@ -2,7 +2,7 @@
 //! minutes or a restart, and its groups forget it once its replicas are rebuilt. The roster only feeds the health report.
 //!
 //! Every node adds what it sees in gossip, because a leader cannot witness its own crash. A calm cluster writes
-//! nothing. The roster is stored in a form that older releases ignore, and names its cluster, so that a restore or a
+//! nothing. The roster names its cluster, so that a restore or a
 //! recovery starts with an empty one.
 
 mod findings;
@@ -28,7 +28,6 @@ impl Cluster {
     ///
     /// Every node does so, because the directory's leader cannot witness its own crash. If a write fails or is
     /// overwritten, the next round repeats it.
-    #[doc(hidden)]
     pub fn keep_roster<'a>(&'a self, directory: &'a dyn DirectoryCalls) -> BoxFuture<'a, Infallible> {
         Box::pin(async move {
             loop {

@@ -44,7 +44,7 @@ pub(super) enum Request {
     Ending { run: u64, within_ms: u64 },
     /// Tell what you have done in the last minutes.
     Activity,
-    /// Pass this call on. Only for nodes that read `Feature::Relays`.
+    /// Pass this call on.
     Relay(RelayedCall),
     /// Report your replicas that have failed verification.
     Faults,
@@ -52,21 +52,21 @@ pub(super) enum Request {
     Verify { run: u64 },
     /// Tell how long ago your copy of the directory was confirmed.
     DirectoryAge,
-    /// Tell what you have measured of this namespace. Only for nodes that read `Feature::Charging`.
+    /// Tell what you have measured of this namespace.
     Measure(String),
-    /// Report the problems that only you know of. A node of an older release gives no answer.
+    /// Report the problems that only you know of.
     Findings,
-    /// Report your disk space. Only for nodes that read `Feature::Zones`, like the next two requests.
+    /// Report your disk space.
     DiskUse,
     /// Connect to this target, without sending a request.
     Probe { namespace: String, origin: String },
     /// Make one attempt to send this alert.
     SendAlert(Box<ForwardedAlert>),
-    /// Report the settings that all nodes should share. A node of an older release gives no answer.
+    /// Report the settings that all nodes should share.
     Settings,
-    /// Report your disk latency, CPU delay and lost leases. Only for nodes that read `Feature::Recovery`.
+    /// Report your disk latency, CPU delay and lost leases.
     Vitals,
-    /// Report when a run last succeeded at these targets. A node of an older release gives no answer.
+    /// Report when a run last succeeded at these targets.
     Successes(Successes),
 }
 
@@ -122,7 +122,7 @@ pub(super) enum Answer {
     Probed(Option<bool>),
     /// The service's reply. `None` if the attempt has failed.
     AlertSent(Option<String>),
-    /// The node's settings as JSON, so that later releases can add fields.
+    /// The node's settings as JSON, so that they can gain fields.
     Settings(String),
     /// The node's vitals as JSON, which is `null` until it has measured them.
     Vitals(String),

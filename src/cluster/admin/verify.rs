@@ -69,7 +69,7 @@ fn finding(group: GroupId, node: NodeId, integrity: Option<Integrity>) -> Option
         Some(Integrity::Disputed(cause)) => (ReplicaResult::Disputed, cause),
         None => (
             ReplicaResult::Unknown,
-            "not compared: a node of the group is down, too far behind, or on an older release".to_owned(),
+            "not compared: a node of the group is down, too far behind, or not upgraded yet".to_owned(),
         ),
     };
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::admin::Cluster;
 use crate::admin::status::{Answer, ClusterStatus, DiskUse, GroupStatus, Request, node_text};
-use crate::placement::{AskForRoom, all_nodes_spread_by_zone, current_plan};
+use crate::placement::{AskForRoom, current_plan};
 use xcron_core::plan::ZONES_MIN;
 use xcron_types::cluster::ClusterProblem;
 use xcron_types::id::NodeId;
@@ -177,14 +177,6 @@ fn zone_majority_problems(status: &ClusterStatus) -> Vec<ClusterProblem> {
 impl Cluster {
     /// Returns the problems that make the cluster vulnerable to a zone outage.
     pub(super) async fn zone_problems(&self, status: &ClusterStatus) -> Vec<ClusterProblem> {
-        // Report nothing while some node runs an older release, which does not spread replicas by zone. A problem would
-        // block the rolling upgrade, in which the operator waits for a status without problems after each node.
-        let directory = self.0.directory.borrow().clone().unwrap_or_default();
-        let do_all_releases_support_zones = all_nodes_spread_by_zone(&self.0.view.borrow(), &directory);
-        if !do_all_releases_support_zones {
-            return Vec::new();
-        }
-
         let mut problems = zone_majority_problems(status);
         let has_zone_with_majority = !problems.is_empty();
         if has_zone_with_majority {

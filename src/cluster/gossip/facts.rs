@@ -147,7 +147,7 @@ fn commands_first() -> u16 {
     COMMANDS_FIRST
 }
 
-// New fields need `#[serde(default)]`, because the previous release does not send them. Unknown fields are ignored.
+// New fields need `#[serde(default)]`, because not every peer sends them during an upgrade. Unknown fields are ignored.
 #[derive(Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a field of the JSON")]
 struct State {

@@ -19,13 +19,6 @@ impl ClusterView {
     /// Maps each dead node that was replaced by a node with the same name to its newest replacement. The replacement
     /// may itself be down.
     pub(crate) fn successions(&self) -> BTreeMap<NodeId, NodeId> {
-        // Report no replacements until every live node runs a release that supports names. A leader on an older release
-        // would still assign replicas to the dead node, and undo the replica moves of the other leaders.
-        // Only an older release reports `None`. On a newer one, a node without a name reports an empty string.
-        if self.live().any(|member| member.facts.name.is_none()) {
-            return BTreeMap::new();
-        }
-
         let mut successions = BTreeMap::new();
         for member in self.members.values() {
             // A node that never joined the cluster has no replicas to pass on.
@@ -88,6 +81,5 @@ mod tests {
             [],
             "they ran side by side"
         );
-        assert_eq!(successions(1, |other| other.facts.name = None), [], "an older release");
     }
 }

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Each piece starts with an empty acknowledgement of chitchat (the gossip library), which ignores bytes after a
-//! message. So a node of release 0.3.0, which knows no pieces, sees only that acknowledgement. Each piece is encrypted
+//! message. Each piece is encrypted
 //! and authenticated on its own, so only a node with the cluster secret can occupy the reassembly buffers. If a piece
 //! is lost, so is its message, which the next gossip round replaces.
 
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_frozen_and_an_older_node_reads_an_acknowledgement() {
+    fn the_format_is_frozen_and_begins_with_an_acknowledgement() {
         let piece = &split(b"abc").expect("small")[0];
         assert_eq!(
             piece,

@@ -1,7 +1,6 @@
 //! Datagrams, and chitchat on top of them. Owns the interface to the network (real UDP or a simulation), and the socket
 //! that seals chitchat's messages.
 
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
@@ -28,10 +27,9 @@ const BUFFER_BYTES: usize = DATAGRAM_BYTES_MAX + 1;
 const RECEIVE_ERRORS_MAX: u32 = 20;
 /// Pause after an error, so that a broken socket does not use a whole CPU core.
 const RECEIVE_ERROR_PAUSE: Duration = Duration::from_millis(50);
-/// Follows every message, to tell the receiver that this node joins pieces. Older releases ignore the byte, and send none.
+/// Follows every message, to tell the receiver that this node joins pieces. The previous release sends no pieces
+/// without it.
 const JOINS_PIECES: u8 = 1;
-/// Most addresses for which that ability is remembered.
-const PEERS_MAX: usize = 1_024;
 
 /// Opens datagram sockets and resolves names.
 pub trait Network: Debug + Send + Sync + 'static {
@@ -93,7 +91,6 @@ impl Transport for SealedTransport {
             sealer: self.sealer.clone(),
             reporter: self.reporter.clone(),
             retired: self.retired.clone(),
-            joins_pieces: BTreeMap::new(),
             reassembly: Reassembly::default(),
             datagram: Vec::new(),
             buffer: vec![0; BUFFER_BYTES],
@@ -107,8 +104,6 @@ struct SealedSocket {
     sealer: Arc<Sealer>,
     reporter: Arc<Reporter>,
     retired: Arc<Mutex<Retired>>,
-    /// Whether the last message from each address had [`JOINS_PIECES`].
-    joins_pieces: BTreeMap<SocketAddr, bool>,
     reassembly: Reassembly,
     datagram: Vec<u8>,
     buffer: Vec<u8>,
@@ -120,19 +115,17 @@ struct SealedSocket {
 impl Socket for SealedSocket {
     /// Never returns an error: gossip repeats lost messages itself, and chitchat would log every error.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        let joins_pieces = self.joins_pieces.get(&to).copied();
-        let (mut message, mut pieces) = (message.serialize_to_vec(), None);
+        let mut message = message.serialize_to_vec();
         message.push(JOINS_PIECES);
-        if joins_pieces != Some(false) {
-            message = self.retired.lock().remove_from(&message).unwrap_or(message);
-            pieces = (message.len() > UNSPLIT_BYTES_MAX).then(|| split(&message)).flatten();
-        }
-        // A node that has not been heard yet gets both forms.
-        if pieces.is_none() || joins_pieces.is_none() {
+        let message = self.retired.lock().remove_from(&message).unwrap_or(message);
+
+        let needs_pieces = message.len() > UNSPLIT_BYTES_MAX;
+        if needs_pieces && let Some(pieces) = split(&message) {
+            for piece in pieces {
+                self.send_sealed(to, &piece).await;
+            }
+        } else {
             self.send_sealed(to, &message).await;
-        }
-        for piece in pieces.unwrap_or_default() {
-            self.send_sealed(to, &piece).await;
         }
         Ok(())
     }
@@ -189,12 +182,7 @@ impl SealedSocket {
         };
         let Some(whole) = whole else { return Ok(None) };
         let whole = self.retired.lock().add_to(&whole).unwrap_or(whole);
-        let mut rest = whole.as_slice();
-        let message = ChitchatMessage::deserialize(&mut rest).map_err(|_| Dropped::Malformed)?;
-        if self.joins_pieces.len() >= PEERS_MAX {
-            self.joins_pieces.clear();
-        }
-        self.joins_pieces.insert(from, rest.first() == Some(&JOINS_PIECES));
+        let message = ChitchatMessage::deserialize(&mut whole.as_slice()).map_err(|_| Dropped::Malformed)?;
         Ok(Some(message))
     }
 }

@@ -181,16 +181,6 @@ impl Calls {
         inner.parts_moved += u64::from(inner.parts.next_frames(stamp, frames).is_some());
     }
 
-    /// The handshake has agreed on this version. Ends the calls that the peer cannot take.
-    pub(super) fn set_version(&self, version: u16) {
-        let mut inner = self.inner.lock();
-        for (id, why) in inner.parts.set_version(version) {
-            if let Some(waiter) = inner.waiting.remove(&id).and_then(|waiting| waiting.answer) {
-                drop(waiter.send(Err(CallError::NotSent(why.to_string()))));
-            }
-        }
-    }
-
     /// A part of the answer to this call has arrived.
     pub(super) fn note_part(&self, id: u64) {
         let mut inner = self.inner.lock();
@@ -205,9 +195,7 @@ impl Calls {
         let waiting = self.inner.lock().remove(frame.id)?;
         let answer = match frame.kind {
             Kind::Busy => Err(CallError::NotSent("the peer is busy: request limit reached".into())),
-            Kind::Unserved => Err(CallError::NotSent(
-                "the peer does not support this service: it runs an older release".into(),
-            )),
+            Kind::Unserved => Err(CallError::NotSent("the peer does not support this service".into())),
             Kind::Failed => Err(CallError::Unknown(
                 "the peer accepted the request but sent no response".into(),
             )),

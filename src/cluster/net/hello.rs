@@ -1,8 +1,8 @@
 //! The first message between two nodes, and the decision whether they may communicate. The decision is a pure function,
 //! which gives the same result on both sides.
 //!
-//! Sent inside the handshake (`session.rs`). Its bytes are frozen: fields may only be added at the end, and an older
-//! node ignores the new ones.
+//! Sent inside the handshake (`session.rs`). Its bytes are frozen: fields may only be added at the end, and a node
+//! ignores those that it does not know.
 
 use std::time::Duration;
 
@@ -10,12 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use xcron_types::id::{NodeHex, NodeId, Progress};
 
-/// Lowest protocol version that this build supports. Version 1 was spoken before the first release, by another engine.
-pub(super) const VERSION_MIN: u16 = 2;
+/// Lowest protocol version that this build supports.
+pub(super) const VERSION_MIN: u16 = 3;
 /// Highest protocol version that this build supports.
-pub(super) const VERSION_MAX: u16 = VERSION_PARTS;
-/// The first version in which a message can be sent in parts. Release 0.1.0 speaks the one before.
-pub(super) const VERSION_PARTS: u16 = 3;
+pub(super) const VERSION_MAX: u16 = 3;
 /// Timeout of a handshake, from the connection until both nodes have proved who they are.
 pub(super) const HANDSHAKE: Duration = Duration::from_secs(2);
 

@@ -228,9 +228,8 @@ async fn run_session(ending: &mut Ending, stream: Box<dyn PeerStream>, session: 
         sealer,
         mark,
         peer,
-        version,
+        ..
     } = session;
-    ending.calls.set_version(version);
     let reader = FrameReader::new(reading, opener);
     let writer = FrameWriter::new(writing, sealer);
     let (local, link, calls) = (&ending.link_parts.parts.local, &ending.link, &ending.calls);

@@ -10,7 +10,6 @@
 use std::collections::VecDeque;
 
 use crate::net::frame::{Breach, Kind, PeerFrame, Stamp};
-use crate::net::hello::VERSION_PARTS;
 use xcron_types::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
 
 /// Size of one part of a large message. Kept small, because a heartbeat may have to wait behind a part.
@@ -24,10 +23,6 @@ pub(super) fn needs_parts(bytes: usize) -> bool {
 /// Why a message cannot be sent in parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum MultipartError {
-    #[error(
-        "message too large ({0} bytes): the peer runs an older release, which accepts at most {PEER_MESSAGE_BYTES_MAX}"
-    )]
-    OlderPeer(usize),
     #[error("cannot queue a message of {0} bytes: the limit for queued multipart messages is {PEER_PARTS_BYTES_MAX}")]
     Full(usize),
 }
@@ -35,7 +30,6 @@ pub(super) enum MultipartError {
 /// The large messages that one side of a connection has to send.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
-    is_older_peer: bool,
     /// The ids of the messages for which an empty part must be sent. An empty part announces a queued message to the
     /// peer, or withdraws a partly sent one.
     empty_part_ids: Vec<u64>,
@@ -53,28 +47,10 @@ struct QueuedMessage {
 }
 
 impl Outgoing {
-    /// Sets the protocol version from the handshake. If the peer is too old for multipart messages, empties the queue
-    /// and returns each message's id with the error.
-    pub(super) fn set_version(&mut self, version: u16) -> Vec<(u64, MultipartError)> {
-        self.is_older_peer = version < VERSION_PARTS;
-        if !self.is_older_peer {
-            return Vec::new();
-        }
-
-        self.empty_part_ids.clear();
-        let refused = self.messages.drain(..);
-        refused
-            .map(|message| (message.unsent.id, MultipartError::OlderPeer(message.total_bytes)))
-            .collect()
-    }
-
-    /// Queues a large message to be sent in parts. Fails if the peer's release cannot receive parts, or if the queue
+    /// Queues a large message to be sent in parts. Fails if the queue
     /// would exceed its size limit.
     pub(super) fn push(&mut self, frame: PeerFrame) -> Result<(), MultipartError> {
         let bytes = frame.body.len();
-        if self.is_older_peer {
-            return Err(MultipartError::OlderPeer(bytes));
-        }
         let queued_bytes: usize = self.messages.iter().map(|message| message.total_bytes).sum();
         if bytes + queued_bytes > PEER_PARTS_BYTES_MAX {
             return Err(MultipartError::Full(bytes));

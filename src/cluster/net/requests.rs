@@ -72,13 +72,6 @@ impl Inner {
 }
 
 impl Requests {
-    /// For a connection with this version of the protocol.
-    pub(super) fn new(version: u16) -> Self {
-        let mut requests = Self::default();
-        requests.inner.get_mut().parts.set_version(version);
-        requests
-    }
-
     /// Starts a request of `bytes` bytes. If there are too many, answers `Busy` and returns `None`.
     pub(super) fn begin(self: &Arc<Self>, id: u64, bytes: usize) -> Option<Running> {
         let mut inner = self.inner.lock();

@@ -171,7 +171,7 @@ async fn welcome<S: PeerStream>(mut stream: S, local: &Local) -> Result<Welcome<
 
 /// Receives requests and sends answers until the connection ends.
 async fn run_session<S: PeerStream>(welcome: Welcome<S>, shared: &Shared) -> End {
-    let requests = Arc::new(Requests::new(welcome.version));
+    let requests = Arc::new(Requests::default());
     let Welcome {
         node,
         mark,

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use crate::gossip::{ClusterView, Member};
 use crate::raft::Groups;
 use xcron_core::directory::Directory;
-use xcron_core::plan::{Candidate, Known, Plan, candidates, plan, plan_across_zones};
-use xcron_core::release::Feature;
+use xcron_core::plan::{Candidate, Known, Plan, candidates, plan};
 use xcron_types::id::NodeId;
 
 /// A dead node whose address another one has is given up after so long, in milliseconds: where addresses are handed out anew at each
@@ -24,7 +23,6 @@ pub(super) struct Plans {
 struct Planned {
     candidates: Vec<Candidate>,
     replicas: u8,
-    all_nodes_spread_by_zone: bool,
     plan: Arc<Plan>,
 }
 
@@ -42,38 +40,18 @@ impl Plans {
         let mut known = known(view, groups, now_ms);
         known.retain(|known| !directory.removed_nodes.contains(&known.node));
         let candidates = candidates(&known, replicas, replace_after_ms);
-        let all_nodes_spread_by_zone = all_nodes_spread_by_zone(view, directory);
-        let is_same = |last: &&Planned| {
-            last.all_nodes_spread_by_zone == all_nodes_spread_by_zone
-                && last.replicas == replicas
-                && last.candidates == candidates
-        };
+        let is_same = |last: &&Planned| last.replicas == replicas && last.candidates == candidates;
         if let Some(last) = self.last.as_ref().filter(is_same) {
             return last.plan.clone();
         }
-        let planner = if all_nodes_spread_by_zone {
-            plan_across_zones
-        } else {
-            plan
-        };
-        let plan = Arc::new(planner(&candidates, groups.count(), replicas));
+        let plan = Arc::new(plan(&candidates, groups.count(), replicas));
         self.last = Some(Planned {
             candidates,
             replicas,
-            all_nodes_spread_by_zone,
             plan: plan.clone(),
         });
         plan
     }
-}
-
-/// Whether every node computes the plan in which zones outrank balance. Leaders with different plans would pull a group back and
-/// forth. A stopped node counts too, because it may return with its old release.
-pub(crate) fn all_nodes_spread_by_zone(view: &ClusterView, directory: &Directory) -> bool {
-    view.members.values().all(|Member { facts, is_alive, .. }| {
-        let is_gone = !is_alive && (facts.draining || directory.removed_nodes.contains(&facts.node));
-        is_gone || Feature::Zones.is_read_by(facts.commands)
-    })
 }
 
 /// The plan at `now_ms` (monotonic).

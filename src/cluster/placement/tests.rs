@@ -5,8 +5,6 @@ use crate::gossip::testing::view;
 use crate::raft::MemberState;
 use crate::raft::testing::{Cluster, GROUP, eventually};
 use xcron_core::directory::{Edit, REMOVED_NODES_MAX};
-use xcron_core::op::{Op, needs};
-use xcron_core::release::SECOND;
 use xcron_core::stored::{decode_directory, encode_directory, versioned};
 use xcron_runtime::clock::SystemClock;
 use xcron_runtime::trusted_clock::TrustedClock;
@@ -265,25 +263,10 @@ async fn a_removed_node_is_in_no_plan_and_the_directory_keeps_a_bounded_number()
     assert_eq!(encode_directory(&removed), bytes);
     assert_eq!(decode_directory(&bytes), Ok(removed.clone()));
     assert_eq!(versioned(1, &Edit::RemoveNode(3)), [1, 7, 3]);
-    assert_eq!(needs(&Op::Edit(Edit::RemoveNode(3))), SECOND);
     for shown in [2, 3] {
         let plan = current_plan(&view(1, 1..=shown), &removed, &cluster.groups[&1], 1 << 40, 300_000);
         assert_eq!(BTreeSet::from_iter(plan.replicas(GROUP)), [&1, &2].into());
     }
     let many = (4..1_000).fold(removed, remove).removed_nodes;
     assert_eq!((many.len(), many.last()), (REMOVED_NODES_MAX, Some(&999)));
-}
-
-#[test]
-fn zones_come_first_only_when_no_older_node_can_return() {
-    let (mut view, mut directory) = (view(1, 1..=4), Directory::default());
-    for member in view.members.values_mut() {
-        member.facts.commands = xcron_core::release::FOURTH;
-    }
-    assert!(all_nodes_spread_by_zone(&view, &directory));
-    let old = view.members.get_mut(&4).expect("shown");
-    (old.facts.commands, old.is_alive) = (xcron_core::release::THIRD, false);
-    assert!(!all_nodes_spread_by_zone(&view, &directory));
-    directory.removed_nodes.push(4);
-    assert!(all_nodes_spread_by_zone(&view, &directory));
 }

@@ -14,7 +14,7 @@
 //! Rejected:
 //!
 //! - A running digest of all tables: every delete would read the task and its history, and data would need conversion.
-//! - A special operation instead of a blank entry: 0.1.0 could not read it, and every restart would repeat the check.
+//! - A special operation instead of a blank entry: every restart would repeat the check.
 //! - Removing and re-adding the replica: the group would lack a vote during the snapshot.
 
 use std::time::Duration;

@@ -5,7 +5,8 @@ use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, watch};
 
 use crate::raft::group::{Group, Inner, Leadership};
-use xcron_core::op::{Op, Reply};
+use xcron_core::history::first_entry_of_leader;
+use xcron_core::op::Reply;
 
 /// Claims every new term with a `Lead` operation, and publishes the generation once it is applied. Ends with the replica.
 pub(super) async fn follow_leadership(
@@ -20,11 +21,10 @@ pub(super) async fn follow_leadership(
         let claim = async {
             // A claim only fails when its term or the node has ended.
             if let Some((term, group)) = term.zip(group.upgrade().map(Group))
-                && let Ok(Reply::Generation(generation)) = group
-                    .propose_waiting(&Op::Lead {
-                        node: group.parts().node,
-                    })
+                && let Ok(replies) = group
+                    .propose_all_waiting(first_entry_of_leader(group.id(), group.parts().node))
                     .await
+                && let Some(&Reply::Generation(generation)) = replies.first()
             {
                 claims.send_replace(Some(Leadership { generation, term }));
                 group.parts().metrics.leaderships.inc();

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use xcron_core::stored::{self, RecordError};
 use xcron_types::id::NodeId;
 
-/// Version 1 was written before the first release, by an engine that ordered its log ids in another way.
+/// Version 1 belongs to data format 1, which orders its log ids in another way.
 const RECORD_V2: u8 = 2;
 
 /// The identity of a log entry. Two logs that have the same one agree on all entries up to it. The log with the higher last id is

@@ -23,10 +23,6 @@ use xcron_storage::store::{GroupMeta, GroupStore, Kv, StoreError};
 use xcron_storage::wal::Wal;
 use xcron_types::id::{GroupCount, GroupId, NodeId};
 
-mod compat;
-
-pub use compat::replay_entries;
-
 /// A group that was found on the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundGroup {

@@ -26,6 +26,7 @@ use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::entropy::SystemEntropy;
 use xcron_runtime::failure::Failure;
 use xcron_storage::store::fjall_kv::FjallKv;
+use xcron_storage::store::fjall_kv::StoreMemory;
 use xcron_storage::store::{DirSpools, Kv, Spools};
 use xcron_storage::wal::{self, Wal};
 use xcron_types::id::{GroupCount, GroupId, NodeId, TaskId};
@@ -200,7 +201,9 @@ impl Default for Disk {
         std::thread::spawn(move || drop(writer.run()));
         Self {
             wal,
-            kv: Arc::new(FjallKv::open(&path("state"), 8 << 20, 900).expect("an empty store")),
+            kv: Arc::new(
+                FjallKv::open_sized(&path("state"), StoreMemory::of_cache(8 << 20), 900).expect("an empty store"),
+            ),
             spools: Arc::new(DirSpools::open(&path("incoming")).expect("a fresh directory")),
             failure: Failure::default(),
             clock: Arc::default(),

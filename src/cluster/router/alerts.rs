@@ -17,7 +17,6 @@ use xcron_core::features::alerts::rules::{RuleSet, home_of};
 use xcron_core::features::alerts::shared::SharedOp;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::op::{Op, Reply};
-use xcron_core::release::Feature;
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::GroupId;
 
@@ -89,11 +88,6 @@ fn stored_rules(store: &GroupStore) -> Result<RuleSet, StoreError> {
     Ok(store.row(&RuleSet::row(store.home()))?.unwrap_or_default())
 }
 
-/// Whether every member of the group can apply a diff of the rules, which release 0.2.0 cannot.
-fn supports_rule_diffs(store: &GroupStore) -> bool {
-    store.has_started_tracking()
-}
-
 /// Returns the rule set that `op` stores, if a diff can do the same.
 ///
 /// A diff can only move the rules to a higher version. So it cannot stand in for a rollback, which is a `SetRules` that
@@ -117,28 +111,23 @@ enum DiffOutcome {
 requests! { |replicas, group|
     /// Proposes an alert operation to a group. The reply says whether the operation took effect.
     ProposeAlert(id: GroupId, op: AlertOp) -> bool {
-        wire: ([28, 0], [18, 0], op.feature()),
+        wire: ([28, 0], [18, 0]),
         to: (Route::Write, id),
         serve: replicas.propose_alert(group, op).await?,
     }
     ReadDeliveries(namespace: String) -> Vec<Delivery> {
-        wire: ([28, 1], [18, 1], Feature::Alerts),
+        wire: ([28, 1], [18, 1]),
         to: (Route::Leader, home_of(namespace)),
         serve: deliveries(group.store(), namespace).await?,
     }
     ReadMessages(namespace: String, rule: String) -> Vec<KeptMessage> {
-        wire: ([28, 2], [18, 2], Feature::Alerts),
+        wire: ([28, 2], [18, 2]),
         to: (Route::Leader, home_of(namespace)),
         serve: messages(group.store(), namespace, rule)?,
     }
 }
 
 impl Router {
-    /// Whether every node runs a release that supports alert operations.
-    pub fn supports_alerts(&self) -> bool {
-        self.supports(Feature::Alerts)
-    }
-
     /// Proposes an alert operation to the leader of `group`, on whichever node. Returns whether the operation took
     /// effect.
     pub async fn propose_alert(&self, group: GroupId, op: AlertOp) -> CallResult<bool> {
@@ -237,9 +226,7 @@ impl Replicas {
     /// small, because the set has the rules of all namespaces.
     async fn propose_alert(&self, group: &Group, op: &AlertOp) -> Result<bool, Refusal> {
         // A diff can only move the rules to a higher version, so a rollback is proposed whole.
-        if let Some(rules) = rules_suitable_for_diff(op)
-            && supports_rule_diffs(group.store())
-        {
+        if let Some(rules) = rules_suitable_for_diff(op) {
             match self.propose_rules_as_diff(group, rules).await? {
                 DiffOutcome::Applied => return Ok(true),
                 DiffOutcome::AlreadyUpToDate => return Ok(false),

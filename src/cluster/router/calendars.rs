@@ -12,7 +12,6 @@ use crate::router::{CallResult, Failed};
 use xcron_core::features::calendars::{CalendarCopy, CalendarId};
 use xcron_core::intent::{Rejection, Request, Written};
 use xcron_core::op::calendar::CalendarUpdate;
-use xcron_core::release::Feature;
 use xcron_types::id::GroupId;
 
 /// The API's access to the copies of calendars that each Raft group stores for its tasks.
@@ -27,12 +26,12 @@ pub trait CalendarCalls: Send + Sync + 'static {
 
 requests! { |replicas, group|
     SetCalendar(id: GroupId, update: CalendarUpdate) -> () {
-        wire: ([29, 0], [21, 0], Feature::Calendars),
+        wire: ([29, 0], [21, 0]),
         to: (Route::Write, id),
         serve: set(replicas, group, update).await?,
     }
     CountUsers(id: GroupId, calendar: CalendarId) -> u64 {
-        wire: ([29, 1], [21, 1], Feature::Calendars),
+        wire: ([29, 1], [21, 1]),
         to: (Route::Linearizable, id),
         serve: group.store().facet_count(calendar.users())?.tasks,
     }

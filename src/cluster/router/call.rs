@@ -17,12 +17,10 @@ use crate::net::{CallError, Service};
 use crate::peer::{BoxFuture, Call};
 use crate::raft::Groups;
 use crate::router::refusal::Refusal;
-use crate::router::replica::OLDER_RELEASE;
 use crate::router::rpc::{GroupRequest, Outgoing, Route};
 use crate::router::wire::{self, Codec, WriteReplyCodec};
 use crate::router::{CallResult, Failed, LeaderHints, Missing, NotDone, Replicas};
 use xcron_core::intent::{Rejection, Request, Written};
-use xcron_core::release::Feature;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::metrics::Counters;
 use xcron_types::id::{GroupId, NodeId, TaskId};
@@ -65,17 +63,6 @@ pub struct Router(pub(super) RouterParts);
 impl Router {
     pub fn new(parts: RouterParts) -> Self {
         Self(parts)
-    }
-
-    pub fn supports(&self, feature: Feature) -> bool {
-        self.0.hints.supports(feature)
-    }
-
-    /// Refuses what some node cannot read.
-    pub(super) fn require(&self, feature: Feature) -> CallResult<()> {
-        self.supports(feature)
-            .then_some(())
-            .ok_or_else(|| unavailable(OLDER_RELEASE))
     }
 
     pub fn is_led(&self, group: GroupId) -> bool {
@@ -142,8 +129,6 @@ impl Router {
 
     fn deliver(&self, request: Outgoing) -> BoxFuture<'_, CallResult<Bytes>> {
         Box::pin(async move {
-            // A node of an older release would take such a request for damaged bytes.
-            self.require(request.feature)?;
             let Outgoing { group, route, .. } = request;
             let attempt = |node, deadline| self.send(node, request.message.clone(), deadline);
             if !matches!(route, Route::Newest | Route::Nearest) {
@@ -239,7 +224,6 @@ impl Router {
 
     /// Sends a write to the leader of its group. If that is this node, the write is passed on without being encoded.
     pub(super) async fn route_write(&self, request: &Request) -> CallResult<Written> {
-        self.check_release(request)?;
         let attempt = |node: Option<NodeId>, deadline| async move {
             if node.is_none_or(|node| node == self.0.node) {
                 return self.0.replicas.write(request).await;

@@ -17,7 +17,6 @@ use xcron_core::backup::log::{LogRead, LogSlice};
 use xcron_core::directory::Restored;
 use xcron_core::op::Op;
 use xcron_core::op::tracking::TrackingOp;
-use xcron_core::release::Feature;
 use xcron_core::task::{Delivery, Task};
 use xcron_types::id::{GroupCount, GroupId, TaskKey};
 
@@ -52,17 +51,17 @@ pub trait ContinuityCalls: Send + Sync {
 
 requests! { |replicas, group|
     ReadLog(id: GroupId, after: u64, bytes_max: usize) -> LogSlice {
-        wire: ([31, 0], [23, 0], Feature::Continuity),
+        wire: ([31, 0], [23, 0]),
         to: (Route::Linearizable, id),
         serve: group.log_after(*after, SLICE_BYTES_MAX.min(*bytes_max)).await.map_err(|error| Refusal::Failed(error.to_string()))?,
     }
     SetFrozen(id: GroupId, epoch: u64, is_frozen: bool) -> FreezeStage {
-        wire: ([31, 1], [23, 1], Feature::Continuity),
+        wire: ([31, 1], [23, 1]),
         to: (Route::Write, id),
         serve: replicas.set_frozen(group, *epoch, *is_frozen).await?,
     }
     ReadOverdue(from: OverdueCursor, restored: Restored) -> OverdueRuns {
-        wire: ([31, 2], [23, 2], Feature::Continuity),
+        wire: ([31, 2], [23, 2]),
         to: (Route::Linearizable, from.0),
         serve: read_overdue_page(group, *from, restored, replicas.0.clock.wall_ms())?,
     }
@@ -219,19 +218,11 @@ fn prepare_log_reads(all_groups: GroupCount, positions: &[u64]) -> (Vec<ReadLog>
     (requests, replies)
 }
 
-impl Router {
-    fn oldest_release_in_cluster(&self) -> u16 {
-        let gossip = &self.0.hints;
-        gossip.release()
-    }
-}
-
 impl ContinuityCalls for Router {
     /// Reads each group's new log entries for the continuous backup. `positions` has the log index after which to read,
     /// for each group in order.
     fn read_logs<'r>(&'r self, positions: &'r [u64]) -> BoxFuture<'r, CallResult<LogRead>> {
         Box::pin(async move {
-            self.require(Feature::Continuity)?;
             // `collected` starts with an empty slice of log entries for each group. A reply replaces that slice.
             let (requests, mut collected) = prepare_log_reads(self.groups().count(), positions);
 
@@ -242,7 +233,7 @@ impl ContinuityCalls for Router {
 
             Ok(LogRead {
                 slices: collected.slices,
-                release: self.oldest_release_in_cluster(),
+                release: self.0.hints.release(),
                 // The API handler fills in the other fields.
                 ..LogRead::default()
             })

@@ -12,14 +12,13 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use self::requests::{EditDirectory, EditDirectoryAt, ReadDirectory, ReadDirectoryAfter, ReadNewestDirectory};
+use self::requests::{EditDirectoryAt, ReadDirectory, ReadDirectoryAfter, ReadNewestDirectory};
 use crate::peer::BoxFuture;
 use crate::router::call::Router;
 use crate::router::turns::EditQueues;
 use crate::router::{CallResult, Failed, NotDone};
 use xcron_core::directory::{Denied, Directory, Edit};
 use xcron_core::intent::Rejection;
-use xcron_core::release::Feature;
 use xcron_runtime::clock::Clock;
 use xcron_types::id::Namespace;
 use xcron_types::limits::DIRECTORY_OUTDATED_MS;
@@ -62,7 +61,6 @@ pub trait DirectoryCalls: Send + Sync + 'static {
 
     /// Makes an edit that was computed from the directory `seen`, within the share of `team` if there is one. It is
     /// rejected as outdated if its subject may have changed since, so that it cannot undo that change.
-    #[doc(hidden)]
     fn edit_if_unchanged<'a>(
         &'a self,
         team: Option<&'a Namespace>,
@@ -151,7 +149,7 @@ impl DirectoryFollower {
     /// Reads the directory, if possible only a later revision than this node's. `false` if there was no response.
     async fn read(&self, from_leader: bool) -> bool {
         let router = &self.router;
-        let read = match self.known().filter(|_| router.supports(Feature::DirectoryRevisions)) {
+        let read = match self.known() {
             Some(known) => router.call(ReadDirectoryAfter(known.revision, from_leader)).await,
             None if from_leader => router.call(ReadNewestDirectory()).await,
             None => router.call(ReadDirectory()).await,
@@ -172,11 +170,7 @@ impl DirectoryFollower {
     /// Sends an edit that was decided on this `revision`, and reads the result. `is_wanted` says whether it is still to be made on a
     /// later one.
     async fn send(&self, edit: &Edit, revision: u64, is_wanted: impl Fn(&Directory) -> bool) -> CallResult<()> {
-        if self.router.supports(Feature::DirectoryRevisions) {
-            self.send_in_order(edit, revision, is_wanted).await?;
-        } else {
-            self.router.call(EditDirectory(edit.clone())).await?;
-        }
+        self.send_in_order(edit, revision, is_wanted).await?;
         // Who has made a token on this node can use it here at once.
         self.confirm().await;
         Ok(())

@@ -71,10 +71,7 @@ impl FlowLedgers {
         }
 
         let Asked { node, ask, pace } = request.asked;
-        match request.oldest_due_ms {
-            Some(due_ms) => ledger.1.grant_by_age(node, ask, due_ms, pace, now_us),
-            None => ledger.1.grant(node, ask, pace, now_us),
-        }
+        ledger.1.grant_by_age(node, ask, request.oldest_due_ms, pace, now_us)
     }
 
     pub(super) fn forget(&self, flow: Target) {
@@ -90,12 +87,12 @@ pub struct Asked {
     pub pace: Pace,
 }
 
-/// A node's request for slots, in either of its two forms on the wire.
+/// A node's request for slots.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlotRequest {
     asked: Asked,
-    /// When the node's oldest waiting run was due. `None` while the cluster has nodes before 0.5.0.
-    oldest_due_ms: Option<u64>,
+    /// When the node's oldest waiting run was due.
+    oldest_due_ms: u64,
 }
 
 fn micros(clock: &dyn Clock) -> u64 {

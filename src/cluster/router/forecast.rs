@@ -32,14 +32,6 @@ pub struct Outlook {
     pub missing: Vec<Missing>,
 }
 
-/// Counts the fires of a group in the day that begins at `from_ms`.
-pub(super) async fn count(store: &GroupStore, from_ms: u64) -> Result<Forecast, Refusal> {
-    let read_page = |from, end_ms| store.dues_bounded(from, end_ms, SCAN_ROWS);
-    let mut forecast = forecast_from_pages(store, from_ms, true, read_page).await?;
-    forecast.add(held::count(store, from_ms).await?);
-    Ok(forecast)
-}
-
 /// Forecasts the runs in the day that begins at `from_ms` from timers that are already in memory.
 async fn forecast_from_timers(
     store: &GroupStore,

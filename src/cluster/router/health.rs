@@ -24,7 +24,6 @@ use xcron_core::features::overdue::expired::ExpiredFailures;
 use xcron_core::features::overdue::findings::WorkSummary;
 use xcron_core::op::Op;
 use xcron_core::op::alert::AlertOp;
-use xcron_core::release::Feature;
 use xcron_core::secondary_index::{Facet, WITH_PERIOD};
 use xcron_core::task::{Life, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
@@ -74,15 +73,14 @@ pub struct WorkReport {
 }
 
 requests! { |replicas, group|
-    /// Reads a group's [`WorkReport`] as JSON. This request is sent even during a rolling upgrade: a leader on an older
-    /// release rejects it, and the health report shows only that leader's groups as unknown.
+    /// Reads a group's [`WorkReport`] as JSON.
     ReadWork(id: GroupId, only: Option<String>) -> String {
-        wire: ([28, 3], [18, 3], Feature::Alerts),
+        wire: ([28, 3], [18, 3]),
         to: (Route::Leader, id),
         serve: serde_json::to_string(&replicas.report_work(group, only.as_deref()).await?).expect("plain structs always encode"),
     }
     CloseExpired(id: GroupId, namespace: String) -> u64 {
-        wire: ([28, 4], [18, 4], Feature::Overdue),
+        wire: ([28, 4], [18, 4]),
         to: (Route::Write, id),
         serve: replicas.close_expired(group, namespace).await?,
     }

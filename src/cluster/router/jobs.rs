@@ -30,16 +30,13 @@ pub trait JobCalls: Send + Sync + 'static {
     fn report(&self, ticket: JobTicket, report: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>>;
 
     /// Like [`Self::report`], but the sender may claim the job (ask to be the only worker that runs it), or mark its
-    /// result as in doubt (the work may or may not be done). Returns `None`, and changes nothing, if the cluster does
-    /// not support that yet.
+    /// result as in doubt (the work may or may not be done).
     fn report_by(
         &self,
-        _sender: ReportSender,
-        _ticket: JobTicket,
-        _report: StoredReport,
-    ) -> BoxFuture<'_, CallResult<Option<ReportResponse>>> {
-        Box::pin(async { Ok(None) })
-    }
+        sender: ReportSender,
+        ticket: JobTicket,
+        report: StoredReport,
+    ) -> BoxFuture<'_, CallResult<ReportResponse>>;
 
     /// Replaces the output that the leader holds in memory for a running job. Returns whether the leader has kept it.
     fn put_output(

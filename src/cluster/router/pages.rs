@@ -26,7 +26,7 @@ const PAGE_BYTES: usize = 1 << 20;
 /// Longest row in a cursor, in bytes: an id with its namespace, and one further byte.
 const CURSOR_ROW_BYTES_MAX: usize = 128;
 
-// A node of release 0.1.0 takes only one frame. No task is larger than a log entry.
+// A page fits into one frame. No task is larger than a log entry.
 const _: () = assert!(PAGE_BYTES + 2 * ENTRY_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 const _: () = assert!(PAGE_ROWS_MAX < LIST_TASKS_MAX);
 

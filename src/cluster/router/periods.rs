@@ -19,7 +19,6 @@ use xcron_core::features::periods::ledger::Unmet;
 use xcron_core::features::periods::list::{list_periods, list_retired};
 use xcron_core::features::periods::needs::{Ancestors, ParentQuery, sibling};
 use xcron_core::intent::{Intent, Rejection, Request};
-use xcron_core::release::Feature;
 use xcron_core::secondary_index::{self, Facet};
 use xcron_core::stored::{decode_state, encode_state};
 use xcron_core::task::{Life, TaskState};
@@ -38,25 +37,25 @@ const LEDGERS_PER_PAGE: usize = 4 * LEDGERS_AT_ONCE;
 requests! { |replicas, group|
     /// Lists a page of a task's periods. The query and the reply are JSON, so that they can gain fields.
     ListPeriods(id: TaskId, query: String) -> String {
-        wire: ([30, 0], [22, 0], Feature::Periods),
+        wire: ([30, 0], [22, 0]),
         to: (Route::Linearizable, id.key()),
         serve: read_periods(group, id, query, replicas.0.clock.wall_ms())?,
     }
     AskParent(question: ParentQuery) -> Option<Unmet> {
-        wire: ([30, 1], [22, 1], Feature::Periods),
+        wire: ([30, 1], [22, 1]),
         to: (Route::Linearizable, question.parent),
         serve: answer_as_parent(group.store(), question)?,
     }
     /// The encoded state of a task, even if the task is deleted.
     ReadState(id: TaskId) -> Option<Vec<u8>> {
-        wire: ([30, 2], [22, 2], Feature::Ledgers),
+        wire: ([30, 2], [22, 2]),
         to: (Route::Linearizable, id.key()),
         serve: group.store().state(id.key())?.as_ref().map(encode_state),
     }
     /// Lists the retired ledgers (period records kept after a task was deleted or lost its `period`) that are indexed
     /// under `label`. The reply has the ledgers as JSON, and the cursor to continue from if the group has more.
     ListRetired(id: GroupId, label: u64, from: Vec<u8>, limit: usize) -> (String, Option<Vec<u8>>) {
-        wire: ([30, 3], [22, 3], Feature::Ledgers),
+        wire: ([30, 3], [22, 3]),
         to: (Route::Linearizable, id),
         serve: read_retired(group.store(), *label, from, LEDGERS_AT_ONCE.min(*limit))?,
     }
@@ -182,9 +181,6 @@ pub(super) fn must_check_parents(request: &Request) -> bool {
 
 impl Router {
     pub(super) async fn deleted_with_ledger(&self, id: TaskId) -> CallResult<Option<TaskState>> {
-        if !self.supports(Feature::Ledgers) {
-            return Ok(None);
-        }
         Ok(self.stored_state(id).await?.filter(has_left_ledger))
     }
 
@@ -197,18 +193,6 @@ impl Router {
             .map_err(|_| Failed::Unknown)
     }
 
-    /// Whether the cluster can have retired ledgers. They are created only while all nodes support them.
-    fn may_have_retired_ledgers(&self) -> bool {
-        if self.supports(Feature::Ledgers) {
-            return true;
-        }
-
-        // A local replica may show that all nodes supported them earlier.
-        self.groups()
-            .with_tasks()
-            .any(|group| group.store().has_started_ledgers())
-    }
-
     /// Lists a page of up to `limit` ledgers that tasks left behind when they were deleted or lost their `period`. Also
     /// returns the cursor of the next page. Without a `namespace`, lists those of all namespaces.
     pub(super) async fn retired_ledgers(
@@ -217,10 +201,6 @@ impl Router {
         mut cursor: Cursor,
         limit: usize,
     ) -> CallResult<(Vec<RetiredLedger>, Option<Cursor>)> {
-        if !self.may_have_retired_ledgers() {
-            return Ok((Vec::new(), None));
-        }
-
         // The cursor moves through the groups one after the other.
         let mut page = Vec::new();
         while usize::from(cursor.group.0) < self.task_group_count() {

@@ -26,9 +26,9 @@ pub(super) enum Refusal {
     Quota(Exceeded),
     /// Not done: what the leader's store can take before it has merged its files is reserved for deletes and fires.
     StoreBehind,
-    /// Not done: its schedule takes a long search, and the request has had its share of them. Since 0.2.0.
+    /// Not done: its schedule takes a long search, and the request has had its share of them.
     Searches,
-    /// Not done. Since 0.3.0.
+    /// Not done: the cluster is frozen.
     Frozen,
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::raft::{DeleteBarrier, Group, Groups, ProposeError};
-use crate::router::LeaderHints;
 use crate::router::backups::BackupViews;
 use crate::router::flows::FlowLedgers;
 use crate::router::quotas::Quotas;
@@ -18,8 +17,7 @@ use xcron_core::apply::View;
 use xcron_core::auxiliary::FreezeStage;
 use xcron_core::directory::EditLog;
 use xcron_core::intent::{Decision, Intent, Moment, Rejection, Request, Undecided, Written, decide_unread};
-use xcron_core::op::{self, EncodedOps, LifecycleOp, Op, Reply};
-use xcron_core::release::reads_all;
+use xcron_core::op::{EncodedOps, LifecycleOp, Op, Reply};
 use xcron_core::secondary_index::{Facet, retired_ledgers};
 use xcron_core::task::Life;
 use xcron_runtime::clock::Clock;
@@ -38,16 +36,10 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// After this number of checks in a row without a lease, the result of the call is unknown.
 const LEASE_POLLS_MAX: u32 = 4;
 
-/// The error while a node of an older release is in the cluster.
-pub(super) const OLDER_RELEASE: &str = "not supported while a node has an older release or sets `allow_downgrade` or `downgrade_to`, or has just left the cluster; upgrade every \
-     node and remove that setting first";
-
 pub struct ReplicaParts {
     pub groups: Groups,
     /// Longest time for one call. After it, the result is unknown.
     pub deadline: Duration,
-    /// Knows which release all nodes can read.
-    pub hints: Arc<dyn LeaderHints>,
     /// Wall time.
     pub clock: Arc<dyn Clock>,
     /// Whether the disk has space for new data.
@@ -141,10 +133,6 @@ impl Replicas {
             let (decided, bar) = if let Some(decision) = unread.take() {
                 (Ok(decision), None)
             } else {
-                // A write must not depend on whether the leader's own loop has come to this yet.
-                if let Some(start) = self.0.hints.start_op(&group).map(Box::new) {
-                    Box::pin(self.propose(&group, &start)).await?;
-                }
                 let mut fences =
                     Box::pin(self.set_delete_barriers(&group, &[(key, request)], |_| true, &mut fence_deadline)).await;
                 let decided = self.decide(&group, request, fences.sends(0)).await?;
@@ -191,7 +179,6 @@ impl Replicas {
     /// What may be proposed now.
     fn limits(&self) -> Limits {
         Limits {
-            release: self.0.hints.release(),
             takes_more: self.0.space.takes_more(),
             is_store_behind: self.0.groups.kv().backlog() == xcron_storage::store::BACKLOG_FULL,
         }
@@ -285,20 +272,15 @@ impl Replicas {
     }
 }
 
-/// What the cluster can read, and the disk can hold.
+/// What the disk can hold.
 #[derive(Clone, Copy)]
 struct Limits {
-    /// The newest release that all nodes can read.
-    release: u16,
     takes_more: bool,
     is_store_behind: bool,
 }
 
 impl Limits {
     fn check(self, op: &Op<'_>) -> Result<(), Refusal> {
-        if !reads_all(self.release) && op::needs(op) > self.release {
-            return Err(Refusal::Failed(OLDER_RELEASE.to_owned()));
-        }
         // Operations that end something are always allowed: the reserve is for them.
         if op.task().is_some() && !self.takes_more {
             return Err(Refusal::DiskReserve);

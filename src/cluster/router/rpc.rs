@@ -10,7 +10,6 @@ use crate::raft::{Group, Groups};
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use crate::router::wire::Codec;
-use xcron_core::release::Feature;
 use xcron_types::id::{GroupId, TaskKey};
 
 pub(super) trait GroupRequest {
@@ -42,7 +41,6 @@ pub(super) enum Route {
 /// compiled only once.
 pub(super) struct Outgoing {
     pub(super) message: Bytes,
-    pub(super) feature: Feature,
     pub(super) route: Route,
     pub(super) group: GroupId,
 }
@@ -92,7 +90,7 @@ pub(super) fn undecodable() -> Refusal {
 /// Declares request types, and a `HANDLERS` table for them. Inside the expressions, a request's fields are available as
 /// references.
 ///
-/// - `wire`: the request's tag, the [`Codec`] of its reply, and the [`Feature`] that a node needs to decode it.
+/// - `wire`: the request's tag, and the [`Codec`] of its reply. Never reuse a tag.
 /// - `to`: the request's [`Route`] and its [`Home`].
 /// - `serve`: computes the reply. It may await, and use the two names at the top: the node's [`Replicas`], and the
 ///   replica of the group.
@@ -100,7 +98,7 @@ macro_rules! requests {
     (|$replicas:ident, $group:ident| $(
         $(#[$about:meta])*
         $name:ident($($field:ident: $type:ty),*) -> $reply:ty {
-            wire: ($tag:expr, $codec:expr, $feature:expr),
+            wire: ($tag:expr, $codec:expr),
             to: ($route:expr, $home:expr),
             serve: $serve:expr,
         }
@@ -118,7 +116,7 @@ macro_rules! requests {
 
                 fn outgoing(&self, groups: &$crate::raft::Groups) -> rpc::Outgoing {
                     let Self($($field),*) = self;
-                    rpc::Outgoing { message: self.encode(), feature: $feature, route: $route, group: $home.group(groups) }
+                    rpc::Outgoing { message: self.encode(), route: $route, group: $home.group(groups) }
                 }
 
                 fn encode(&self) -> bytes::Bytes {

@@ -5,12 +5,10 @@
 //! memory. A larger one is read from the shared index, where its tasks are frequent. See doc/design/isolation.md#lists.
 //!
 //! A page reserves 16 MiB of its namespace's memory share until the response is written. Page tokens are encrypted and
-//! bound to their query. The unencrypted tokens of 0.1.0 are always accepted, because a position in a list grants no
-//! access.
+//! bound to their query.
 
 use serde::{Deserialize, Serialize};
 
-use crate::router::Consistency;
 use crate::router::dues::{DueCursor, Dues};
 use crate::router::pages::{PAGE_ROWS_MAX, Rows};
 use crate::router::refusal::Refusal;
@@ -64,19 +62,6 @@ pub(super) enum Timeline {
     Dues,
     /// The end times of failed runs.
     Failures,
-}
-
-/// Chooses the index to scan when a node of an older release cannot filter by namespace. `None` means scanning all
-/// tasks, which a linearizable read always does.
-pub(super) fn index_for_older_release(
-    namespace: &str,
-    facet: Option<Facet>,
-    consistency: Consistency,
-) -> Option<Facet> {
-    match consistency {
-        Consistency::Stale => facet.or(facet_of(namespace)),
-        Consistency::Linearizable => None,
-    }
 }
 
 /// Returns the secondary index entry that all tasks of a namespace have. Returns `None` for the `default` namespace,

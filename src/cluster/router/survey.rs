@@ -96,7 +96,6 @@ impl WorkIndex {
     ];
 
     /// All indexes to scan: [`Self::ALL`], and the recurring tasks, among which are those that a 410 has ended.
-    #[doc(hidden)]
     pub fn scanned() -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().chain([Self::recurring()])
     }
@@ -273,8 +272,6 @@ pub struct GroupSurvey {
     /// Findings for tasks that were noticed before the regular scans reached them: one summary for the current minute,
     /// and one for the previous minute.
     pub sighted: [WorkSummary; 2],
-    /// Always empty, like [`OverdueContext::backlog_growth`]. Exists for programs written against release 0.4.0.
-    pub backlog_growth: BTreeMap<Target, i64>,
 }
 
 /// The results of the background scans for overdue work, for each group that this node leads.

@@ -12,14 +12,13 @@ use crate::router::pages::Rows;
 use crate::router::periods::must_check_parents;
 use crate::router::reads::{self, ListNamespaceTasks};
 use crate::router::rpc::GroupRequest;
-use crate::router::selection::{TaskPageQuery, index_for_older_release};
+use crate::router::selection::TaskPageQuery;
 use crate::router::{
     BackupCursor, BackupPage, CallResult, Consistency, Cursor, DueCursor, Failed, Failures, NotDone, Outlook, Page,
     Tasks, Upcoming, calendars,
 };
 use xcron_core::intent::{Request, Written};
 use xcron_core::reason::Reason;
-use xcron_core::release::{FIRST, Feature};
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
 use xcron_core::task::{TaskState, TaskView};
@@ -136,11 +135,6 @@ impl Tasks for Router {
         from: Cursor,
         consistency: Consistency,
     ) -> BoxFuture<'r, CallResult<Page>> {
-        let can_all_nodes_filter_by_namespace = self.supports(Feature::NamespaceLists);
-        if !can_all_nodes_filter_by_namespace {
-            return self.list_tasks_on_older_release(namespace, facet, from, consistency);
-        }
-
         let query = TaskPageQuery {
             group: from.group,
             namespace: namespace.to_string(),
@@ -217,14 +211,6 @@ impl Tasks for Router {
         self.groups().count().get()
     }
 
-    fn has_older_node(&self) -> bool {
-        self.0.hints.release() <= FIRST
-    }
-
-    fn supports(&self, feature: Feature) -> bool {
-        self.supports(feature)
-    }
-
     fn backup(&self, group: GroupId, cursor: Option<BackupCursor>) -> BoxFuture<'_, CallResult<Option<BackupPage>>> {
         Box::pin(self.backup(group, cursor))
     }
@@ -234,10 +220,7 @@ impl Tasks for Router {
     }
 
     fn forecast(&self, from_ms: u64) -> BoxFuture<'_, Outlook> {
-        if self.supports(Feature::Continuity) {
-            return Box::pin(async move { self.outlook(self.sample_day(from_ms).await).await });
-        }
-        Box::pin(self.forecast(move |group| reads::CountDay(group, from_ms)))
+        Box::pin(async move { self.outlook(self.sample_day(from_ms).await).await })
     }
 
     fn forecast_of(&self, namespace: Namespace, from_ms: u64) -> BoxFuture<'_, Outlook> {
@@ -251,23 +234,6 @@ impl Router {
     async fn route_writes_with_valid_parents(&self, requests: &[Request]) -> Vec<CallResult<Written>> {
         let validation_results = self.check_parents_of_all(requests).await;
         self.route_writes(requests, &validation_results).await
-    }
-
-    /// Lists a page of tasks with requests that an older release understands. Those cannot filter by namespace, so the
-    /// page may also have tasks that are not in `namespace`, or that lack the property `filter`.
-    fn list_tasks_on_older_release(
-        &self,
-        namespace: &Namespace,
-        filter: Option<Facet>,
-        from: Cursor,
-        consistency: Consistency,
-    ) -> BoxFuture<'_, CallResult<Page>> {
-        match index_for_older_release(namespace.as_str(), filter, consistency) {
-            // List the tasks in the index that narrows them down best.
-            Some(index) => self.find(FoundBy::Facet(index), from),
-            // No index fits, or the read must be linearizable, which reads of an index are not. List all tasks instead.
-            None => self.page(from, consistency),
-        }
     }
 
     /// Fetches a page of tasks from one group. The page's cursor continues in the same group, or in the next one.

@@ -10,13 +10,13 @@ use super::*;
 use crate::net::{Handle, Service};
 use crate::raft::Groups;
 use crate::raft::testing::{Cluster, Endpoint, GROUP, any_change, create, eventually, has};
-use crate::router::directory::requests::{EditDirectory, EditDirectoryAt};
+use crate::router::directory::requests::EditDirectoryAt;
 use crate::router::rpc::GroupRequest;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::intent::{Condition, Intent};
 use xcron_core::op::{AttemptResult, FireRef, Op, Reply, Settle, Skipped};
 use xcron_core::reason::Reason;
-use xcron_core::release::{FIRST, RELEASE};
+use xcron_core::release::RELEASE;
 use xcron_core::secondary_index::{Facet, FoundBy, label};
 use xcron_core::target::target_of;
 use xcron_core::task::testing::{cron, once};
@@ -28,17 +28,10 @@ use xcron_types::id::{GroupId, NodeId};
 mod batch;
 mod directory;
 mod lists;
-mod secrets;
-mod upgrade;
 
-/// What gossip shows: the leader, the release of the oldest node, and a node that it has not heard of.
-struct Hints(Mutex<Option<NodeId>>, Mutex<u16>, Mutex<Option<NodeId>>);
-
-impl Default for Hints {
-    fn default() -> Self {
-        Self(Mutex::default(), Mutex::new(RELEASE), Mutex::default())
-    }
-}
+/// The leader that gossip shows.
+#[derive(Default)]
+struct Hints(Mutex<Option<NodeId>>);
 
 impl LeaderHints for Arc<Hints> {
     fn leader(&self, _: GroupId) -> Option<NodeId> {
@@ -50,11 +43,7 @@ impl LeaderHints for Arc<Hints> {
     }
 
     fn release(&self) -> u16 {
-        *self.1.lock()
-    }
-
-    fn knows(&self, node: NodeId) -> bool {
-        *self.2.lock() != Some(node)
+        RELEASE
     }
 }
 
@@ -81,7 +70,7 @@ const PATIENT: Duration = Duration::from_mins(1);
 /// The deadline of a call that is expected to run out of time.
 const IMPATIENT: Duration = Duration::from_secs(2);
 
-fn replicas(groups: &Groups, hints: &Arc<Hints>, deadline: Duration) -> Replicas {
+fn replicas(groups: &Groups, deadline: Duration) -> Replicas {
     Replicas::new(ReplicaParts {
         flows: FlowLedgers::default(),
         quotas: Quotas::default(),
@@ -90,7 +79,6 @@ fn replicas(groups: &Groups, hints: &Arc<Hints>, deadline: Duration) -> Replicas
         searches: xcron_runtime::searches::Searches::new(groups.blocking().clone()),
         groups: groups.clone(),
         deadline,
-        hints: Arc::new(hints.clone()),
         clock: Arc::new(SystemClock::default()),
         space: Space::default(),
         retention_ms: 1_000,
@@ -101,7 +89,7 @@ fn replicas(groups: &Groups, hints: &Arc<Hints>, deadline: Duration) -> Replicas
 fn router(cluster: &Cluster, node: NodeId) -> (Router, Arc<Hints>) {
     let hints = Arc::<Hints>::default();
     for (node, groups) in &cluster.groups {
-        let both = Both(groups.clone(), replicas(groups, &hints, PATIENT));
+        let both = Both(groups.clone(), replicas(groups, PATIENT));
         cluster.net.serve(*node, Arc::new(both));
     }
     (router_with(cluster, node, &hints, PATIENT), hints)
@@ -116,7 +104,7 @@ fn router_with(cluster: &Cluster, node: NodeId, hints: &Arc<Hints>, deadline: Du
             "result",
         ),
         node,
-        replicas: replicas(&cluster.groups[&node], hints, deadline),
+        replicas: replicas(&cluster.groups[&node], deadline),
         call: Arc::new(Endpoint(cluster.net.clone(), node)),
         hints: Arc::new(hints.clone()),
         clock: Arc::new(SystemClock::default()),
@@ -221,23 +209,6 @@ async fn three() -> (Cluster, NodeId, Router, Arc<Hints>) {
     let (router, hints) = router(&cluster, if leader == 2 { 3 } else { 2 });
     assert!(create(&cluster.copy(leader), "t").await);
     (cluster, leader, router, hints)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_operation_that_a_node_cannot_read_is_not_proposed() {
-    let (_cluster, _, router, hints) = three().await;
-    *hints.1.lock() = FIRST - 1;
-    let refused = write(&router, 1, put("http://y/", Condition::None)).await;
-    assert!(
-        matches!(&refused, Err(Failed::NotDone(NotDone::Unavailable(why))) if why.contains("older release")),
-        "{refused:?}"
-    );
-    *hints.1.lock() = RELEASE;
-    assert_eq!(write(&router, 1, put("http://y/", Condition::None)).await, Ok(2));
-    let url = read(&router, Consistency::Linearizable)
-        .await
-        .map(|view| view.task.definition.callback.url);
-    assert_eq!(url, Ok("http://y/".into()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -403,20 +374,6 @@ async fn every_node_learns_what_one_has_changed_in_the_directory() {
             known.wait_for(is_there).await.expect("the directory is followed");
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_edit_is_not_sent_to_a_leader_that_may_be_unable_to_read_it() {
-    let cluster = Cluster::start(2, 1).await;
-    let (router, hints) = router(&cluster, 2);
-    (*hints.0.lock(), *hints.1.lock()) = (Some(1), xcron_core::release::FIRST);
-    // Only the accepting node can give the reason.
-    cluster.net.only(|_, _, _| false);
-    let refused = router.call(EditDirectory(Edit::RemoveNode(9))).await;
-    assert!(
-        matches!(&refused, Err(Failed::NotDone(NotDone::Unavailable(why))) if why.contains("older release")),
-        "{refused:?}"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

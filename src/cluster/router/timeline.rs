@@ -12,7 +12,6 @@ use crate::router::wire::SentTask;
 use crate::router::{DueCursor, FailedFire, Failures, Missing, Outlook, Upcoming};
 use xcron_core::flow::flow_key_of;
 use xcron_core::forecast::{Forecast, TargetForecast};
-use xcron_core::release::Feature;
 use xcron_core::task::TaskView;
 use xcron_types::id::{GroupId, Namespace, TaskKey};
 use xcron_types::limits::{LIST_PAGE_BYTES_MAX, LIST_TASKS_MAX};
@@ -115,12 +114,11 @@ impl Router {
         }
     }
 
-    /// A node of release 0.1.0 can only be asked for all namespaces.
     async fn dues_of_all(&self, span: Span<'_>, from: DueCursor, gather: impl FnMut(GroupId, Dues)) -> Vec<Missing> {
         let (groups, timeline) = (self.groups().count(), span.timeline);
         let part = span.limit / usize::from(groups.get());
         let (before_ms, limit) = (span.before_ms, span.limit.min(2 * part + PLACES_SPARE));
-        if let Some(namespace) = span.namespace.filter(|_| self.supports(Feature::NamespaceLists)) {
+        if let Some(namespace) = span.namespace {
             let asked = groups.iter().map(|group| TimelineQuery {
                 group,
                 namespace: namespace.to_string(),

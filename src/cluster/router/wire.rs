@@ -72,7 +72,7 @@ impl Codec<Option<Directory>> for DirectoryOr {
     }
 }
 
-/// The results of writes. The verdicts of deletes go beside them, under tags that release 0.1.0 does not know.
+/// The results of writes. The verdicts of deletes go beside them, under tags of their own.
 pub(super) struct WriteReplyCodec;
 
 impl Codec<Written> for WriteReplyCodec {

@@ -2,6 +2,7 @@
 //! removed.
 
 use crate::apply::{Batch, View};
+use crate::history::ApplyRule;
 use crate::op::Reply;
 use crate::task::{HistoryLimit, HistoryPage, TaskState};
 use xcron_types::id::TaskKey;
@@ -10,7 +11,7 @@ use xcron_types::limits::{HISTORY_PAGE_OUTCOMES, OUTCOMES_KEPT};
 impl<V: View> Batch<'_, V> {
     /// Called after every operation, and not once for each batch: replicas may apply the same operations in different batches.
     pub(crate) fn archive(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        let (view, is_tracking) = (self.view, self.is_tracking()?);
+        let (view, is_tracking) = (self.view, self.follows(ApplyRule::TrackRuns)?);
         let Some(loaded) = self.loaded_tasks.get_mut(&key) else {
             return Ok(());
         };

@@ -26,6 +26,11 @@ impl<V: View> Batch<'_, V> {
         self.restore_row(key, row.encode().into())
     }
 
+    /// Whether this batch has read or written the row, and it exists now.
+    pub(crate) fn has_loaded_row(&self, key: &AuxKey) -> bool {
+        self.rows.get(key).is_some_and(|row| row.after.is_some())
+    }
+
     /// Removes an auxiliary row, and returns whether it existed.
     pub(crate) fn remove_row(&mut self, key: AuxKey) -> Result<bool, V::Error> {
         Ok(self.touch_row(key)?.after.take().is_some())

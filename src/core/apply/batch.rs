@@ -11,6 +11,7 @@ use crate::directory::Directory;
 use crate::features::alerts::rules::RuleSet;
 use crate::features::runs::HourCounts;
 use crate::group::GroupState;
+use crate::history::BatchRules;
 use crate::stored::decode_task;
 use crate::task::{Task, TaskState};
 use crate::view::View;
@@ -27,11 +28,8 @@ pub struct Batch<'v, V> {
     pub(super) rows: BTreeMap<AuxKey, TouchedRow>,
     /// The changed counts of runs, by namespace. They stay decoded until the end, so that an outcome costs only an addition.
     pub(crate) counts: BTreeMap<String, Vec<HourCounts>>,
+    pub(crate) rules: BatchRules,
     /// `None` until it is read.
-    pub(super) is_recording: Option<bool>,
-    /// Likewise.
-    pub(super) is_tracking: Option<bool>,
-    /// Likewise.
     pub(crate) alert_rules: Option<Arc<RuleSet>>,
     pub(crate) tally: Tally,
     /// The task whose definition the present operation has written, if it has or had `period`.
@@ -51,8 +49,7 @@ impl<'v, V: View> Batch<'v, V> {
             directory: None,
             rows: BTreeMap::new(),
             counts: BTreeMap::new(),
-            is_recording: None,
-            is_tracking: None,
+            rules: BatchRules::default(),
             alert_rules: None,
             tally: Tally::default(),
             ledger_to_update: None,

@@ -176,7 +176,7 @@ pub(crate) fn record_new_attempt(state: &mut TaskState, settle: &Settle, (node, 
 /// The final verdict after an attempt, or the time of the next attempt as the error.
 fn verdict(settle: &Settle, is_claimed: bool, is_full: bool) -> Result<Verdict, u64> {
     match settle.result {
-        // The request of a claimed fire is sent once at most, even if its leader asks for a retry. Release 0.2.0 has logged
+        // The request of a claimed fire is sent once at most, even if its leader asks for a retry. Old logs have
         // retries after an unknown result.
         AttemptResult::Retry { .. } if is_claimed && settle.is_sent && settle.reason != Reason::Unknown => {
             Ok(Verdict::Failed)

@@ -127,7 +127,7 @@ impl<V: View> Batch<'_, V> {
     /// A ledger records which periods are done. It is retired when its task is deleted or loses its `period`, and is
     /// stored as part of the task's state.
     pub(super) fn keep_expiring_task_for_ledger(&mut self, key: TaskKey, at_ms: u64) -> Result<bool, V::Error> {
-        // Release 0.3.0 did not store a deleted task's ledger in `retired_ledger`. The upgrade moves it there.
+        // A deleted task's ledger is in `retired_ledger` only once it is upgraded.
         self.upgrade_ledger_format(key)?;
 
         let (loaded, _metrics) = self.load_task(key)?;

@@ -1,36 +1,13 @@
 //! Updates the task's count of consecutive failures, the list of runs and the alerts whenever a run ends.
-//!
-//! Release 0.1.0 does none of this, and all replicas must write the same bytes. A group therefore starts these updates
-//! at the first operation that 0.1.0 cannot read ([`crate::op::Op::starts_recording`]), which is proposed only when no
-//! 0.1.0 node is left.
 
 use std::ops::Range;
 
 use crate::apply::{Batch, View};
-use crate::auxiliary::{AuxRow, Recording};
+use crate::history::ApplyRule;
 use crate::task::{Life, TaskState};
 use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
-    pub(crate) fn start_recording(&mut self) -> Result<(), V::Error> {
-        if !self.is_recording()? {
-            self.put_row(Recording::key([], self.group_key()), &Recording)?;
-            self.is_recording = Some(true);
-        }
-        Ok(())
-    }
-
-    pub(crate) fn is_recording(&mut self) -> Result<bool, V::Error> {
-        if self.is_recording.is_none() {
-            // A restore may have put the row into this batch.
-            self.is_recording = Some(match self.rows.get(&Recording::key([], self.group_key())) {
-                Some(row) => row.after.is_some(),
-                None => self.view.records_runs()?,
-            });
-        }
-        Ok(self.is_recording == Some(true))
-    }
-
     /// The task's current state in this batch. `None` if the task does not exist, or this batch has not read it.
     pub(crate) fn state_mut(&mut self, key: TaskKey) -> Option<&mut TaskState> {
         self.loaded_tasks.get_mut(&key)?.state.as_mut()
@@ -39,9 +16,7 @@ impl<V: View> Batch<'_, V> {
     /// Records the outcomes of the runs that the current operation has ended, oldest first. Then updates the index of
     /// retrying tasks, and removes the stored responses of a deleted task.
     pub(crate) fn record_new_outcomes(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        // Release 0.1.0 does none of the following, and all replicas must write the same data. So `is_recording` stays
-        // false until every replica runs a newer release.
-        if !self.is_recording()? {
+        if !self.follows(ApplyRule::ListRuns)? {
             return Ok(());
         }
 

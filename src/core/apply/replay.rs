@@ -4,6 +4,7 @@
 use crate::apply::fire::{cancel_results, finish_if_done, skip};
 use crate::apply::write::{is_duplicate_request, queue, remember_request, skip_paused_due_times};
 use crate::apply::{Batch, TaskChange, View};
+use crate::history::ApplyRule;
 use crate::op::{Amend, Backfill, Redrive, Reply, SkipNext};
 use crate::reason::Reason;
 use crate::secondary_index::WITH_PERIOD;
@@ -35,7 +36,7 @@ impl<V: View> Batch<'_, V> {
 
     /// The failed fire can be sent again only once. If it fails once more, it is listed again.
     pub(crate) fn redrive(&mut self, redrive: &Redrive) -> Result<Reply, V::Error> {
-        let is_tracking = self.is_tracking()?;
+        let is_tracking = self.follows(ApplyRule::TrackRuns)?;
         let (loaded, _) = self.load_task(redrive.key)?;
         let has_room = |state: &&mut TaskState| state.replays() < REPLAYS_MAX;
         let Some(state) = loaded.state_at_revision(redrive.revision).filter(has_room) else {
@@ -61,7 +62,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Open fires go on with the new content, as after any update that keeps the schedule.
     pub(crate) fn amend(&mut self, amend: &Amend<'_>) -> Result<Reply, V::Error> {
-        let mut extract = extract_as(&amend.task, self.is_tracking()?);
+        let mut extract = extract_as(&amend.task, self.follows(ApplyRule::TrackRuns)?);
         let (loaded, tally) = self.load_task(amend.key)?;
         let found = loaded.state_at_revision(amend.revision.saturating_sub(1));
         let Some(state) = found.filter(|state| state.next_due_ms.is_none()) else {

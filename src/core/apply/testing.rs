@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::apply::{Batch, Changes, GroupState, View};
 use crate::auxiliary::{AuxKey, AuxRow};
+use crate::intent::{Decision, Moment, Request, Sends, Undecided, decide_with};
 use crate::op::{Op, Reply};
 use crate::stored;
 use crate::task::{HistoryPage, Task, TaskState};
@@ -25,6 +26,11 @@ pub struct MemoryGroup {
 }
 
 impl MemoryGroup {
+    /// Decides a request as the group's leader would without a delete barrier.
+    pub fn decide(&self, request: &Request, at: Moment) -> Result<Decision, Undecided<Infallible>> {
+        decide_with(request, self, at, Sends::unknown(self.group.generation))
+    }
+
     /// Applies the operations as one batch.
     pub fn apply_all(&mut self, ops: &[Op<'_>]) -> (Vec<Reply>, Changes) {
         let mut batch = Batch::new(self, self.group);

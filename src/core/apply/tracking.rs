@@ -1,14 +1,12 @@
 //! Keeps [`crate::task::tracking`] (a task's record of resolved failures, workers on its jobs and used-up due times) up
 //! to date, by comparing a task before and after each operation.
-//!
-//! Release 0.2.0 has no tracking, and all replicas must write the same bytes. A group therefore starts tracking at the
-//! first operation that 0.2.0 cannot read, which is proposed only when no 0.2.0 node is left.
 
 use crate::apply::spent::{ScheduleSnapshot, track_schedule};
 use crate::apply::write::{is_duplicate_request, remember_request};
 use crate::apply::{Batch, View};
 use crate::auxiliary::Freeze;
-use crate::auxiliary::{AuxKey, AuxRow, CausesKept, GroupTracking, LedgersKept};
+use crate::auxiliary::{AuxKey, AuxRow, GroupTracking};
+use crate::history::ApplyRule;
 use crate::op::job::JobOp;
 use crate::op::tracking::TrackingOp;
 use crate::op::{AttemptResult, LifecycleOp, Op, Reply, Settle, Stamp};
@@ -69,35 +67,18 @@ impl TaskSnapshot {
 }
 
 impl<V: View> Batch<'_, V> {
-    pub(crate) fn start_tracking(&mut self) -> Result<(), V::Error> {
-        if !self.is_tracking()? {
-            self.put_row(GroupTracking::key([], self.group_key()), &GroupTracking::default())?;
-            self.is_tracking = Some(true);
-        }
-        Ok(())
-    }
-
-    pub(crate) fn is_tracking(&mut self) -> Result<bool, V::Error> {
-        if self.is_tracking.is_none() {
-            self.is_tracking = Some(self.view.is_tracking()?);
-        }
-        Ok(self.is_tracking == Some(true))
-    }
-
     pub(crate) fn group_tracking(&mut self) -> Result<(AuxKey, GroupTracking), V::Error> {
         let key = GroupTracking::key([], self.group_key());
         let row = self.row(&key)?;
         Ok((key, row.unwrap_or_default()))
     }
 
-    /// Passes a [`TrackingOp`] to its handler. The variants have in common only that release 0.2.0 cannot read them.
+    /// Passes a [`TrackingOp`] to its handler.
     pub(crate) fn apply_tracking_op(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
         match *op {
-            // These two need no handler. `Batch::apply` turns tracking on before this call, and parks the run after it.
-            TrackingOp::Start | TrackingOp::Park(_) => Ok(Reply::Done),
+            // These need no handler. `Batch::apply` turns their rules on before this call, and parks the run after it.
+            TrackingOp::Start | TrackingOp::KeepCauses | TrackingOp::Park(_) => Ok(Reply::Done),
 
-            // All replicas have been upgraded, so they may now keep the causes of failures.
-            TrackingOp::KeepCauses => self.mark_replicas_as_upgraded(),
             // A freeze makes the Raft group refuse writes and stop sending callbacks. It proceeds in stages.
             TrackingOp::Freeze(stage) => self.advance_freeze(stage),
             // A generation is a number that rises with each new leader. An import first raises it, because
@@ -147,13 +128,6 @@ impl<V: View> Batch<'_, V> {
             } => self.postpone_and_skip_due_times(move_request, first_skipped_ms, skipped_count),
             TrackingOp::Reindex { key, revision } => self.reindex_as_recurring(key, revision),
         }
-    }
-
-    /// Records that every replica is newer than release 0.4.0, and therefore also newer than 0.3.0.
-    fn mark_replicas_as_upgraded(&mut self) -> Result<Reply, V::Error> {
-        self.put_row(LedgersKept::key([], self.group_key()), &LedgersKept)?;
-        self.put_row(CausesKept::row(self.group_key()), &CausesKept)?;
-        Ok(Reply::Done)
     }
 
     /// Stores the stage of a cluster freeze. The stage only advances, so that a delayed request cannot undo a newer
@@ -237,7 +211,7 @@ impl<V: View> Batch<'_, V> {
     /// `None` if `op` needs no tracking, or the group has not started tracking.
     pub(crate) fn snapshot_before(&mut self, op: &Op<'_>) -> Result<Option<TaskSnapshot>, V::Error> {
         let Some(key) = task_to_track(op) else { return Ok(None) };
-        if !self.is_tracking()? {
+        if !self.follows(ApplyRule::TrackRuns)? {
             return Ok(None);
         }
 
@@ -258,8 +232,8 @@ impl<V: View> Batch<'_, V> {
         }
         state.tracking = Tracking::default();
 
-        // A delete normally moves the task's ledger (its record of finished periods) to `retired_ledger`. In the format
-        // of release 0.3.0 it stays in `ledger`, and must be kept up to date there.
+        // A delete normally moves the task's ledger (its record of finished periods) to `retired_ledger`. A ledger that
+        // is not upgraded stays in `ledger`, and must be kept up to date there.
         if state.ledger.is_some() {
             self.advance_ledger(before.key, op, before.outcome_count)?;
         }
@@ -279,8 +253,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(false);
         }
 
-        // Release 0.3.0 cannot read the extra state.
-        self.replicas_are_newer_than_0_3()
+        self.follows(ApplyRule::KeepLedgers)
     }
 
     /// Updates the task's records of its schedule, long jobs and failures after `op`, by comparing the task with the

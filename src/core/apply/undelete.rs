@@ -4,6 +4,7 @@ use crate::apply::fire::{conclude, finish_if_done};
 use crate::apply::write::remember_request;
 use crate::apply::{Batch, LoadedTask, Tally, TaskChange, View};
 use crate::features::undelete::{cleared_state, is_cancelled_by_delete};
+use crate::history::ApplyRule;
 use crate::op::{Continuation, LifecycleOp, Op, Reply, Undelete};
 use crate::secondary_index::WITH_PERIOD;
 use crate::stored::extract_as;
@@ -27,7 +28,7 @@ impl<V: View> Batch<'_, V> {
         // The state keeps a copy of some fields of the definition, so that most operations need not decode it.
         let cached_fields = self.fields_to_cache_in_state(&op.task)?;
 
-        // The deleted task's ledger of finished periods may still be in the format of release 0.3.0. Converting it
+        // The deleted task's ledger of finished periods may not be upgraded yet. Upgrading it
         // changes only how it is stored, so that is harmless even if the undelete is refused.
         self.upgrade_ledger_format(op.key)?;
 
@@ -49,9 +50,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Extracts the fields of an encoded task definition that the task's state keeps a copy of, such as its labels.
     fn fields_to_cache_in_state(&mut self, encoded_task: &[u8]) -> Result<Extract, V::Error> {
-        // All replicas must extract the same values, so the rules of release 0.2.0 apply until all are newer.
-        let replicas_are_newer_than_0_2 = self.is_tracking()?;
-        Ok(extract_as(encoded_task, replicas_are_newer_than_0_2))
+        Ok(extract_as(encoded_task, self.follows(ApplyRule::TrackRuns)?))
     }
 
     /// Adds outcomes to a task that was just undeleted, for the runs that the delete interrupted or that came due while

@@ -3,6 +3,7 @@
 
 use crate::apply::fire::{cancel_all, cancel_results, finish_if_done, put_back, skip};
 use crate::apply::{Batch, Tally, TaskChange, View};
+use crate::history::ApplyRule;
 use crate::op::{Create, Delete, ExpectedState, Passed, Pause, Replace, Reply, Resume, Run, Stamp, Touch};
 use crate::reason::Reason;
 use crate::secondary_index::WITH_PERIOD;
@@ -12,7 +13,7 @@ use xcron_types::limits::{ANSWERED_KEPT, LEDGER_KEPT_MS, LIVE_FIRES_MAX};
 
 impl<V: View> Batch<'_, V> {
     pub(crate) fn create(&mut self, create: &Create<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
-        let extract = extract_as(&create.task, self.is_tracking()?);
+        let extract = extract_as(&create.task, self.follows(ApplyRule::TrackRuns)?);
         let (loaded, tally) = self.load_task(create.key)?;
         if loaded.state.is_some() {
             return Ok(Reply::Changed);
@@ -33,7 +34,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Starts a new revision. If the schedule stays, the fires of the old one go on with the new content; else they end.
     pub(crate) fn replace(&mut self, replace: &Replace<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
-        let extract = extract_as(&replace.task, self.is_tracking()?);
+        let extract = extract_as(&replace.task, self.follows(ApplyRule::TrackRuns)?);
         let (loaded, tally) = self.load_task(replace.key)?;
         let Some(state) = loaded.state_at_revision(replace.revision.saturating_sub(1)) else {
             return Ok(Reply::Changed);
@@ -156,7 +157,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Adds a manual fire beside the schedule. The task may be paused or finished.
     pub(crate) fn run(&mut self, run: &Run) -> Result<Reply, V::Error> {
-        let is_tracking = self.is_tracking()?;
+        let is_tracking = self.follows(ApplyRule::TrackRuns)?;
         let (loaded, _) = self.load_task(run.key)?;
         let found = loaded
             .state_at_revision(run.revision)

@@ -1,9 +1,8 @@
 //! The *marks* with which the directory (the replicated cluster settings) records backups, restores, freezes, its nodes
 //! and revoked tokens.
 //!
-//! Each mark is encoded as the pause of a flow in a namespace that cannot exist. A new directory section would be
-//! refused by older releases, and a backup or restore must not prevent a downgrade. Times are in milliseconds since the
-//! Unix epoch.
+//! Each mark is encoded as the pause of a flow in a namespace that cannot exist. Unlike a new section of the directory,
+//! a new mark does not prevent a downgrade. Times are in milliseconds since the Unix epoch.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -185,7 +184,6 @@ impl Edit {
     }
 
     /// Records the id of the node through which the continuous backup reads.
-    #[doc(hidden)]
     pub fn follower_node(id: &str) -> Self {
         Self::mark(FOLLOWER_NODE, Some(id))
     }
@@ -211,7 +209,6 @@ impl Edit {
     }
 
     /// Stores the list of the cluster's nodes, whose form `cluster/admin/roster.rs` owns.
-    #[doc(hidden)]
     pub fn roster(roster: &impl Serialize) -> Self {
         Self::mark(ROSTER, Some(roster))
     }
@@ -245,7 +242,6 @@ impl Directory {
     }
 
     /// Whether the cluster has a continuous backup that last read through the node with this id.
-    #[doc(hidden)]
     pub fn is_followed_through(&self, id: &str) -> bool {
         self.followed().is_some() && self.read_mark::<String>(FOLLOWER_NODE).as_deref() == Some(id)
     }
@@ -282,7 +278,6 @@ impl Directory {
     }
 
     /// Reads what [`Edit::roster`] has stored.
-    #[doc(hidden)]
     pub fn roster<T: DeserializeOwned>(&self) -> Option<T> {
         self.read_mark(ROSTER)
     }

@@ -11,7 +11,6 @@ const REMEMBERED_MAX: usize = 128;
 /// Whoever holds a leaked token can raise a finding for no longer than this.
 const REMEMBERED_MS: u64 = 30 * 86_400_000;
 
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RevokedToken {
@@ -25,14 +24,12 @@ pub struct RevokedToken {
 
 impl Directory {
     /// The remembered revoked tokens, oldest first.
-    #[doc(hidden)]
     pub fn revoked_tokens(&self) -> Vec<RevokedToken> {
         self.read_mark(REVOKED_TOKENS).unwrap_or_default()
     }
 
     /// Returns the edit that adds `token` to [`Self::revoked_tokens`]. If the list is full, the namespace with the most
     /// entries loses its oldest.
-    #[doc(hidden)]
     pub fn remember_revoked(&self, name: &str, token: &Token, now_ms: u64) -> Edit {
         let mut tokens = self.revoked_tokens();
         tokens.retain(|known| known.forget_ms > now_ms);

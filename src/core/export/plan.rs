@@ -293,7 +293,7 @@ fn add_fallback_for_past_time(
     }
 }
 
-/// Makes a one-shot task due at once if its delay had run out before the export. Release 0.1.0 exported the full delay
+/// Makes a one-shot task due at once if its delay had run out before the export. An old export may have the full delay
 /// even then, so the imported task would wait all over again.
 fn remove_delay_if_run_out(task: &mut PlannedTask, outline: &DefinitionOutline, state: &ReadState<'_>) {
     let has_delay_run_out = state.next_due_at.is_none();
@@ -426,7 +426,7 @@ fn convert_to_one_shot(task: &mut PlannedTask, outline: &DefinitionOutline, due_
 }
 
 /// Plans the next run of a recurring task whose due times this program cannot compute. The import still tries to create
-/// such a task, because the cluster may run a newer release that understands its schedule.
+/// such a task, because the cluster may be newer than this program, and understand its schedule.
 ///
 /// `moved_to_ms` is the time to which a client had moved the next run, if any. Returns what the import cannot carry
 /// over: the next run, if its due time has passed.

@@ -36,14 +36,13 @@
 //! that each episode is reported once.
 //!
 //! Only the leader judges whether work is overdue, because periods need time zones and causes need the directory. Its
-//! operation carries finished digests, and a mark for each of up to 128 tasks. A later release can thus judge
-//! differently without changing how old logs replay. The marks cost one write for each overdue task. One high-water
-//! mark per group would be cheaper, but would miss work whose deadline an edit moves into the past.
+//! operation carries finished digests, and a mark for each of up to 128 tasks. The judgement can thus change without
+//! changing how old logs replay. The marks cost one write for each overdue task. One high-water mark per group would be
+//! cheaper, but would miss work whose deadline an edit moves into the past.
 
 pub(crate) mod apply;
 pub mod channel;
 pub mod conditions;
-#[doc(hidden)]
 pub mod coverage;
 pub mod event;
 pub mod incidents;
@@ -53,5 +52,4 @@ pub mod rule;
 pub mod rules;
 pub mod sending;
 pub mod shared;
-#[doc(hidden)]
 pub mod successes;

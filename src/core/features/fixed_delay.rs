@@ -12,10 +12,10 @@
 //! For example, with a delay of 5 s, a job that is due at 08:00:00 sets the provisional time 08:00:05. The job ends at
 //! 08:02:00, and the same log operation moves the next due time to 08:02:05.
 //!
-//! In memory, a fixed delay is an interval with a floating anchor, because the released schedule types cannot gain a
-//! variant. A stored section of its own keeps older releases from reading it.
+//! In memory, a fixed delay is an interval with a floating anchor. A stored section marks it.
 
 use crate::apply::{Batch, View};
+use crate::history::ApplyRule;
 use crate::secondary_index::WITH_FIXED_DELAY;
 use crate::task::{Outcome, Schedule, TaskState, TaskView, Trigger, Verdict};
 use xcron_schedule::Series;
@@ -86,8 +86,8 @@ impl<V: View> Batch<'_, V> {
         let Some(task) = self.definition(key)? else {
             return Ok(());
         };
-        // Release 0.2.0 cannot store that a failure was resolved.
-        let can_resolve_failures = self.replicas_are_newer_than_0_2()?;
+        // Only run tracking stores that a failure was resolved.
+        let can_resolve_failures = self.follows(ApplyRule::TrackRuns)?;
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };

@@ -16,7 +16,6 @@ mod apply;
 pub mod assess;
 pub mod expired;
 pub mod findings;
-#[doc(hidden)]
 pub mod gone;
 pub mod item;
 pub mod late;

@@ -48,7 +48,7 @@ mod advance;
 pub(crate) mod apply;
 pub mod coarse;
 pub mod dates;
-mod define;
+pub(crate) mod define;
 pub mod due;
 pub mod effect;
 pub mod form;

@@ -13,8 +13,8 @@
 //! because runs may follow their task into another group.
 //!
 //! A task that is both `failing` and `retrying` counts as `failing`, so a task that fails every time stays in one
-//! filter. The index of retrying tasks depends on a flag in the state, because 0.1.0 does not write that index, and
-//! its snapshots must still verify.
+//! filter. The index of retrying tasks depends on a flag in the state, because old data lacks that index, and must
+//! still verify.
 
 pub(crate) mod apply;
 mod details;

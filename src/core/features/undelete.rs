@@ -190,8 +190,8 @@ pub(crate) fn is_cancelled_by_delete(outcome: &Outcome) -> bool {
 }
 
 /// The state that the delete cleared, such as the task's unfinished runs and its pause. The tombstone (the record of a
-/// deleted task) has no copy of that state for a plain timer, or if an older release wrote it. In those cases the state
-/// is rebuilt from the last outcomes.
+/// deleted task) has no copy of that state for a plain timer, or if it is from before `ApplyRule::KeepLedgers`. In
+/// those cases the state is rebuilt from the last outcomes.
 pub(crate) fn cleared_state(tombstone: &TaskState) -> ClearedState {
     let mut cleared = match tombstone.lifecycle.saved_for_undelete() {
         Some(stored) => stored.clone(),

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use xcron_schedule::{Cron, Excluded, Mixed, Rhythm, Seed, Series};
 use xcron_types::id::TaskId;
+use xcron_types::task::Dialect;
 
 /// 2026-03-01T00:00:30Z: in the middle of a minute.
 const FROM_MS: u64 = 1_772_323_230_000;
@@ -48,7 +49,7 @@ fn due(number: usize, after_ms: u64, target: Target) -> (u64, TaskKey, DueEntry)
 
 #[test]
 fn costly_schedules_are_read_in_short_parts_and_the_rest_is_estimated() {
-    let never_today = Cron::covering("* * 25 12 *", "UTC", Seed::default()).expect("a good line");
+    let never_today = Cron::covering_in("* * 25 12 *", "UTC", Dialect::Linux, Seed::default()).expect("a good line");
     let costly = Timetable::new(Rhythm::Mixed(Mixed {
         series: vec![Series::Every {
             interval_ms: 30_000,

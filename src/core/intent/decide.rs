@@ -69,13 +69,12 @@ impl<E> From<Rejection> for Undecided<E> {
     }
 }
 
-/// Turns a request into an operation or a rejection. `sends` is `None` while the cluster must stay readable by release
-/// 0.1.0. Only a delete and a resolve use its content.
+/// Turns a request into an operation or a rejection. Only a delete and a resolve use `sends`.
 pub fn decide_with<V: View>(
     request: &Request,
     view: &V,
     at: Moment,
-    sends: Option<Sends>,
+    sends: Sends,
 ) -> Result<Decision, Undecided<V::Error>> {
     let decider = Decider {
         sends,
@@ -119,7 +118,7 @@ pub fn decide_with<V: View>(
 /// nothing, and the leader decides again with [`decide_with`]. `None`: this one must be read first.
 pub fn decide_unread(request: &Request, at: Moment) -> Option<Decision> {
     let is_create = matches!(request.intent, Intent::Create(_));
-    let decided = is_create.then(|| decide_with(request, &Unused, at, None))?;
+    let decided = is_create.then(|| decide_with(request, &Unused, at, Sends::unknown(0)))?;
     decided.ok()
 }
 
@@ -169,7 +168,7 @@ struct Decider<'d, V> {
     at: Moment,
     /// When the request came. If the accepting node's clock is far from the leader's, the nearest time that the leader accepts.
     received_ms: u64,
-    sends: Option<Sends>,
+    sends: Sends,
     /// The version of the calendar from which due times were computed, as it was first read. An operation that sets a
     /// due time is applied only if the calendar still has this version.
     expected_calendar: Cell<Option<SeenCalendar>>,
@@ -181,7 +180,7 @@ impl<V: View> Decider<'_, V> {
     /// The answer that this request has got before. It holds through a delete and a revival.
     fn earlier_answer(&self, state: &TaskState) -> Option<Written> {
         let deleted = state.lifecycle.deletion_by(self.request.key).map(|deletion| Written {
-            fired: self.sends.and(deletion.fired),
+            fired: deletion.fired,
             ..success_response(deletion.revision)
         });
         deleted.or_else(|| Some(success_response(state.answer_to(self.request.key)?.revision)))
@@ -189,7 +188,7 @@ impl<V: View> Decider<'_, V> {
 
     /// Runs that were due up to this time may have been sent without being recorded yet.
     fn in_flight_until_ms(&self) -> u64 {
-        self.sends.map_or(u64::MAX, |sends| sends.unrecorded_to_ms)
+        self.sends.unrecorded_to_ms
     }
 
     fn without_task(&self) -> Decided<V> {
@@ -221,7 +220,7 @@ impl<V: View> Decider<'_, V> {
             };
         }
         let reserved = |is_create| {
-            let until_ms = self.sends.and(reserved_ms.or(state.expire_ms))?;
+            let until_ms = reserved_ms.or(state.expire_ms)?;
             Some(Rejection::Reserved { until_ms, is_create })
         };
         match self.request.intent.bare() {
@@ -249,13 +248,13 @@ impl<V: View> Decider<'_, V> {
         let deletion = Deletion {
             request: self.request.key,
             revision: state.revision,
-            fired: self.sends.and(state.lifecycle.fired(state.revision)),
+            fired: state.lifecycle.fired(state.revision),
         };
         let written = Written {
             fired: deletion.fired,
             ..success_response(0)
         };
-        if self.sends.is_none() || deletion.request == 0 {
+        if deletion.request == 0 {
             return Decision::Already(written);
         }
         let key = self.key;
@@ -306,9 +305,7 @@ impl<V: View> Decider<'_, V> {
             at_ms: self.at.now_ms,
             expire_ms: self.expire_ms(),
         };
-        let Some(sends) = self.sends else {
-            return Ok(Decision::Propose(Op::Delete(delete), success_response(state.revision)));
-        };
+        let sends = self.sends;
         let fired =
             fired::was_callback_sent(self.view, self.key, state, sends, self.at.now_ms).map_err(Undecided::View)?;
         let op = LifecycleOp::Delete {
@@ -430,11 +427,6 @@ impl<V: View> Decider<'_, V> {
         } else {
             own_ms.max(FAILED_MS_MAX)
         })
-    }
-
-    /// Whether the group has turned on run tracking, which it does once no replica runs release 0.2.0 or older.
-    fn group_supports_run_tracking(&self) -> Result<bool, Undecided<V::Error>> {
-        self.view.is_tracking().map_err(Undecided::View)
     }
 
     fn past(&self) -> Rejection {

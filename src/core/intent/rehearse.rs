@@ -5,10 +5,11 @@ use std::convert::Infallible;
 use bytes::Bytes;
 
 use crate::apply::{Batch, GroupState, View};
-use crate::auxiliary::{AuxKey, AuxKind, AuxRow, LedgersKept};
+use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::directory::Directory;
 use crate::features::calendars::{CalendarCopy, CalendarId};
-use crate::intent::decide::{Decision, Moment, Undecided, decide_with};
+use crate::history::KnownRules;
+use crate::intent::decide::{Decision, Moment, Sends, Undecided, decide_with};
 use crate::intent::{Rejection, Request};
 use crate::op::{Op, Reply};
 use crate::stored;
@@ -32,14 +33,11 @@ impl View for Stored<'_> {
         Ok(view.map(|view| view.task.clone()))
     }
 
-    fn is_tracking(&self) -> Result<bool, Infallible> {
-        Ok(true)
+    fn known_rules(&self) -> Option<&KnownRules> {
+        Some(KnownRules::current())
     }
 
     fn auxiliary(&self, row: &AuxKey) -> Result<Option<Bytes>, Infallible> {
-        if row.kind == AuxKind::LedgersKept {
-            return Ok(Some(LedgersKept.encode().into()));
-        }
         let mut calendars = self.1.calendars.iter().filter(|_| row.kind == AuxKind::Calendar);
         let found = calendars.find(|(key, _)| CalendarId::of_key(key).row(self.home()) == *row);
         Ok(found.map(|(key, calendar)| CalendarCopy::new(key.clone(), calendar.clone()).encode().into()))
@@ -76,7 +74,7 @@ pub fn rehearse_over(
         retention_ms: 0,
     };
     let view = Stored(stored.as_ref(), directory, deleted.as_ref());
-    let op = match decide_with(request, &view, moment, None) {
+    let op = match decide_with(request, &view, moment, Sends::unknown(0)) {
         Ok(Decision::Already(_)) => return Ok(stored),
         Ok(Decision::Propose(op, _)) => op,
         Err(Undecided::Rejected(rejection)) => return Err(rejection),
@@ -114,7 +112,6 @@ pub fn rehearse_over(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::intent::compat::rehearse;
     use crate::intent::{Condition, Intent};
     use crate::task::testing::{once, task, view};
     use xcron_types::id::TaskId;
@@ -128,6 +125,10 @@ mod tests {
             received_ms: NOW,
             intent,
         }
+    }
+
+    fn rehearse(request: &Request, stored: Option<TaskView>, now_ms: u64) -> Result<Option<TaskView>, Rejection> {
+        rehearse_over(request, (stored, None), &Directory::default(), now_ms)
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub enum Rejection {
     /// A redrive: the task has no failed fire with this id.
     #[error("failed run not found: it has succeeded since, was already retried, or has expired")]
     NotFailed,
-    /// Replaces [`Self::Taken`] and [`Self::Deleted`] for a deleted id, once every node can read it.
+    /// Replaces [`Self::Taken`] and [`Self::Deleted`] for a deleted id, if the end of its retention is known.
     #[error("the id belongs to a deleted task, and is reserved until {}", rfc3339_ms(*until_ms))]
     Reserved {
         /// In milliseconds since the Unix epoch.

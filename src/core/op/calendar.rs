@@ -70,6 +70,3 @@ pub struct Preconditions {
     /// The task's initial state and the time of the request, if the operation creates the task.
     pub outset: Option<(InitialState, u64)>,
 }
-
-/// The name in release 0.5.0.
-pub use self::Preconditions as Terms;

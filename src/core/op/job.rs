@@ -76,8 +76,7 @@ pub struct JobTicket {
     pub edits: u32,
 }
 
-/// The frozen encoding of [`JobTicket`]. Release 0.2.0 stores `revision` as a `u32`; the upper half of that field now
-/// holds `edits`.
+/// The frozen encoding of [`JobTicket`]. The upper half of the field `revision` holds `edits`.
 type StoredTicket = (TaskKey, u64, FireKey, u16, u64, Skipped, Option<u64>, JobTerms, u64);
 
 impl From<JobTicket> for StoredTicket {

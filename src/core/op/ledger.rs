@@ -1,4 +1,4 @@
-//! The operations of [`crate::release::Feature::Ledgers`]. These types are stored in the log, so they may only gain
+//! The operations on upgraded period ledgers. These types are stored in the log, so they may only gain
 //! variants at the end.
 
 use serde::{Deserialize, Serialize};
@@ -9,10 +9,10 @@ use crate::task::{FireKey, LiveFire};
 use xcron_types::id::{TaskId, TaskKey};
 
 /// An operation on a task's period ledger or on a run that waits for a retry. The first one in a group's log also
-/// writes the marker [`crate::auxiliary::LedgersKept`].
+/// turns on a rule of [`crate::history`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerOp {
-    /// The task to change. `None` if the operation only writes the group's `LedgersKept` marker.
+    /// The task to change. `None` if the operation only turns on that rule.
     pub(crate) key: Option<TaskKey>,
     pub(crate) stamp: Stamp,
     pub(crate) action: Action,
@@ -20,7 +20,7 @@ pub struct LedgerOp {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Action {
-    /// Converts the task's period ledger from the format of release 0.3.0, as any other operation on its task would.
+    /// Upgrades the task's period ledger, as any other operation on its task would.
     Upgrade,
     /// Makes the next attempt of a run that waits for a retry due now, unless the run has changed since the leader read
     /// it.

@@ -142,8 +142,7 @@ impl<'a> LifecycleOp<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::op::{EncodedOps, Op, decode, join, needs};
-    use crate::release::SECOND;
+    use crate::op::{EncodedOps, Op, decode, join};
     use crate::stored::{decode_state, encode_state};
     use crate::task::TaskState;
     use crate::task::lifecycle::ClearedState;
@@ -236,7 +235,6 @@ mod tests {
             let op = Op::Lifecycle(op);
             let entry = join([EncodedOps::one(&op)].iter());
             assert_eq!(entry, bytes(&format!("0101 19 {text}")), "{op:?}");
-            assert!(needs(&op) >= SECOND);
             assert_eq!(decode(&entry), Ok(vec![op]));
         }
     }

@@ -30,7 +30,7 @@ pub enum TrackingOp {
         note: String,
         stamp: Stamp,
     },
-    /// Indexes a task as recurring, after an older release wrongly indexed it as a one-shot task.
+    /// Indexes a task as recurring, if it was indexed as a one-shot task before run tracking.
     Reindex {
         key: TaskKey,
         revision: u32,
@@ -60,7 +60,7 @@ pub enum TrackingOp {
         run: ParkedRun,
         at_ms: u64,
     },
-    /// Writes the marker [`crate::auxiliary::CausesKept`], and the markers of all earlier releases.
+    /// Turns on all rules of [`crate::history`].
     KeepCauses,
     /// Stores the live output of a running job, which the leader is about to end without a final report.
     SaveOutput {
@@ -70,8 +70,8 @@ pub enum TrackingOp {
         at_ms: u64,
         output: String,
     },
-    /// Like [`crate::op::runs::RunsOp::DropOutput`], but also frees the quota of tasks that no longer exist. Releases
-    /// up to 0.4.0 kept counting the output of expired tasks.
+    /// Like [`crate::op::runs::RunsOp::DropOutput`], but also frees the quota of tasks that no longer exist. Old data
+    /// may still count the output of expired tasks.
     DropOutput {
         namespace: String,
         attempts: Vec<(TaskKey, AttemptKey)>,

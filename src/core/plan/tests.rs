@@ -7,6 +7,11 @@ use sha2::{Digest, Sha256};
 
 use super::*;
 
+/// The plan in which all nodes get even shares, as a baseline.
+fn balanced_plan(candidates: &[Candidate], groups: GroupCount, replicas: u8) -> Plan {
+    plan_within(candidates, groups, replicas, None)
+}
+
 fn groups(count: u16) -> GroupCount {
     GroupCount::new(count).expect("a divisor of SHARDS")
 }
@@ -93,8 +98,8 @@ const MOVEMENT: [(std::ops::RangeInclusive<usize>, usize); 3] = [(1..=10, 2), (1
 /// Replicas that move when a node joins `nodes`, and the smallest possible number, times 1,000. The same number moves when it
 /// leaves.
 fn movement(seed: u64, nodes: usize, zones: usize, groups: GroupCount) -> (usize, usize) {
-    let before = plan(&cluster(seed, nodes, zones), groups, 3);
-    let after = plan(&cluster(seed, nodes + 1, zones), groups, 3);
+    let before = balanced_plan(&cluster(seed, nodes, zones), groups, 3);
+    let after = balanced_plan(&cluster(seed, nodes + 1, zones), groups, 3);
     let (parts, width) = (usize::from(groups.get()), 3.min(nodes + 1));
     let new_copies = parts * (width - 3.min(nodes));
     let ideal = (1_000 * parts * width / (nodes + 1)).max(1_000 * new_copies);
@@ -108,7 +113,7 @@ fn shares_are_even_for_1_to_100_nodes() {
         let large = ([64, 128, 256][nodes % 3], [1, 3, 5][nodes / 3 % 3]);
         for (count, replicas) in [(32, 1), (32, 3), (32, 5), large] {
             let candidates = cluster(u64::from(count), nodes, 1 + nodes % 2 * 2);
-            let plan = plan(&candidates, groups(count), replicas);
+            let plan = balanced_plan(&candidates, groups(count), replicas);
             check(&plan, &candidates, groups(count), replicas);
         }
     }
@@ -134,7 +139,7 @@ fn a_group_lies_in_three_zones_where_that_is_possible() {
     // Seven nodes in zones of 3, 2 and 2 may hold 15 of the 96 replicas each. A zone of two nodes has room for 30 replicas of the
     // 32 groups. So four groups have two replicas in the large zone.
     let candidates = cluster(7, 7, 3);
-    let plan = plan(&candidates, groups(32), 3);
+    let plan = balanced_plan(&candidates, groups(32), 3);
     assert_eq!(check(&plan, &candidates, groups(32), 3), 4);
 }
 
@@ -142,7 +147,7 @@ fn a_group_lies_in_three_zones_where_that_is_possible() {
 fn voters_are_spread_over_zones() {
     let mut candidates = cluster(1, 4, 1);
     candidates[3].zone = "other".into();
-    let plan = plan(&candidates, groups(32), 4);
+    let plan = balanced_plan(&candidates, groups(32), 4);
     for group in groups(32).iter() {
         let voters = &plan.replicas(group)[..plan.voters(group)];
         assert!(voters.len() == 3 && voters.contains(&candidates[3].node));
@@ -159,13 +164,13 @@ fn few_nodes_have_an_odd_number_of_voters() {
         (4, 3, 3, 3),
         (4, 5, 4, 3),
     ] {
-        let plan = plan(&cluster(1, nodes, 1), groups(32), replicas);
+        let plan = balanced_plan(&cluster(1, nodes, 1), groups(32), replicas);
         assert_eq!(
             (plan.replicas(GroupId(9)).len(), plan.voters(GroupId(9))),
             (list, voters)
         );
     }
-    let plan = plan(&cluster(1, 3, 1), groups(32), 3);
+    let plan = balanced_plan(&cluster(1, 3, 1), groups(32), 3);
     assert!(plan.replicas(GroupId(32)).is_empty(), "there is no such group");
 }
 
@@ -174,7 +179,7 @@ fn with_two_nodes_the_present_voter_stays() {
     let two = cluster(1, 2, 1);
     let (first, second) = (two[0].node, two[1].node);
     let lower = first.min(second);
-    let plan_of_two = plan(&two, groups(32), 3);
+    let plan_of_two = balanced_plan(&two, groups(32), 3);
     let places = |plan: &Plan, group, voters: &[NodeId]| plan.places(group, &voters.iter().copied().collect());
     for group in groups(32).iter() {
         for one in [first, second] {
@@ -184,9 +189,9 @@ fn with_two_nodes_the_present_voter_stays() {
         assert_eq!(places(&plan_of_two, group, &[first, second, 7])[0], lower);
         assert_eq!(places(&plan_of_two, group, &[])[0], lower);
         // With more nodes, or with one replica, leadership is spread.
-        let three = plan(&cluster(1, 3, 1), groups(32), 3);
+        let three = balanced_plan(&cluster(1, 3, 1), groups(32), 3);
         assert_eq!(places(&three, group, &[first]), three.replicas(group));
-        let single = plan(&two, groups(32), 1);
+        let single = balanced_plan(&two, groups(32), 1);
         assert_eq!(places(&single, group, &[first]), single.replicas(group));
     }
 }
@@ -196,7 +201,7 @@ fn a_lost_node_comes_last() {
     let mut candidates = cluster(1, 4, 1);
     candidates[2].is_lost = true;
     let lost = candidates[2].node;
-    let plan = plan(&candidates, groups(32), 5);
+    let plan = balanced_plan(&candidates, groups(32), 5);
     for group in groups(32).iter() {
         let places = plan.places(group, &candidates.iter().map(|one| one.node).collect());
         assert_eq!((places.len(), plan.voters(group), places.last()), (4, 3, Some(&lost)));
@@ -207,7 +212,7 @@ fn a_lost_node_comes_last() {
 fn a_node_that_is_there_votes_in_place_of_a_lost_one() {
     let mut candidates = cluster(1, 5, 1);
     (candidates[1].is_lost, candidates[3].is_lost) = (true, true);
-    let plan = plan(&candidates, groups(32), 5);
+    let plan = balanced_plan(&candidates, groups(32), 5);
     for group in groups(32).iter() {
         let places = plan.places(group, &candidates.iter().map(|one| one.node).collect());
         let voting = &places[..plan.voters(group)];
@@ -219,7 +224,7 @@ fn a_node_that_is_there_votes_in_place_of_a_lost_one() {
 #[test]
 fn releases_agree() {
     let candidates = cluster(1, 5, 2);
-    let small = plan(&candidates, groups(4), 3);
+    let small = balanced_plan(&candidates, groups(4), 3);
     let numbers = |group| -> Vec<usize> {
         let number = |node: &NodeId| candidates.iter().position(|candidate| candidate.node == *node);
         let list = small.replicas(GroupId(group)).iter();
@@ -230,7 +235,7 @@ fn releases_agree() {
         [[2, 3, 4], [1, 2, 0], [0, 1, 4], [3, 0, 1]]
     );
     // A larger plan, in which replicas and leaderships had to move.
-    let large = plan(&cluster(2, 23, 4), groups(64), 5);
+    let large = balanced_plan(&cluster(2, 23, 4), groups(64), 5);
     let mut digest = Sha256::new();
     for node in groups(64).iter().flat_map(|group| large.replicas(group).to_vec()) {
         digest.update(node.to_be_bytes());
@@ -252,7 +257,7 @@ proptest! {
     ) {
         let named = |(number, zone): (usize, &u8)| Candidate { node: node(seed, number), zone: zone.to_string(), is_lost: false };
         let candidates: Vec<_> = zones.iter().enumerate().map(named).collect();
-        let crowding = check(&plan(&candidates, groups(count), replicas), &candidates, groups(count), replicas);
+        let crowding = check(&balanced_plan(&candidates, groups(count), replicas), &candidates, groups(count), replicas);
         let nodes = Nodes::new(&candidates);
         let width = usize::from(replicas).min(zones.len());
         let caps = vec![max_share_per_node(usize::from(count) * width, zones.len()); zones.len()];
@@ -266,16 +271,16 @@ proptest! {
             .prop_flat_map(|candidates| (Just(candidates.clone()), Just(candidates).prop_shuffle())),
     ) {
         let twice = [shuffled.clone(), candidates.clone()].concat();
-        let expected = plan(&candidates, groups(32), 3);
-        prop_assert_eq!(&plan(&shuffled, groups(32), 3), &expected);
-        prop_assert_eq!(&plan(&twice, groups(32), 3), &expected);
+        let expected = balanced_plan(&candidates, groups(32), 3);
+        prop_assert_eq!(&balanced_plan(&shuffled, groups(32), 3), &expected);
+        prop_assert_eq!(&balanced_plan(&twice, groups(32), 3), &expected);
     }
 }
 
 #[test]
 fn the_directory_is_on_three_nodes_whatever_the_tasks_are_on() {
     for (nodes, replicas, wanted) in [(5, 1, 3), (2, 1, 2), (5, 3, 3), (7, 5, 5), (1, 3, 1)] {
-        let plan = plan(&cluster(1, nodes, 1), groups(32), replicas);
+        let plan = balanced_plan(&cluster(1, nodes, 1), groups(32), replicas);
         let held = plan.replicas(GroupId::DIRECTORY);
         assert_eq!(
             held.iter().collect::<BTreeSet<_>>().len(),
@@ -316,8 +321,8 @@ fn exposed_groups(plan: &Plan, candidates: &[Candidate], count: GroupCount) -> u
 #[test]
 fn a_fourth_node_shares_the_replicas_of_its_zone_and_leads_a_quarter() {
     let (candidates, count) = (cluster(1, 4, 3), groups(64));
-    assert!(exposed_groups(&plan(&candidates, count, 3), &candidates, count) >= 26);
-    let plan = plan_across_zones(&candidates, count, 3);
+    assert!(exposed_groups(&balanced_plan(&candidates, count, 3), &candidates, count) >= 26);
+    let plan = plan(&candidates, count, 3);
     let held = counts(count.iter().flat_map(|group| plan.replicas(group).to_vec()));
     assert_eq!(
         candidates.iter().map(|one| held[&one.node]).collect::<Vec<_>>(),
@@ -328,12 +333,12 @@ fn a_fourth_node_shares_the_replicas_of_its_zone_and_leads_a_quarter() {
 }
 
 #[test]
-fn an_upgrade_moves_nothing_with_equal_zones_or_fewer_than_three() {
+fn zones_cost_no_balance_with_equal_zones_or_fewer_than_three() {
     for (nodes, zones) in [(0, 1), (4, 1), (5, 2), (3, 3), (9, 3), (8, 4)] {
         let candidates = cluster(1, nodes, zones);
         assert_eq!(
-            plan_across_zones(&candidates, groups(32), 3),
-            plan(&candidates, groups(32), 3)
+            plan(&candidates, groups(32), 3),
+            balanced_plan(&candidates, groups(32), 3)
         );
     }
 }
@@ -341,7 +346,7 @@ fn an_upgrade_moves_nothing_with_equal_zones_or_fewer_than_three() {
 #[test]
 fn zone_safety_adds_little_movement_to_a_join() {
     for sizes in [3..4, 4..5, 5..9, 9..20, 20..50] {
-        let [balanced, safe] = [plan, plan_across_zones].map(|planner| {
+        let [balanced, safe] = [balanced_plan, plan].map(|planner| {
             let plans: Vec<_> = (sizes.start..=sizes.end)
                 .map(|nodes| planner(&cluster(1, nodes, 3), groups(64), 3))
                 .collect();
@@ -372,7 +377,7 @@ proptest! {
         let usable: usize = (0..5).map(|zone| zones.iter().filter(|other| **other == zone).count().min(2)).sum();
         prop_assume!(replicas == 3 || zones.len() < 5 || usable >= 5);
         let candidates = in_zones(seed, &zones);
-        let plan = plan_across_zones(&candidates, groups(count), replicas);
+        let plan = plan(&candidates, groups(count), replicas);
         prop_assert_eq!(exposed_groups(&plan, &candidates, groups(count)), 0);
     }
 }

@@ -118,16 +118,19 @@ impl Model {
             is_draining: self.draining.contains(node),
         };
         let replicas: Vec<_> = self.voters.union(&self.learners).map(replica).collect();
-        next_step(&Situation {
-            me,
-            members: &replicas,
-            planned: &self.planned,
-            planned_voters: self.planned_voters,
-            replicas: self.replicas,
-            is_joint: self.joint.is_some(),
-            may_transfer_snapshot: self.may_transfer_snapshot,
-            may_move_leadership: self.may_move_leadership,
-        })
+        next_step_across_zones(
+            &Situation {
+                me,
+                members: &replicas,
+                planned: &self.planned,
+                planned_voters: self.planned_voters,
+                replicas: self.replicas,
+                is_joint: self.joint.is_some(),
+                may_transfer_snapshot: self.may_transfer_snapshot,
+                may_move_leadership: self.may_move_leadership,
+            },
+            &BTreeMap::new(),
+        )
     }
 
     /// Time passes, and the leader takes a step, if there is one.

@@ -14,18 +14,18 @@ const WHAT: &str = "directory";
 
 // The sections of the directory. Append-only.
 sections! {
-    REPLICAS = 1 in Base,
-    TOKENS = 2 in Base,
-    FLOWS = 3 in Base,
-    QUOTAS = 4 in Base,
-    FIRING_HELD = 5 in FiringHold,
-    REMOVED_NODES = 6 in RemovedNodes,
-    FIRE_QUOTAS = 7 in CallbackQuotas,
-    DEFAULT_QUOTA = 8 in CallbackQuotas,
-    CHANNELS = 9 in Alerts,
-    RULES = 10 in Alerts,
-    CALENDARS = 11 in Calendars,
-    OWNERS = 12 in ResourceOwners,
+    REPLICAS = 1,
+    TOKENS = 2,
+    FLOWS = 3,
+    QUOTAS = 4,
+    FIRING_HELD = 5,
+    REMOVED_NODES = 6,
+    FIRE_QUOTAS = 7,
+    DEFAULT_QUOTA = 8,
+    CHANNELS = 9,
+    RULES = 10,
+    CALENDARS = 11,
+    OWNERS = 12,
 }
 
 #[derive(Serialize, Deserialize)]

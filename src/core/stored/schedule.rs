@@ -23,7 +23,6 @@ pub(super) enum ScheduleV1<'a> {
         interval_ms: u64,
         anchor_ms: Option<u64>,
     },
-    /// Since release 0.2.0.
     Manual,
 }
 

@@ -1,4 +1,4 @@
-//! Sections: the parts of a record that few records need, or that were added after the first release.
+//! Sections: the parts of a record that few records need, or that were added to it later.
 //!
 //! A section is written only if it has a value. An unknown section is an error; it is never dropped.
 
@@ -6,15 +6,14 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::release::Feature;
 use crate::stored::append::append;
-use crate::stored::{RecordError, raw_cow, whole};
+use crate::stored::{RecordError, expect_end, raw_cow, whole};
 
-/// Declares a constant for each section of a record, and `SECTIONS`: all that a reader accepts, each with its feature.
+/// Declares a constant for each section of a record, and `SECTIONS`: all that a reader accepts.
 macro_rules! sections {
-    ($($(#[$about:meta])* $name:ident = $number:literal in $feature:ident,)+) => {
+    ($($(#[$about:meta])* $name:ident = $number:literal,)+) => {
         $($(#[$about])* const $name: u8 = $number;)+
-        const SECTIONS: &[(u8, $crate::release::Feature)] = &[$(($name, $crate::release::Feature::$feature)),+];
+        const SECTIONS: &[u8] = &[$($name),+];
     };
 }
 pub(super) use sections;
@@ -29,7 +28,7 @@ struct Section<'a> {
 /// The sections of one record, sorted by number.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(from = "Vec<Section<'a>>", bound(deserialize = "'de: 'a"))]
-pub(super) struct Sections<'a> {
+pub struct Sections<'a> {
     all: Vec<Section<'a>>,
     /// Has the [`bit`] of each. A record is asked for dozens of sections, and has few.
     #[serde(skip)]
@@ -47,10 +46,28 @@ impl<'a> From<Vec<Section<'a>>> for Sections<'a> {
     }
 }
 
-impl Sections<'_> {
+impl<'a> Sections<'a> {
+    /// Decodes the sections that [`Self::append_if_any`] has written after a record.
+    pub(crate) fn decode_trailing(what: &'static str, bytes: &'a [u8], known: &[u8]) -> Result<Self, RecordError> {
+        let sections: Self = whole(what, bytes)?;
+        if sections.all.is_empty() {
+            // An empty list is never written.
+            expect_end(what, bytes)?;
+        }
+        sections.check(what, known)?;
+        Ok(sections)
+    }
+
+    /// Writes nothing if there is no section, so that a record which was first stored without sections keeps its bytes.
+    pub(crate) fn append_if_any(&self, record: &mut Vec<u8>) {
+        if !self.all.is_empty() {
+            append(record, self);
+        }
+    }
+
     /// Adds a section if there is a value. Call it in the order of the numbers, so that equal records have equal bytes.
     #[inline]
-    pub(super) fn put<T: Serialize>(&mut self, number: u8, value: Option<T>) {
+    pub fn put<T: Serialize>(&mut self, number: u8, value: Option<T>) {
         if let Some(value) = value {
             self.push(number, &value);
         }
@@ -70,11 +87,7 @@ impl Sections<'_> {
 
     /// Inlined, because most sections are missing.
     #[inline]
-    pub(super) fn get<'s, T: Deserialize<'s>>(
-        &'s self,
-        what: &'static str,
-        number: u8,
-    ) -> Result<Option<T>, RecordError> {
+    pub fn get<'s, T: Deserialize<'s>>(&'s self, what: &'static str, number: u8) -> Result<Option<T>, RecordError> {
         if self.bits & bit(number) == 0 {
             Ok(None)
         } else {
@@ -98,18 +111,10 @@ impl Sections<'_> {
     }
 
     /// Refuses sections that are not among the `known`.
-    pub(super) fn check(&self, what: &'static str, known: &[(u8, Feature)]) -> Result<(), RecordError> {
-        match self
-            .numbers()
-            .find(|number| known.iter().all(|(known, _)| known != number))
-        {
+    pub(super) fn check(&self, what: &'static str, known: &[u8]) -> Result<(), RecordError> {
+        match self.numbers().find(|number| !known.contains(number)) {
             Some(section) => Err(RecordError::Section { what, section }),
             None => Ok(()),
         }
-    }
-
-    /// The newest feature of these sections.
-    pub(super) fn feature(&self, known: &[(u8, Feature)]) -> Feature {
-        Feature::newest(known.iter().map(|(number, feature)| feature.used_if(self.has(*number))))
     }
 }

@@ -6,7 +6,6 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::features::calendars::CalendarId;
-use crate::release::Feature;
 use crate::retry::RetryPolicy;
 use crate::secondary_index;
 use crate::stored::schedule::{ExclusionV1, ScheduleV1, joined, others};
@@ -26,48 +25,49 @@ const WHAT: &str = "task";
 
 // The sections of a definition. Append-only.
 sections! {
-    DELIVERY = 1 in Base,
-    TIMEOUT = 2 in Base,
-    METHOD = 3 in Base,
-    HEADERS = 4 in Base,
-    BODY_FORM = 5 in Base,
-    CONTENT_TYPE = 6 in Base,
-    SUCCESS = 7 in Base,
-    RETRY = 8 in Base,
-    NAME = 9 in Base,
-    LABELS = 10 in Base,
-    BOUNDS = 11 in Base,
-    MISFIRE = 12 in Base,
-    OVERLAP = 13 in Base,
-    RETENTION = 14 in Base,
+    DELIVERY = 1,
+    TIMEOUT = 2,
+    METHOD = 3,
+    HEADERS = 4,
+    BODY_FORM = 5,
+    CONTENT_TYPE = 6,
+    SUCCESS = 7,
+    RETRY = 8,
+    NAME = 9,
+    LABELS = 10,
+    BOUNDS = 11,
+    MISFIRE = 12,
+    OVERLAP = 13,
+    RETENTION = 14,
     /// The schedules of a list after the first.
-    ALSO = 15 in Base,
-    EXCLUDE = 16 in Base,
-    JITTER = 17 in Base,
-    FLOW = 18 in Base,
-    HISTORY = 19 in Base,
-    ON_RESULT = 20 in Base,
-    SIGN_WITH = 21 in Base,
-    SECRET_HEADERS = 22 in SecretMarks,
-    CAPTURE = 23 in Responses,
-    SUCCESS_IF = 24 in Responses,
-    COMPLETION = 25 in Jobs,
-    BATCH = 26 in BatchDelivery,
-    TEMPLATE = 27 in Templates,
-    DIALECT = 28 in Schedules,
-    TIMEZONE = 29 in Schedules,
-    CALENDAR = 30 in Calendars,
-    /// The client has chosen the zones of the exclusions. Release 0.1.0 has filled them in without regard to `CRON_TZ=`.
-    CHOSEN_ZONES = 31 in Schedules,
+    ALSO = 15,
+    EXCLUDE = 16,
+    JITTER = 17,
+    FLOW = 18,
+    HISTORY = 19,
+    ON_RESULT = 20,
+    SIGN_WITH = 21,
+    SECRET_HEADERS = 22,
+    CAPTURE = 23,
+    SUCCESS_IF = 24,
+    COMPLETION = 25,
+    BATCH = 26,
+    TEMPLATE = 27,
+    DIALECT = 28,
+    TIMEZONE = 29,
+    CALENDAR = 30,
+    /// The client has chosen the zones of the exclusions. Without this section, they were filled in without regard to
+    /// `CRON_TZ=`.
+    CHOSEN_ZONES = 31,
     /// Only between nodes.
-    OUTSET = 32 in InitialState,
-    OWNER = 33 in Owners,
-    PERIOD = 34 in Periods,
-    OVERDUE_AFTER = 35 in Overdue,
+    OUTSET = 32,
+    OWNER = 33,
+    PERIOD = 34,
+    OVERDUE_AFTER = 35,
     /// Replaces `RETRY` for a persistent policy. `None` stands for the preset, which saves space in each pending order.
-    PERSISTENT_RETRY = 36 in Recovery,
-    /// Stops an older release from reading the floating anchor of a fixed delay as an instant.
-    FIXED_DELAY = 37 in FixedDelay,
+    PERSISTENT_RETRY = 36,
+    /// Marks the anchor of an interval as floating, which makes it a fixed delay.
+    FIXED_DELAY = 37,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -455,7 +455,7 @@ pub fn extract_of(bytes: &[u8]) -> Extract {
     extract_as(bytes, true)
 }
 
-/// Without `is_tracking`, a list of schedules has the kind of its first entry, as in release 0.2.0.
+/// Without `is_tracking`, a list of schedules has the kind of its first entry (`history.rs`).
 pub(crate) fn extract_as(bytes: &[u8], is_tracking: bool) -> Extract {
     let Ok(TaskV1 { id, definition, .. }) = decode(WHAT, TASK_V1, bytes) else {
         return Extract::default();
@@ -515,7 +515,7 @@ pub fn is_plain_one_shot(bytes: &[u8]) -> bool {
         && !definition.sections.has(EXCLUDE)
 }
 
-/// Whether this encoded task has an exclusion that release 0.1.0 reads in another time zone.
+/// Whether this encoded task has an exclusion that was stored with another time zone than it now follows.
 pub fn has_rezoned_exclusion(bytes: &[u8]) -> bool {
     let record = decode::<TaskV1<'_>>(WHAT, TASK_V1, bytes)
         .ok()
@@ -524,18 +524,4 @@ pub fn has_rezoned_exclusion(bytes: &[u8]) -> bool {
         .filter(|record| !record.sections.has(CHOSEN_ZONES))
         .map(|record| Definition::as_written(&record));
     written.is_some_and(|written| written.is_ok_and(|definition| definition.has_overridden_exclusion()))
-}
-
-/// The first release that can read this encoded task.
-pub fn task_since(bytes: &[u8]) -> u16 {
-    let Ok(record) = decode::<TaskV1<'_>>(WHAT, TASK_V1, bytes) else {
-        return Feature::Base.since();
-    };
-    let schedule = decode_task(bytes).map_or(Feature::Base, |Task { definition, .. }| {
-        let (schedule, bounds) = (&definition.schedule, &definition.bounds);
-        // Release 0.1.0 does not round an anchor, so it would compute other due times.
-        let is_rounded = schedule.is_mixed(bounds) && schedule.has_fractional_anchor();
-        schedule.feature(bounds).max(Feature::Schedules.used_if(is_rounded))
-    });
-    record.definition.sections.feature(SECTIONS).max(schedule).since()
 }

@@ -281,12 +281,11 @@ fn flow_history_and_results_are_frozen() {
 }
 
 #[test]
-fn marked_headers_are_frozen_and_need_the_second_release() {
+fn marked_headers_are_frozen() {
     let mut task = plain();
     task.definition.callback.secret_headers = vec!["h".to_owned()];
     let bytes = encode_task(&task);
     assert!(bytes.ends_with(&[1, 22, 3, 1, 1, b'h']), "{bytes:?}");
-    assert_eq!(task_since(&bytes), crate::release::SECOND);
     assert_eq!(decode_task(&bytes), Ok(task));
 }
 
@@ -371,7 +370,7 @@ fn records_of_every_release_are_read_and_written_unchanged() {
 proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        let _ = (decode_task(&bytes), decode_state(&bytes), task_since(&bytes), decode_page(&bytes));
+        let _ = (decode_task(&bytes), decode_state(&bytes), decode_page(&bytes));
     }
 }
 
@@ -432,18 +431,17 @@ fn the_directory_is_frozen() {
 }
 
 #[test]
-fn a_hold_is_frozen_and_leaves_no_trace_that_the_first_release_cannot_read() {
+fn a_hold_is_frozen_and_leaves_no_trace() {
     let hold = Edit::HoldFiring(Some(3));
     let held = Directory::default().edited(&hold).expect("always possible");
     assert_eq!(postcard::to_stdvec(&hold).expect("it encodes"), [6, 1, 3]);
-    assert_eq!(crate::op::needs(&crate::op::Op::Edit(hold)), crate::release::SECOND);
     assert_eq!(encode_directory(&held), [1, 1, 1, 5, 1, 3]);
     let resumed = held.edited(&Edit::HoldFiring(None)).expect("always possible");
     assert_eq!(encode_directory(&resumed), [1, 2, 0]);
     assert_eq!(decode_directory(&[1, 1, 1, 5, 1, 3]), Ok(held));
 }
 
-/// Release 0.1.0 has filled in the field `timezone` of the task, whatever its expression said.
+/// An old record has the field `timezone` of the task, whatever its expression said.
 #[test]
 fn an_exclusion_of_the_first_release_follows_the_zone_in_the_expression() {
     let mut chosen = task("t", cron("CRON_TZ=Asia/Shanghai 0 1 * * *", "http://h/"));

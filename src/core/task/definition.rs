@@ -2,8 +2,6 @@
 //!
 //! `core/stored/task.rs` stores a definition, `core/form/` reads it from JSON and shows it as JSON.
 
-mod feature;
-
 use std::sync::Arc;
 
 use crate::features::periods::rule::PeriodRule;

@@ -80,7 +80,7 @@ impl TaskState {
     }
 
     /// Sets whether the task is indexed under [`secondary_index::Facet::Retrying`]. This needs a stored flag, because
-    /// release 0.1.0 wrote retrying tasks without that index entry.
+    /// old data has retrying tasks without that index entry.
     pub(crate) fn index_retries(&mut self) {
         let is_retrying = self.retrying().next().is_some();
         self.is_retry_indexed = is_retrying;

@@ -53,7 +53,8 @@ pub struct Deletion {
     pub request: u128,
     /// The revision that was deleted.
     pub revision: u32,
-    /// Whether the callback was sent before the delete. `None` if an operation of release 0.1.0 deleted the task.
+    /// Whether the callback was sent before the delete. `None` if the task was deleted by an `Op::Delete`, which only
+    /// old logs have.
     pub fired: Option<Fired>,
 }
 

@@ -60,7 +60,7 @@ pub struct Outcome {
     pub has_reported_doubt: bool,
 }
 
-/// Frozen. Releases before 0.3.0 have a `u32` and a `bool` for the two widened fields.
+/// Frozen. The two widened fields (`widened.rs`) began as a `u32` and a `bool`.
 type Stored = (FireKey, u64, u64, u16, Verdict, Reason, u8, u64);
 
 impl From<Outcome> for Stored {

@@ -35,10 +35,6 @@ pub enum UrlVisibility {
     Masked,
 }
 
-// `Sight` is this type's name in earlier releases, kept so that code which uses it still compiles.
-#[doc(hidden)]
-pub use UrlVisibility as Sight;
-
 impl UrlVisibility {
     pub fn url(self, url: &str) -> Cow<'_, str> {
         match self {

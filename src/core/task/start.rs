@@ -66,7 +66,7 @@ impl TaskState {
             return false;
         }
 
-        // Release 0.2.0 let a run that was already queued start during a pause. State without the flag keeps that rule.
+        // In a state without the flag, a run that was already queued may start during a pause.
         let is_queued = matches!(live.phase, Phase::Queued { .. });
         !is_queued || self.tracking.blocks_queued_runs
     }

@@ -136,7 +136,7 @@ pub struct TaskState {
     pub calendar_ms: u64,
     pub templated: Templated,
     pub tracking: Tracking,
-    /// The ledger of a task with `period`. Release 0.3.0 also leaves it here after a delete.
+    /// The ledger of a task with `period`. One that is not upgraded also stays here after a delete.
     pub ledger: Option<Box<PeriodLedger>>,
     /// The ledger of a task that is deleted or has lost its `period`. A task never has both ledgers.
     pub retired_ledger: Option<Box<PeriodLedger>>,

@@ -70,7 +70,7 @@ pub fn view(task: Task, due_ms: u64) -> TaskView {
     TaskView { task, state }
 }
 
-/// An empty ledger of days, in the format of release 0.3.0.
+/// An empty ledger of days that is not upgraded.
 pub fn old_ledger() -> PeriodLedger {
     PeriodLedger::new(Unit::Day, 0)
 }

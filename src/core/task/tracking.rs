@@ -29,14 +29,12 @@
 //! - **Fencing numbers come from one counter per group.** A task's own counter would start again when its id is
 //!   reused.
 //!
-//! **Compatibility.** Replicas must write the same bytes, and logs of 0.2.0 must apply as they did. So a group begins
-//! tracking at an operation that 0.2.0 cannot read. From then on `apply/tracking.rs` compares the task before and
-//! after each operation, so no operation needs a second version.
+//! **Compatibility.** Old logs must apply as they did, so a group begins tracking at a logged operation (`history.rs`).
+//! From then on `apply/tracking.rs` compares the task before and after each operation, so no operation needs a second
+//! version.
 //!
 //! Outcomes, report URLs, alert rules and events have frozen formats, so their newer fields use the upper bits of a
-//! varint. While those bits are 0, the bytes are those of 0.2.0. In Rust, a new field would break the struct literals
-//! of existing programs. So `Task`, `Fire` and `AlertDefinition` have a type parameter whose default is the type of
-//! 0.2.0, and new types are `#[non_exhaustive]`.
+//! varint.
 
 use std::ops::Deref;
 
@@ -62,9 +60,8 @@ pub struct Tracked {
     /// Due times that were skipped or run ahead of time, and must not run again. Trimmed to `SPENT_DUES_MAX` whenever a
     /// due time passes.
     pub(crate) spent_due_times: Vec<u64>,
-    /// Whether a pause or a job also blocks the runs that release 0.2.0 let through, such as a scheduled run that was
-    /// already queued when the pause began. This is a stored flag, because the on-disk timer indexes written by that
-    /// release still list those runs as due.
+    /// Whether a pause or a job also blocks runs such as a scheduled one that was already queued when the pause began.
+    /// This is a stored flag, because timer indexes from before run tracking still list those runs as due.
     pub(crate) blocks_queued_runs: bool,
     /// The keys of the latest requests for a manual run, each with the number of the run that it started, or the period
     /// index for a task with `period`; at most `ANSWERED_KEPT`.
@@ -252,7 +249,6 @@ impl Tracked {
 
 impl Execution {
     /// The number of the job's last attempt once the job has ended, and 0 until then.
-    #[doc(hidden)]
     pub fn last_attempt(&self) -> u16 {
         self.attempt
     }

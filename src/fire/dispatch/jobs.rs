@@ -16,7 +16,7 @@ use xcron_core::target::Target;
 use xcron_core::task::{FireKey, JobTerms, StoredReport, Task, TaskState, TaskView};
 use xcron_outbound::deliver::{ReportTo, redact_live_output, redact_report};
 use xcron_storage::store::StoreError;
-use xcron_types::id::{GroupId, TaskKey};
+use xcron_types::id::TaskKey;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::REPORT_LATE_MS_MAX;
 
@@ -35,21 +35,8 @@ impl Dispatcher {
         // The ticket is signed into the report URL, so that a report identifies its attempt.
         let ticket = job_ticket(run.key, task, attempt, time_limits, now_ms);
 
-        // Any node may receive the report, and older releases cannot parse a URL that contains the namespace. So leave
-        // it out until all nodes are upgraded.
-        let may_include_namespace = self.all_nodes_support_namespace_in_url(run.group);
-        let namespace = may_include_namespace.then(|| task.id.namespace());
-
-        let headers = self.0.parts.report_urls.headers_in(namespace, &ticket);
+        let headers = self.0.parts.report_urls.headers_in(task.id.namespace(), &ticket);
         Some(Box::new(headers))
-    }
-
-    /// Whether every node can read a report token that contains a namespace. Such tokens came in the same release as
-    /// the feature `Tracking`, and a group starts to use that feature only once all nodes support it.
-    fn all_nodes_support_namespace_in_url(&self, group: GroupId) -> bool {
-        let parts = &self.0.parts;
-        let group = parts.groups.get(group);
-        group.is_some_and(|group| group.store().has_started_tracking() || parts.nodes.must_start_tracking(&group))
     }
 
     /// Enforces the deadlines of the task's long jobs. Returns the due time and entry of the timer for the next such
@@ -98,8 +85,7 @@ impl Dispatcher {
 
     /// Stores the live output of a job that is about to be timed out, so that its alert can quote the last line.
     async fn save_output(&self, group: &Group, view: &TaskView, fire: FireKey) {
-        if group.store().keeps_causes()
-            && self.0.parts.space.takes_more()
+        if self.0.parts.space.takes_more()
             && let Some(job) = view.state.jobs.get(fire)
             && let Some(op) = self.0.live_outputs.save_op(view.task.id.key(), job)
         {

@@ -38,7 +38,6 @@ impl Dispatcher {
     }
 
     /// Fills in when a run of this node last succeeded at each of the targets.
-    #[doc(hidden)]
     pub fn successes(&self, targets: Successes) -> Successes {
         let monotonic_ms = self.0.parts.clock.monotonic_ms();
         self.0.late_runs.targets.lock().read(targets, monotonic_ms)

@@ -284,9 +284,7 @@ impl Dispatcher {
             let group = first.active.group.clone();
             let first_run = first.active.run;
 
-            // During a rolling upgrade, older nodes cannot read a log entry that contains the callbacks' responses.
-            let may_store_responses = self.0.parts.nodes.may_record(&group);
-            let (entry, outcome_count) = encode_log_entry(&outcomes, first_run.generation, may_store_responses);
+            let (entry, outcome_count) = encode_log_entry(&outcomes, first_run.generation);
 
             // The retries stop when the term of leadership (`generation`) in which `first_run` started has ended.
             let replies_if_committed = self.propose_with_retries(&group, first_run, &entry).await;
@@ -369,7 +367,7 @@ fn may_lose_leadership(group: &Group) -> bool {
 /// that started under another term of leadership than `generation`. Also returns the number of outcomes encoded.
 ///
 /// An empty entry has room for any one outcome.
-fn encode_log_entry(outcomes: &[PendingOutcome], generation: u64, may_store_responses: bool) -> (EncodedOps, usize) {
+fn encode_log_entry(outcomes: &[PendingOutcome], generation: u64) -> (EncodedOps, usize) {
     let mut ops = EncodedOps::default();
     let mut encoded_count = 0;
 
@@ -377,7 +375,7 @@ fn encode_log_entry(outcomes: &[PendingOutcome], generation: u64, may_store_resp
         if outcome.active.run.generation != generation {
             break;
         }
-        let has_fit = push_attempt(&mut ops, &outcome.record, may_store_responses);
+        let has_fit = push_attempt(&mut ops, &outcome.record);
         if !has_fit {
             break;
         }

@@ -207,7 +207,7 @@ impl Dispatcher {
         // After a restore from a backup, the old cluster may already have sent this run. This rare check is boxed, to
         // keep the future small.
         if task.at_most_once
-            && let Some(report) = Box::pin(self.failure_if_old_cluster_may_have_sent(group, run, task, now_ms)).await
+            && let Some(report) = Box::pin(self.failure_if_old_cluster_may_have_sent(run, task, now_ms)).await
         {
             return Step::SendNothing(report);
         }
@@ -219,7 +219,7 @@ impl Dispatcher {
             self.find_due_attempts(task, &task.rules, able_to_send_since_ms, now_ms)
                 .await
         };
-        self.first_due_step(group, run, task, &due)
+        self.first_due_step(run, task, &due)
     }
 
     /// Checks whether the task's state needs an update before an attempt. Returns `None` if the attempt may proceed.
@@ -230,7 +230,7 @@ impl Dispatcher {
         // An at-most-once attempt stores a claim before it sends, and its outcome removes the claim. So a claim that is
         // found here belongs to an attempt that was cut off, for example by a crash.
         if let Some(claim) = task.state.claimed() {
-            return Some(Step::SendNothing(self.report_abandoned_claim(group, run, task, claim)));
+            return Some(Step::SendNothing(self.report_abandoned_claim(run, task, claim)));
         }
 
         let uses_calendar = task.state.extract.calendar.is_some();
@@ -254,8 +254,8 @@ impl Dispatcher {
     }
 
     /// Ends an at-most-once run whose attempt has left no outcome, so that nobody knows whether it was sent.
-    fn report_abandoned_claim(&self, group: &Group, run: Queued, task: &LoadedTask, claim: &LiveFire) -> AttemptReport {
-        if let Some(report) = self.failure_after_restore(group, run, task, DueAttempt::of(claim, &task.state)) {
+    fn report_abandoned_claim(&self, run: Queued, task: &LoadedTask, claim: &LiveFire) -> AttemptReport {
+        if let Some(report) = self.failure_after_restore(run, task, DueAttempt::of(claim, &task.state)) {
             return report;
         }
 
@@ -292,7 +292,7 @@ impl Dispatcher {
 
     /// Decides whether to make the first of the task's `due` attempts now. If nothing is to be sent, the result says
     /// what to record, and when to look at the task again.
-    fn first_due_step(&self, group: &Group, run: Queued, task: &LoadedTask, due: &DueNow) -> Step {
+    fn first_due_step(&self, run: Queued, task: &LoadedTask, due: &DueNow) -> Step {
         let Some(&attempt) = due.attempts.first() else {
             let when_to_revisit = match due.waits_until_ms {
                 // The run waits for an earlier run of the task.
@@ -311,7 +311,7 @@ impl Dispatcher {
             return Step::retry_later();
         }
         // After a restore from a backup, some runs are recorded as failed instead of being sent.
-        if let Some(report) = self.failure_after_restore(group, run, task, attempt) {
+        if let Some(report) = self.failure_after_restore(run, task, attempt) {
             return Step::SendNothing(report);
         }
 

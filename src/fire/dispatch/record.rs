@@ -218,7 +218,7 @@ impl Dispatcher {
     pub(super) async fn report(&self, group: &Group, fire: Queued, outcome: Option<&AttemptOutcome>) -> bool {
         let Some(outcome) = outcome else { return true };
         let mut ops = EncodedOps::default();
-        push_attempt(&mut ops, outcome, self.0.parts.nodes.may_record(group));
+        push_attempt(&mut ops, outcome);
         let Some(replies) = self.propose_with_retries(group, fire, &ops).await else {
             return false;
         };

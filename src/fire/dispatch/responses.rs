@@ -4,8 +4,7 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::loaded_task::{AttemptOutcome, LoadedTask};
 use xcron_core::op::job::JobOp;
 use xcron_core::op::tracking::TrackingOp;
-use xcron_core::op::{EncodedOps, Op, Settle};
-use xcron_core::reason::Reason;
+use xcron_core::op::{EncodedOps, Op};
 use xcron_outbound::deliver::Extras;
 use xcron_types::task::Capture;
 
@@ -32,22 +31,20 @@ impl Dispatcher {
 }
 
 /// Adds the operations that record an attempt to a log entry. Returns `false` if the entry is full.
-pub(super) fn push_attempt(ops: &mut EncodedOps, outcome: &AttemptOutcome, may_store_responses: bool) -> bool {
+pub(super) fn push_attempt(ops: &mut EncodedOps, outcome: &AttemptOutcome) -> bool {
     let park = outcome
         .parked
         .as_deref()
         .map(|run| Op::Tracking(Box::new(TrackingOp::Park(*run))));
-    ops.push_with(&attempt_op(outcome, may_store_responses), park.as_ref())
+    ops.push_with(&attempt_op(outcome), park.as_ref())
 }
 
-/// Builds the log operation that records an attempt's `outcome`, in a format that every node can read.
-/// `may_store_responses` means that no node runs release 0.1.0, which cannot read captured responses.
-fn attempt_op(outcome: &AttemptOutcome, may_store_responses: bool) -> Op<'static> {
-    // `settle` holds the attempt's number, result and times. Each of the three operations below contains it.
+/// Builds the log operation that records an attempt's `outcome`.
+fn attempt_op(outcome: &AttemptOutcome) -> Op<'static> {
+    // `settle` holds the attempt's number, result and times.
     let settle = outcome.settle.clone();
 
-    // The receiver has accepted a long job, whose time limits are `terms`. No older format is needed, because such
-    // tasks can only be created once every node understands job operations.
+    // The receiver has accepted a long job, whose time limits are `terms`.
     if let Some(terms) = outcome.job {
         return Op::Job(Box::new(JobOp::Accept {
             settle,
@@ -56,19 +53,5 @@ fn attempt_op(outcome: &AttemptOutcome, may_store_responses: bool) -> Op<'static
         }));
     }
 
-    if may_store_responses {
-        Op::Attempted(settle, outcome.captured.clone())
-    } else {
-        op_for_first_release(settle)
-    }
-}
-
-/// Builds the operation with which release 0.1.0 records an attempt. It has no captured response.
-fn op_for_first_release(mut settle: Settle) -> Op<'static> {
-    // That release lacks the reason `Rejected` (a success status whose body reports a failure), so keep only the
-    // status.
-    if let Reason::Rejected(status) = settle.reason {
-        settle.reason = Reason::Http(status);
-    }
-    Op::Settle(settle)
+    Op::Attempted(settle, outcome.captured.clone())
 }

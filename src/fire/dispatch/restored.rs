@@ -5,13 +5,11 @@ use crate::dispatch::attempt_report::AttemptReport;
 use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::outcomes::REVISIT_AT_ONCE;
 use crate::dispatch::{Dispatcher, Queued};
-use xcron_cluster::raft::Group;
 use xcron_core::directory::Restored;
 use xcron_core::due::DueAttempt;
 use xcron_core::features::periods::due::scheduled_ms;
 use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::reason::Reason;
-use xcron_core::release::Feature;
 use xcron_core::task::MisfirePolicy;
 use xcron_outbound::deliver::Attempt;
 use xcron_types::instant::rfc3339_ms;
@@ -54,7 +52,6 @@ impl Dispatcher {
     /// proceed as usual.
     pub(super) async fn failure_if_old_cluster_may_have_sent(
         &self,
-        group: &Group,
         run: Queued,
         task: &LoadedTask,
         now_ms: u64,
@@ -67,7 +64,7 @@ impl Dispatcher {
 
         // `run` only says that the task is due. Find the attempt to fail, even if it is late enough to be skipped.
         let attempt = self.first_due_attempt_including_missed(task, now_ms).await?;
-        self.failure_after_restore(group, run, task, attempt)
+        self.failure_after_restore(run, task, attempt)
     }
 
     /// Returns the attempt that the task would make first if it never skipped a missed due time. For example, for an
@@ -102,7 +99,6 @@ impl Dispatcher {
     /// restore does not affect the attempt.
     pub(super) fn failure_after_restore(
         &self,
-        group: &Group,
         run: Queued,
         task: &LoadedTask,
         attempt: DueAttempt,
@@ -115,8 +111,6 @@ impl Dispatcher {
             return None;
         }
 
-        // During a rolling upgrade, older nodes cannot read the `Withheld` kind of failure, so they get a plain one.
-        let failure = self.downgrade_for_older_nodes(group, failure);
         let record = self.failure_record_without_request(run, task, attempt, failure);
         // Look at the task again without delay, because it may have further runs that are due.
         Some(AttemptReport::with_outcome(record, REVISIT_AT_ONCE))
@@ -143,16 +137,6 @@ impl Dispatcher {
         let keep_until_ms = record.at_ms + self.0.parts.failed_retention_ms;
         record.expire_ms = record.expire_ms.max(keep_until_ms);
         record
-    }
-
-    /// Replaces `result` by a plain failure while some node may run a release that cannot read `Withheld`. A group that
-    /// has started tracking has already applied an operation that those releases cannot read.
-    fn downgrade_for_older_nodes(&self, group: &Group, result: AttemptResult) -> AttemptResult {
-        if group.store().has_started_tracking() || self.0.parts.nodes.supports(Feature::Continuity) {
-            result
-        } else {
-            AttemptResult::Failed
-        }
     }
 
     /// Returns the result that a restore imposes on the attempt, if any. A first attempt is judged by its scheduled

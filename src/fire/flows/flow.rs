@@ -318,7 +318,7 @@ impl Flow {
         if let Some(request) = self.next_request(demand, due_slots.granted, now_us) {
             self.note_request_sent(request, demand.occupied_slots + due_slots.granted as usize, now_us);
             // The due time lets the limiter favour the node whose runs have waited longest.
-            let response = limiter.ask_by_age(flow_key, request, pace, demand.oldest_due_ms);
+            let response = limiter.ask(flow_key, request, pace, demand.oldest_due_ms);
             iteration.deliver_response_later(flow_key, response);
         } else if self.is_limiter_unreachable(now_us) && demand.waiting_runs > 0 {
             // The outage has outlasted an election. Keep the flow going at this node's share of the rate.

@@ -10,6 +10,21 @@ use super::*;
 
 mod shares;
 
+impl<K: Copy + Ord + std::hash::Hash, T> Queues<K, T> {
+    /// Queues an item of the default namespace, whose flow is its host.
+    pub(super) fn push(&mut self, target: K, item: T) {
+        let owner = FlowOwner {
+            namespace: xcron_types::id::DEFAULT.into(),
+            host: target,
+        };
+        self.push_for(target, &owner, item);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<(K, T)> {
+        self.pop_at(std::time::Duration::ZERO)
+    }
+}
+
 /// A namespace that is alone gets 16 of these permits.
 const LIMITS: QueueLimits = QueueLimits {
     in_flight_max: 21,

@@ -2,13 +2,12 @@
 //! OAuth.
 
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use crate::deliver::Delivered;
 use crate::deliver::failure::{Failure, Fault};
 use xcron_core::origin::origin_of;
 use xcron_core::reason::{Cause, NoAnswer};
-use xcron_core::release::Feature;
 use xcron_core::retry::TargetAnswer;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::log_limit::LogLimit;
@@ -20,8 +19,6 @@ pub(super) struct Reports {
     clock: Arc<dyn Clock>,
     /// Rate limit on log lines, per target and cause.
     lines: LogLimit<(String, &'static str)>,
-    /// Returns the oldest release running in the cluster. Unset on a standalone node.
-    pub(super) release: OnceLock<Box<dyn Fn() -> u16 + Send + Sync>>,
 }
 
 impl fmt::Debug for Reports {
@@ -35,7 +32,6 @@ impl Reports {
         Self {
             clock,
             lines: LogLimit::default(),
-            release: OnceLock::new(),
         }
     }
 
@@ -46,22 +42,13 @@ impl Reports {
             Fault::Lacks(local_resource) => return Delivered::NotTried(local_resource),
             Fault::Failed(NoAnswer::Caused(cause)) => {
                 self.log(url, cause, &failure.text);
-                self.kind_readable_by_all_nodes(cause)
+                NoAnswer::Caused(cause)
             }
             Fault::Failed(kind) => kind,
         };
 
         let answer = TargetAnswer::None { kind };
         Delivered::Ended { answer, is_sent }
-    }
-
-    /// Returns the exact cause if every node can read it, and otherwise its general kind. Release 0.1.0 would misread
-    /// the cause as an HTTP status.
-    fn kind_readable_by_all_nodes(&self, cause: Cause) -> NoAnswer {
-        match self.release.get() {
-            Some(oldest_release) if !Feature::ExactCauses.is_read_by(oldest_release()) => cause.of(),
-            _ => NoAnswer::Caused(cause),
-        }
     }
 
     /// Warns that a target is unreachable, with a rate limit for each target and cause.

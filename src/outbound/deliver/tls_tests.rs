@@ -15,7 +15,6 @@ use super::proxy_tests::{ESTABLISHED, TestProxy};
 use super::tests::{delivered, made, resolving, sent, status, unsent};
 use super::*;
 use xcron_core::reason::{Cause, NoAnswer};
-use xcron_core::release::FIRST;
 use xcron_core::retry::Wish;
 
 /// Signed the target's certificate.
@@ -228,14 +227,6 @@ async fn a_target_without_tls_is_named_as_such() {
         stream.read_to_end(&mut Vec::new())
     });
     assert_eq!(delivered(&trusting(None), attempt(url)).await, failed(Cause::NotTls));
-}
-
-#[tokio::test]
-async fn a_cluster_with_a_node_of_the_first_release_is_told_no_cause() {
-    let deliver = trusting(None);
-    deliver.ask_release(|| FIRST);
-    let url = format!("https://{}/x", target(TARGET_PEM).0);
-    assert_eq!(delivered(&deliver, attempt(url)).await, unsent(NoAnswer::Tls));
 }
 
 #[tokio::test]

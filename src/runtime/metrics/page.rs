@@ -6,45 +6,45 @@ use std::fmt::Write;
 
 use crate::metrics::registry::CONTENT_TYPE;
 
-/// A metric that is recorded in milliseconds or microseconds, and exported in seconds under a new name, because
+/// A metric that is recorded in milliseconds or microseconds, and exported in seconds under another name, because
 /// Prometheus prefers base units.
 struct RenamedMetric {
-    old_name: &'static str,
-    old_unit: &'static str,
+    recorded_name: &'static str,
+    recorded_unit: &'static str,
     units_per_second: f64,
-    new_name: &'static str,
+    name: &'static str,
 }
 
 const RENAMED: [RenamedMetric; 5] = [
     RenamedMetric {
-        old_name: "xcron_api_batch_pause_ms",
-        old_unit: "milliseconds",
+        recorded_name: "xcron_api_batch_pause_ms",
+        recorded_unit: "milliseconds",
         units_per_second: 1e3,
-        new_name: "xcron_api_batch_pause_seconds",
+        name: "xcron_api_batch_pause_seconds",
     },
     RenamedMetric {
-        old_name: "xcron_api_give_way_ms",
-        old_unit: "milliseconds",
+        recorded_name: "xcron_api_give_way_ms",
+        recorded_unit: "milliseconds",
         units_per_second: 1e3,
-        new_name: "xcron_api_give_way_seconds",
+        name: "xcron_api_give_way_seconds",
     },
     RenamedMetric {
-        old_name: "xcron_clock_offset_ms",
-        old_unit: "milliseconds",
+        recorded_name: "xcron_clock_offset_ms",
+        recorded_unit: "milliseconds",
         units_per_second: 1e3,
-        new_name: "xcron_clock_offset_seconds",
+        name: "xcron_clock_offset_seconds",
     },
     RenamedMetric {
-        old_name: "xcron_fires_behind_ms",
-        old_unit: "milliseconds",
+        recorded_name: "xcron_fires_behind_ms",
+        recorded_unit: "milliseconds",
         units_per_second: 1e3,
-        new_name: "xcron_fires_behind_seconds",
+        name: "xcron_fires_behind_seconds",
     },
     RenamedMetric {
-        old_name: "xcron_log_latest_sync_us",
-        old_unit: "microseconds",
+        recorded_name: "xcron_log_latest_sync_us",
+        recorded_unit: "microseconds",
         units_per_second: 1e6,
-        new_name: "xcron_log_latest_sync_seconds",
+        name: "xcron_log_latest_sync_seconds",
     },
 ];
 
@@ -75,17 +75,13 @@ impl PageFormat {
     /// Converts `encoded`, the output of a [`Registry`](crate::metrics::Registry), to this format.
     ///
     /// A few metrics are recorded in milliseconds or microseconds. They are converted to seconds and renamed, for
-    /// example from `xcron_clock_offset_ms` to `xcron_clock_offset_seconds`. With `include_deprecated`, they also
-    /// appear with their old names and units.
-    pub fn page(self, encoded: &str, include_deprecated: bool) -> String {
+    /// example from `xcron_clock_offset_ms` to `xcron_clock_offset_seconds`.
+    pub fn page(self, encoded: &str) -> String {
         let mut page = String::with_capacity(encoded.len());
 
         for family in families(encoded) {
-            if let Some(renamed) = RENAMED.iter().find(|metric| metric.old_name == family.name) {
+            if let Some(renamed) = RENAMED.iter().find(|metric| metric.recorded_name == family.name) {
                 self.write_in_seconds(&mut page, &family, renamed);
-                if include_deprecated {
-                    self.write_as_deprecated(&mut page, &family, renamed);
-                }
             } else {
                 self.write(&mut page, family.name, family.help, family.kind, &family.series);
             }
@@ -97,21 +93,15 @@ impl PageFormat {
         page
     }
 
-    /// Appends a renamed metric to `page` with its old name and unit, and a help text that points to the new name.
-    fn write_as_deprecated(self, page: &mut String, family: &Family<'_>, renamed: &RenamedMetric) {
-        let help = format!("{} Deprecated: use {}.", family.help, renamed.new_name);
-        self.write(page, renamed.old_name, &help, family.kind, &family.series);
-    }
-
-    /// Appends a renamed metric to `page` under its new name, with its values converted to seconds.
+    /// Appends a renamed metric to `page` with its values converted to seconds.
     fn write_in_seconds(self, page: &mut String, family: &Family<'_>, renamed: &RenamedMetric) {
-        let help = family.help.replace(renamed.old_unit, "seconds");
+        let help = family.help.replace(renamed.recorded_unit, "seconds");
         let series: Vec<_> = family
             .series
             .iter()
             .filter_map(|line| line_in_seconds(line, renamed))
             .collect();
-        self.write(page, renamed.new_name, &help, family.kind, &series);
+        self.write(page, renamed.name, &help, family.kind, &series);
     }
 
     /// Appends one metric to `page`: its `HELP` and `TYPE` lines, and then its series. `name` is empty for series that
@@ -159,9 +149,9 @@ fn families(encoded: &str) -> Vec<Family<'_>> {
 
 /// Rewrites one series of a renamed metric with its new name, and with its value in seconds.
 fn line_in_seconds(line: &str, renamed: &RenamedMetric) -> Option<String> {
-    let (labels, value) = line.strip_prefix(renamed.old_name)?.rsplit_once(' ')?;
+    let (labels, value) = line.strip_prefix(renamed.recorded_name)?.rsplit_once(' ')?;
     let seconds = value.parse::<f64>().ok()? / renamed.units_per_second;
-    Some(format!("{}{labels} {seconds}", renamed.new_name))
+    Some(format!("{}{labels} {seconds}", renamed.name))
 }
 
 #[cfg(test)]
@@ -175,14 +165,14 @@ mod tests {
         Counter::register(&mut registry, "calls", "Calls.").inc();
         Histogram::register(&mut registry, "sizes", "Sizes.", &[1.0]).observe_size(3);
         let encoded = registry.encode();
-        assert_eq!(PageFormat::OpenMetrics.page(&encoded, true), encoded);
+        assert_eq!(PageFormat::OpenMetrics.page(&encoded), encoded);
     }
 
     #[test]
     fn the_older_format_describes_counters_and_infos_by_their_series() {
         let mut registry = Registry::default();
         Counter::register(&mut registry, "calls", "Calls.").inc();
-        let page = PageFormat::Prometheus.page(&registry.encode(), true);
+        let page = PageFormat::Prometheus.page(&registry.encode());
         let calls = "# HELP xcron_calls_total Calls.\n# TYPE xcron_calls_total counter\nxcron_calls_total 1\n";
         assert!(page.ends_with(calls), "{page}");
         assert!(
@@ -192,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renamed_metric_has_both_names_in_both_formats() {
+    fn a_renamed_metric_appears_only_in_seconds() {
         let mut registry = Registry::default();
         Gauge::register(&mut registry, "clock_offset_ms", "Offset, in milliseconds.").set(-5);
         Gauge::register(&mut registry, "log_latest_sync_us", "Sync.").set(250);
@@ -209,11 +199,9 @@ mod tests {
             "xcron_api_give_way_ms_total 1500",
         ];
         for format in [PageFormat::OpenMetrics, PageFormat::Prometheus] {
-            for has_deprecated in [true, false] {
-                let page = format.page(&registry.encode(), has_deprecated);
-                let has = |wanted: &str| page.lines().any(|line| line == wanted);
-                assert_eq!((new.map(has), old.map(has)), ([true; 4], [has_deprecated; 3]), "{page}");
-            }
+            let page = format.page(&registry.encode());
+            let has = |wanted: &str| page.lines().any(|line| line == wanted);
+            assert_eq!((new.map(has), old.map(has)), ([true; 4], [false; 3]), "{page}");
         }
     }
 }

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use super::START_MS;
 use crate::{Cron, Excluded, Missed, Mixed, Rhythm, Seed, Series, Timetable};
 use xcron_testkit::schedule::{Exclusion, Schedule};
+use xcron_types::task::Dialect;
 
 const DAY: u64 = 86_400_000;
 /// A few hours before the clocks of Berlin and New York change.
@@ -63,7 +64,7 @@ fn exclusion(near_ms: u64) -> impl Strategy<Value = Both<Excluded, Exclusion>> {
         "* 1-3 * * *",
     ];
     let covering = |(line, zone): (&str, &str)| {
-        let cron = Cron::covering(line, zone, Seed::default()).expect("a good line");
+        let cron = Cron::covering_in(line, zone, Dialect::Linux, Seed::default()).expect("a good line");
         (Excluded::Cron(cron), Exclusion::cron(line, zone).expect("known"))
     };
     let span = move |(from, length): (u64, u64)| {
@@ -106,7 +107,7 @@ proptest! {
 fn table(line: &str, excluded: &[&str], spans: &[(u64, u64)]) -> Timetable {
     let crons = excluded
         .iter()
-        .map(|line| Excluded::Cron(Cron::covering(line, "UTC", Seed::default()).expect("good")));
+        .map(|line| Excluded::Cron(Cron::covering_in(line, "UTC", Dialect::Linux, Seed::default()).expect("good")));
     let spans = spans.iter().map(|(from_ms, end_ms)| Excluded::Span {
         from_ms: *from_ms,
         end_ms: *end_ms,

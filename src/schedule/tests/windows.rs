@@ -1,4 +1,4 @@
-//! The search by windows finds and counts what the search of 0.1.0 does, in few steps.
+//! The search by windows finds and counts what the day-by-day search does, in few steps.
 
 use std::ops::Range;
 
@@ -9,6 +9,7 @@ use super::START_MS;
 use crate::days::months;
 use crate::{Cron, Excluded, Missed, Mixed, Rhythm, Seed, Series, Timetable, steps};
 use xcron_types::limits::{CRON_MS_MAX, QUICK_STEPS_MAX, SCHEDULE_STEPS_MAX};
+use xcron_types::task::Dialect;
 
 const DAY: u64 = 86_400_000;
 /// Shortly before: clock changes in Berlin, New York and Lord Howe; the day that Samoa skipped; the end of Liberia's offset of
@@ -57,7 +58,7 @@ fn due(line: &str) -> Series {
 }
 
 fn excluded(line: &str) -> Excluded {
-    Excluded::Cron(Cron::covering(line, "UTC", Seed::default()).expect(line))
+    Excluded::Cron(Cron::covering_in(line, "UTC", Dialect::Linux, Seed::default()).expect(line))
 }
 
 fn mixed(start_ms: u64) -> impl Strategy<Value = Mixed> {

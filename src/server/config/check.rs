@@ -144,7 +144,7 @@ impl Config {
         match misspelt_level(filter) {
             Some(word) => Err(refused(format!(
                 "{word:?} is not a log level, and as a module name it would silence all other modules: use trace, \
-                 debug, info, warn, error or off, or set a module's level as in info,xcron::raft=debug"
+                 debug, info, warn, error or off, or set a module's level as in info,xcron_cluster::raft=debug"
             ))),
             None => Ok(()),
         }

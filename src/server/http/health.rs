@@ -123,30 +123,17 @@ impl Output for Readiness {
     }
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct MetricsQuery {
-    /// With `false`, a renamed metric appears only under its new name.
-    #[schemars(example = false)]
-    deprecated: Option<bool>,
-}
-
 /// Metrics in the format that the client prefers.
 struct MetricsPage {
     media_type: &'static str,
     text: String,
 }
 
-async fn metrics<S: Monitored>(
-    State(node): State<Arc<S>>,
-    headers: HeaderMap,
-    // A scrape never fails for its query string.
-    query: Result<QueryFirst<MetricsQuery>, ApiError>,
-) -> Result<MetricsPage, ApiError> {
+async fn metrics<S: Monitored>(State(node): State<Arc<S>>, headers: HeaderMap) -> Result<MetricsPage, ApiError> {
     let format = accept::format(&headers);
-    let has_deprecated = query.ok().and_then(|query| query.0.deprecated).unwrap_or(true);
     Ok(MetricsPage {
         media_type: format.content_type(),
-        text: format.page(&node.metrics_text(), has_deprecated),
+        text: format.page(&node.metrics_text()),
     })
 }
 

@@ -191,8 +191,7 @@ impl<T: DeserializeOwned + JsonSchema + Send> Input for Query<T> {
     }
 }
 
-/// Like [`Query`], but uses the first value of a repeated parameter. This keeps compatibility for parameters that an
-/// earlier release read that way.
+/// Like [`Query`], but uses the first value of a repeated parameter.
 pub(crate) struct QueryFirst<T>(pub(crate) T);
 
 impl<T: DeserializeOwned + JsonSchema + Send> Input for QueryFirst<T> {

@@ -21,7 +21,7 @@ pub(crate) struct Operation {
     /// Example request bodies for the API reference. A test sends them, so they must be valid.
     pub(crate) examples: &'static [&'static str],
     /// Whether unknown query parameters are ignored and listed in a response header, instead of being rejected. Set
-    /// this only for read operations that already accepted unknown parameters in the first release.
+    /// this only for the read operations that are documented to accept them.
     pub(crate) is_lenient: bool,
 }
 

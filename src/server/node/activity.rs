@@ -6,8 +6,11 @@ use futures_util::future::BoxFuture;
 
 use crate::foresight::Foresight;
 use crate::node::metrics::AllMetrics;
+use crate::node::outdated_peers;
 use crate::node::shared::OwnSettings;
+use tokio::sync::watch;
 use xcron_cluster::admin::{OwnActivity, SuspectTargets};
+use xcron_cluster::gossip::ClusterView;
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::KnownDirectory;
 use xcron_core::activity::{AHEAD_SECS, DueCount, Measurements, NodeActivity};
@@ -33,6 +36,7 @@ pub(super) const AHEAD_ROWS_MAX: usize = 8_192;
 pub(super) struct ActivitySources {
     pub(super) settings: OwnSettings,
     pub(super) groups: Groups,
+    pub(super) view: watch::Receiver<Arc<ClusterView>>,
     pub(super) space: Space,
     pub(super) foresight: Arc<Foresight>,
     pub(super) trusted_clock: TrustedClock,
@@ -88,6 +92,9 @@ impl OwnActivity for ActivitySources {
         let certificate = self.foresight.unrenewed_certificate(self.trusted_clock.real_ms());
         findings.extend(certificate.map(|message| risk("certificate", message)));
         findings.extend(self.dispatcher.late_work());
+        for peer in outdated_peers::to_report(&self.view.borrow()) {
+            findings.push(risk("outdated_node", peer.to_string()));
+        }
 
         let clients = &self.foresight.clients;
         findings.extend(clients.refused_creates(self.trusted_clock.best_ms()));

@@ -72,7 +72,7 @@ impl Node {
         let firing = firing_parts(&config, &world, &windows, &dispatcher, &trusted_clock, &failure);
         let firing = Firing::start(firing, hosted);
         maintain_store(&config, &world, &groups, &space, &failure, &mut watches);
-        let replicas = replicas(&config, &world, &groups, &dispatcher, space.clone(), &trusted_clock);
+        let replicas = replicas(&config, &groups, &dispatcher, space.clone(), &trusted_clock);
         maintain_runs(&config, &replicas, &failure, &mut watches);
         let routes = Routes {
             direct: call,
@@ -335,6 +335,7 @@ fn part_in_cluster<P>(
         observing: Arc::new(admin::Observing::new(ActivitySources {
             settings: OwnSettings::new(config, dispatcher.report_urls().secret.clone(), &world.header_keys),
             foresight,
+            view: world.view.clone(),
             space: space.clone(),
             trusted_clock: trusted_clock.clone(),
             output_bytes_max: config.fire.output_bytes_max,
@@ -449,9 +450,8 @@ fn mark_settled<P>(world: &World<P>) -> Result<(), NodeError> {
     Ok(world.identity_store.save(&settled)?)
 }
 
-fn replicas<P>(
+fn replicas(
     config: &Config,
-    world: &World<P>,
     groups: &Groups,
     dispatcher: &Dispatcher,
     space: Space,
@@ -460,7 +460,6 @@ fn replicas<P>(
     Replicas::new(router::ReplicaParts {
         groups: groups.clone(),
         deadline: Duration::from_millis(config.request_timeout_ms),
-        hints: Arc::new(Nodes(world.view.clone())),
         clock: Arc::new(trusted_clock.clone()),
         space,
         retention_ms: config.retention_secs * 1_000,
@@ -510,7 +509,6 @@ fn dispatcher<P>(
         capture: config.fire.capture,
         report_urls,
         space: space.clone(),
-        nodes: Arc::new(Nodes(world.view.clone())),
         retry: config.retry.into(),
         retention_ms: config.retention_secs * 1_000,
         failed_retention_ms: config.failed_retention_secs * 1_000,

@@ -73,7 +73,7 @@ fn audit_file(path: PathBuf, bytes_max: u64) -> io::Result<AuditSink> {
     }))
 }
 
-/// The share of an entry. Empty for one of release 0.1.0, and for what a crash has left of a line.
+/// The share of an entry. Empty for an entry that names none, and for what a crash has left of a line.
 fn share_of(line: &[u8]) -> Cow<'_, str> {
     #[derive(Deserialize)]
     struct Entry<'a> {

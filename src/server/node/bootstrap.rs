@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::node::error::BootstrapError;
 use crate::node::front::Waiting;
 use crate::node::known_peers::Memory;
+use crate::node::outdated_peers;
 use crate::node::wait::{Wait, answer_request, found_by_itself, waits};
 use crate::node::world::PeerWorld;
 use xcron_cluster::admin::foreign::ForeignTraffic;
@@ -183,6 +184,7 @@ async fn among_others<P: net::ListenPeers>(
         if memory.is_superseded() {
             return Err(mark_superseded(identity_store).into());
         }
+        outdated_peers::refuse_to_join(membership.view()).await?;
         identity
     } else {
         let wait = Wait {
@@ -201,6 +203,7 @@ async fn among_others<P: net::ListenPeers>(
             first_node: foreign.as_ref().filter(|_| secret.is_generated()),
         };
         let identity = wait.run(&mut waiting).await?;
+        outdated_peers::refuse_to_join(membership.view()).await?;
         memory.set_start(identity.start);
         membership.adopt(identity.cluster, identity.groups)?;
         greeting.set_cluster(identity.cluster);

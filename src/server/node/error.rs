@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use crate::node::certificate::BadCertificate;
+use crate::node::outdated_peers::OutdatedPeer;
 use xcron_cluster::format1::MigrationError;
 use xcron_cluster::gossip::{DuplicateNode, MembershipError};
 use xcron_cluster::raft;
@@ -36,9 +37,6 @@ pub enum NodeError {
         /// Size of the file system.
         total_bytes: u64,
     },
-    /// The setting could not keep its promise, and would hold alerts back.
-    #[error("downgrade_to = \"{0}\": this node already has data that release {0} cannot read. Remove the setting")]
-    TooLateToDowngrade(String),
     #[error("cannot listen for peers on {address}: {error}; choose another address with --peer-listen")]
     PeerListen { address: SocketAddr, error: io::Error },
     #[error(transparent)]
@@ -93,6 +91,9 @@ pub enum BootstrapError {
         /// The path where it was expected.
         path: PathBuf,
     },
+    /// A running node has a release with which this one cannot share a cluster.
+    #[error(transparent)]
+    OutdatedPeer(#[from] OutdatedPeer),
     /// The data directory is a copy, and the original node is running.
     #[error(
         "node {node:016x} is already running at {peer}: this data directory is a copy of that node's. To add a new \

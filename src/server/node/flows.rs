@@ -17,19 +17,14 @@ pub(super) struct Homes {
 }
 
 impl Ledgers for Homes {
-    fn ask(&self, flow: Target, ask: Ask, pace: Pace) -> BoxFuture<'static, Option<Grant>> {
-        let (router, node) = (self.router.clone(), self.node);
-        Box::pin(async move { router.ask_flow(flow, Asked { node, ask, pace }).await })
-    }
-
-    fn ask_by_age(&self, flow: Target, ask: Ask, pace: Pace, oldest_due_ms: u64) -> BoxFuture<'static, Option<Grant>> {
+    fn ask(&self, flow: Target, ask: Ask, pace: Pace, oldest_due_ms: u64) -> BoxFuture<'static, Option<Grant>> {
         let router = self.router.clone();
         let asked = Asked {
             node: self.node,
             ask,
             pace,
         };
-        Box::pin(async move { router.ask_flow_by_age(flow, asked, oldest_due_ms).await })
+        Box::pin(async move { router.ask_flow(flow, asked, oldest_due_ms).await })
     }
 
     fn led(&self) -> (usize, usize) {

@@ -209,8 +209,7 @@ impl MemberOrigins {
             }
         }
 
-        // While a live member's host is unknown, fall back on the origins in `public_url` too. A host can stay unknown
-        // for good, because a node of release 0.3.0 never reports it.
+        // While a live member's host is unknown, fall back on the origins in `public_url` too.
         if !self.knows_all_live_origins(&view) {
             origins.extend_from_slice(&self.config.public_url.0);
         }

@@ -4,7 +4,7 @@
 //!
 //! The node waits while a voter does not respond and a live node could take its place:
 //!
-//! - Any live node counts, because a 0.2.0 leader may give the new node the vote of a live node instead of the dead
+//! - Any live node counts, because the new node may have got the vote of a live node instead of the dead
 //!   one's.
 //! - The wait survives a restart, but never starts again once it has ended. Otherwise one death would make every node
 //!   unready.

@@ -20,10 +20,8 @@ use crate::node::reload::reload;
 use crate::node::secret;
 use crate::node::trusted_time::{TRUSTED_TIME_FILE, TrustedTimeFile};
 use crate::node::world::{Basics, LogWorld, World};
-use xcron_cluster::admin::Nodes;
 use xcron_cluster::gossip::{Membership, UdpNetwork};
 use xcron_cluster::net::TcpDial;
-use xcron_cluster::router::LeaderHints;
 use xcron_cluster::{format1, raft};
 use xcron_outbound::channels::NetworkMessenger;
 use xcron_outbound::deliver::{DeliverBuildError, DeliverOptions, HttpDeliver};
@@ -102,8 +100,6 @@ impl World<TcpListener> {
             metrics: metrics.membership.clone(),
         })
         .await?;
-        let nodes = Nodes(view.clone());
-        deliver.ask_release(move || nodes.release());
         let gossip = peers.as_ref().map(|peers| peers.membership.clone());
         let failures = &metrics.node.reload_failures;
         let loops = read_again((secret_path, known_secret), gossip, deliver.clone(), failures);

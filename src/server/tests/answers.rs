@@ -132,25 +132,21 @@ async fn the_cursor_of_an_export_is_valid_only_whole_and_for_its_namespace() {
 }
 
 #[tokio::test]
-async fn during_an_upgrade_tokens_have_the_form_of_the_older_release() {
-    let (mixed, _readiness) = app_with(FakeTasks {
-        has_older_node: true,
-        ..tasks(3, "")
-    });
-    let token = page(&mixed, "page_size=1&order=due", "")
-        .await
-        .1
-        .expect("there are more");
-    // What release 0.1.0 takes the checksum of.
+async fn the_text_to_which_a_page_token_is_bound_is_frozen() {
+    let (app, _readiness) = app_with(tasks(3, ""));
+    let token = page(&app, "page_size=1&order=due", "").await.1.expect("there are more");
+    // A node of the previous release must be able to continue the list.
     let list = "c0 Filter { namespace: Namespace(\"default\"), status: None, is_periodic: None, has_failed: false, target: None, \
                 flow: None, id_prefix: \"\", labels: [], order: Due, due_after_ms: None, due_before_ms: None }";
-    let (checksum, key) = (
-        crc32fast::hash(list.as_bytes()),
-        TaskId::parse("t1").expect("an id").key(),
+    let secret = xcron_runtime::secret::ClusterSecret::parse("the secret of these tests").expect("long enough");
+    let sealed = base64::Engine::decode(&base64::engine::general_purpose::URL_SAFE_NO_PAD, &token).expect("base64");
+
+    let position = secret
+        .open_position(list.as_bytes(), &sealed)
+        .expect("bound to this text");
+    let key = TaskId::parse("t1").expect("an id").key();
+    assert_eq!(
+        String::from_utf8_lossy(&position).trim_end(),
+        format!("d.{}-{key:?}", NOW_MS + 1)
     );
-    assert_eq!(token, format!("{checksum:08x}.d.{}-{key:?}", NOW_MS + 1));
-    let (upgraded, _readiness) = app_with(tasks(3, ""));
-    assert_eq!(page(&upgraded, "order=due", &token).await, (2, None));
-    assert!(is_refused(&upgraded, "order=due", &token[..token.len() - 1]).await);
-    assert!(is_refused(&upgraded, "order=due&namespace=other", &token).await);
 }

@@ -6,6 +6,7 @@ use xcron_cluster::router::details::History;
 use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
 use xcron_core::backup::log::LogRead;
 use xcron_core::op::job::JobTicket;
+use xcron_core::op::tracking::ReportSender;
 use xcron_core::task::StoredReport;
 use xcron_fire::features::jobs::ReportUrls;
 use xcron_runtime::secret::ClusterSecret;
@@ -23,6 +24,10 @@ impl JobCalls for FakeJobs {
 
     fn report(&self, _: JobTicket, _: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>> {
         Box::pin(std::future::ready(Ok(ReportResponse::default())))
+    }
+
+    fn report_by(&self, _: ReportSender, _: JobTicket, _: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>> {
+        Box::pin(async { Ok(ReportResponse::default().with_fence(Some(1))) })
     }
 
     fn live_output(&self, _: TaskId) -> BoxFuture<'_, CallResult<LiveOutputList>> {

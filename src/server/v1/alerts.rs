@@ -17,7 +17,6 @@ use xcron_core::features::alerts::channel::{notification, without_reply};
 use xcron_core::features::alerts::incidents::may_name_other_namespace;
 use xcron_core::features::alerts::rows::KeptMessage;
 use xcron_core::features::alerts::rule::{Rule, RuleOption};
-use xcron_core::release::Feature;
 use xcron_types::alerts::{Alert, AlertDefinition, AlertMessageList, ListedMessage};
 use xcron_types::id::DEFAULT;
 use xcron_types::json::{Invalid, Timestamp, malformed};
@@ -194,8 +193,8 @@ fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceRequest) -> Result<
     }
 
     // A rule in the namespace `default` covers the cluster implicitly, or may after an operator's edit. The option
-    // `OfTeam` turns that off, but can be stored only once every node supports `Feature::Incidents`.
-    if request.caller.namespace.as_str() == DEFAULT && request.api.tasks.supports(Feature::Incidents) {
+    // `OfTeam` turns that off.
+    if request.caller.namespace.as_str() == DEFAULT {
         rule.set_option(RuleOption::OfTeam, true);
     }
     Ok(())
@@ -243,14 +242,7 @@ impl ApiResource for Rule {
 
     /// Validates a rule's definition, and converts it to the stored form.
     fn from_definition(request: &ResourceRequest, given: AlertDefinition) -> Result<Self, Invalid> {
-        // A rule without `when` alerts by default on lost runs: those skipped or cancelled although nobody asked for
-        // it. These alerts need `Feature::Tracking` on every node. Until an upgrade provides that, turn them off, so
-        // that the rule is not refused because of a default.
-        let omits_lost_runs = given.when.is_none() && !request.api.tasks.supports(Feature::Tracking);
         let mut rule = Self::read(given, request.api.clock.wall_ms())?;
-        if omits_lost_runs {
-            rule.when.lost = false;
-        }
 
         // Only a token for all namespaces may see details of the cluster's nodes. For other callers, refuse a rule that
         // asks for cluster alerts, and turn them off where they are only implied.

@@ -12,7 +12,6 @@ use xcron_cluster::router::{CallResult, Failed, NotDone};
 use xcron_core::directory::{Conflict, Denied, Directory, Edit};
 use xcron_core::flow::flow_key;
 use xcron_core::intent::Rejection;
-use xcron_core::release::Feature;
 use xcron_types::id::{GroupId, Namespace, TaskId};
 use xcron_types::problem::Code;
 use xcron_types::resources::ResourceQuery;
@@ -122,10 +121,7 @@ impl ResourceRequest {
         if let Some(owner) = query.owner.as_ref().filter(|owner| !owner.is_empty()) {
             TaskId::parse(owner).map_err(|error| ApiError::malformed(format!("`owner` {error}")))?;
         }
-        // `xcron apply` must work during an upgrade. The response shows that no owner was stored.
-        if let Some(owner) = query.owner.clone()
-            && self.api.tasks.supports(Feature::ResourceOwners)
-        {
+        if let Some(owner) = query.owner.clone() {
             edit = Edit::WithOwner(owner, Box::new(edit));
         }
         if query.dry_run == Some(true) {
@@ -173,10 +169,7 @@ impl ResourceRequest {
 
     /// Makes the edit, or says what in the directory prevents it.
     pub(crate) async fn edit(&self, edit: Edit) -> Result<(), ApiError> {
-        // With an older node the edit is refused for that reason, which says more.
-        if self.api.tasks.supports(edit.feature()) {
-            self.check(&edit)?;
-        }
+        self.check(&edit)?;
         let raced = "the change conflicts with another one that was made at the same time; repeat it to learn why";
         // Only the number of flows is not checked above.
         let conflict = self.directory.edited(&edit).map_or(TOO_MANY_FLOWS, |_| raced);

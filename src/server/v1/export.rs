@@ -15,7 +15,6 @@ use crate::v1::page_tokens::PageTokens;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{Consistency, Cursor};
 use xcron_core::export::{alerting_lines, is_exported, limit_lines_of, text};
-use xcron_core::release::Feature;
 use xcron_core::secondary_index::{FoundBy, id_text};
 use xcron_core::task::TaskView;
 use xcron_types::backup::ExportQuery;
@@ -73,18 +72,20 @@ async fn tasks(
     let cursors = PageTokens::new(&api, format!("export {:x} {namespace}", api.cluster.id()));
     let from = match query.cursor {
         None => Cursor::default(),
-        // Release 0.1.0 hands out the plain position.
-        Some(text) => (cursors.open(&text).as_deref().unwrap_or(&text).parse())
-            .map_err(|error| ApiError::malformed(format!("invalid `cursor` {text:?}: {error}")))?,
+        Some(text) => cursors
+            .open(&text)
+            .and_then(|position| position.parse().ok())
+            .ok_or_else(|| {
+                ApiError::malformed(format!(
+                    "invalid `cursor` {text:?}: follow the link of the previous page"
+                ))
+            })?,
     };
     let with_finished = query.finished == Some(true);
     let read = within(context.timeout, lines(&api, only.as_ref(), from, with_finished)).await;
     let (lines, next) = read.ok_or_else(|| timed_out(context.timeout, "failed to read the tasks", "retry"))??;
     let next = next.map(|next| {
-        let mut cursor = next.to_string();
-        if api.tasks.supports(Feature::NamespaceLists) {
-            cursor = cursors.encrypted_token(&cursor);
-        }
+        let cursor = cursors.token(&next.to_string());
         let finished = if with_finished { "&finished=true" } else { "" };
         let namespace = only.map(|name| format!("&namespace={name}")).unwrap_or_default();
         format!("/v1/export?cursor={cursor}{finished}{namespace}")

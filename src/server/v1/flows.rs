@@ -16,7 +16,6 @@ use xcron_core::directory::resource::Resource;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::{self, flow_key, is_timers_flow, parts_of};
 use xcron_core::form::side_effects;
-use xcron_core::release::Feature;
 use xcron_core::target::bare_target;
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, FlowPause, FlowWriteQuery, PauseFlow};
 use xcron_types::id::{Namespace, TaskId};
@@ -107,7 +106,7 @@ async fn get(
     namespace: Namespace,
 ) -> Result<Json<Flow>, ApiError> {
     let mut shown = public(&*known(&api)?, &flow_key(&namespace, &name));
-    if is_timers_flow(&name) && api.tasks.supports(Feature::HandlerFlows) {
+    if is_timers_flow(&name) {
         shown.handler_flows = Some(true);
     }
     Ok(Json(shown))

@@ -25,7 +25,6 @@ use xcron_core::directory::Directory;
 use xcron_core::features::calendars::{CalendarId, running_out_warning, runs_out_after};
 use xcron_core::features::overdue::item::command;
 use xcron_core::flow::parts_of;
-use xcron_core::release::Feature;
 use xcron_schedule::Day;
 use xcron_types::cluster::{ClusterProblem, ClusterStatus, GroupStatus, NodeSettings};
 use xcron_types::health::{ExpiredResolved, FindingKind, FindingSeverity, HealthFinding, HealthReport, ResolveExpired};
@@ -170,7 +169,7 @@ impl ReportInputs {
         // The alert rules are stored in the directory. If that is not loaded, they would all seem to be missing.
         if self.is_directory_loaded {
             let namespaces = &self.unfinished_work.namespaces;
-            add_gaps_in_alerting(api, directory, namespaces, sees_cluster, &mut findings);
+            add_gaps_in_alerting(directory, namespaces, sees_cluster, &mut findings);
         }
         findings
     }
@@ -257,20 +256,16 @@ fn has_recently_started_node(status: &ClusterStatus) -> bool {
 /// `sees_cluster` is whether the caller may see findings about the cluster as a whole.
 #[inline]
 fn add_gaps_in_alerting(
-    api: &ApiState,
     directory: &Directory,
     namespaces: &BTreeSet<String>,
     sees_cluster: bool,
     findings: &mut Vec<HealthFinding>,
 ) {
     findings.extend(coverage::namespaces_without_rules(directory, namespaces));
-    // Rules can alert on overdue work and on the cluster only once every node supports incidents.
-    if api.tasks.supports(Feature::Incidents) {
-        let unreported_work = coverage::unreported_overdue_work(directory, findings);
-        findings.extend(unreported_work);
-        if sees_cluster {
-            findings.extend(coverage::unmonitored_cluster(directory));
-        }
+    let unreported_work = coverage::unreported_overdue_work(directory, findings);
+    findings.extend(unreported_work);
+    if sees_cluster {
+        findings.extend(coverage::unmonitored_cluster(directory));
     }
 }
 
@@ -357,14 +352,6 @@ fn check_cluster(
         add_zone_and_backup_findings(api, directory, status, &mut findings);
     }
 
-    if !api.tasks.supports(Feature::Overdue) {
-        let message = "Overdue work raises no alerts while a node has an older release or allows a downgrade";
-        findings.push(text_finding(
-            FindingKind::Node,
-            FindingSeverity::Note,
-            message.to_owned(),
-        ));
-    }
     findings
 }
 

@@ -14,7 +14,6 @@ use crate::v1::directory::{self, edit};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::continuity::OverdueCursor;
 use xcron_core::directory::{Directory, Edit};
-use xcron_core::release::Feature;
 use xcron_types::backup::{FreezeStatus, OverduePage, OverduePolicy, OverdueQuery, ResumeQuery};
 use xcron_types::cluster::FiringResumed;
 use xcron_types::id::{GroupId, TaskKey};
@@ -44,8 +43,6 @@ static FREEZE: Operation = Operation {
 
 /// Holds all runs and refuses further writes, so that a backup can capture the cluster's final state.
 async fn freeze(State(api): Shared, Context { timeout, .. }: Context) -> Result<Json<FreezeStatus>, ApiError> {
-    require_freeze_support(&api)?;
-
     // Record the freeze first, so that the cluster's status shows it even if this request is cut off.
     record_freeze_in_settings(&api, timeout).await?;
     let groups_with_callbacks_in_flight = freeze_all_groups(&api, timeout).await?;
@@ -54,19 +51,6 @@ async fn freeze(State(api): Shared, Context { timeout, .. }: Context) -> Result<
     status.frozen = true;
     status.draining = groups_with_callbacks_in_flight;
     Ok(Json(status))
-}
-
-/// Fails unless every node has a release that can freeze, and will not be downgraded.
-#[inline]
-fn require_freeze_support(api: &ApiState) -> Result<(), ApiError> {
-    // `Continuity` is the set of features that includes freezing.
-    if api.tasks.supports(Feature::Continuity) {
-        return Ok(());
-    }
-    Err(ApiError::new(
-        Code::Unavailable,
-        "nothing was frozen: upgrade every node, and remove `allow_downgrade` and `downgrade_to`",
-    ))
 }
 
 /// Marks the cluster as frozen in its replicated settings.

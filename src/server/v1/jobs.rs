@@ -68,8 +68,8 @@ impl Jobs {
         self.calls.as_ref()
     }
 
-    pub(super) fn report_to(&self, ticket: &JobTicket) -> ReportTo {
-        self.urls.headers_in(None, ticket)
+    pub(super) fn report_to(&self, namespace: &str, ticket: &JobTicket) -> ReportTo {
+        self.urls.headers_in(namespace, ticket)
     }
 
     /// Rejects a task with `completion` if the node has no public URL to which its jobs could report.
@@ -282,18 +282,13 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
     let Some(reply) = within(timeout, store_report(jobs, sender, ticket, report)).await else {
         return Err(report_timeout_error(timeout));
     };
-    let result = reply.map_err(failed_report_error)?;
+    let response = reply.map_err(failed_report_error)?;
 
     if !live_output.is_empty() {
         output::forward_heartbeat_output(api, sender, ticket, live_output).await;
     }
 
-    match result {
-        ReportResult::Handled(response) => Ok(response),
-        ReportResult::NeedsUpgrade => Err(ApiError::malformed(
-            "`claimant` and `in_doubt` are not supported until every node is upgraded: send the report without them",
-        )),
-    }
+    Ok(response)
 }
 
 /// Validates the fields of a report that describe its worker, and copies them to `sender`.
@@ -329,13 +324,7 @@ fn failed_report_error(failed: Failed) -> ApiError {
     }
 }
 
-enum ReportResult {
-    Handled(ReportResponse),
-    /// The report uses a feature that some node lacks.
-    NeedsUpgrade,
-}
-
-/// Sends a job's report to the task's leader, with the details about its sender if every node supports those.
+/// Sends a job's report to the task's leader, with the details about its sender.
 ///
 /// The details can include a claim, by which a worker asks to be the only one that runs the job.
 async fn store_report(
@@ -343,31 +332,13 @@ async fn store_report(
     sender: ReportSender,
     ticket: JobTicket,
     report: StoredReport,
-) -> Result<ReportResult, Failed> {
+) -> Result<ReportResponse, Failed> {
     let has_sender_details = sender != ReportSender::default();
     if has_sender_details {
-        match jobs.calls.report_by(sender, ticket, report.clone()).await? {
-            Some(response) => return Ok(ReportResult::Handled(response)),
-            // `None` means that some node is too old for the details, and that nothing was stored. Send the report
-            // without them only if that is safe.
-            None if needs_details_to_prevent_double_run(&sender) => return Ok(ReportResult::NeedsUpgrade),
-            None => {}
-        }
+        return jobs.calls.report_by(sender, ticket, report).await;
     }
 
-    let response = jobs.calls.report(ticket, report).await?;
-    // A successful claim is answered with a token. This report made no claim.
-    let claim_token = None;
-    Ok(ReportResult::Handled(response.with_fence(claim_token)))
-}
-
-/// Whether a job could run twice if its report were stored without the details about its `sender`.
-#[inline]
-fn needs_details_to_prevent_double_run(sender: &ReportSender) -> bool {
-    // A claim keeps other workers from running the same job.
-    let claims_job = sender.claimant.is_some();
-    // "In doubt" warns against a retry, because the failed job may have done its work.
-    claims_job || sender.is_in_doubt
+    jobs.calls.report(ticket, report).await
 }
 
 /// Checks the signature and expiry of the `token` in a long job's report URL. Returns the ticket in it, which

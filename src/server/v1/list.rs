@@ -17,7 +17,6 @@ use crate::v1::paging::{due_text, incomplete, read_due, target};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{self, CallResult, Consistency, Cursor, DueCursor, Failed, Missing, NotDone, task_bytes};
 use xcron_core::flow::{is_timers_flow, timers_flow_of};
-use xcron_core::release::Feature;
 use xcron_core::secondary_index::{self, Facet, FoundBy, label as label_hash};
 use xcron_core::target::Target;
 use xcron_core::task::{Definition, Life, TaskView};
@@ -427,8 +426,6 @@ impl Filter {
     async fn read(&self, api: &ApiState, from: Cursor) -> CallResult<router::Page> {
         let facet = match self.index() {
             Some(ids @ FoundBy::Ids(_)) => return api.tasks.find(ids, from).await,
-            // A node of release 0.1.0 has no such index.
-            Some(FoundBy::Facet(Facet::Running | Facet::Retrying)) if !api.tasks.supports(Feature::Runs) => None,
             Some(FoundBy::Facet(facet)) => Some(facet),
             None => None,
         };

@@ -1,7 +1,6 @@
 //! Finds the run that a "run now" request has started, and warns if it may repeat the work of a waiting run.
 //!
-//! The task records the run under the request's idempotency key, so a retried request finds the same run. While a node
-//! of release 0.2.0 is in the cluster, the task records only the time of the write, which is also the run's due time.
+//! The task records the run under the request's idempotency key, so a retried request finds the same run.
 
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use crate::ApiState;
 use crate::http::ApiError;
 use crate::v1::reads::read_task;
 use xcron_core::features::overdue::item::command;
-use xcron_core::task::{Answered, FireKey, TaskState, TaskView, Trigger};
+use xcron_core::task::{FireKey, TaskState, TaskView};
 use xcron_types::id::TaskId;
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
@@ -123,15 +122,7 @@ struct RunIdentity {
 
 /// Finds the run that the "run now" request with the idempotency key `request_key` has started.
 fn find_manual_run(state: &TaskState, request_key: u128) -> Option<RunIdentity> {
-    let recorded_run = known_runs(state).find(|known| was_started_by(state, known.run, request_key));
-    if recorded_run.is_some() {
-        return recorded_run;
-    }
-
-    // Release 0.2.0 does not record which request started a run. But a task remembers the writes that it has recently
-    // answered, and a manual run is due at the time of the write that started it.
-    let recent_writes = &state.answered;
-    match_run_by_write_time(request_key, recent_writes, known_runs(state).collect())
+    known_runs(state).find(|known| was_started_by(state, known.run, request_key))
 }
 
 /// Lists the runs in a task's state: first the unfinished ones, then those that have recently ended.
@@ -145,59 +136,4 @@ fn known_runs(state: &TaskState) -> impl Iterator<Item = RunIdentity> {
         revision: outcome.id_revision(),
     });
     unfinished.chain(ended)
-}
-
-/// Finds the manual run that was started by the write with the idempotency key `request_key`. Returns `None` if there
-/// is no certain match. `writes` are the task's records of completed writes, oldest first.
-///
-/// A manual run is due at the time of its write. If writes A and B happened in the same millisecond, two runs are due
-/// then: A started the first, and B the second.
-fn match_run_by_write_time(request_key: u128, writes: &[Answered], mut runs: Vec<RunIdentity>) -> Option<RunIdentity> {
-    let is_own_write = |write: &&Answered| write.request == request_key;
-    let written_ms = writes.iter().find(is_own_write)?.at_ms;
-
-    let simultaneous_writes: Vec<&Answered> = writes.iter().filter(|write| write.at_ms == written_ms).collect();
-    let own_position = simultaneous_writes.iter().position(is_own_write)?;
-
-    // Runs with the same due time are numbered, and so sort in the order in which they were started.
-    runs.retain(|known| known.run.trigger == Trigger::Manual && known.run.due_ms == written_ms);
-    runs.sort_unstable();
-
-    // If the counts differ, the match is ambiguous: one write was of another kind, or a run is no longer stored.
-    if runs.len() != simultaneous_writes.len() {
-        return None;
-    }
-    Some(runs[own_position])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_request_finds_its_own_run_and_none_guesses() {
-        let manual = |due_ms, number| FireKey {
-            due_ms,
-            trigger: Trigger::Manual,
-            number,
-        };
-        let writes = [(10, 4), (11, 5), (12, 5), (13, 6), (14, 6)].map(|(request, at_ms)| Answered {
-            request,
-            at_ms,
-            revision: 1,
-        });
-        let runs = [
-            manual(5, 3),
-            FireKey::scheduled(5),
-            manual(5, 2),
-            manual(4, 1),
-            manual(6, 5),
-        ];
-        let runs = runs.map(|run| RunIdentity { run, revision: 1 });
-        let number = |key| match_run_by_write_time(key, &writes, runs.to_vec()).map(|found| found.run.number);
-        assert_eq!(
-            [10, 11, 12, 13, 99].map(number),
-            [Some(1), Some(2), Some(3), None, None]
-        );
-    }
 }

@@ -24,7 +24,6 @@ use crate::v1::writes::{
 use crate::{ApiState, Shared};
 use xcron_core::form::{read, side_effects};
 use xcron_core::intent::{Condition, Intent, Written};
-use xcron_core::release::Feature;
 use xcron_core::task::{TaskState, TaskView};
 use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns};
 use xcron_types::id::{Namespace, TaskId};
@@ -189,7 +188,7 @@ async fn replace(
     // 1. Its dry run shows the removal, and returns the task's revision with a mark (a high bit) set.
     // 2. Its real write sends that marked revision back as its condition.
     let removal_confirmation = body.removal_confirmation();
-    let keeps_run = body.was_read_from(&id) && api.tasks.supports(Feature::Lifecycle);
+    let keeps_run = body.was_read_from(&id);
 
     let (definition, kept_fields_note) = body.parse_keeping_unknown_fields(&api, &id).await?;
     api.jobs.require_public_url_for_job(&definition)?;
@@ -198,7 +197,7 @@ async fn replace(
         .await?;
 
     // The leader compares plain revisions, so this strips the mark from the condition.
-    let condition = condition_for_leader(&api, &options, sent_condition, removal_confirmation);
+    let condition = condition_for_leader(&options, sent_condition, removal_confirmation);
     let intent = put_mode.intent(definition, condition, keeps_run);
     let WithEtag(revision, mut response) = apply_edit(&api, options, open_runs_policy, id, intent).await?;
 
@@ -212,23 +211,22 @@ async fn replace(
 /// Converts the precondition that a `PUT` has sent into the one that the task's leader checks.
 #[inline]
 fn condition_for_leader(
-    api: &ApiState,
     options: &WriteOptions,
     sent_condition: Condition,
     removal_confirmation: RemovalConfirmation,
 ) -> Condition {
     // An older `xcron apply` confirms a field's removal with a mark in the revision. The leader must not see it.
     let condition = removal_confirmation.strip_mark(sent_condition);
-    tighten_create_only_condition(api, options, condition)
+    tighten_create_only_condition(options, condition)
 }
 
 /// Tightens the precondition of a create-only `PUT` that has an idempotency key, and returns any other unchanged.
 ///
 /// The key distinguishes a retry by the task's creator from another client's request for an identical task. If the task
-/// exists, `Condition::Unclaimed` lets only the former succeed. That condition needs `Feature::Lifecycle` on all nodes.
-fn tighten_create_only_condition(api: &ApiState, options: &WriteOptions, condition: Condition) -> Condition {
+/// exists, `Condition::Unclaimed` lets only the former succeed.
+fn tighten_create_only_condition(options: &WriteOptions, condition: Condition) -> Condition {
     let is_keyed_create = condition == Condition::Absent && options.idempotency_key.is_some() && !options.is_dry_run;
-    if is_keyed_create && api.tasks.supports(Feature::Lifecycle) {
+    if is_keyed_create {
         Condition::Unclaimed
     } else {
         condition

@@ -429,8 +429,8 @@ fn build_attempt(
     fire: FireKey,
 ) -> (Attempt, Extras) {
     // Use a random task key, so that the call's id matches no real run and a job's report changes nothing.
-    let task_key = random_id(api, namespace).key();
-    let fire_id = id_with_test_prefix(task_key, fire);
+    let id = random_id(api, namespace);
+    let fire_id = id_with_test_prefix(id.key(), fire);
     // The generation rises with each new Raft leader. A receiver may reject a lower one than it has seen, so send the
     // highest among the task's recorded attempts.
     let generation = highest_generation(&view.state);
@@ -451,7 +451,7 @@ fn build_attempt(
 
     let extras = Extras {
         reading: rules_for_response(callback, fire_id, fire.trigger),
-        report_to: job_report_address(api, callback, task_key, fire),
+        report_to: job_report_address(api, callback, &id, fire),
     };
     let attempt = Attempt {
         url: callback.url.as_str().into(),
@@ -515,7 +515,7 @@ fn highest_generation(state: &TaskState) -> u64 {
 
 /// Returns the signed URL to which the receiver reports a test call's outcome. `None` unless the callback starts a long
 /// job, which is one that responds at once and reports its outcome later.
-fn job_report_address(api: &ApiState, callback: &Callback, key: TaskKey, fire: FireKey) -> Option<Box<ReportTo>> {
+fn job_report_address(api: &ApiState, callback: &Callback, id: &TaskId, fire: FireKey) -> Option<Box<ReportTo>> {
     let Some(job_settings) = callback.completion() else {
         // Only the callback of a long job has the field `completion`.
         return None;
@@ -524,7 +524,7 @@ fn job_report_address(api: &ApiState, callback: &Callback, key: TaskKey, fire: F
 
     // The URL contains this ticket, which describes the attempt that the report is about.
     let ticket = JobTicket {
-        key,
+        key: id.key(),
         fire,
         terms,
         attempt: 1,
@@ -539,7 +539,7 @@ fn job_report_address(api: &ApiState, callback: &Callback, key: TaskKey, fire: F
         skipped: Skipped::default(),
         next_due_ms: None,
     };
-    Some(Box::new(api.jobs.report_to(&ticket)))
+    Some(Box::new(api.jobs.report_to(id.namespace(), &ticket)))
 }
 
 #[cfg(test)]

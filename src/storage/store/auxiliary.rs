@@ -1,8 +1,6 @@
 //! Reads a group's auxiliary rows: replicated data outside the tasks, such as responses and listed runs. They are
 //! stored in the table of the secondary indexes, so that they need no new files.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use bytes::Bytes;
 
 use crate::store::error::StoreError;
@@ -10,53 +8,9 @@ use crate::store::group::GroupStore;
 use crate::store::key::{self, Table};
 use crate::store::kv::{Row, Scanned};
 use xcron_core::apply::View;
-use xcron_core::auxiliary::{AuxKey, AuxRow, CausesKept, GroupTracking, LedgersKept, Recording};
-use xcron_types::id::TaskKey;
+use xcron_core::auxiliary::{AuxKey, AuxRow};
 
 impl GroupStore {
-    /// Whether the group is known to have applied an operation that release 0.1.0 cannot read.
-    pub fn is_recording(&self) -> bool {
-        self.has_marker::<Recording>(&self.found_markers.recording)
-    }
-
-    /// Whether the group is known to have applied an operation that release 0.2.0 cannot read.
-    pub fn has_started_tracking(&self) -> bool {
-        self.has_marker::<GroupTracking>(&self.found_markers.tracking)
-    }
-
-    /// Whether the group is known to have applied an operation that release 0.3.0 cannot read.
-    pub fn has_started_ledgers(&self) -> bool {
-        self.has_marker::<LedgersKept>(&self.found_markers.ledgers)
-    }
-
-    /// Whether the group is known to keep the causes of open failures, which release 0.4.0 does not do.
-    pub fn keeps_causes(&self) -> bool {
-        self.has_row(CausesKept::row, &self.found_markers.causes)
-    }
-
-    fn has_marker<R: AuxRow>(&self, was_found: &AtomicBool) -> bool {
-        self.has_row(|home| R::key([], home), was_found)
-    }
-
-    fn has_row(&self, key_at: impl FnOnce(TaskKey) -> AuxKey, was_found: &AtomicBool) -> bool {
-        matches!(self.read_marker(key_at, was_found), Ok(true))
-    }
-
-    /// Whether a marker row exists. No operation removes a marker, so `was_found` saves every later read.
-    pub(super) fn read_marker(
-        &self,
-        key_at: impl FnOnce(TaskKey) -> AuxKey,
-        was_found: &AtomicBool,
-    ) -> Result<bool, StoreError> {
-        if was_found.load(Ordering::Relaxed) {
-            return Ok(true);
-        }
-
-        let is_found = self.auxiliary(&key_at(self.home()))?.is_some();
-        was_found.fetch_or(is_found, Ordering::Relaxed);
-        Ok(is_found)
-    }
-
     pub fn row<R: AuxRow>(&self, key: &AuxKey) -> Result<Option<R>, StoreError> {
         let row = self.auxiliary(key)?.map(|bytes| R::decode(&bytes));
         self.decoded(row.transpose())

@@ -14,7 +14,7 @@ use xcron_core::apply::GroupState;
 use xcron_core::stored::{self, RecordError};
 use xcron_types::id::GroupId;
 
-/// Versions 1 and 2 were written before the first release. Their tables lack rows that lists need.
+/// Versions 1 and 2 are not supported. Their tables lack rows that lists need.
 const META_V3: u8 = 3;
 const WHAT: &str = "group meta";
 
@@ -137,7 +137,7 @@ mod tests {
         assert_eq!(decode(&bytes), Ok((meta(), commits)));
         assert_eq!(stored::versioned(META_V3, &(meta(), commits)), bytes);
         bytes[0] = 2;
-        let refused = decode(&bytes).expect_err("from before the first release");
+        let refused = decode(&bytes).expect_err("an unsupported version");
         assert!(
             refused.to_string().contains("start the release that wrote it"),
             "{refused}"

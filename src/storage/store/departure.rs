@@ -115,6 +115,7 @@ mod tests {
     use crate::store::GroupMeta;
     use crate::store::commits::Commits;
     use crate::store::fjall_kv::FjallKv;
+    use crate::store::fjall_kv::StoreMemory;
     use xcron_core::apply::GroupState;
     use xcron_runtime::blocking::Threads;
 
@@ -127,7 +128,9 @@ mod tests {
     #[tokio::test]
     async fn only_the_rows_of_the_group_are_removed() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let kv: Arc<dyn Kv> = Arc::new(FjallKv::open(directory.path(), 8 << 20, 900).expect("an empty store"));
+        let kv: Arc<dyn Kv> = Arc::new(
+            FjallKv::open_sized(directory.path(), StoreMemory::of_cache(8 << 20), 900).expect("an empty store"),
+        );
         let groups = GroupCount::new(32).expect("a divisor");
         let meta = GroupMeta {
             applied: vec![7],

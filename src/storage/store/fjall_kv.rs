@@ -17,9 +17,9 @@
 //! a busy node.
 //!
 //! **Files.** All levels are compressed with LZ4. Merged files have partitioned filters and indexes, so that a cache
-//! miss reads only kilobytes. fjall fixes both options when a data directory is created. A directory from an older
-//! release has them only from the third level on, until the node is replaced. The file format is that of 0.1.0. An
-//! orderly stop flushes everything, which a downgrade needs.
+//! miss reads only kilobytes. fjall fixes both options when a data directory is created. An old directory may have them
+//! only from the third level on, until the node is replaced. An orderly stop flushes
+//! everything, which a downgrade needs.
 //!
 //! **Reading.** Readers hold their own list of files, and take none of fjall's locks. A verification or a snapshot
 //! holds only the files of its group, because a held file stays on disk after a merge.

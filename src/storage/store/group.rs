@@ -3,11 +3,12 @@
 //! `raft/machine.rs` is the only writer.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use xcron_core::auxiliary::{AuxRow, Freeze, FreezeStage, GroupTracking, Recording};
+use xcron_core::auxiliary::{AuxRow, Freeze, FreezeStage};
+use xcron_core::history::KnownRules;
 
 use crate::header_keys::HeaderKeys;
 use crate::store::commits::{Commits, GroupMeta};
@@ -36,30 +37,6 @@ pub type Due = (u64, TaskKey, DueEntry);
 /// A row of the state table: its stored key, the key of the task, and its state.
 pub type TaskRow = (Vec<u8>, TaskKey, TaskState);
 
-/// Caches which of a group's marker rows have been found. No operation removes a marker, but a snapshot may lack it.
-#[derive(Debug, Default)]
-pub(super) struct FoundMarkers {
-    pub recording: AtomicBool,
-    pub tracking: AtomicBool,
-    pub ledgers: AtomicBool,
-    pub causes: AtomicBool,
-}
-
-impl FoundMarkers {
-    fn forget_all(&self) {
-        // The pattern names every field, so that the compiler points here when a marker is added.
-        let Self {
-            recording,
-            tracking,
-            ledgers,
-            causes,
-        } = self;
-        for was_found in [recording, tracking, ledgers, causes] {
-            was_found.store(false, Ordering::Relaxed);
-        }
-    }
-}
-
 /// One group's rows in the store.
 #[derive(Debug)]
 pub struct GroupStore {
@@ -73,7 +50,7 @@ pub struct GroupStore {
     mark: Mutex<Mark>,
     /// A copy of the mark's instant for readers. Changed under the lock.
     low_water_ms: AtomicU64,
-    pub(super) found_markers: FoundMarkers,
+    known_rules: KnownRules,
     prepared: Prepared,
     recent_work: RecentWork,
     /// A copy of what the row of [`Freeze`] says, because each write and each attempt asks.
@@ -125,7 +102,7 @@ impl GroupStore {
             group,
             header_keys: HeaderKeys::default(),
             low_water_ms: AtomicU64::new(at_ms),
-            found_markers: FoundMarkers::default(),
+            known_rules: KnownRules::default(),
             prepared: Prepared::default(),
             recent_work: RecentWork::default(),
             freeze: Mutex::new(FreezeStage::Ended),
@@ -160,7 +137,6 @@ impl GroupStore {
     }
 
     /// The last few tasks of `only_namespace`, or of each namespace, that have entered an index of unfinished work.
-    #[doc(hidden)]
     pub fn recently_unfinished(&self, only_namespace: Option<&str>) -> Vec<TaskKey> {
         self.recent_work.tasks(only_namespace)
     }
@@ -438,7 +414,7 @@ impl GroupStore {
         self.expire_prepared(u64::MAX);
         self.read_freeze();
         // Markers decide which operations are proposed and how they are applied, so they must follow the new rows.
-        self.found_markers.forget_all();
+        self.known_rules.forget();
         mark.rows = Rows::Whole;
         Ok(())
     }
@@ -560,12 +536,8 @@ impl View for GroupStore {
         Ok(self.kv.get(Table::Facet, &key::auxiliary(self.group, key))?)
     }
 
-    fn records_runs(&self) -> Result<bool, StoreError> {
-        self.read_marker(|home| Recording::key([], home), &self.found_markers.recording)
-    }
-
-    fn is_tracking(&self) -> Result<bool, StoreError> {
-        self.read_marker(|home| GroupTracking::key([], home), &self.found_markers.tracking)
+    fn known_rules(&self) -> Option<&KnownRules> {
+        Some(&self.known_rules)
     }
 
     fn home(&self) -> TaskKey {

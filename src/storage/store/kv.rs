@@ -126,7 +126,7 @@ pub trait Kv: ReadKv + Debug + 'static {
     }
     /// Syncs the store. When it completes, everything that was committed before the call is on disk.
     fn persist(&self) -> Pin<Box<dyn Future<Output = Result<(), KvError>> + Send>>;
-    /// Puts all commits into the files of the tables, where release 0.1.0 looks for them too. Called before a stop. Blocks.
+    /// Puts all commits into the files of the tables. Called before a stop. Blocks.
     fn flush(&self) -> Result<(), KvError> {
         Ok(())
     }

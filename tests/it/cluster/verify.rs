@@ -4,6 +4,7 @@ use std::path::Path;
 
 use xcron_storage::store::Kv;
 use xcron_storage::store::fjall_kv::FjallKv;
+use xcron_storage::store::fjall_kv::StoreMemory;
 use xcron_storage::store::key::{self, Table};
 use xcron_storage::store::kv::Write;
 use xcron_types::id::TaskId;
@@ -17,7 +18,8 @@ use crate::harness::node::Place;
 use super::{FAR_SECS, NODES};
 
 fn lose_task(data: &Path, id: &str) {
-    let kv = FjallKv::open(&data.join("state"), 8 << 20, 900).expect("the node has stopped");
+    let kv =
+        FjallKv::open_sized(&data.join("state"), StoreMemory::of_cache(8 << 20), 900).expect("the node has stopped");
     let lost = Write {
         table: Table::Task,
         key: key::task(TaskId::parse(id).expect("valid").key()).to_vec(),

@@ -9,7 +9,7 @@ use crate::invariants::{
     accepted_once, delete_is_final, failures_alerted, fired_is_true, job_flow, listed_runs, no_loss, one_outcome,
     replicas_agree, restarts, revivals,
 };
-use xcron_core::auxiliary::{AuxRow, Recording};
+use xcron_core::auxiliary::{AuxRow, GroupTracking};
 use xcron_core::features::alerts::message::{AlertEvent, AlertMessage, EventDigest, EventKind, EventRun};
 use xcron_core::reason::Reason;
 use xcron_core::task::{FireKey, Life, Outcome, Overlap, Verdict};
@@ -467,8 +467,10 @@ fn the_list_of_runs_must_match_the_outcomes() {
 fn auxiliary_rows_count_for_the_digest() {
     Sample::shows("a row on all nodes", replicas_agree::NAME, |sample| {
         for node in &mut sample.nodes {
-            let row = Recording::key([], TaskKey([0; 16]));
-            node.groups[0].auxiliary.insert(row, Bytes::from(Recording.encode()));
+            let row = GroupTracking::key([], TaskKey([0; 16]));
+            node.groups[0]
+                .auxiliary
+                .insert(row, Bytes::from(GroupTracking::default().encode()));
         }
     });
 }

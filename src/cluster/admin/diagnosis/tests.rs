@@ -60,8 +60,6 @@ fn a_disk_is_slow_only_if_half_of_its_peers_are_known_to_be_much_faster() {
         (vec![fast, fast, fast, slow], true),
         (vec![fast, slow, slow, slow], false),
         (vec![PeerReading::Unknown, slow], false),
-        (vec![PeerReading::OlderRelease { log_sync_ms: None }; 2], false),
-        (vec![PeerReading::OlderRelease { log_sync_ms: Some(2) }; 2], true),
     ] {
         let seen = verdicts(&mut DiskVerdict::default(), &samples([1_300; 20]), &peers);
         assert_eq!(seen.contains(&true), expected, "{peers:?}");

@@ -198,7 +198,7 @@ pub fn facts(node: u16, cluster: Option<u128>) -> Facts {
         peer: address(node),
         api: SocketAddr::new(address(node).ip(), 8_000),
         zone: "a".into(),
-        version: "0.1.0".into(),
+        version: "1.2.3".into(),
         commit: None,
         tzdata: None,
         name: None,

@@ -76,15 +76,15 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_those_of_the_cipher_that_older_releases_use() {
-        let mut released = DefaultResolver
+    fn messages_are_those_of_the_default_cipher_of_snow() {
+        let mut reference = DefaultResolver
             .resolve_cipher(&CipherChoice::ChaChaPoly)
             .expect("enabled");
         let mut own = ChaChaPoly::default();
 
         for length in [0, 1, 64, 65, 5_000] {
             let plaintext = vec![9; length];
-            let message = sealed(released.as_mut(), &plaintext);
+            let message = sealed(reference.as_mut(), &plaintext);
             assert_eq!(sealed(&mut own, &plaintext), message);
 
             let mut opened = vec![0; length];

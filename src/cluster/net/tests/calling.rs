@@ -70,12 +70,12 @@ async fn the_offset_of_each_peer_is_measured() {
         Node { skew_ms, ..node }.start()
     };
     let (one, two, _three) = (skewed(1, 5_000), skewed(2, 5_300), skewed(3, 0));
-    assert_eq!(one.peers.offsets(), BTreeMap::new());
+    assert_eq!(one.peers.offsets_since(Duration::ZERO), BTreeMap::new());
     one.peers.ping(2, DEADLINE).await.expect("answered");
     one.call(3, "who").await.expect("answered");
     two.call(1, "who").await.expect("answered");
     let offsets = |node: &Running| -> BTreeMap<NodeId, i64> {
-        let offsets = node.peers.offsets().into_iter();
+        let offsets = node.peers.offsets_since(Duration::ZERO).into_iter();
         offsets
             .map(|(peer, offset)| {
                 assert!(offset.uncertainty_ms < 10, "{offset:?}");
@@ -93,7 +93,7 @@ async fn an_idle_connection_is_kept_and_its_offset_stays_known() {
     let (one, _two) = (Node::new(&net, 1).start(), Node::new(&net, 2).start());
     one.call(2, "who").await.expect("answered");
     tokio::time::sleep(Duration::from_mins(5)).await;
-    assert_eq!(one.peers.offsets().len(), 1);
+    assert_eq!(one.peers.offsets_since(Duration::ZERO).len(), 1);
     one.call(2, "who").await.expect("answered");
     assert_eq!(one.counters.get("open"), 1);
     assert_eq!(one.counters.get("closed"), 0);

@@ -19,14 +19,6 @@ fn request(id: u64, body: &'static str) -> PeerFrame {
     }
 }
 
-/// The hello of release 0.1.0.
-fn older(from: NodeId, to: NodeId) -> Hello {
-    Hello {
-        version_max: 2,
-        ..hello(from, to)
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn large_requests_and_answers_arrive_complete() {
     let net = MemoryNet::default();
@@ -106,48 +98,6 @@ async fn a_call_waits_as_long_as_its_parts_arrive() {
         matches!(&stopped, Err(CallError::Unknown(why)) if why.contains("no response within")),
         "{stopped:?}"
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_caller_gets_no_parts() {
-    let net = MemoryNet::default();
-    let _two = Node::new(&net, 2).start();
-    let rogue = Rogue::present(&net, older(1, 2)).await.expect("welcome");
-    let (mut reader, mut writer) = rogue.frames();
-    writer.send(&[request(1, "large")]).await.expect("sent");
-    assert_eq!(reader.next().await.expect("a frame").kind, Kind::Failed);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_peer_is_not_called_in_parts() {
-    let net = MemoryNet::default();
-    let one = Node::new(&net, 1).start();
-    let mut listener = net.listen(address(3));
-    let peer = async {
-        let (mut stream, _) = listener.accept().await.expect("a connection");
-        let session = respond_as(&mut stream, older(3, 0), &secret(SECRET)).await;
-        let session = session.expect("welcome");
-        let (mut reader, _writer) = Rogue { stream, session }.frames();
-        loop {
-            assert_eq!(reader.next().await.expect("a frame").kind, Kind::Ping);
-        }
-    };
-    let calls = async {
-        // The first call waits for the handshake.
-        for _ in 0..2 {
-            let body = pattern(PEER_MESSAGE_BYTES_MAX + 1);
-            let refused = one.peers.call(3, Service::Raft, body, DEADLINE).await.map(drop);
-            assert!(
-                matches!(&refused, Err(CallError::NotSent(why)) if why.contains("older release")),
-                "{refused:?}"
-            );
-        }
-        tokio::time::sleep(DEADLINE).await;
-    };
-    tokio::select! {
-        () = peer => {}
-        () = calls => {}
-    }
 }
 
 #[tokio::test(start_paused = true)]

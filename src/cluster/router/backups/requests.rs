@@ -5,7 +5,6 @@ use std::time::Duration;
 use crate::router::call::Router;
 use crate::router::rpc::{Route, requests};
 use crate::router::{BackupCursor, BackupPage, CallResult, wire};
-use xcron_core::release::Feature;
 use xcron_types::id::{GroupCount, GroupId};
 
 /// Timeout for fetching each part of a group's backup after the first. If a part does not arrive, the whole group is
@@ -15,7 +14,7 @@ const PART_DEADLINE: Duration = Duration::from_secs(5);
 requests! { |replicas, group|
     /// Takes a consistent snapshot of the group, and returns the first part of its backup.
     StartBackup(id: GroupId) -> BackupPage {
-        wire: ([18], wire::BACKUP_PAGE, Feature::Base),
+        wire: ([18], wire::BACKUP_PAGE),
         to: (Route::Linearizable, id),
         serve: replicas.0.backups.first(replicas.groups(), group).await?,
     }

@@ -12,7 +12,6 @@ use crate::router::refusal::Refusal;
 use crate::router::wire::{self, BatchResults, Codec, WriteReplyCodec};
 use crate::router::{CallResult, Failed};
 use xcron_core::intent::{Request, Written};
-use xcron_core::release::reads_all;
 use xcron_types::id::{GroupId, NodeId};
 
 /// The writes of one group that are not done yet, by their places in the batch.
@@ -35,10 +34,7 @@ impl Router {
         let mut results = vec![Err(unavailable("")); requests.len()];
         let mut parts: BTreeMap<GroupId, Part> = BTreeMap::new();
         for (place, request) in requests.iter().enumerate() {
-            match self
-                .check_release(request)
-                .and(checked.get(place).cloned().unwrap_or(Ok(())))
-            {
+            match checked.get(place).cloned().unwrap_or(Ok(())) {
                 Ok(()) => parts.entry(self.group_of(&request.id)).or_default().places.push(place),
                 Err(failed) => results[place] = Err(failed),
             }
@@ -79,14 +75,6 @@ impl Router {
             }
             tokio::time::sleep(SEARCH_PAUSE).await;
         }
-    }
-
-    /// Refuses a write that a leader of an older release would misread.
-    pub(super) fn check_release(&self, request: &Request) -> CallResult<()> {
-        if reads_all(self.0.hints.release()) {
-            return Ok(());
-        }
-        self.require(request.intent.feature())
     }
 
     /// Does the writes on this node's own replicas, or sends them to another node.

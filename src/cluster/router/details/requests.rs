@@ -1,47 +1,46 @@
 //! Asks the leader of a task's group for its history in full.
 
 use crate::raft::Group;
+use crate::router::CallResult;
 use crate::router::call::{NOT_FOUND, Router};
 use crate::router::details::{DeletedAt, History};
-use crate::router::fires::{Fires, read_finished_runs};
+use crate::router::fires::read_finished_runs;
 use crate::router::read::look_up;
 use crate::router::refusal::Refusal;
 use crate::router::rpc::{Route, requests};
-use crate::router::{CallResult, Consistency, Tasks};
 use xcron_core::apply::View;
 use xcron_core::reason::Reason;
-use xcron_core::release::Feature;
 use xcron_core::target::Target;
 use xcron_core::task::{AttemptDetail, AttemptKey, Life, TaskState, TaskView};
 use xcron_types::id::{FireId, TaskId};
 
 requests! { |replicas, group|
     ReadHistory(id: TaskId, before: u64, limit: usize) -> Option<History> {
-        wire: ([25, 0], [15, 0], Feature::Responses),
+        wire: ([25, 0], [15, 0]),
         to: (Route::Linearizable, id.key()),
         serve: read_history_page(group, id, *before, *limit)?,
     }
     /// Asks the task's leader when and why it failed to pre-connect to the flow's target. `None` means no failure is
     /// known.
     ReadUnreachable(id: TaskId, flow: Target) -> Option<(u64, Reason)> {
-        wire: ([25, 1], [15, 1], Feature::Responses),
+        wire: ([25, 1], [15, 1]),
         to: (Route::Leader, id.key()),
         serve: replicas.0.jobs.unreachable(*flow),
     }
     ReadDeletion(id: TaskId) -> Option<DeletedAt> {
-        wire: ([25, 2], [15, 2], Feature::Tracking),
+        wire: ([25, 2], [15, 2]),
         to: (Route::Linearizable, id.key()),
         serve: group.store().state(id.key())?.and_then(|state| deletion(&state, replicas.0.retention_ms)),
     }
     /// Asks the task's leader for the automatically adjusted limit on requests in flight to the flow's target. The
     /// reply is `None` unless runs of the flow are waiting because of that limit.
     ReadBindingLimit(id: TaskId, flow: Target) -> Option<usize> {
-        wire: ([25, 3], [15, 3], Feature::AdaptiveLimit),
+        wire: ([25, 3], [15, 3]),
         to: (Route::Leader, id.key()),
         serve: replicas.0.jobs.binding_limit(*flow),
     }
     ReadOpenFailure(id: TaskId, run: FireId) -> Option<History> {
-        wire: ([25, 4], [15, 0], Feature::JobOutput),
+        wire: ([25, 4], [15, 0]),
         to: (Route::Linearizable, id.key()),
         serve: read_open_failure(group, id, *run)?,
     }
@@ -111,39 +110,9 @@ fn read_attempt_details(
     Ok(details)
 }
 
-/// Removes the runs that have finished since `state` was read from its runs in progress, so that they are not listed
-/// twice. `read_later` are the task's finished runs, from a later read than `state`.
-fn remove_newly_finished_runs(state: &mut TaskState, read_later: &Fires) {
-    let runs_in_progress = &mut state.live;
-    let outcomes_read_earlier = &state.outcomes;
-
-    for run in &read_later.fires {
-        let is_newly_finished = !outcomes_read_earlier.contains(&run.outcome);
-        if is_newly_finished {
-            let run_key = run.outcome.fire;
-            runs_in_progress.retain(|in_progress| in_progress.fire != run_key);
-        }
-    }
-}
-
 impl Router {
     /// Fetches a page of a task's history from its leader: up to `limit` finished runs before the cursor `before`.
     pub(in crate::router) async fn history(&self, id: TaskId, before: u64, limit: usize) -> CallResult<History> {
-        // The `ReadHistory` request came with the release that began to store callback responses.
-        if self.supports(Feature::Responses) {
-            return self.call(ReadHistory(id, before, limit)).await?.ok_or(NOT_FOUND);
-        }
-
-        // An older release has no request for the whole history, so read the task's state and its finished runs
-        // separately.
-        let mut state = self.read(id.clone(), Consistency::Linearizable).await?.state;
-        // "Fire" is the older term for a run.
-        let finished_runs = self.fires(id, before, limit).await?;
-
-        // A run that has finished between the two reads would otherwise be listed as in progress too.
-        remove_newly_finished_runs(&mut state, &finished_runs);
-
-        let no_details = Vec::new();
-        Ok(History::new(finished_runs, &state, before, no_details))
+        self.call(ReadHistory(id, before, limit)).await?.ok_or(NOT_FOUND)
     }
 }

@@ -13,39 +13,31 @@ use xcron_core::apply::View;
 use xcron_core::directory::{Directory, Edit, EditLog};
 use xcron_core::intent::Rejection;
 use xcron_core::op::{Op, Reply};
-use xcron_core::release::Feature;
 use xcron_types::id::GroupId;
 
 requests! { |replicas, group|
     ReadDirectory() -> Option<Directory> {
-        wire: ([7], DirectoryOr(14), Feature::Base),
+        wire: ([7], DirectoryOr(14)),
         to: (Route::Nearest, GroupId::DIRECTORY),
         serve: Some(group.store().directory()?),
     }
     ReadNewestDirectory() -> Option<Directory> {
-        wire: ([15], DirectoryOr(14), Feature::Base),
+        wire: ([15], DirectoryOr(14)),
         to: (Route::Linearizable, GroupId::DIRECTORY),
         serve: Some(group.store().directory()?),
     }
     /// Reads the directory if it is newer than `revision`. The reply is `None` otherwise.
     ReadDirectoryAfter(revision: u64, from_leader: bool) -> Option<Directory> {
-        wire: ([21], DirectoryOr(14), Feature::DirectoryRevisions),
+        wire: ([21], DirectoryOr(14)),
         to: (if *from_leader { Route::Linearizable } else { Route::Nearest }, GroupId::DIRECTORY),
         serve: (group.store().directory_revision()? > *revision).then(|| group.store().directory()).transpose()?,
-    }
-    /// Edits the directory without checking for concurrent edits. Nodes of release 0.1.0 send this request instead of
-    /// `EditDirectoryAt`.
-    EditDirectory(edit: Edit) -> Option<Directory> {
-        wire: ([6], DirectoryOr(6), edit.feature()),
-        to: (Route::Write, GroupId::DIRECTORY),
-        serve: replicas.edit_unless_outdated(edit, None).await?.directory_if_outdated,
     }
     /// Edits the directory, and replies with `None`. If the same entry was edited after revision `seen`, changes
     /// nothing and replies with the current directory.
     EditDirectoryAt(edit: Edit, seen: u64) -> Option<Directory> {
-        wire: ([20], DirectoryOr(6), edit.feature().max(Feature::DirectoryRevisions)),
+        wire: ([20], DirectoryOr(6)),
         to: (Route::Write, GroupId::DIRECTORY),
-        serve: replicas.edit_unless_outdated(edit, Some(*seen)).await?.directory_if_outdated,
+        serve: replicas.edit_unless_outdated(edit, *seen).await?.directory_if_outdated,
     }
 }
 
@@ -98,9 +90,7 @@ struct EditLock<'a> {
 impl EditLock<'_> {
     /// Adds `edit` to the recent edits, and returns `true`. Returns `false` instead if the edit is outdated, because
     /// its entry may have changed since the sender read the directory at `seen_revision`.
-    fn record_unless_outdated(&mut self, edit: &Edit, seen_revision: Option<u64>, current: DirectoryVersion) -> bool {
-        // A sender that names no revision counts as up to date.
-        let seen_revision = seen_revision.unwrap_or(current.revision);
+    fn record_unless_outdated(&mut self, edit: &Edit, seen_revision: u64, current: DirectoryVersion) -> bool {
         self.recent_edits
             .admit(edit, seen_revision, current.leader_generation, current.revision)
     }
@@ -110,8 +100,8 @@ impl Replicas {
     /// Commits an edit of the directory, which holds the cluster's settings, unless the edit is outdated.
     ///
     /// The sender has read the directory at `seen_revision`. The edit is outdated if the entry that it changes may have
-    /// changed since. `None` stands for the current revision.
-    async fn edit_unless_outdated(&self, edit: &Edit, seen_revision: Option<u64>) -> Result<EditReply, Refusal> {
+    /// changed since.
+    async fn edit_unless_outdated(&self, edit: &Edit, seen_revision: u64) -> Result<EditReply, Refusal> {
         let mut lock = self.lock_directory_for(edit).await?;
 
         // Fail unless this node leads the directory's Raft group.

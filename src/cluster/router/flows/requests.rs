@@ -8,9 +8,8 @@ use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use crate::router::rpc::{Route, requests};
 use xcron_core::apply::View;
-use xcron_core::flow::{FlowLedger, Grant, Pace, RateLimitSlot, RateLimitSlots};
+use xcron_core::flow::{FlowLedger, Grant, RateLimitSlot, RateLimitSlots};
 use xcron_core::op::Op;
-use xcron_core::release::Feature;
 use xcron_core::target::Target;
 use xcron_types::id::{GroupId, TaskKey};
 
@@ -18,16 +17,11 @@ use xcron_types::id::{GroupId, TaskKey};
 type FlowId = Target;
 
 requests! { |replicas, group|
-    AskFlow(flow: Target, asked: Asked) -> Grant {
-        wire: ([16], [11], Feature::Base),
-        to: (Route::Leader, TaskKey(flow.0)),
-        serve: replicas.grant_slots(group, *flow, SlotRequest { asked: *asked, oldest_due_ms: None }).await?,
-    }
     AskFlowByAge(flow: Target, asked: Asked, oldest_due_ms: u64) -> Grant {
-        wire: ([32, 0], [11], Feature::HandlerFlows),
+        wire: ([32, 0], [11]),
         to: (Route::Leader, TaskKey(flow.0)),
         serve: {
-            let request = SlotRequest { asked: *asked, oldest_due_ms: Some(*oldest_due_ms) };
+            let request = SlotRequest { asked: *asked, oldest_due_ms: *oldest_due_ms };
             replicas.grant_slots(group, *flow, request).await?
         },
     }
@@ -36,15 +30,8 @@ requests! { |replicas, group|
 impl Router {
     /// Asks the group that enforces a flow's limits how many callbacks may start, and when. Returns `None` if there is
     /// no response.
-    pub async fn ask_flow(&self, flow: Target, asked: Asked) -> Option<Grant> {
-        self.call(AskFlow(flow, asked)).await.ok()
-    }
-
-    /// Like [`Self::ask_flow`], but yields to nodes whose runs were due before `oldest_due_ms`.
-    pub async fn ask_flow_by_age(&self, flow: Target, asked: Asked, oldest_due_ms: u64) -> Option<Grant> {
-        if !self.supports(Feature::HandlerFlows) {
-            return self.ask_flow(flow, asked).await;
-        }
+    /// The request yields to nodes whose runs were due before `oldest_due_ms`.
+    pub async fn ask_flow(&self, flow: Target, asked: Asked, oldest_due_ms: u64) -> Option<Grant> {
         self.call(AskFlowByAge(flow, asked, oldest_due_ms)).await.ok()
     }
 }
@@ -58,7 +45,7 @@ impl Replicas {
 
         // For a slow flow, such as one call per hour, a new leader must know when the last slot was granted.
         let flow_limits = request.asked.pace;
-        if self.must_log_slots(flow_limits) {
+        if FlowLedger::needs_record(flow_limits) {
             return self.grant_and_log_slot(group, leadership_id, flow, request).await;
         }
 
@@ -113,12 +100,6 @@ impl Replicas {
         let last_slot_ms = logged_slots.last_ms(flow);
         Ok(last_slot_ms.map(|last_ms| self.0.clock.wall_ms().saturating_sub(last_ms)))
     }
-
-    /// Whether a flow with these `limits` is slow enough for its slots to be logged, and all nodes can read such
-    /// entries.
-    fn must_log_slots(&self, limits: Pace) -> bool {
-        FlowLedger::needs_record(limits) && self.0.hints.supports(Feature::FlowTurns)
-    }
 }
 
 /// Converts the relative times of a grant of one slot to wall-clock times: when the slot begins, and when the next may.
@@ -132,7 +113,7 @@ fn granted_slot(flow: FlowId, grant: &Grant, now_ms: u64) -> RateLimitSlot {
 mod tests {
     use super::*;
     use crate::router::rpc::GroupRequest;
-    use xcron_core::flow::Ask;
+    use xcron_core::flow::{Ask, Pace};
 
     #[test]
     fn the_bytes_of_a_request_by_age_are_frozen() {

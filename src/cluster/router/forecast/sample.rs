@@ -14,7 +14,6 @@ use crate::router::refusal::Refusal;
 use crate::router::rpc::{Route, requests};
 use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::forecast::{DayCount, Forecast};
-use xcron_core::release::Feature;
 use xcron_storage::store::{Due, GroupStore, Scanned, StoreError};
 use xcron_types::id::{GroupId, TaskKey};
 
@@ -28,13 +27,13 @@ requests! { |replicas, group|
     /// Counts a group's runs for the day if there are few, and otherwise only those of recurring tasks. The bool says
     /// whether uncounted runs remain.
     CountCheaply(id: GroupId, from_ms: u64) -> (Forecast, bool) {
-        wire: ([31, 3], [23, 3], Feature::Continuity),
+        wire: ([31, 3], [23, 3]),
         to: (Route::Leader, id),
         serve: count_cheaply(group.store(), *from_ms).await?,
     }
     /// Counts the runs that `CountCheaply` has left out. The reply also has the number of rows read.
     CountRest(id: GroupId, from_ms: u64) -> (Forecast, usize) {
-        wire: ([31, 4], [23, 4], Feature::Continuity),
+        wire: ([31, 4], [23, 4]),
         to: (Route::Leader, id),
         serve: count_rest(group.store(), *from_ms).await?,
     }

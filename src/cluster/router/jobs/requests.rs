@@ -1,7 +1,7 @@
 //! Sends the requests for long jobs to the leader of their task.
 
 use crate::peer::BoxFuture;
-use crate::router::call::{NOT_FOUND, Router};
+use crate::router::call::{NOT_FOUND, Router, unavailable};
 use crate::router::details::History;
 use crate::router::details::requests::ReadOpenFailure;
 use crate::router::jobs::serve_output::RunningOutput;
@@ -10,7 +10,6 @@ use crate::router::rpc::{Route, requests};
 use crate::router::{CallResult, Failed};
 use xcron_core::op::job::JobTicket;
 use xcron_core::op::tracking::ReportSender;
-use xcron_core::release::Feature;
 use xcron_core::task::StoredReport;
 use xcron_types::id::{FireId, GroupId, TaskId};
 use xcron_types::job_output::{LiveOutputList, OutputUpdate};
@@ -18,48 +17,34 @@ use xcron_types::jobs::ReportResponse;
 
 requests! { |replicas, group|
     ReportJob(ticket: JobTicket, report: StoredReport) -> JobsReply {
-        wire: ([26, 0], [16], Feature::Jobs),
+        wire: ([26, 0], [16]),
         to: (Route::Write, ticket.key),
         serve: replicas.report(group, ReportSender::default(), ticket, report).await?,
     }
     Cancel(request: CancelRuns) -> Option<u32> {
-        wire: ([26, 1], [16, 1], Feature::Jobs),
+        wire: ([26, 1], [16, 1]),
         to: (Route::Write, request.id.key()),
         serve: replicas.cancel_runs(group, request).await?,
     }
     ReportJobBy(sender: ReportSender, ticket: JobTicket, report: StoredReport) -> JobsReply {
-        wire: ([26, 2], [16], Feature::Tracking),
+        wire: ([26, 2], [16]),
         to: (Route::Write, ticket.key),
         serve: replicas.report(group, *sender, ticket, report).await?,
     }
     RaiseGeneration(id: GroupId, least: u64) -> JobsReply {
-        wire: ([26, 3], [16], Feature::Tracking),
+        wire: ([26, 3], [16]),
         to: (Route::Write, id),
         serve: replicas.raise_generation(group, *least).await?,
     }
     PutOutput(sender: ReportSender, ticket: JobTicket, output: String, lines: Option<u64>) -> bool {
-        wire: ([33, 0], [24, 0], Feature::JobOutput),
+        wire: ([33, 0], [24, 0]),
         to: (Route::Leader, ticket.key),
         serve: replicas.put_output(group, *sender, ticket, output, *lines)?,
     }
     ReadOutput(id: TaskId) -> Option<Vec<RunningOutput>> {
-        wire: ([33, 1], [24, 1], Feature::JobOutput),
+        wire: ([33, 1], [24, 1]),
         to: (Route::Linearizable, id.key()),
         serve: replicas.read_output(group, id)?,
-    }
-}
-
-impl Router {
-    /// Whether the peers' releases, or a group on this node, show that the cluster supports claims.
-    ///
-    /// A node that has just started may not know its peers' releases. If a local group supports claims, the request
-    /// must go ahead, at worst to fail with a retryable error. Otherwise the worker would start without a claim.
-    fn may_support_claims(&self) -> bool {
-        self.supports(Feature::Tracking)
-            || self
-                .groups()
-                .with_tasks()
-                .any(|group| group.store().has_started_tracking())
     }
 }
 
@@ -79,28 +64,24 @@ impl JobCalls for Router {
     }
 
     /// Sends a worker's report on a job to the task's leader. The report may claim the job, which is a request to be
-    /// the only worker that runs it. Returns `None` if the cluster does not support claims yet.
+    /// the only worker that runs it.
     fn report_by(
         &self,
         sender: ReportSender,
         ticket: JobTicket,
         report: StoredReport,
-    ) -> BoxFuture<'_, CallResult<Option<ReportResponse>>> {
+    ) -> BoxFuture<'_, CallResult<ReportResponse>> {
         Box::pin(async move {
-            if !self.may_support_claims() {
-                return Ok(None);
-            }
-
             // `late` means that the job had already ended in another way, which this report does not change.
             let (response, fence) = match self.call(ReportJobBy(sender, ticket, report)).await? {
                 JobsReply::Reported { cancel, late } => (ReportResponse::new(cancel, late), None),
                 // The winner of a claim gets a fencing token, and is never told to cancel the job.
                 JobsReply::ClaimWon { late, fence } => (ReportResponse::new(false, late), Some(fence)),
-                JobsReply::ClaimsUnsupported => return Ok(None),
+                JobsReply::ClaimsUnsupported => return Err(unavailable("the group's leader cannot record claims yet")),
                 // The other replies belong to other requests.
                 _ => return Err(Failed::Unknown),
             };
-            Ok(Some(response.with_fence(fence)))
+            Ok(response.with_fence(fence))
         })
     }
 
@@ -110,12 +91,7 @@ impl JobCalls for Router {
         ticket: JobTicket,
         update: OutputUpdate,
     ) -> BoxFuture<'_, CallResult<bool>> {
-        Box::pin(async move {
-            if !self.supports(Feature::JobOutput) {
-                return Ok(false);
-            }
-            self.call(PutOutput(sender, ticket, update.output, update.lines)).await
-        })
+        Box::pin(async move { self.call(PutOutput(sender, ticket, update.output, update.lines)).await })
     }
 
     fn live_output(&self, id: TaskId) -> BoxFuture<'_, CallResult<LiveOutputList>> {

@@ -8,7 +8,7 @@ use crate::raft::Group;
 use crate::router::jobs::{CancelRuns, JobsReply};
 use crate::router::read::{READS_MAX, look_up};
 use crate::router::refusal::Refusal;
-use crate::router::replica::{OLDER_RELEASE, Replicas};
+use crate::router::replica::Replicas;
 use crate::router::replica::{before_freeze, fail_if_frozen};
 use xcron_core::apply::View;
 use xcron_core::features::jobs::ruling::{ReportDecision, decide_claimed};
@@ -80,11 +80,6 @@ enum Proposal {
     NotNeeded,
 }
 
-/// Whether a report has a claimant, is in doubt, or is from before a restore. Release 0.2.0 can log none of these.
-fn needs_claim_support(sender: ReportSender) -> bool {
-    sender != ReportSender::default()
-}
-
 /// Fails with an unknown outcome if the group has been frozen for a final backup while a write was being committed.
 /// That backup may lack the write, so the write must not be acknowledged.
 fn fail_if_final_backup_may_lack_write(group: &Group) -> Result<(), Refusal> {
@@ -133,12 +128,6 @@ fn reply_for_worker(response: &ReportResponse) -> JobsReply {
 }
 
 impl Replicas {
-    /// Whether every member of the group can apply the [`Op::Tracking`] operations for claims and generations: the
-    /// group has applied such an operation already, or is ready for its first.
-    fn supports_claims_and_generations(&self, group: &Group) -> bool {
-        group.store().has_started_tracking() || self.0.hints.must_start_tracking(group)
-    }
-
     /// Whether the disk is too full to store the output of jobs.
     pub(super) fn is_disk_nearly_full(&self) -> bool {
         !self.0.space.takes_more()
@@ -149,10 +138,6 @@ impl Replicas {
     pub(super) async fn raise_generation(&self, group: &Group, minimum: u64) -> Result<JobsReply, Refusal> {
         if group.generation() >= minimum {
             return Ok(JobsReply::Raised);
-        }
-        // During a rolling upgrade, a member may be unable to read the operation below.
-        if !self.supports_claims_and_generations(group) {
-            return Err(Refusal::Failed(OLDER_RELEASE.into()));
         }
 
         let raise = Op::Tracking(Box::new(TrackingOp::RaiseGeneration(minimum)));
@@ -182,12 +167,6 @@ impl Replicas {
         ticket: &JobTicket,
         report: &StoredReport,
     ) -> Result<JobsReply, Refusal> {
-        // During a rolling upgrade, some members of the group may not understand claims yet.
-        let supports_claims = self.supports_claims_and_generations(group);
-        if needs_claim_support(sender) && !supports_claims {
-            return Ok(JobsReply::ClaimsUnsupported);
-        }
-
         for round in 0..REPORT_ROUNDS_MAX {
             // A ledger records which days, weeks or months a task has processed. It is kept as a retired ledger when
             // the task is deleted or loses its `period`, and must still get the job's result.
@@ -196,7 +175,7 @@ impl Replicas {
             }
 
             let plan = self.plan_report(group, *ticket, sender, report)?;
-            let proposal = self.propose_if_needed(group, plan.op, supports_claims).await?;
+            let proposal = self.propose_if_needed(group, plan.op).await?;
             match (proposal, plan.next_step) {
                 // The task has changed since the plan was made, so the operation had no effect. Plan again.
                 (Proposal::Conflicted, _) => {}
@@ -215,26 +194,12 @@ impl Replicas {
 
     /// Proposes `planned_op`, if there is one. It is a worker's report together with the leader's decision on it, such
     /// as whether the worker wins its claim.
-    ///
-    /// Without `supports_claims`, some member of the group runs an older release, which can only store a heartbeat or
-    /// result. Then only that part of the report is proposed, if it has one.
-    async fn propose_if_needed(
-        &self,
-        group: &Group,
-        planned_op: Option<RuledReport>,
-        supports_claims: bool,
-    ) -> Result<Proposal, Refusal> {
+    async fn propose_if_needed(&self, group: &Group, planned_op: Option<RuledReport>) -> Result<Proposal, Refusal> {
         let Some(report) = planned_op else {
             return Ok(Proposal::NotNeeded);
         };
 
-        let has_taken_effect = if supports_claims {
-            self.propose_report(group, report).await?
-        } else if let Some(heartbeat_or_result) = report.job {
-            self.propose_job(group, heartbeat_or_result).await?
-        } else {
-            return Ok(Proposal::NotNeeded);
-        };
+        let has_taken_effect = self.propose_report(group, report).await?;
         Ok(if has_taken_effect {
             Proposal::Applied
         } else {

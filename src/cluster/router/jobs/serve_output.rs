@@ -40,12 +40,6 @@ impl From<RunningOutput> for LiveOutput {
     }
 }
 
-/// Whether every member of the group can apply the operation that saves output. Release 0.4.0 cannot, and a group
-/// starts to keep the causes of failures only once it is past that release.
-fn supports_saved_output(group: &Group) -> bool {
-    group.store().keeps_causes()
-}
-
 /// Returns the id by which API clients know a run in progress. It is derived from the task's key, and from the run's
 /// due time and revision.
 fn public_id_of(run: &LiveFire, task: TaskKey, state: &TaskState) -> FireId {
@@ -144,7 +138,7 @@ impl Replicas {
             return Ok(());
         };
         // The output is optional, so the cancellation goes ahead without it.
-        if !supports_saved_output(group) || self.is_disk_nearly_full() {
+        if self.is_disk_nearly_full() {
             return Ok(());
         }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 use crate::raft::{DeleteBarrier, Group};
 use crate::router::replica::Replicas;
 use xcron_core::intent::{Intent, Request, Sends};
-use xcron_core::release::Feature;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::DELETE_WAIT_MS;
 
@@ -18,37 +17,25 @@ const NO_LEADERSHIP: u64 = 0;
 /// The delete barriers (guards that stop the leader from starting a task's callbacks) that one API call holds while its
 /// writes to one Raft group are decided.
 pub(super) struct DeleteBarriers {
-    /// The leader generation that set the barriers. `None` while the cluster must stay compatible with release 0.1.0,
-    /// in which case no barriers are set.
-    generation: Option<u64>,
+    /// The leader generation that set the barriers.
+    generation: u64,
     /// The barrier of each write, by the write's index in the call. Empty if no write needs one.
     barriers: Vec<Option<DeleteBarrier>>,
 }
 
 impl DeleteBarriers {
-    /// No barriers, because a node may still run release 0.1.0, which cannot read what a write with a barrier logs.
-    fn unsupported() -> Self {
-        Self {
-            generation: None,
-            barriers: Vec::new(),
-        }
-    }
-
     /// No barriers, because none of the writes needs one.
     fn not_needed() -> Self {
         Self {
-            generation: Some(NO_LEADERSHIP),
+            generation: NO_LEADERSHIP,
             barriers: Vec::new(),
         }
     }
 
     /// For the write at index `place`, returns which of its task's runs may have been sent without being recorded yet.
-    /// Returns `None` while the cluster must stay compatible with release 0.1.0.
-    pub(super) fn sends(&self, place: usize) -> Option<Sends> {
+    pub(super) fn sends(&self, place: usize) -> Sends {
         let barrier = self.barriers.get(place).and_then(Option::as_ref);
-        barrier
-            .map(DeleteBarrier::sends)
-            .or(self.generation.map(Sends::unknown))
+        barrier.map_or_else(|| Sends::unknown(self.generation), DeleteBarrier::sends)
     }
 
     /// Takes the barrier of the write at index `place`, so that the write's proposal can hold it. Barriers that are not
@@ -161,37 +148,16 @@ impl Replicas {
             .filter(|&index| needs_delete_barrier(writes[index].1) && is_unanswered(index))
             .collect();
         if writes_to_block.is_empty() {
-            // No write needs a barrier. The result still says whether the cluster supports barriers.
-            return self.no_delete_barriers();
-        }
-        // Release 0.1.0 cannot read writes with barriers in the log. While a member may run it, none are set.
-        if !self.can_log_delete_barriers(group) {
-            return DeleteBarriers::unsupported();
+            return DeleteBarriers::not_needed();
         }
 
         let mut blocked_tasks = BlockedTasks::block(group, writes, writes_to_block);
         self.wait_for_attempts(&mut blocked_tasks, deadline).await;
         DeleteBarriers {
             // This identifies the leadership under which the barriers were set.
-            generation: Some(blocked_tasks.generation),
+            generation: blocked_tasks.generation,
             barriers: blocked_tasks.barriers,
         }
-    }
-
-    /// Returns the empty set of barriers for writes that need none. It still tells the code that decides those writes
-    /// whether the cluster must stay compatible with release 0.1.0.
-    fn no_delete_barriers(&self) -> DeleteBarriers {
-        if self.0.hints.supports(Feature::Lifecycle) {
-            DeleteBarriers::not_needed()
-        } else {
-            DeleteBarriers::unsupported()
-        }
-    }
-
-    /// Whether all members of the group are known to read the log format of a write with a barrier, which release 0.1.0
-    /// cannot.
-    fn can_log_delete_barriers(&self, group: &Group) -> bool {
-        self.0.hints.may_record(group)
     }
 
     /// Polls until the blocked tasks have no attempt in flight. Gives up at `deadline`, or when this node stops

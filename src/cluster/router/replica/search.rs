@@ -7,7 +7,6 @@ use crate::raft::Group;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use xcron_core::intent::{Decision, Request, Sends, Undecided, decide_with};
-use xcron_core::release::Feature;
 use xcron_runtime::searches::{SearchTurn, WAIT_MAX};
 use xcron_schedule::steps;
 use xcron_storage::store::StoreError;
@@ -76,7 +75,7 @@ impl Replicas {
         &self,
         group: &Group,
         request: &Request,
-        unrecorded_sends: Option<Sends>,
+        unrecorded_sends: Sends,
     ) -> Result<Decided, Refusal> {
         match steps::quickly(|| decide_with(request, group.store().as_ref(), self.moment(), unrecorded_sends)) {
             Some(decided) => Ok(decided),
@@ -98,14 +97,14 @@ impl Replicas {
         &self,
         group: &Group,
         request: &Request,
-        unrecorded_sends: Option<Sends>,
+        unrecorded_sends: Sends,
         budget: &mut SearchBudget,
     ) -> Result<Decided, Refusal> {
         let Some(permit) = self.queue_for_search_thread(request.id.namespace(), budget).await else {
             // The batch has queued for too long, or has no search steps left. Make its remaining expensive writes fail
             // quickly too.
             budget.use_up();
-            return Err(self.too_many_searches());
+            return Err(Refusal::Searches);
         };
 
         let request = request.clone();
@@ -128,15 +127,6 @@ impl Replicas {
             return None;
         }
         self.0.searches.turn_within(namespace, time_left).await
-    }
-
-    fn too_many_searches(&self) -> Refusal {
-        // The write may have been forwarded by a node of an older release, which cannot decode `Refusal::Searches`.
-        if self.0.hints.supports(Feature::ExactCauses) {
-            Refusal::Searches
-        } else {
-            Refusal::Overloaded
-        }
     }
 }
 

@@ -14,7 +14,6 @@ use xcron_core::auxiliary::AuxKey;
 use xcron_core::features::runs::namespace_of;
 use xcron_core::features::runs::output::{KeptOutput, OutputUsage};
 use xcron_core::op::Op;
-use xcron_core::op::runs::RunsOp;
 use xcron_core::op::tracking::TrackingOp;
 use xcron_core::task::AttemptKey;
 use xcron_runtime::failure::Failure;
@@ -99,7 +98,7 @@ async fn prune_namespace(
 
         let outputs_to_drop = eviction.choose(store, rows)?;
         if !outputs_to_drop.is_empty() {
-            let is_committed = group.commit(drop_op(store, usage_key, outputs_to_drop)).await;
+            let is_committed = group.commit(drop_op(usage_key, outputs_to_drop)).await;
             if !is_committed {
                 return Ok(PruneOutcome::CommitFailed);
             }
@@ -144,13 +143,8 @@ impl<'a> OutputScan<'a> {
     }
 }
 
-/// The operation that drops the output of `attempts`, in the newest form that all of the group's replicas can read.
-fn drop_op(store: &GroupStore, usage_key: &AuxKey, attempts: Vec<OutputId>) -> Op<'static> {
-    let replicas_are_newer_than_0_4 = store.keeps_causes();
-    if !replicas_are_newer_than_0_4 {
-        return Op::Runs(RunsOp::DropOutput(attempts));
-    }
-
+/// The operation that drops the output of `attempts`.
+fn drop_op(usage_key: &AuxKey, attempts: Vec<OutputId>) -> Op<'static> {
     let namespace = namespace_of(usage_key);
     Op::Tracking(Box::new(TrackingOp::DropOutput { namespace, attempts }))
 }

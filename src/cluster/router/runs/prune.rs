@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::raft::Group;
-use crate::router::replica::{ReplicaParts, Replicas};
+use crate::router::replica::Replicas;
 use crate::router::runs::read::lists_by_verdict;
 use crate::router::scan;
 use crate::supervisor::{LeaderLoop, LedGroup, supervise};
@@ -20,8 +20,7 @@ use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::GroupCount;
 use xcron_types::limits::{RUNS_KEPT_BYTES_MAX, RUNS_KEPT_MAX, RUNS_KEPT_MS, RUNS_REMOVED_AT_ONCE};
 
-/// How often the pruning loop wakes, and so how soon a new leader first prunes its group. Frequent wake-ups are cheap,
-/// because the loop scans rows only once per `PRUNE_INTERVAL`.
+/// How soon a new leader first prunes its group, and how often a leader without a lease checks for one.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between two pruning passes over a group.
 const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
@@ -143,98 +142,24 @@ impl Replicas {
     /// Turns on the list of finished runs in each Raft group that this node leads, and keeps removing the runs that
     /// exceed the retention limits. The future never completes; drop it to stop.
     pub async fn keep_runs(self, failure: Failure) {
-        let start = |group| -> LeaderLoop { Box::pin(upgrade_and_prune(self.clone(), group)) };
+        let start = |group| -> LeaderLoop { Box::pin(keep_pruning(self.clone(), group)) };
         supervise("pruning runs", self.groups(), &failure, &start).await;
     }
 }
 
-/// Maintains one group for as long as this node leads it. The loop has two duties:
-///
-/// - At every poll, it turns on the features that all members support, which matters after a rolling upgrade.
-/// - Once per `PRUNE_INTERVAL`, it removes the finished runs that exceed the retention limits.
-async fn upgrade_and_prune(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
-    let poll_interval = poll_interval(&parts);
-    let mut next_prune_at = Duration::ZERO;
-
+/// Removes the finished runs that exceed the retention limits, for as long as this node leads the group.
+async fn keep_pruning(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<Infallible, StoreError> {
     loop {
-        tokio::time::sleep(poll_interval).await;
-        enable_supported_features(&parts, &group).await;
-
-        let is_pruning_due = parts.clock.monotonic() >= next_prune_at;
-        if is_pruning_due {
-            let has_pruned = prune_if_possible(&parts, &group).await?;
-            if has_pruned {
-                next_prune_at = parts.clock.monotonic() + PRUNE_INTERVAL;
-                // Frequent polls only matter during an upgrade. Otherwise, skip the polls until the next pruning.
-                sleep_until_next_prune_unless_upgrading(&group).await;
-            }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if !group.may_act() {
+            continue;
         }
-    }
-}
 
-/// Removes the group's finished runs that exceed the retention limits. Returns `false` if that is not possible yet, for
-/// example because a member's release has no lists of runs.
-async fn prune_if_possible(parts: &ReplicaParts, group: &LedGroup) -> Result<bool, StoreError> {
-    if !may_prune(parts, group) {
-        return Ok(false);
-    }
-
-    // A new group has no lists of runs to prune until it is told to record its runs.
-    let is_recording = ensure_runs_are_recorded(group).await;
-    if !is_recording {
-        return Ok(false);
-    }
-
-    // Every list of runs gets the same limits, whatever its size.
-    let retention = RetentionLimits::per_group(parts.groups.count(), parts.clock.wall_ms());
-    prune(group, |_| retention).await?;
-    Ok(true)
-}
-
-/// Sleeps until the next pruning is due, unless the group must keep polling because it is waiting for an upgrade.
-async fn sleep_until_next_prune_unless_upgrading(group: &Group) {
-    if !needs_frequent_upgrade_checks(group) {
+        // Every list of runs gets the same limits, whatever its size.
+        let retention = RetentionLimits::per_group(parts.groups.count(), parts.clock.wall_ms());
+        prune(&group, |_| retention).await?;
         tokio::time::sleep(PRUNE_INTERVAL).await;
     }
-}
-
-/// Makes the group record its finished runs, unless it does so already. Returns `false` if the commit fails.
-///
-/// The group's first attempt also turns recording on, but runs that are skipped or cancelled earlier would be missed.
-async fn ensure_runs_are_recorded(group: &LedGroup) -> bool {
-    if group.store().is_recording() {
-        return true;
-    }
-    group.commit(Op::Runs(RunsOp::Start)).await
-}
-
-fn poll_interval(parts: &ReplicaParts) -> Duration {
-    // Poll faster under a test clock, so that a test need not wait a second before its first run.
-    let has_test_clock = parts.clock.frozen().is_some();
-    if has_test_clock {
-        POLL_INTERVAL / 500
-    } else {
-        POLL_INTERVAL
-    }
-}
-
-/// Switches the group to the newest behaviour that all of its members support, unless it has that already.
-async fn enable_supported_features(parts: &ReplicaParts, group: &LedGroup) {
-    if let Some(upgrade_op) = parts.hints.start_op(group)
-        && group.may_act()
-    {
-        group.commit(upgrade_op).await;
-    }
-}
-
-/// Whether this node may act as the group's leader, and all members run a release that has lists of runs.
-fn may_prune(parts: &ReplicaParts, group: &Group) -> bool {
-    group.may_act() && parts.hints.may_record(group)
-}
-
-/// Whether the group still behaves like release 0.3.0 or older. A newer group is checked once per pruning pass.
-fn needs_frequent_upgrade_checks(group: &Group) -> bool {
-    !group.store().has_started_ledgers()
 }
 
 /// Removes the older half of each of the group's lists of runs, to free space on a full disk. Stops early if this node

@@ -11,7 +11,6 @@ use crate::router::runs::{
     Buckets, FoundRuns, Period, RunCalls, RunCounts, RunList, RunSelection, RunsOf, add_counts, read,
 };
 use crate::router::timeline::PLACES_SPARE;
-use xcron_core::release::Feature;
 use xcron_types::id::GroupId;
 use xcron_types::limits::{RUN_LIST_ROUNDS_MAX, RUN_LIST_ROWS_MAX};
 
@@ -21,12 +20,12 @@ const PAGE_TIME: Duration = Duration::from_millis(300);
 
 requests! { |replicas, group|
     ListRuns(id: GroupId, asked: RunsOf) -> FoundRuns {
-        wire: ([27, 0], [17, 0], Feature::Runs),
+        wire: ([27, 0], [17, 0]),
         to: (Route::Newest, id),
         serve: read::runs(group.store(), asked).await?,
     }
     CountRuns(id: GroupId, period: Period) -> Buckets {
-        wire: ([27, 1], [17, 1], Feature::Runs),
+        wire: ([27, 1], [17, 1]),
         to: (Route::Newest, id),
         serve: read::counts(group.store(), period).await?,
     }
@@ -68,8 +67,6 @@ impl Router {
     /// Collects one page of runs from the groups, in rounds. Each round asks only the groups that may still have a run
     /// for this page, and each continues from its own cursor.
     async fn list_runs(&self, selection: &RunSelection, from: Vec<u8>, page_size: usize) -> CallResult<RunList> {
-        self.require(Feature::Runs)?;
-
         let mut cursors = self.initial_cursors(selection, from);
         let mut list = RunList::default();
         let began = self.0.clock.monotonic();
@@ -128,8 +125,6 @@ impl Router {
     }
 
     async fn count_runs(&self, period: &Period) -> CallResult<RunCounts> {
-        self.require(Feature::Runs)?;
-
         let mut buckets = Buckets::new();
         let groups = self.groups().count().iter();
         let requests = groups.map(|group| CountRuns(group, period.clone()));

@@ -18,6 +18,7 @@ use xcron_core::op::AttemptResult::{self, Delivered, Failed};
 use xcron_core::op::runs::RunsOp;
 use xcron_core::op::{Op, Reply};
 use xcron_storage::store::fjall_kv::FjallKv;
+use xcron_storage::store::fjall_kv::StoreMemory;
 use xcron_storage::store::testing::Failing;
 use xcron_storage::store::{GroupMeta, GroupStore};
 use xcron_types::id::{GroupCount, GroupId};
@@ -57,7 +58,9 @@ impl PrunableGroup for OneGroup {
 impl OneGroup {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let kv = Failing::new(Arc::new(FjallKv::open(directory.path(), 8 << 20, 900).expect("opens")));
+        let kv = Failing::new(Arc::new(
+            FjallKv::open_sized(directory.path(), StoreMemory::of_cache(8 << 20), 900).expect("opens"),
+        ));
         let groups = GroupCount::new(1).expect("a divisor");
         let (store, meta) = GroupStore::open(kv.clone(), groups, GroupId(0)).expect("undamaged");
         Self {

@@ -99,20 +99,6 @@ async fn each_write_of_a_batch_has_its_own_result_and_those_of_one_task_keep_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn beside_an_older_node_a_delete_has_no_verdict_and_nothing_is_revived() {
-    let (_cluster, _, router, hints) = three().await;
-    *hints.1.lock() = FIRST;
-    let arming = xcron_core::intent::Arming {
-        revives: true,
-        ..Default::default()
-    };
-    let revive = ("t".to_owned(), Intent::Arm(to("http://y/"), Condition::None, arming));
-    let results = write_all(&router, vec![deleted("t"), created("t", "http://y/"), revive]).await;
-    assert_eq!(results[..2], [OLD, Err(Failed::Rejected(Rejection::Taken))]);
-    assert!(matches!(&results[2], Err(Failed::NotDone(NotDone::Unavailable(why))) if why.contains("older release")));
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_batch_finds_the_new_leader_and_says_what_it_does_not_know() {
     let (mut cluster, leader, router, hints) = three().await;
     cluster.net.lose(leader);

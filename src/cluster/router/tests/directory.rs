@@ -52,7 +52,7 @@ async fn followers(cluster: &Cluster, clock: Arc<dyn Clock>) -> [(Arc<DirectoryF
                 "result",
             ),
             node,
-            replicas: replicas(&cluster.groups[&node], &hints, PATIENT),
+            replicas: replicas(&cluster.groups[&node], PATIENT),
             call: Arc::new(Measured(Arc::new(Endpoint(cluster.net.clone(), node)), sizes.clone())),
             hints: Arc::new(hints.clone()),
             clock: Arc::new(SystemClock::default()),

@@ -251,26 +251,6 @@ async fn each_way_finds_each_task_once_and_in_order() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn beside_an_older_node_the_calls_of_all_namespaces_are_used() {
-    let (cluster, router, hints) = two().await;
-    for name in ["a", "b"] {
-        add(&cluster.copy(1), name, 0..2).await;
-    }
-    for (release, count) in [(RELEASE, 1), (FIRST, 2)] {
-        *hints.1.lock() = release;
-        assert_eq!(Tasks::has_older_node(&router), release == FIRST);
-        assert_eq!(
-            all_stored(&router, "a", Some(labelled()), Consistency::Stale)
-                .await
-                .len(),
-            count
-        );
-        assert_eq!(all_due(&router, "a", 9).await.concat().len(), count);
-        assert_eq!(all_failed(&router, "a").await.len(), count);
-    }
-}
-
 #[test]
 fn the_calls_for_one_namespace_are_frozen() {
     let page = reads::ListNamespaceTasks(TaskPageQuery {

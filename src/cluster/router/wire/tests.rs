@@ -89,7 +89,6 @@ fn calls_are_frozen_and_decode() {
             format!("{head} 09 {}", "ab".repeat(16)),
         ),
         (write(Intent::SkipNext), format!("{head} 0a")),
-        (CountDay(GroupId(3), 5).encode(), "010d 03 05".to_owned()),
         (ReadTask(id()).encode(), "0101 03612d31".to_owned()),
         (ReadStaleTask(id()).encode(), "0102 03612d31".to_owned()),
         (ReadPage(GroupId(3), b"r".to_vec()).encode(), "0103 03 0172".to_owned()),
@@ -138,7 +137,7 @@ fn answers_come_back() {
         is_estimate: true,
     };
     let (task, target) = ("01".repeat(16), "02".repeat(16));
-    let bytes = CountDay::codec().encode(&forecast);
+    let bytes = CountDayOf::codec().encode(&forecast);
     assert_eq!(
         hex(&bytes),
         format!("010a010203 01{target}{task}010405 01").replace(' ', "")

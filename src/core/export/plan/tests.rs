@@ -8,7 +8,7 @@ use super::*;
 use crate::apply::{Batch, GroupState, View};
 use crate::due::{Rules, due_attempts};
 use crate::export::text;
-use crate::intent::{Intent, Rejection, Request, When, rehearse};
+use crate::intent::{Intent, Rejection, Request, When, rehearse_over};
 use crate::op::{AttemptResult, FireRef, Op, Settle};
 use crate::reason::Reason;
 use crate::stored;
@@ -46,7 +46,15 @@ fn write(id: TaskId, stored: Option<TaskView>, intent: Intent, now_ms: u64) -> R
         received_ms: now_ms,
         intent,
     };
-    Ok(Alone(rehearse(&request, stored, now_ms)?.expect("nothing is deleted")))
+    Ok(Alone(
+        rehearse_over(
+            &request,
+            (stored, None),
+            &crate::directory::Directory::default(),
+            now_ms,
+        )?
+        .expect("nothing is deleted"),
+    ))
 }
 
 impl Alone {
@@ -358,27 +366,13 @@ fn open_and_missed_runs_of_a_periodic_task_are_named() {
 }
 
 #[test]
-fn an_anchor_that_is_rounded_waits_for_the_second_release() {
-    use crate::release::{FIRST, SECOND};
-    for (schedule, release, due_ms) in [
-        (r#"{"every":"1h","anchor":"2027-01-01T00:00:01.5Z"}"#, FIRST, 1_500),
-        (
-            r#"{"any":[{"every":"1h","anchor":"2027-01-01T00:00:01.5Z"}]}"#,
-            SECOND,
-            1_000,
-        ),
-        (
-            r#"{"any":[{"every":"1h","anchor":"2027-01-01T00:00:01Z"}]}"#,
-            FIRST,
-            1_000,
-        ),
+fn only_an_anchor_in_a_list_is_rounded() {
+    for (schedule, due_ms) in [
+        (r#"{"every":"1h","anchor":"2027-01-01T00:00:01.5Z"}"#, 1_500),
+        (r#"{"any":[{"every":"1h","anchor":"2027-01-01T00:00:01.5Z"}]}"#, 1_000),
+        (r#"{"any":[{"every":"1h","anchor":"2027-01-01T00:00:01Z"}]}"#, 1_000),
     ] {
-        let TaskView { task, state } = created(&format!(r#""schedule":{schedule}"#)).0;
-        let since = stored::task_since(&stored::encode_task(&task));
-        assert_eq!(
-            (since, state.next_due_ms),
-            (release, Some(START_MS + due_ms)),
-            "{schedule}"
-        );
+        let TaskView { state, .. } = created(&format!(r#""schedule":{schedule}"#)).0;
+        assert_eq!(state.next_due_ms, Some(START_MS + due_ms), "{schedule}");
     }
 }

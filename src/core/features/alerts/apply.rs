@@ -15,6 +15,7 @@ use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind, Event
 use crate::features::alerts::rows::{Outbox, OutboxId};
 use crate::features::alerts::rules::GroupRule;
 use crate::features::calendars::CalendarCopy;
+use crate::history::ApplyRule;
 use crate::op::Reply;
 use crate::op::alert::AlertOp;
 use crate::reason::Reason;
@@ -157,13 +158,17 @@ impl<V: View> Batch<'_, V> {
     /// Whether alerts may treat an SDK's transactional timers specially. Replicas must raise identical events, and
     /// only the releases that keep ledgers recognise these timers.
     fn all_replicas_know_sdk_timers(&mut self) -> Result<bool, V::Error> {
-        self.replicas_are_newer_than_0_3()
+        self.follows(ApplyRule::KeepLedgers)
     }
 
     /// Whether the receiver has responded 410 Gone, and every replica alerts on that at once. Replicas must raise
     /// identical events, and only the releases that track runs have this alert.
     fn must_report_http_410(&mut self, outcome: &Outcome) -> Result<bool, V::Error> {
-        Ok(self.is_tracking()? && outcome.http_status() == Some(GONE) && outcome.reason == Reason::Gone)
+        Ok(
+            self.follows(ApplyRule::TrackRuns)?
+                && outcome.http_status() == Some(GONE)
+                && outcome.reason == Reason::Gone,
+        )
     }
 
     /// Raises a recovery event when a failed run turns out to have succeeded, for each rule that reported the failure.
@@ -405,8 +410,8 @@ impl<V: View> Batch<'_, V> {
 
     /// Puts an event into the outbox that `rule` has to itself, instead of the one that a namespace's rules share.
     fn queue_for_single_rule(&mut self, rule: RuleId, mut event: AlertEvent) -> Result<(), V::Error> {
-        // Until the group tracks runs, a replica of release 0.2.0 may exist, which does not store these fields.
-        if !self.is_tracking()? {
+        // These fields are stored only once the group tracks runs.
+        if !self.follows(ApplyRule::TrackRuns)? {
             event.open_failures = 0;
             event.is_prominent = false;
         }

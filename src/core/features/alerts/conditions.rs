@@ -156,9 +156,6 @@ pub struct CheckContext {
     pub is_sending: bool,
 }
 
-/// The name in release 0.5.0.
-pub use self::CheckContext as Look;
-
 /// Checks a task against an alert rule's time `limits`: for starting a run, for finishing a job, and for going without
 /// a success.
 ///

@@ -20,14 +20,13 @@ impl Rule {
     }
 
     /// Whether the rule only keeps its tasks out of the operator's alerts (`when.ignore`).
-    #[doc(hidden)]
     pub fn ignores_tasks(&self) -> bool {
         self.channels.is_empty()
     }
 
     /// Whether the rule, which is in `namespace`, may report on other namespaces.
     ///
-    /// Older releases and their exports do not record who wrote a rule. So where a team could have, only an explicit
+    /// A stored or imported rule may not say who wrote it. So where a team could have, only an explicit
     /// `when.cluster` is enough.
     pub(super) fn sees_all_namespaces(&self, namespace: &str, directory: &Directory) -> bool {
         if let Some(covers_cluster) = self.option(RuleOption::Cluster) {

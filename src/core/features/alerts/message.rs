@@ -96,8 +96,8 @@ pub struct AlertEvent {
     pub is_prominent: bool,
 }
 
-/// The stored form of [`AlertEvent`]. Release 0.2.0 stores `consecutive_failures` as a `u32`; the upper half of that
-/// field now holds `open_failures` and `is_prominent`.
+/// The stored form of [`AlertEvent`]. The upper half of the field `consecutive_failures` holds `open_failures` and
+/// `is_prominent`.
 type StoredEvent = (
     EventKind,
     u64,

@@ -49,8 +49,7 @@ impl Conditions {
     }
 }
 
-/// The stored form of [`Conditions`]. The `u8` holds bit flags, in the byte where release 0.2.0 stores the `bool`
-/// `skipped`.
+/// The stored form of [`Conditions`]. The `u8` holds bit flags, of which the lowest is `skipped`.
 type StoredConditions = (Option<u32>, u8, Option<u64>, Option<u64>, Option<u64>);
 
 impl From<Conditions> for StoredConditions {
@@ -117,10 +116,6 @@ impl Rule {
 
     pub fn set_option(&mut self, option: RuleOption, value: bool) {
         self.labels.insert(option.label().to_owned(), value.to_string());
-    }
-
-    pub(crate) fn has_options(&self) -> bool {
-        self.task_labels().count() < self.labels.len()
     }
 
     /// Whether the rule matches every task of its namespace.

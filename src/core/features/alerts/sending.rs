@@ -166,7 +166,6 @@ pub fn after_failure(
         None
     };
 
-    // Prepare a retry in any case: the caller ignores `ending` while a node of an older release could not read it.
     failure.prepare_for_retry(unconfirmed, now_ms);
     (failure, ending)
 }
@@ -325,7 +324,6 @@ pub(super) fn repeat_due_ms(mailbox: &Mailbox, last_notice_ms: u64) -> Option<u6
 
 /// The mailbox's message as it is sent now. A notice that a failing chat has delayed says how old it is, because it may
 /// no longer be true. A webhook's message never changes, so that its receiver can drop repeats.
-#[doc(hidden)]
 pub fn message_to_send(mailbox: &Mailbox, channel: &Channel, now_ms: u64) -> Option<AlertMessage> {
     let mut message = mailbox.message.clone()?;
     let age_minutes = now_ms.saturating_sub(message.created_ms) / 60_000;

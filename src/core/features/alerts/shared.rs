@@ -10,7 +10,6 @@ use crate::features::alerts::incidents::IncidentUpdate;
 use crate::features::alerts::message::EventDigest;
 use crate::features::alerts::rows::{BatchNumber, MailboxId};
 use crate::features::alerts::rules::home_of;
-use crate::release::Feature;
 use crate::task::RuleId;
 use xcron_types::id::TaskKey;
 
@@ -95,13 +94,4 @@ pub enum SharedOp {
         key: TaskKey,
         at_ms: u64,
     },
-}
-
-impl SharedOp {
-    pub(crate) fn feature(&self) -> Feature {
-        match self {
-            Self::Seal(_) | Self::Collect { .. } | Self::Acknowledge(..) | Self::Distribute(_) => Feature::Charging,
-            Self::TakeEvents(_) | Self::UpdateIncidents(_) | Self::InspectCoarse { .. } => Feature::Incidents,
-        }
-    }
 }

@@ -7,12 +7,12 @@ use super::*;
 use crate::apply::testing::MemoryGroup;
 use crate::due::{DueAttempt, Rules, due_attempts};
 use crate::form::read;
-use crate::intent::{Condition, Decision, Intent, Moment, Rejection, Request, Undecided, When, decide};
+use crate::intent::{Condition, Decision, Intent, Moment, Rejection, Request, Undecided, When};
 use crate::op::tracking::TrackingOp;
 use crate::op::{AttemptResult, FireRef, Op, Reply, Settle};
 use crate::reason::Reason;
 use crate::task::{Definition, Task};
-use crate::{drift, release, stored};
+use crate::{drift, stored};
 use xcron_types::id::TaskId;
 use xcron_types::json::Invalid;
 use xcron_types::json::merge::merge;
@@ -101,7 +101,7 @@ impl Chain {
             retention_ms: HOUR_MS,
         };
 
-        match decide(&request, &self.group, moment) {
+        match self.group.decide(&request, moment) {
             Ok(Decision::Propose(op, _)) => assert_eq!(self.group.apply(op), Reply::Done),
             Ok(Decision::Already(_)) => {}
             Err(Undecided::Rejected(rejection)) => return Err(rejection),
@@ -318,9 +318,8 @@ fn a_backfill_is_refused() {
 }
 
 #[test]
-fn the_stored_task_is_frozen_and_needs_the_fifth_release() {
+fn the_stored_task_is_frozen() {
     let bytes = stored::encode_task(&Chain::new().task());
-    assert_eq!(stored::task_since(&bytes), release::FIFTH);
     assert_eq!(
         bytes.escape_ascii().to_string(),
         r"\x01\x01t\x80\xa0\xf1\xc2\xb14\x01\x03\x88\'\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\thttp://h/\x02{}\x02\r\x01\x02%\x00"

@@ -238,8 +238,7 @@ impl<V: View> Batch<'_, V> {
     /// Stores `report` with attempt `number` of the run `fire`. A report without output keeps the output that the job
     /// wrote while it was running.
     ///
-    /// A Raft log must replay to the same state in every release. Keeping the output is safe for logs from releases up
-    /// to 0.4.0, because those never saved the output of a running job.
+    /// Keeping the output needs no rule in `history.rs`, because logs from before `TrackingOp::SaveOutput` have none.
     fn store_report(
         &mut self,
         key: TaskKey,

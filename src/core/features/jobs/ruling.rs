@@ -246,7 +246,6 @@ pub fn job_of_sender(view: &TaskView, ticket: JobTicket, sender: ReportSender, n
 
 /// The sender's execution, if its job has ended but the sender is still stopping, or has resumed after a lost
 /// heartbeat.
-#[doc(hidden)]
 pub fn late_execution_of_sender(
     view: &TaskView,
     ticket: JobTicket,

@@ -1,11 +1,11 @@
 //! Applies the operations that record reported overdue work, and that count the failures of expired tasks.
 //!
-//! Release 0.3.0 stores neither kind of record. Resuming a task or expiring one therefore writes these records only
-//! once the group's log shows that all replicas are newer.
+//! Resuming a task or expiring one writes these records only under [`ApplyRule::KeepLedgers`].
 
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxKey, AuxRow};
 use crate::features::overdue::expired::ExpiredFailures;
+use crate::history::ApplyRule;
 use crate::op::alert::OverdueReport;
 use crate::op::{Reply, Resume};
 use crate::task::overdue::OverdueMarks;
@@ -73,8 +73,7 @@ impl<V: View> Batch<'_, V> {
     /// Stores that the task's pause ended at `end_ms`, so that overdue deadlines count from then. Does nothing if the
     /// task is still paused.
     fn store_pause_end(&mut self, key: TaskKey, end_ms: u64) -> Result<(), V::Error> {
-        // Release 0.3.0 cannot store this time.
-        if !self.replicas_are_newer_than_0_3()? {
+        if !self.follows(ApplyRule::KeepLedgers)? {
             return Ok(());
         }
 
@@ -107,8 +106,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         };
 
-        // Release 0.3.0 cannot store this count.
-        if !self.replicas_are_newer_than_0_3()? {
+        if !self.follows(ApplyRule::KeepLedgers)? {
             return Ok(());
         }
 

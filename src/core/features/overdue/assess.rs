@@ -1,13 +1,11 @@
 //! Decides which runs and periods of a task are overdue. Instants are in milliseconds since the Unix epoch.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::directory::Directory;
 use crate::features::overdue::item::{Cause, UnfinishedWork};
 use crate::features::periods::owed::unfinished_periods;
 use crate::flow::{governing_flow_keys, parts_of};
-use crate::target::Target;
 use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, Task, TaskState, Trigger};
 use xcron_schedule::steps;
 use xcron_types::id::TaskId;
@@ -22,9 +20,6 @@ const NO_DEADLINE: u64 = u64::MAX;
 pub struct OverdueContext {
     pub now_ms: u64,
     pub directory: Arc<Directory>,
-    /// Has no effect, because a late run is overdue even if its flow's backlog is shrinking. Exists for programs
-    /// written against release 0.4.0.
-    pub backlog_growth: BTreeMap<Target, i64>,
     /// When the cluster was restored or its runs were put on hold, or 0. As after an import, `overdue_after` counts
     /// from no earlier than this.
     restored_ms: u64,
@@ -39,7 +34,6 @@ impl OverdueContext {
         Self {
             now_ms,
             directory,
-            backlog_growth: BTreeMap::new(),
             restored_ms: restored_ms.unwrap_or(0),
         }
     }
@@ -126,7 +120,6 @@ impl<'a> Assessment<'a> {
     }
 
     /// Adds the result of [`super::gone::ending_run`], which needs the task's history.
-    #[doc(hidden)]
     #[must_use]
     pub fn ended_by(self, ending_run: Option<Outcome>) -> Self {
         Self { ending_run, ..self }

@@ -524,7 +524,7 @@ fn reply_after_applying(change: &Change) -> Reply {
 /// would otherwise wait for the next due time.
 fn request_catch_up_if_resumed_or_rescheduled(state: &mut TaskState, op: &Op<'_>, at_ms: u64) {
     let Some(ledger) = &mut state.ledger else { return };
-    // A ledger written by release 0.3.0 has no metadata to hold the request, so its periods wait.
+    // A ledger that is not upgraded has no metadata to hold the request, so its periods wait.
     let Some(metadata) = &mut ledger.metadata else { return };
 
     if calls_for_catch_up(op, metadata, state.revision) && state.pause.is_none() {

@@ -1,13 +1,12 @@
-//! Adapts a period ledger (a task's record of which periods are done) to a new task definition or an import, and
-//! upgrades ledgers written by release 0.3.0.
+//! Adapts a period ledger (a task's record of which periods are done) to a new task definition or an import.
 
 use std::ops::Range;
 
 use crate::apply::fire::finish_if_done;
 use crate::apply::{Batch, Tally, View};
-use crate::auxiliary::{AuxRow, LedgersKept};
 use crate::features::periods::ledger::{LedgerMetadata, ParentStatus, PeriodLedger, Stage};
 use crate::features::periods::rule::PeriodRule;
+use crate::history::ApplyRule;
 use crate::reason::Reason;
 use crate::secondary_index;
 use crate::target::Target;
@@ -17,38 +16,15 @@ use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::LEDGER_KEPT_MS;
 
 impl<V: View> Batch<'_, V> {
-    /// Converts the task's period ledger from the format of release 0.3.0, once every replica can read the new format.
-    pub(crate) fn upgrade_ledger_format(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        let state = self.load_state(key)?;
-        let ledger = state.as_deref().and_then(TaskState::any_ledger);
-        let has_old_format = ledger.is_some_and(|ledger| !ledger.is_upgraded());
-
-        if has_old_format && self.replicas_are_newer_than_0_3()? {
-            let task = self.definition(key)?;
-            if let Some(state) = self.state_mut(key) {
-                convert_old_ledger(state, task.as_ref());
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether the group's log shows that every replica is newer than release 0.3.0. [`View::keeps_ledgers`] reads the
-    /// same marker, but without this batch's changes.
-    pub(crate) fn replicas_are_newer_than_0_3(&mut self) -> Result<bool, V::Error> {
-        Ok(self
-            .row::<LedgersKept>(&LedgersKept::key([], self.group_key()))?
-            .is_some())
-    }
-
     /// Makes the task's ledger (its record of which periods are done) match the definition that was just written. A
     /// task with `period` gets an active ledger. If a task without `period` has a ledger, that is retired: it is kept,
-    /// but starts no runs. A ledger in the format of release 0.3.0 is deleted instead.
+    /// but starts no runs. A ledger that is not upgraded is deleted instead.
     pub(crate) fn define_ledger(&mut self, key: TaskKey) -> Result<(), V::Error> {
         let Some(mut task) = self.definition(key)? else {
             return Ok(());
         };
         let restore_epoch = self.latest_restore_epoch()?;
-        let replicas_can_store_metadata = self.replicas_are_newer_than_0_3()?;
+        let stores_metadata = self.follows(ApplyRule::KeepLedgers)?;
 
         let (loaded, metrics) = self.load_task(key)?;
         let Some(state) = &mut loaded.state else { return Ok(()) };
@@ -60,13 +36,7 @@ impl<V: View> Batch<'_, V> {
             // this local copy. `restore_epoch` marks the ledger as newer than the latest restore from a backup, so that
             // it is not mistaken for a restored one.
             let initial_ledger = take_initial_ledger(rule, restore_epoch);
-            activate_ledger(
-                state,
-                &task.definition,
-                initial_ledger,
-                replicas_can_store_metadata,
-                at_ms,
-            )
+            activate_ledger(state, &task.definition, initial_ledger, stores_metadata, at_ms)
         } else {
             deactivate_ledger(state, at_ms, metrics)
         };
@@ -117,28 +87,6 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-/// Converts the task's ledger from the format of release 0.3.0. `task` is `None` for a deleted task.
-///
-/// The new format adds metadata, and keeps the ledger of a deleted task in the separate field `retired_ledger`.
-fn convert_old_ledger(state: &mut TaskState, task: Option<&Task>) {
-    // The old format uses `state.ledger` even for a deleted task.
-    let Some(mut ledger) = state.ledger.take() else { return };
-
-    // Having metadata is what marks a ledger as converted.
-    let metadata = ledger.metadata.get_or_insert_default();
-    if let Some(task) = task {
-        fill_upgraded_metadata(metadata, task, state);
-    }
-
-    if state.life == Life::Deleted {
-        state.retired_ledger = Some(ledger);
-    } else {
-        // The new format derives the task's list of failures from the ledger.
-        state.failed = ledger.failures();
-        state.ledger = Some(ledger);
-    }
-}
-
 /// Whether an import may replace the `existing` ledger: it has recorded no period yet, and has the same unit, such as
 /// days.
 fn can_be_replaced(existing: &PeriodLedger, imported: &PeriodLedger) -> bool {
@@ -162,7 +110,7 @@ fn take_initial_ledger(rule: &mut PeriodRule, restore_epoch: u32) -> Option<Box<
 
 /// Returns the task's calendar name and time zone, for [`LedgerMetadata::calendar`]. `None` unless the
 /// task's periods are business days.
-fn calendar_of(definition: &Definition) -> Option<(String, String)> {
+pub(crate) fn calendar_of(definition: &Definition) -> Option<(String, String)> {
     if definition.period.as_ref()?.unit != Unit::BusinessDay {
         return None;
     }
@@ -175,13 +123,13 @@ fn calendar_of(definition: &Definition) -> Option<(String, String)> {
 /// Gives a task with `period` an active ledger (its record of which periods are done). The task continues its previous
 /// ledger if it can, and otherwise starts with `initial_ledger`.
 ///
-/// Returns the previous ledger if that must be discarded. `replicas_can_store_metadata` is false while a replica still
-/// runs release 0.3.0, whose ledgers have no metadata.
+/// Returns the previous ledger if that must be discarded. `stores_metadata` is false before
+/// [`ApplyRule::KeepLedgers`].
 fn activate_ledger(
     state: &mut TaskState,
     definition: &Definition,
     initial_ledger: Option<Box<PeriodLedger>>,
-    replicas_can_store_metadata: bool,
+    stores_metadata: bool,
     at_ms: u64,
 ) -> Option<Box<PeriodLedger>> {
     let rule = definition.period.as_deref()?;
@@ -189,7 +137,7 @@ fn activate_ledger(
     let activation = Activation {
         had_active_ledger: state.ledger.is_some(),
         had_retired_ledger: state.retired_ledger.is_some(),
-        replicas_can_store_metadata,
+        stores_metadata,
         at_ms,
     };
 
@@ -219,8 +167,8 @@ struct Activation {
     had_active_ledger: bool,
     /// Whether the task had a ledger out of use, because it was deleted or had no `period`.
     had_retired_ledger: bool,
-    /// False while a replica may still run release 0.3.0.
-    replicas_can_store_metadata: bool,
+    /// False before [`ApplyRule::KeepLedgers`].
+    stores_metadata: bool,
     at_ms: u64,
 }
 
@@ -230,8 +178,8 @@ struct Activation {
 /// A ledger is *active* while its task has `period`. It is *retired* (kept, but unused) once the task is deleted or
 /// loses that setting. `activation` says which kind the task had before this write, if any.
 fn update_metadata(ledger: &mut PeriodLedger, state: &TaskState, definition: &Definition, activation: &Activation) {
-    // Adding metadata converts a ledger to a format that release 0.3.0 cannot read.
-    if ledger.metadata.is_none() && !activation.replicas_can_store_metadata {
+    // Adding metadata upgrades a ledger.
+    if ledger.metadata.is_none() && !activation.stores_metadata {
         return;
     }
 
@@ -279,7 +227,7 @@ fn periods_to_skip(next_index: u32, definition: &Definition, activation: &Activa
 
 /// Takes the ledger of a task without `period` out of use, and finishes the task if that leaves it nothing to do.
 ///
-/// Returns the ledger if it must be discarded instead, because the format of release 0.3.0 cannot keep it.
+/// Returns the ledger if it must be discarded instead, because only an upgraded ledger can be retired.
 fn deactivate_ledger(state: &mut TaskState, at_ms: u64, metrics: &mut Tally) -> Option<Box<PeriodLedger>> {
     state.retire_ledger((at_ms, Reason::Updated), metrics);
     if state.retired_ledger.is_some() && state.life == Life::Pending {
@@ -295,16 +243,6 @@ fn deactivate_ledger(state: &mut TaskState, at_ms: u64, metrics: &mut Tally) -> 
 /// current time, because replicas must not read a clock.
 fn latest_write_ms(task: &Task, state: &TaskState) -> u64 {
     state.answered.last().map_or(task.created_ms, |write| write.at_ms)
-}
-
-/// Fills in the metadata of a ledger that is being converted from the format of release 0.3.0.
-fn fill_upgraded_metadata(metadata: &mut LedgerMetadata, task: &Task, state: &TaskState) {
-    metadata.calendar = calendar_of(&task.definition);
-
-    // The end of a schedule that finished before the upgrade is left out, because it would raise a new alert.
-    if !state.is_schedule_over() {
-        metadata.unhandled_schedule_end = Some(end_of(&task.definition.bounds));
-    }
 }
 
 /// Gives `ledger`, which has recorded nothing yet, the periods of `imported`. Also asks the leader to work out which
@@ -327,7 +265,7 @@ fn store_as_retired(state: &mut TaskState, mut imported: Box<PeriodLedger>, at_m
 fn choose_ledger(previous: Option<Box<PeriodLedger>>, initial: Option<Box<PeriodLedger>>) -> Option<Box<PeriodLedger>> {
     let Some(mut ledger) = previous else { return initial };
 
-    // A ledger that is not upgraded must behave as in release 0.3.0, which never takes over periods.
+    // A ledger that is not upgraded never takes over periods.
     if let Some(initial) = initial
         && ledger.is_upgraded()
         && ledger.is_unused()
@@ -360,7 +298,7 @@ fn tombstone(id: &TaskId) -> TaskState {
 }
 
 /// The schedule's `end_at` and `max_runs`, each 0 if unset.
-fn end_of(bounds: &Bounds) -> (u64, u32) {
+pub(crate) fn end_of(bounds: &Bounds) -> (u64, u32) {
     (bounds.end_ms.unwrap_or(0), bounds.runs_max)
 }
 

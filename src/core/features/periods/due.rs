@@ -68,7 +68,7 @@ fn change_after_edit_or_deadline(
 
 /// Returns the change for the two kinds of maintenance that [`pending_review`] leaves out, if either is needed:
 ///
-/// - Marking workdays that were added too late as missed, in a ledger that still has the format of release 0.3.0.
+/// - Marking workdays that were added too late as missed, in a ledger that is not upgraded.
 /// - Ending the wait for a job whose heartbeats have stopped, once its deadline has passed.
 fn change_for_late_workdays_or_job_deadline(dates: &Dates<'_>, ledger: &PeriodLedger, now_ms: u64) -> Option<Change> {
     let late_workdays = DuePeriods {
@@ -293,7 +293,7 @@ fn due_time_after(timetable: &Timetable, state: &TaskState, due_ms: u64, opened:
 }
 
 /// Builds the change that adds the periods in `due_periods` to the ledger and uses up the due times in `due_times`. The
-/// periods are run-length encoded unless the ledger is still in the format of release 0.3.0.
+/// periods are run-length encoded if the ledger is upgraded.
 fn encode_change(ledger: &PeriodLedger, mut due_periods: DuePeriods, due_times: ConsumedDueTimes) -> Change {
     if !ledger.is_upgraded() {
         return Change::Open(due_periods, Some(due_times));

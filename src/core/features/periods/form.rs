@@ -242,7 +242,7 @@ fn ledger_left_behind(state: &TaskState) -> Option<&PeriodLedger> {
         return None;
     }
 
-    // Such a ledger is normally in `state.retired_ledger`, but one in the format of release 0.3.0 stays in
+    // Such a ledger is normally in `state.retired_ledger`, but one that is not upgraded stays in
     // `state.ledger`.
     state.any_ledger()
 }

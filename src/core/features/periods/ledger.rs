@@ -12,8 +12,7 @@
 //! - Details of closed periods are in a ring of separate rows.
 //! - The task's open failures are not stored, but derived from the ledger when the state is read.
 //!
-//! A ledger of release 0.3.0 keeps its bytes and its behaviour, so that old logs replay exactly. Once no 0.3.0 node is
-//! left, each group writes a marker, and the next operation on the task upgrades its ledger.
+//! An old ledger has no metadata until it is *upgraded* (`history/ledgers.rs`).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -72,8 +71,7 @@ pub struct PeriodLedger {
     /// The time until which the task's id is, or was, reserved after a delete. 0 if the ledger's task was never
     /// deleted.
     pub(crate) id_reserved_until_ms: u64,
-    /// Maintenance state added after release 0.3.0. While this is `None`, the ledger is not upgraded, and is stored and
-    /// changed exactly as in that release.
+    /// Maintenance state. While this is `None`, the ledger is not upgraded, and keeps its old format and behaviour.
     #[serde(skip)]
     pub(crate) metadata: Option<LedgerMetadata>,
 }
@@ -85,7 +83,7 @@ pub(crate) struct SilentJob {
     pub(crate) deadline_ms: u64,
 }
 
-/// Input for the next *review* of a period ledger (absent in the format of release 0.3.0). In a review, the leader
+/// Input for the next *review* of a period ledger (absent until the ledger is upgraded). In a review, the leader
 /// works out the periods that an edit, a resume or the end of the schedule affects. Replicas cannot do this themselves,
 /// because it needs time zone data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -218,7 +216,7 @@ impl PeriodLedger {
         }
     }
 
-    /// Whether the ledger has been converted from the format of release 0.3.0.
+    /// Whether the ledger has the current format (`history/ledgers.rs`).
     pub fn is_upgraded(&self) -> bool {
         self.metadata.is_some()
     }
@@ -250,7 +248,7 @@ impl PeriodLedger {
 
     /// Computes [`crate::task::TaskState::failed`] from the ledger, oldest first.
     ///
-    /// For an upgraded ledger (one no longer in the format of release 0.3.0) this list is never stored. It has every
+    /// For an upgraded ledger this list is never stored. It has every
     /// failed period but only the oldest missed one, because there may be thousands of missed periods and they share
     /// one position in the index of failures.
     pub(crate) fn failures(&self) -> Vec<Outcome> {

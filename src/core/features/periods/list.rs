@@ -62,7 +62,7 @@ pub fn list_retired(
     query: &PeriodQuery,
     read_details: &dyn Fn(&AuxKey) -> Option<ClosedPeriod>,
 ) -> Result<PeriodList, Rejection> {
-    // Such a ledger is normally in `state.retired_ledger`, but one in the format of release 0.3.0 stays in
+    // Such a ledger is normally in `state.retired_ledger`, but one that is not upgraded stays in
     // `state.ledger`.
     let ledger = state.any_ledger().ok_or(Rejection::NotFound)?;
 

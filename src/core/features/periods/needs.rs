@@ -27,9 +27,6 @@ pub struct ParentQuery {
     to: Day,
 }
 
-/// The name in release 0.5.0.
-pub use self::ParentQuery as Question;
-
 /// The parents' responses, by question. `None` means that the parent task has closed every period in the range.
 pub type ParentAnswers = BTreeMap<ParentQuery, Option<Unmet>>;
 
@@ -103,9 +100,6 @@ pub struct DependencyCheck {
     pub blocked_by: BTreeSet<ParentQuery>,
     pub alert_ms: Option<u64>,
 }
-
-/// The name in release 0.5.0.
-pub use self::DependencyCheck as Judged;
 
 impl DependencyCheck {
     /// Asks the caller to check the child again no later than `at_ms`.

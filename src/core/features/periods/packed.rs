@@ -1,4 +1,4 @@
-//! The compact form in which releases after 0.3.0 store a period ledger (a task's record of which periods are done).
+//! The compact stored form of an upgraded period ledger (a task's record of which periods are done).
 //! Its encoding is frozen.
 
 use serde::{Deserialize, Serialize};

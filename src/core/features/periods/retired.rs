@@ -40,7 +40,7 @@ pub fn decide_result(state: &TaskState, ticket: &JobTicket, has_succeeded: bool,
 
 impl TaskState {
     /// Takes the task's period ledger out of use but keeps it, and cancels the runs of its periods. Does nothing to a
-    /// ledger that is still in the format of release 0.3.0.
+    /// ledger that is not upgraded.
     pub(crate) fn retire_ledger(&mut self, (at_ms, reason): (u64, Reason), metrics: &mut Tally) {
         let Some(mut ledger) = self.ledger.take_if(|ledger| ledger.is_upgraded()) else {
             return;

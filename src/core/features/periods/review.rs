@@ -41,7 +41,7 @@ pub(super) fn pending_review(
     state: &TaskState,
     now_ms: u64,
 ) -> Option<Review> {
-    // A ledger that is still in the format of release 0.3.0 has no metadata, and gets no reviews.
+    // A ledger that is not upgraded has no metadata, and gets no reviews.
     let metadata = ledger.metadata.as_ref()?;
 
     let was_edited_or_resumed = metadata.review_requested_ms.is_some();

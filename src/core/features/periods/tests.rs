@@ -1,4 +1,4 @@
-//! The bytes of ledgers, their operations and their ids, which later releases must keep. `tests/it/periods.rs` has their behaviour.
+//! The bytes of ledgers, their operations and their ids, which are frozen. `tests/it/periods.rs` has their behaviour.
 
 use crate::features::periods::dates::Dates;
 use crate::features::periods::due::period_op;

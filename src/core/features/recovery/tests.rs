@@ -6,11 +6,10 @@ use super::*;
 use crate::apply::testing::MemoryGroup;
 use crate::features::runs::testing::{FIRST_DUE_MS, create, one_shot, settle};
 use crate::op::tracking::TrackingOp;
-use crate::op::{EncodedOps, Op, Pause, Reply, Stamp, join, needs};
+use crate::op::{EncodedOps, Op, Pause, Reply, Stamp, join};
 use crate::reason::NoAnswer;
-use crate::release::{FIFTH, FOURTH};
 use crate::retry::{TargetAnswer, Tried};
-use crate::stored::{decode_task, encode_state, encode_task, task_since};
+use crate::stored::{decode_task, encode_state, encode_task};
 use crate::target::Target;
 use crate::task::Success;
 
@@ -165,17 +164,6 @@ fn a_paused_run_leaves_the_index() {
         },
     }));
     assert_eq!(records_of(&group, &run), (0, 0));
-}
-
-#[test]
-fn release_four_is_given_nothing_persistent() {
-    let mut task = one_shot("a");
-    task.definition.retry = Some(RetryPolicy::QUICK);
-    assert!(task_since(&encode_task(&task)) <= FOURTH);
-
-    task.definition.retry = Some(RetryPolicy::PERSISTENT);
-    assert_eq!(task_since(&encode_task(&task)), FIFTH);
-    assert_eq!(needs(&tracking(TrackingOp::Park(group_with_parked_run().1))), FIFTH);
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! Keeps the details of a task's newest attempts, and of the last attempt of each open failure.
 
 use crate::apply::{Batch, View};
-use crate::auxiliary::{AuxRow, CausesKept};
+use crate::auxiliary::AuxRow;
 use crate::features::runs::output::{KeptOutput, OutputUsage};
+use crate::history::ApplyRule;
 use crate::op::{Reply, Settle};
 use crate::task::{AttemptDetail, AttemptKey, AttemptRecord, Captured, FireKey, Life, TaskState};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
@@ -132,8 +133,8 @@ impl<V: View> Batch<'_, V> {
     /// Removes the stored responses and reports (the details) of the task's older attempts. The task must have at least
     /// one stored detail.
     fn evict_details(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        // Releases after 0.4.0 keep an old detail if it shows why a run failed, until that failure is resolved.
-        let can_keep_failure_causes = self.replicas_are_newer_than_0_4()?;
+        // An old detail is kept if it shows why a run failed, until that failure is resolved.
+        let can_keep_failure_causes = self.follows(ApplyRule::KeepCauses)?;
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
@@ -142,8 +143,7 @@ impl<V: View> Batch<'_, V> {
         let evicted_attempts = if can_keep_failure_causes {
             state.old_attempts_except_failure_causes()
         } else {
-            // Some replica may still run 0.4.0, which evicts only the oldest detail. All replicas must evict the same
-            // ones.
+            // Before that rule, the oldest detail is evicted whatever it shows.
             vec![state.details[0]]
         };
         state.details.retain(|attempt| !evicted_attempts.contains(attempt));
@@ -178,28 +178,17 @@ impl<V: View> Batch<'_, V> {
 
     /// Removes the stored responses and reports of a task that expires by `at_ms`, and frees their share of the quota.
     ///
-    /// Release 0.4.0 removes them with the task but keeps counting their bytes. Replicas must write the same rows, so
-    /// this does nothing until all of them are newer.
+    /// Before [`ApplyRule::KeepCauses`], they are removed with the task, but their bytes stay counted.
     pub(crate) fn drop_expiring_details(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
         let Some(state) = self.load_state(key)? else {
             return Ok(());
         };
 
         let is_expiring = state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
-        if is_expiring && !state.details.is_empty() && self.replicas_are_newer_than_0_4()? {
+        if is_expiring && !state.details.is_empty() && self.follows(ApplyRule::KeepCauses)? {
             self.drop_stored_responses(key)?;
         }
         Ok(())
-    }
-
-    /// Whether every replica of the group runs a release after 0.2.0. The leader turns on run tracking once they do.
-    pub(crate) fn replicas_are_newer_than_0_2(&mut self) -> Result<bool, V::Error> {
-        self.is_tracking()
-    }
-
-    fn replicas_are_newer_than_0_4(&mut self) -> Result<bool, V::Error> {
-        let marker = self.row::<CausesKept>(&CausesKept::row(self.group_key()))?;
-        Ok(marker.is_some())
     }
 
     /// Removes the stored responses and reports of `attempts`.
@@ -241,8 +230,7 @@ impl<V: View> Batch<'_, V> {
             0
         };
 
-        // All replicas must write the same rows, and release 0.2.0 does not record sizes.
-        if self.replicas_are_newer_than_0_2()? {
+        if self.follows(ApplyRule::TrackRuns)? {
             self.record_output_size(key, attempt, bytes)?;
         }
         Ok(())

@@ -8,7 +8,7 @@ use crate::features::runs::namespace_prefix;
 use crate::task::AttemptKey;
 use xcron_types::id::TaskKey;
 
-/// Records the size of one [`crate::task::AttemptDetail`]. Details written by release 0.2.0 have no such row, so they
+/// Records the size of one [`crate::task::AttemptDetail`]. Details from before run tracking have no such row, so they
 /// are neither counted nor evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

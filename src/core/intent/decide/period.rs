@@ -220,7 +220,7 @@ impl<V: View> Decider<'_, V> {
     fn check_unit_change(&self, ledger: &PeriodLedger, is_in_use: bool) -> Result<(), Undecided<V::Error>> {
         let message = if is_in_use {
             "`period.unit` cannot be changed: create a task with another id"
-        } else if !ledger.is_unused() && self.view.keeps_ledgers().map_err(Undecided::View)? {
+        } else if !ledger.is_unused() {
             "`period.unit` cannot be changed, and this id has a ledger with another unit: use another id, or discard it with 'xcron task purge-ledger'"
         } else {
             return Ok(());
@@ -240,22 +240,18 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
         cause: RetireCause,
     ) -> Result<(), Undecided<V::Error>> {
-        // Older releases discard the ledger instead of retiring it. It then needs no update.
-        let supports_retired_ledgers = self.view.keeps_ledgers().map_err(Undecided::View)?;
         if cause == RetireCause::PeriodRemoved {
-            check_can_remove_period(state, supports_retired_ledgers)?;
+            check_can_remove_period(state)?;
         }
 
         // A retired ledger has no schedule, so the periods that have come due must be recorded first. If the cluster
         // was restored from a backup, the periods that the old cluster may have run must be marked too.
         let latest_restore = RestoredLedgers::read(self.view).map_err(Undecided::View)?;
-        if supports_retired_ledgers {
-            let task = self.read_task(state)?;
+        let task = self.read_task(state)?;
 
-            // `before_retiring` returns the operation that does both, or `None` if the ledger is up to date.
-            if let Some(update) = due::before_retiring(&task, state, latest_restore, self.at.now_ms) {
-                *op = update;
-            }
+        // `before_retiring` returns the operation that does both, or `None` if the ledger is up to date.
+        if let Some(update) = due::before_retiring(&task, state, latest_restore, self.at.now_ms) {
+            *op = update;
         }
         Ok(())
     }
@@ -361,13 +357,9 @@ fn reusable_ledger<'s>(rule: &PeriodRule, stored: Option<&'s TaskState>) -> Opti
 }
 
 /// Refuses to remove a task's `period` setting if that would lose unfinished work.
-fn check_can_remove_period(state: &TaskState, supports_retired_ledgers: bool) -> Result<(), Rejection> {
+fn check_can_remove_period(state: &TaskState) -> Result<(), Rejection> {
     let conflict = |cause: &str| Rejection::PeriodConflict(format!("`period` cannot be removed while {cause}"));
 
-    // Older releases discard the ledger instead of retiring it, which would lose its unfinished periods.
-    if !supports_retired_ledgers && state.ledger_has_work() {
-        return Err(conflict("a period is waiting, running or open"));
-    }
     if state.is_running() {
         return Err(conflict(
             "the job of a period is running: wait for it, or cancel its run",

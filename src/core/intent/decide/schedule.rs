@@ -55,7 +55,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// Whether [`Self::change_schedule`] must decide which of the task's unfinished runs to keep and which to cancel.
-    /// That is so if the edit affects those runs, and all replicas can apply such a decision. Otherwise the caller
+    /// That is so if the edit affects those runs. Otherwise the caller
     /// simply replaces the task.
     ///
     /// `new_due_ms` is the first due time after the edit.
@@ -65,20 +65,14 @@ impl<V: View> Decider<'_, V> {
         new_due_ms: u64,
         is_same_schedule: bool,
         state: &TaskState,
-    ) -> Result<bool, Undecided<V::Error>> {
-        let affects_runs = if old.definition.schedule.is_periodic() {
+    ) -> bool {
+        if old.definition.schedule.is_periodic() {
             !is_same_schedule || self.requested_keep_or_cancel() == Some(OpenRuns::Cancel)
         } else {
             // An edit normally replaces a one-shot task's run. But suppose the old and new schedules are both due at
             // 09:00. The old run may be in flight, so replacing it would send the callback twice.
             !is_same_schedule && has_pending_run_at(state, new_due_ms)
-        };
-        if !affects_runs {
-            return Ok(false);
         }
-
-        // Keeping or cancelling single runs needs run tracking, which an old replica may lack during an upgrade.
-        self.group_supports_run_tracking()
     }
 
     /// Decides an edit of a task's schedule: what is due next, which runs are cancelled, and which warnings the client

@@ -11,12 +11,11 @@ use super::*;
 use crate::apply::{Batch, GroupState};
 use crate::form::invalid::Fault;
 use crate::intent::When;
-use crate::intent::compat::decide;
 use crate::op::Reply;
+use crate::op::tracking::TrackingOp;
 use crate::reason::Reason;
 use crate::task::testing::{cron, once, task, view};
 use crate::task::{Answered, Delivery, Exclusion, FireKey, LiveFire, Outcome, TaskView, Verdict};
-use crate::{op, release};
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::BODY_BYTES_MAX;
 
@@ -62,6 +61,10 @@ fn decided(stored: &Stored, intent: Intent) -> Result<Decision, Rejection> {
     })
 }
 
+fn decide<V: View>(request: &Request, view: &V, at: Moment) -> Decided<V> {
+    decide_with(request, view, at, Sends::unknown(0))
+}
+
 /// The proposed operation. Checks that it can be applied to the state that was read.
 fn proposed(stored: &Stored, intent: Intent) -> Op<'static> {
     let Ok(Decision::Propose(op, _)) = decided(stored, intent) else {
@@ -69,7 +72,6 @@ fn proposed(stored: &Stored, intent: Intent) -> Op<'static> {
     };
     let mut batch = Batch::new(stored, GroupState::default());
     assert_eq!(batch.apply(&op), Ok(Reply::Done), "{op:?}");
-    assert_eq!(op::needs(&op), release::FIRST);
     op
 }
 
@@ -93,8 +95,9 @@ fn hourly() -> Definition {
 fn due_of(op: &Op<'_>) -> u64 {
     match op {
         Op::Create(create) | Op::CreateDelayed(create, _) => create.due_ms,
-        Op::Replace(replace) | Op::ReplaceDelayed(replace, _) => replace.due_ms,
+        Op::Replace(replace) | Op::ReplaceDelayed(replace, _) | Op::ChangeSchedule(replace, _) => replace.due_ms,
         Op::Touch(touch) => touch.due_ms,
+        Op::Tracking(op) if let TrackingOp::Postpone { touch, .. } = &**op => touch.due_ms,
         other => panic!("{other:?} has no due"),
     }
 }
@@ -190,7 +193,7 @@ fn a_put_creates_or_replaces_a_task_under_its_condition() {
     assert_eq!(decided(&none, put(Condition::Revision(1))), Err(Rejection::NotFound));
     let stored = has(hourly(), 1_001 * HOUR);
     for condition in [Condition::None, Condition::Revision(1)] {
-        let Op::Replace(replace) = proposed(&stored, put(condition)) else {
+        let Op::ChangeSchedule(replace, _) = proposed(&stored, put(condition)) else {
             panic!("a replacement")
         };
         assert_eq!((replace.revision, replace.stamp.request), (2, 5));
@@ -306,10 +309,16 @@ fn a_patch_changes_only_the_fields_it_names() {
 fn a_delete_is_done_once() {
     let stored = has(hourly(), 1_001 * HOUR);
     let delete = || Intent::Delete(Condition::None);
-    assert!(matches!(proposed(&stored, delete()), Op::Delete(_)));
+    assert!(matches!(
+        proposed(&stored, delete()),
+        Op::Lifecycle(LifecycleOp::Delete { .. })
+    ));
     assert_eq!(decided(&Stored::default(), delete()), Err(Rejection::NotFound));
     let deleted = but(stored, |state| state.life = Life::Deleted);
-    assert!(is_done(&deleted, delete()));
+    assert!(matches!(
+        proposed(&deleted, delete()),
+        Op::Lifecycle(LifecycleOp::DeleteAgain { .. })
+    ));
 }
 
 #[test]
@@ -333,7 +342,7 @@ fn dues_during_a_pause_are_skipped_and_a_one_shot_is_held() {
         panic!("a resume")
     };
     assert_eq!(resume.passed, passed);
-    let Op::Delete(delete) = proposed(&periodic, Intent::Delete(Condition::None)) else {
+    let Op::Lifecycle(LifecycleOp::Delete { delete, .. }) = proposed(&periodic, Intent::Delete(Condition::None)) else {
         panic!("a delete")
     };
     assert_eq!(delete.passed, passed);

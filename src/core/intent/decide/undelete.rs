@@ -262,7 +262,7 @@ impl ContinuationPlanner<'_> {
         let last_success_ms = exported.last_success_ms;
         self.restore_what_delete_removed(definition);
 
-        // The tombstone may have no saved copy of what the delete removed, for example if an older release wrote it.
+        // The tombstone may have no saved copy of what the delete removed, for example if it is an old one.
         // The task's pause is then known only from the export.
         if self.state.lifecycle.saved_for_undelete().is_none() {
             self.restore_pause_from_export(exported);

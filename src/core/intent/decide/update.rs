@@ -92,7 +92,7 @@ impl<V: View> Decider<'_, V> {
         let may_amend = state.next_due_ms.is_none() && (has_open_work || self.keeps_run());
         match self.due_after_update(definition, &old, state, is_named) {
             Err(Undecided::Rejected(Rejection::Finished)) if may_amend => Ok(self.amend(&revised(old, definition))),
-            Ok((due_ms, seen)) if self.needs_decision_on_runs(&old, due_ms, seen.is_some(), state)? => {
+            Ok((due_ms, seen)) if self.needs_decision_on_runs(&old, due_ms, seen.is_some(), state) => {
                 self.change_schedule(old, definition, due_ms, seen.is_some(), state)
             }
             due => self.replace(old, definition, due?, state),

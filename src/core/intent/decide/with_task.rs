@@ -168,7 +168,7 @@ impl<V: View> Decider<'_, V> {
         before_ms: u64,
         state: &TaskState,
     ) -> Result<Option<(u64, u64)>, Undecided<V::Error>> {
-        if !state.is_recurring() || state.has_fixed_delay() || !self.group_supports_run_tracking()? {
+        if !state.is_recurring() || state.has_fixed_delay() {
             return Ok(None);
         }
         // Counting takes time, and a touch may go a century ahead.
@@ -302,7 +302,6 @@ impl<V: View> Decider<'_, V> {
             let windows = undone.filter(|fire| !fire.is_backfill() && fire.trigger != Trigger::Result);
             if let Some(due_ms) = windows.map(|fire| fire.due_ms).max()
                 && due_ms > failed.fire.due_ms
-                && self.group_supports_run_tracking()?
             {
                 return Err(Rejection::Narrower { due_ms }.into());
             }

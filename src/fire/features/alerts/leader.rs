@@ -20,7 +20,6 @@ use xcron_core::op::alert::AlertOp;
 use xcron_outbound::channels::Messenger;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::failure::Failure;
-use xcron_runtime::log_limit::LogLimit;
 use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_storage::store::StoreError;
 
@@ -50,7 +49,6 @@ pub struct AlertParts {
 pub(super) struct Shared {
     pub parts: AlertParts,
 
-    pub log_limit: LogLimit<&'static str>,
     /// The alert rules from the latest known version of the directory (the replicated cluster settings).
     cluster_rules: Mutex<Arc<RuleSet>>,
     /// Cache of decoded rule sets, keyed by their stored bytes. Most groups store identical rules.
@@ -62,7 +60,6 @@ impl Shared {
         Self {
             parts,
 
-            log_limit: LogLimit::default(),
             cluster_rules: Mutex::default(),
             decoded_rules: Mutex::default(),
         }
@@ -125,6 +122,6 @@ impl Leader {
     /// finds the same work.
     pub async fn propose(&self, op: AlertOp) -> bool {
         let op = Op::Alert(Box::new(op));
-        self.shared.parts.router.supports_alerts() && self.group.commit(op).await
+        self.group.commit(op).await
     }
 }

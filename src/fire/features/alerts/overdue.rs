@@ -22,7 +22,6 @@ use xcron_core::features::overdue::assess::OverdueContext;
 use xcron_core::features::overdue::findings::WorkSummary;
 use xcron_core::op::Op;
 use xcron_core::op::alert::{AlertOp, OverdueReport};
-use xcron_core::release::Feature;
 use xcron_core::secondary_index::Facet;
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::HealthFinding;
@@ -136,14 +135,13 @@ fn start_delay(GroupId(group_number): GroupId) -> Duration {
     STEP_INTERVAL * u32::from(slot) / u32::from(STAGGER_SLOTS)
 }
 
-/// Returns the rules for which the search raises alerts. There are none until every node can read such alerts.
+/// Returns the rules for which the search raises alerts.
 fn rules_to_report(leader: &Leader) -> Result<Arc<RuleSet>, StoreError> {
     let parts = &leader.shared.parts;
-    let is_supported = leader.group.store().has_started_ledgers() && parts.router.supports(Feature::Overdue);
 
     // With the test clock, the code that advances the clock raises overdue alerts instead. The search could wrongly
     // report a run as overdue after the clock has jumped but before the run is attempted.
-    if !is_supported || parts.trusted_clock.is_frozen() {
+    if parts.trusted_clock.is_frozen() {
         return Ok(Arc::default());
     }
     leader.rules()

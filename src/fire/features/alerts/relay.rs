@@ -94,14 +94,6 @@ impl<'l> Relay<'l> {
         };
         let has_rules = !stored.rules.is_empty() || !wanted.rules.is_empty();
 
-        let all_nodes_support_alerts = leader.shared.parts.router.supports_alerts();
-        if !all_nodes_support_alerts {
-            if has_rules {
-                warn_of_older_release(leader);
-            }
-            return Ok(has_rules);
-        }
-
         // The update can fail or be postponed. Which rows are unneeded is known only once it has succeeded.
         let updated = self.update_stored_rules(stored, &wanted).await?;
         let is_cleaned_up = self.cleaned_up_version == Some(updated.version);
@@ -240,18 +232,6 @@ impl<'l> Relay<'l> {
             result?;
         }
         Ok(())
-    }
-}
-
-/// Warns that some node cannot handle alerts yet, unless this warning was logged recently.
-fn warn_of_older_release(leader: &Leader) {
-    const WARNING_KEY: &str = "release";
-
-    let rate_limiter = &leader.shared.log_limit;
-    let now = leader.shared.parts.clock.monotonic();
-    let may_log = rate_limiter.line(WARNING_KEY, now).is_some();
-    if may_log {
-        tracing::warn!("alerts are delayed while a node has an older release or sets downgrade_to");
     }
 }
 

@@ -21,7 +21,6 @@ use xcron_core::features::alerts::rules::{GroupRule, RuleSet};
 use xcron_core::features::alerts::shared::SharedOp;
 use xcron_core::features::periods::coarse::coarsened;
 use xcron_core::op::alert::AlertOp;
-use xcron_core::release::Feature;
 use xcron_core::secondary_index::{Facet, periodic};
 use xcron_core::task::{Task, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
@@ -389,8 +388,7 @@ fn alert_op_if_scheduled_too_rarely(
     at_ms: u64,
 ) -> Result<Option<AlertOp>, StoreError> {
     let processes_periods = state.ledger.is_some();
-    let can_all_nodes_read_op = || leader.shared.parts.router.supports(Feature::Incidents);
-    if !processes_periods || !can_all_nodes_read_op() {
+    if !processes_periods {
         return Ok(None);
     }
 

@@ -22,7 +22,6 @@ use xcron_core::features::alerts::sending::{
 };
 use xcron_core::features::alerts::shared::{EventInbox, SharedOp};
 use xcron_core::op::alert::AlertOp;
-use xcron_core::release::Feature;
 use xcron_outbound::channels::Receipt;
 use xcron_runtime::metrics::Held;
 use xcron_storage::store::StoreError;
@@ -224,10 +223,9 @@ impl Sender<'_> {
     ) -> bool {
         let stored = cluster_settings.rules.get(&format!("{}/{}", rule.namespace, rule.name));
         let channel = cluster_settings.channels.get(&mailbox.id.channel_key());
-        self.leader.shared.parts.router.supports(Feature::Incidents)
-            && stored
-                .zip(channel)
-                .is_some_and(|(rule, channel)| rule.sends_incidents(channel.kind))
+        stored
+            .zip(channel)
+            .is_some_and(|(rule, channel)| rule.sends_incidents(channel.kind))
     }
 
     /// Whether to combine the pending events of `mailbox`, which is stored at `row`, into a message now.
@@ -327,7 +325,7 @@ fn pause_after_distribution(rules: &RuleSet, namespace: &str, inbox: &EventInbox
 /// Whether the result of a send could be written to the Raft log now. If not, the message would stay marked as unsent,
 /// and would be sent again without end.
 fn can_record_send_result(leader: &Leader) -> bool {
-    leader.shared.parts.router.supports_alerts() && leader.group.may_alert()
+    leader.group.may_alert()
 }
 
 /// Whether the cluster's state holds back all of a channel's `mailboxes`. If any of them may send, so may the others.
@@ -401,17 +399,10 @@ async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Ma
         mailbox: &mailbox,
         message,
         at_ms,
-        // Giving a message up is recorded as `AlertOp::Close`, which older releases cannot read.
-        can_record_giving_up: all_nodes_support_close(&leader),
     };
     let op = attempt.op_for_result(result);
     // If this write fails, the message stays in the mailbox and is sent again.
     leader.propose(op).await;
-}
-
-/// Whether every node can read [`AlertOp::Close`], which was released together with the feature `Charging`.
-fn all_nodes_support_close(leader: &Leader) -> bool {
-    leader.shared.parts.router.supports(Feature::Charging)
 }
 
 /// A finished attempt to send the alert `message` from `mailbox`.
@@ -422,8 +413,6 @@ struct SendAttempt<'a> {
     message: &'a AlertMessage,
     /// When the attempt ended.
     at_ms: u64,
-    /// Whether every node can read [`AlertOp::Close`], which ends a message that was not fully delivered.
-    can_record_giving_up: bool,
 }
 
 impl SendAttempt<'_> {
@@ -431,10 +420,7 @@ impl SendAttempt<'_> {
     /// operator.
     fn op_for_result(&self, result: Result<Receipt, NotSent>) -> AlertOp {
         match result {
-            // While some node is too old to record a partial delivery, it counts as a full one.
-            Ok(receipt) if self.can_record_giving_up && receipt.is_partial => {
-                self.op_for_partial_delivery(receipt.reply)
-            }
+            Ok(receipt) if receipt.is_partial => self.op_for_partial_delivery(receipt.reply),
             Ok(_) => self.op_for_delivery(),
             Err(error) => self.op_for_failure(error),
         }
@@ -475,11 +461,7 @@ impl SendAttempt<'_> {
         let rule = self.message.rule.as_str();
         let (failure, reason_to_give_up) = assess_failure(self.mailbox, self.channel, error, self.at_ms);
 
-        // Older releases cannot read the operation that gives a message up (closes it). So every failure is retried
-        // until all nodes are upgraded.
-        if self.can_record_giving_up
-            && let Some(reason) = reason_to_give_up
-        {
+        if let Some(reason) = reason_to_give_up {
             tracing::warn!(
                 channel = self.channel_key,
                 rule,

@@ -41,9 +41,7 @@ impl ExpiryWarnings {
         let store = leader.group.store();
         // This holds the calendar's id, and the time at which its current contents took effect.
         let calendar_version = version_of(copy);
-        // Do not warn if a replica's release may be too old to read the warning's log entry, or if no task uses the
-        // calendar.
-        if may_have_replica_too_old_for_warning(store, copy) || count_tasks_using(store, calendar_version.id)? == 0 {
+        if count_tasks_using(store, calendar_version.id)? == 0 {
             return Ok(());
         }
 
@@ -82,16 +80,6 @@ impl ExpiryWarnings {
 fn expires_soon_or_has_expired(copy: &CalendarCopy, now_ms: u64) -> bool {
     let last_day_if_near_or_past = runs_out_after(&copy.calendar.days, now_ms);
     last_day_if_near_or_past.is_some()
-}
-
-/// Whether some replica of the group may run a release that cannot read the log operation that warns of this
-/// calendar's expiry.
-fn may_have_replica_too_old_for_warning(store: &GroupStore, copy: &CalendarCopy) -> bool {
-    // A calendar without `valid_until` needs `WarnOfMissingYear`, which is new in release 0.4.0.
-    let needs_new_operation = copy.calendar.days.valid_until.is_none();
-    // Older releases cannot read the operation that starts ledgers either, so a group that has applied that one has no
-    // older replica.
-    needs_new_operation && !store.has_started_ledgers()
 }
 
 /// Returns the log operation that warns of the calendar's expiry, to the alert rules that match `tasks`.

@@ -36,9 +36,8 @@ pub struct ReportUrls {
 impl ReportUrls {
     /// Builds the headers that tell the receiver of a long job where and when to report.
     ///
-    /// If `namespace` is given, it is put in the URL's token, so that the reports count towards that namespace's
-    /// limits. Pass one only if every node supports `Feature::Charging`, because other nodes cannot read such a token.
-    pub fn headers_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> ReportTo {
+    /// The URL's token has the `namespace`, so that the reports count towards that namespace's limits.
+    pub fn headers_in(&self, namespace: &str, ticket: &JobTicket) -> ReportTo {
         // The addresses at which receivers reach this cluster, such as `https://xcron.example`.
         let origins = (self.origins)();
         let preferred_origin = origins.first().map_or("", String::as_str);
@@ -51,12 +50,12 @@ impl ReportUrls {
         }
     }
 
-    pub(crate) fn token_in(&self, namespace: Option<&str>, ticket: &JobTicket) -> String {
-        let bytes = match namespace {
-            Some(namespace) => stored::versioned(TICKET_V2, &(namespace, ticket)),
-            None => stored::versioned(TICKET_V1, ticket),
-        };
-        let signed = (self.secret).sign_report_url(self.cluster, &bytes);
+    pub fn token_in(&self, namespace: &str, ticket: &JobTicket) -> String {
+        self.sign(&stored::versioned(TICKET_V2, &(namespace, ticket)), ticket)
+    }
+
+    fn sign(&self, bytes: &[u8], ticket: &JobTicket) -> String {
+        let signed = (self.secret).sign_report_url(self.cluster, bytes);
         let signed = URL_SAFE_NO_PAD.encode([&self.cluster.to_be_bytes()[..], &signed].concat());
         format!("{}.{signed}", ticket.fire_id())
     }
@@ -75,8 +74,9 @@ impl ReportUrls {
         self.verified(token)?.1
     }
 
-    /// Checks a token's signature, and returns the id of the cluster that issued it, its namespace and its ticket. The
-    /// older token format has no namespace. Returns `None` for a malformed or forged token.
+    /// Checks a token's signature, and returns the id of the cluster that issued it, its namespace and its ticket. A
+    /// job that has run for long may still hold a token without a namespace. Returns `None` for a malformed or forged
+    /// token.
     fn verified(&self, token: &str) -> Option<(u128, Option<Namespace>, JobTicket)> {
         let (fire_id, signed) = token.split_once('.')?;
         let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
@@ -118,6 +118,17 @@ mod tests {
             secret: ClusterSecret::parse(&keys.join("\n")).expect("valid"),
             cluster,
             origins: Arc::new(|| vec!["https://a.example".to_owned(), "https://b.example".to_owned()]),
+        }
+    }
+
+    impl ReportUrls {
+        /// A token without a namespace.
+        fn token(&self, ticket: &JobTicket) -> String {
+            self.sign(&stored::versioned(TICKET_V1, ticket), ticket)
+        }
+
+        fn open(&self, token: &str) -> Option<JobTicket> {
+            self.open_restored(token, || 0)
         }
     }
 
@@ -181,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_receiver_that_follows_the_rounded_times_is_never_late_or_cut_short() {
-        let headers = urls(&[OLD], 1).headers(&ticket());
+        let headers = urls(&[OLD], 1).headers_in("default", &ticket());
         assert!(headers.url.starts_with("https://a.example/v1/reports/"));
         assert_eq!(headers.origins, "https://a.example,https://b.example");
         assert_eq!(headers.others, [(JOB_TIMEOUT, "3".into()), (JOB_HEARTBEAT, "1".into())]);

@@ -134,7 +134,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("audit.log");
         let line = |share: &str, number: u32| format!("{{\"share\":\"{share}\",\"n\":{number}}}\n");
-        let quiet = format!("{{\"who\":\"of the first release\"}}\n{}", line("b", 1_000));
+        let quiet = format!("{{\"who\":\"names no share\"}}\n{}", line("b", 1_000));
         let bytes_max = (quiet.len() + 10 * line("a", 1_000).len()) as u64;
         fs::write(&path, &quiet).expect("writable");
         rotate(&path, bytes_max).expect("renamed");

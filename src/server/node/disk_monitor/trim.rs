@@ -18,7 +18,6 @@ use xcron_cluster::router::runs::halve_runs;
 use xcron_cluster::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
 use xcron_core::op::{Op, Reply};
-use xcron_core::release::Feature;
 use xcron_runtime::disk::Space;
 use xcron_runtime::failure::Failure;
 use xcron_runtime::fair_queue::FairPermit;
@@ -64,18 +63,15 @@ async fn trim_while_disk_is_full(
         let full_at_both_checks: BTreeSet<NodeId> = full_now.intersection(&full_at_last_check).copied().collect();
         full_at_last_check = full_now;
 
-        if needs_and_supports_trim(&group, &view, &full_at_both_checks) {
+        let has_full_replica = group
+            .members()
+            .members
+            .keys()
+            .any(|node| full_at_both_checks.contains(node));
+        if has_full_replica {
             trim_group(&group, &full_at_both_checks).await?;
         }
     }
-}
-
-/// Whether one of the group's replicas is among `full_nodes`, and all of them are new enough to decode the operation
-/// that trims a history.
-fn needs_and_supports_trim(group: &LedGroup, view: &ClusterView, full_nodes: &BTreeSet<NodeId>) -> bool {
-    let replicas = group.members().members.into_keys().collect();
-    let log_version_of = |node| supported_log_version(view, node);
-    must_trim(&replicas, full_nodes, log_version_of)
 }
 
 /// Frees disk space in one Raft group. Removes the older half of every task's history, and of the lists of runs that
@@ -106,30 +102,12 @@ async fn wait_until_no_other_group_is_trimmed(group: &LedGroup) -> FairPermit {
     group.turn(no_namespace).await
 }
 
-/// The newest version of the Raft log's operations that `node` can decode. `None` if the node is unknown.
-fn supported_log_version(view: &ClusterView, node: NodeId) -> Option<u16> {
-    view.members.get(&node).map(|member| member.facts.commands)
-}
-
 /// Returns the nodes whose disks are full except for the reserved space.
 fn nodes_with_nearly_full_disk(view: &ClusterView, space: &Space) -> BTreeSet<NodeId> {
     let reported = view.live().filter(|member| member.facts.health == Health::DiskReserve);
     // Check the local disk directly, because a node that runs without gossip does not publish its health.
     let this_node = (!space.takes_more()).then_some(view.me);
     reported.map(|member| member.facts.node).chain(this_node).collect()
-}
-
-/// Whether any replica is short of space, and every replica is known to support the trim operation. A replica that
-/// could not decode the operation would stop.
-fn must_trim(
-    replicas: &BTreeSet<NodeId>,
-    short: &BTreeSet<NodeId>,
-    log_version_of: impl Fn(NodeId) -> Option<u16>,
-) -> bool {
-    !replicas.is_disjoint(short)
-        && replicas
-            .iter()
-            .all(|node| log_version_of(*node) >= Some(Feature::HistoryTrim.since()))
 }
 
 /// Removes the older half of each task's history, which is stored in pages of a few runs each. Returns the number of
@@ -189,26 +167,4 @@ async fn plan_next_trims(group: &Group, cursor: &mut Option<Vec<u8>>) -> Result<
         tokio::task::yield_now().await;
     }
     Ok(trims)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use xcron_core::op;
-    use xcron_core::release::{FIRST, SECOND};
-    use xcron_types::id::TaskKey;
-
-    #[test]
-    fn a_group_is_trimmed_for_any_of_its_replicas_once_all_can_read_the_operation() {
-        let (key, replicas) = (TaskKey([0; 16]), BTreeSet::from([1, 2, 3]));
-        assert_eq!(op::needs(&Op::Trim { key, first: 1 }), SECOND);
-        let third_has = |release: Option<u16>| move |node| if node == 3 { release } else { Some(SECOND) };
-        assert!(must_trim(&replicas, &[2].into(), third_has(Some(SECOND))));
-        assert!(
-            !must_trim(&replicas, &[4].into(), third_has(Some(SECOND))),
-            "no replica is short"
-        );
-        assert!(!must_trim(&replicas, &[2].into(), third_has(Some(FIRST))));
-        assert!(!must_trim(&replicas, &[2].into(), third_has(None)));
-    }
 }

@@ -403,7 +403,7 @@ fn gauges_and_histograms_show_what_they_were_given() {
 #[test]
 fn the_page_of_metrics_is_current() {
     let declarations = AllMetrics::default().registry.encode_declarations();
-    let page = xcron_runtime::metrics::PageFormat::OpenMetrics.page(&declarations, true);
+    let page = xcron_runtime::metrics::PageFormat::OpenMetrics.page(&declarations);
 
     let mut rows = Vec::new();
     for metric in page.split("# HELP ").skip(1) {

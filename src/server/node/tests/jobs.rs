@@ -203,13 +203,16 @@ async fn a_forged_foreign_or_expired_url_changes_nothing_and_is_counted() {
     let served = Served::start().await;
     let path = served.run(&job(&json!({"timeout": "2h"}))).await;
     let urls = served.node.dispatcher.report_urls().clone();
-    let ticket = urls.open(&path[REPORTS_PATH.len()..]).expect("its own");
+    let ticket = urls.open_restored(&path[REPORTS_PATH.len()..], || 0).expect("its own");
     let mut foreign = urls.clone();
     foreign.cluster ^= 1;
     for (token, code) in [
         (ticket.fire_id().to_string(), "bad_report_url"),
-        (foreign.token(&ticket), "bad_report_url"),
-        (urls.token(&JobTicket { expire_ms: 1, ..ticket }), "report_url_expired"),
+        (foreign.token_in("default", &ticket), "bad_report_url"),
+        (
+            urls.token_in("default", &JobTicket { expire_ms: 1, ..ticket }),
+            "report_url_expired",
+        ),
     ] {
         let path = format!("{REPORTS_PATH}{token}");
         let answer = served.call(Method::POST, &path, &json!({"status": "failed"})).await;

@@ -103,7 +103,7 @@ async fn after_a_late_timer_creates_and_batches_give_way_and_deletes_do_not() {
     let (node, router) = fixture.start().await;
     let (pace, began) = (node.dispatcher.pace().clone(), node.clock.monotonic());
     // Asked for the time before the timer, the pace has not relaxed since.
-    let is_slowed = || (0..2).any(|_| !pace.wait(1_000, began).is_zero());
+    let is_slowed = || (0..2).any(|_| !pace.wait_in("default", 1_000, began).is_zero());
     for round in (0..100).take_while(|_| !is_slowed()) {
         create(&router, &format!("due{round}"), fixture.task("due", 200, "ok")).await;
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -122,7 +122,7 @@ async fn after_a_late_timer_creates_and_batches_give_way_and_deletes_do_not() {
         ("POST", "/v1/tasks:batch", format!("[{task}]"), true),
         ("DELETE", "/v1/tasks/due0", String::new(), false),
     ] {
-        pace.wait(1, later);
+        pace.wait_in("default", 1, later);
         let (before, request) = (waited_ms.get(), hyper::Request::builder().method(method).uri(path));
         let request = request.body(Full::new(Bytes::from(body))).expect("a request");
         let answer = app.clone().call(request).await.expect("infallible");

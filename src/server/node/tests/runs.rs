@@ -2,10 +2,9 @@
 
 use super::*;
 use xcron_cluster::router::runs::{RunCalls, RunKind, RunSelection, RunStage, halve_runs};
-use xcron_core::apply::View;
-use xcron_core::auxiliary::{AuxRow, Recording};
 use xcron_core::features::runs::HOUR_MS;
 use xcron_core::features::runs::testing::{create as create_op, recurring, settle};
+use xcron_core::history::has_begun_current_rules;
 use xcron_core::op::{AttemptResult, Op, Reply};
 use xcron_types::limits::RUNS_KEPT_MS;
 
@@ -79,12 +78,12 @@ async fn pages_have_every_run_once_and_in_order_although_one_group_has_most() {
 }
 
 #[tokio::test]
-async fn every_group_starts_recording_without_a_run() {
+async fn a_leader_turns_on_the_current_rules_without_a_write() {
     let fixture = Fixture::new();
     let (node, _) = fixture.start().await;
     for group in node.groups.with_tasks().collect::<Vec<_>>() {
-        let row = Recording::key([], group.store().home());
-        eventually(async || group.store().row(&row) == Ok(Some(Recording))).await;
+        eventually(async || group.leads().is_some()).await;
+        assert_eq!(has_begun_current_rules(group.store().as_ref()), Ok(true));
     }
 }
 

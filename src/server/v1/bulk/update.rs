@@ -19,7 +19,6 @@ use xcron_core::form::bulk::{BulkEdit, UrlMove};
 use xcron_core::form::side_effects;
 use xcron_core::intent::{Arming, Condition, Intent};
 use xcron_core::reason::Reason;
-use xcron_core::release::Feature;
 use xcron_core::target::target_of;
 use xcron_core::task::{Definition, Life, Phase, TaskView};
 use xcron_types::id::{FireId, Namespace};
@@ -74,11 +73,6 @@ impl Updater {
             let message =
                 "`send_secrets` needs a token with the scope \"admin\"; or set the headers' values in the patch";
             return Err(ApiError::new(Code::NotAllowed, message));
-        }
-        if !api.tasks.supports(Feature::KeptRuns) {
-            let message =
-                "a bulk update needs release 0.6.0 on every node, without `allow_downgrade` or `downgrade_to`";
-            return Err(ApiError::new(Code::Unavailable, message));
         }
         for url in &edit.new_urls {
             if let Some(host) = api.foresight.blocked_host_of(url).await {

@@ -1,7 +1,7 @@
 //! Selects the runs of a bulk retry, which takes one request for each page of runs.
 //!
 //! A bulk retry reads the open failures, oldest first, and then each group's runs that wait for their next attempt. Its
-//! whole state is in the page token, so any node can continue it. It uses only reads that release 0.4.0 serves.
+//! whole state is in the page token, so any node can continue it.
 //!
 //! If the receiver is still down, a failure that the first stage has redriven is a waiting run in the second. The bulk
 //! retry recognises it, and does not send it again.

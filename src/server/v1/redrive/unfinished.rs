@@ -121,7 +121,7 @@ async fn retry(
     let next_page_start = retry_page(&bulk_retry, page, &mut response).await;
     if let Some(resume_at) = next_page_start {
         progress.resume_at = resume_at;
-        response.next_page_token = Some(tokens.encrypted_token(&progress.text()));
+        response.next_page_token = Some(tokens.token(&progress.text()));
     }
     Ok(Json(response))
 }

@@ -22,7 +22,6 @@ use xcron_core::features::periods::effect;
 use xcron_core::form;
 use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse_over};
 use xcron_core::quota::Exceeded;
-use xcron_core::release::Feature;
 use xcron_core::task::{Definition, FireKey, Task, TaskState, TaskView};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
@@ -271,7 +270,7 @@ async fn build_response(
     body.periods = preview.periods;
     body.notes.extend(preview.notes);
     if is_edited && let Some(old) = &old {
-        body.notes.extend(edit_notes(api, &view));
+        body.notes.extend(view.state.tracking.notes.clone());
         body.notes.extend(distant_retry_note(&view.task, &view.state, now_ms));
         body.notes.extend(form::side_effects::of_task(old, &view));
     }
@@ -373,14 +372,4 @@ fn may_need_calendar(intent: &Intent, stored: Option<&TaskView>) -> bool {
         return true;
     };
     has_calendar(new) || stored.is_some_and(|view| has_calendar(&view.task.definition))
-}
-
-fn edit_notes(api: &ApiState, TaskView { state, .. }: &TaskView) -> Vec<String> {
-    if api.tasks.supports(Feature::Tracking) || (state.live.is_empty() && state.tracking.notes.is_empty()) {
-        return state.tracking.notes.clone();
-    }
-    vec![
-        "Until every node is upgraded, an edit gives open runs a new webhook-id, and a new schedule cancels them all."
-            .to_owned(),
-    ]
 }

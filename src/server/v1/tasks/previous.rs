@@ -3,7 +3,6 @@
 use crate::ApiState;
 use xcron_cluster::router::{CallResult, Consistency, Failed};
 use xcron_core::intent::{Condition, Intent, Rejection, Request, Written};
-use xcron_core::release::Feature;
 use xcron_core::task::TaskView;
 
 /// Sends `request`. If its task exists and can be read, first stores that task in `previous`.
@@ -15,12 +14,10 @@ pub(super) async fn read_and_write(
     match condition_of_put(&mut request.intent).copied() {
         Some(Condition::Absent | Condition::Unclaimed) => return api.tasks.write(request).await,
         // A `PUT` that creates its task must not pay for a read, so try it as a create first.
-        Some(Condition::None) if api.tasks.supports(Feature::Lifecycle) => {
-            match api.tasks.write(create_only(request.clone())).await {
-                Err(Failed::Rejected(Rejection::Exists { .. })) => {}
-                result => return result,
-            }
-        }
+        Some(Condition::None) => match api.tasks.write(create_only(request.clone())).await {
+            Err(Failed::Rejected(Rejection::Exists { .. })) => {}
+            result => return result,
+        },
         _ => {}
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::store::fjall_kv::FjallKv;
+use crate::store::fjall_kv::StoreMemory;
 use crate::store::kv::Write;
 use crate::store::{GroupMeta, Snapshot};
 use xcron_core::apply::Batch;
@@ -25,7 +26,7 @@ struct Rows {
 impl Rows {
     fn empty(groups: u16, group: u16) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let kv = Arc::new(FjallKv::open(directory.path(), 8 << 20, 900).expect("opens"));
+        let kv = Arc::new(FjallKv::open_sized(directory.path(), StoreMemory::of_cache(8 << 20), 900).expect("opens"));
         let groups = GroupCount::new(groups).expect("a divisor");
         let (store, meta) = GroupStore::open(kv, groups, GroupId(group)).expect("undamaged");
         Self {

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use super::*;
 use crate::store::GroupMeta;
 use crate::store::fjall_kv::FjallKv;
+use crate::store::fjall_kv::StoreMemory;
 use xcron_core::apply::Changes;
 use xcron_types::id::{GroupCount, GroupId};
 
 const TARGET: Facet = Facet::Target(7);
 
 fn store(directory: &tempfile::TempDir) -> GroupStore {
-    let kv = FjallKv::open(directory.path(), 8 << 20, 900).expect("opens");
+    let kv = FjallKv::open_sized(directory.path(), StoreMemory::of_cache(8 << 20), 900).expect("opens");
     let groups = GroupCount::new(2).expect("a divisor");
     let (store, _) = GroupStore::open(Arc::new(kv), groups, GroupId(0)).expect("undamaged");
     store

@@ -260,6 +260,7 @@ impl<R: BufRead> Journal<R> {
 mod tests {
     use super::*;
     use crate::store::fjall_kv::FjallKv;
+    use crate::store::fjall_kv::StoreMemory;
     use crate::store::fjall_kv::open::open_tables;
     use crate::store::key::Table;
 
@@ -346,7 +347,8 @@ mod tests {
             fs::write(&journal, damaged).expect("writable");
             check(directory.path()).expect("an unsynced end");
             assert_eq!(fs::read(&journal).expect("there"), bytes[..whole]);
-            FjallKv::open(directory.path(), 8 << 20, 900).expect("fjall follows what is left");
+            FjallKv::open_sized(directory.path(), StoreMemory::of_cache(8 << 20), 900)
+                .expect("fjall follows what is left");
         }
         assert!(check(&directory.path().join("missing")).is_ok());
     }

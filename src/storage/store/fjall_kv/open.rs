@@ -127,7 +127,7 @@ fn options(table: Table) -> KeyspaceCreateOptions {
         // In a merged file, a read that misses the cache loads a few kilobytes, and not a megabyte of filter or index.
         .filter_block_partitioning_policy(PartitioningPolicy::new([false, true]))
         .index_block_partitioning_policy(PartitioningPolicy::new([false, true]))
-        // Only release 0.1.0 uses these two, after a downgrade.
+        // These two have no effect, because xcron flushes and merges by itself. They are stored with the directory.
         .max_memtable_size(16 << 20)
         .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(u8::MAX)));
     match table {

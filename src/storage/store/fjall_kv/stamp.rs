@@ -3,7 +3,7 @@
 //!
 //! A stale checkpoint, or one from another node, has a valid checksum but would hide newer rows. So each checkpoint has
 //! a row with two stamps: that of the table files it is based on, and a random one of its own. A flush writes this row
-//! before all others, so the table files always have one of the two stamps. Release 0.1.0 ignores the row.
+//! before all others, so the table files always have one of the two stamps.
 
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ fn of_files(layers: &Layers) -> Result<Stamp, KvError> {
 pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvError> {
     let belongs = match checkpoint.get(TABLE, &RowKey::new(&key::STAMP)) {
         Some(Some(stamps)) => stamps.as_chunks().0.contains(&of_files(layers)?),
-        // A checkpoint of release 0.1.0 has no stamp.
+        // An old checkpoint may have no stamp.
         _ => !is_checkpoint_stale(checkpoint, layers)?,
     };
     if belongs {

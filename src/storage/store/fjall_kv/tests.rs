@@ -39,7 +39,7 @@ fn values(kv: &dyn ReadKv) -> [Option<u8>; Table::ALL.len()] {
 }
 
 fn opened(path: &Path) -> FjallKv {
-    FjallKv::open(path, 1 << 20, TABLES_OPEN_FOR_TWO_MERGES).expect("it opens")
+    FjallKv::open_sized(path, StoreMemory::of_cache(1 << 20), TABLES_OPEN_FOR_TWO_MERGES).expect("it opens")
 }
 
 /// A store whose threads are started by the test.
@@ -175,7 +175,7 @@ fn a_checkpoint_hides_no_table_that_is_lost_or_old() {
     drop(kv);
     let rename = |from: &Path, to: &Path| std::fs::rename(from, to).expect("it is there");
     let expect_refused = |what: &str| {
-        let error = FjallKv::open(&path, 1 << 20, 100).expect_err(what);
+        let error = FjallKv::open_sized(&path, StoreMemory::of_cache(1 << 20), 100).expect_err(what);
         assert!(
             matches!(error, KvError::Damaged { .. }) && error.to_string().contains(what),
             "{error}"
@@ -387,7 +387,7 @@ fn release_0_1_0_and_this_one_can_take_turns() {
 fn an_interrupted_creation_starts_again_and_a_complete_store_is_kept() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("state");
-    let open = || FjallKv::open(&path, 1 << 20, 100);
+    let open = || FjallKv::open_sized(&path, StoreMemory::of_cache(1 << 20), 100);
     drop(open().expect("it is created"));
     let names = || {
         let files = std::fs::read_dir(&path).expect("it is there");
@@ -431,7 +431,8 @@ fn the_state_of_another_release_is_refused_and_left_alone() {
     table.insert("key", "value").expect("there is room");
     drop((table, database));
     for _ in 0..2 {
-        let refused = FjallKv::open(directory.path(), 1 << 20, 100).expect_err("an unknown table");
+        let refused =
+            FjallKv::open_sized(directory.path(), StoreMemory::of_cache(1 << 20), 100).expect_err("an unknown table");
         assert!(
             matches!(&refused, KvError::OtherRelease { table, .. } if table == "spec"),
             "{refused}"
@@ -443,7 +444,7 @@ fn the_state_of_another_release_is_refused_and_left_alone() {
 #[test]
 fn the_space_of_removed_rows_is_freed_without_further_writes() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let kv = FjallKv::open(directory.path(), 1 << 20, 100).expect("it opens");
+    let kv = FjallKv::open_sized(directory.path(), StoreMemory::of_cache(1 << 20), 100).expect("it opens");
     let mut random = 1_u64;
     let mut noise = || {
         // Random values cannot be compressed.

@@ -3,6 +3,7 @@
 use super::*;
 use crate::store::Snapshot;
 use crate::store::fjall_kv::FjallKv;
+use crate::store::fjall_kv::StoreMemory;
 use xcron_core::apply::{Batch, TimerKind};
 use xcron_core::op::{Create, Delete, Op};
 use xcron_core::target::Target;
@@ -22,7 +23,7 @@ impl Fixture {
     }
 
     fn open(&self) -> (GroupStore, GroupMeta) {
-        let kv = FjallKv::open(self.directory.path(), 8 << 20, 900).expect("opens");
+        let kv = FjallKv::open_sized(self.directory.path(), StoreMemory::of_cache(8 << 20), 900).expect("opens");
         let groups = GroupCount::new(1).expect("a divisor");
         GroupStore::open(Arc::new(kv), groups, GroupId(0)).expect("undamaged")
     }

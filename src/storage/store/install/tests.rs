@@ -6,6 +6,7 @@ use super::*;
 use crate::store::GroupMeta;
 use crate::store::commits::Commits;
 use crate::store::fjall_kv::FjallKv;
+use crate::store::fjall_kv::StoreMemory;
 use crate::store::inbox::Inbox;
 use crate::store::kv::ReadKv;
 use crate::store::spool::DirSpools;
@@ -32,7 +33,8 @@ struct Node {
 impl Node {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let kv = FjallKv::open(&directory.path().join("state"), 8 << 20, 900).expect("an empty store");
+        let kv = FjallKv::open_sized(&directory.path().join("state"), StoreMemory::of_cache(8 << 20), 900)
+            .expect("an empty store");
         let spools = DirSpools::open(&directory.path().join("incoming")).expect("a fresh directory");
         Self {
             directory,
@@ -126,7 +128,7 @@ async fn a_snapshot_replaces_only_the_rows_of_its_group() {
     assert!(chunks.len() > 6, "several chunks a table");
     assert!(
         chunks.iter().all(|chunk| chunk.len() < 1 << 20),
-        "release 0.1.0 reads no larger one"
+        "a chunk fits into one frame"
     );
     let snapshot = send(&chunks, &to).expect("complete");
     to.store().install(&snapshot, &threads()).await.expect("installs");

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::store::fjall_kv::FjallKv;
+use crate::store::fjall_kv::StoreMemory;
 use crate::store::kv::Write;
 use crate::store::snapshot::range;
 use crate::store::{GroupMeta, GroupStore, Snapshot};
@@ -46,7 +47,7 @@ fn delete(number: u64) -> Op<'static> {
 impl Rows {
     fn of(ops: &[Op<'_>], batch_ops: usize) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let kv = Arc::new(FjallKv::open(directory.path(), 8 << 20, 900).expect("opens"));
+        let kv = Arc::new(FjallKv::open_sized(directory.path(), StoreMemory::of_cache(8 << 20), 900).expect("opens"));
         let groups = GroupCount::new(1).expect("a divisor");
         let (store, mut meta) = GroupStore::open(kv, groups, GROUP).expect("undamaged");
         for ops in ops.chunks(batch_ops) {

@@ -9,6 +9,7 @@ use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind};
 use crate::features::alerts::rows::BatchNumber;
 use crate::features::alerts::rules::RuleSet;
 use crate::features::alerts::shared::{Addressed, EventInbox, SharedOp, SharedOutbox};
+use crate::history::ApplyRule;
 use crate::task::RuleId;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{ALERT_AUDIENCES_MAX, ALERT_INBOX_AUDIENCES_MAX};
@@ -55,7 +56,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Whether every replica can read a shared outbox, and the namespace has several rules to share one.
     fn uses_shared_outbox(&mut self, namespace: &str) -> Result<bool, V::Error> {
-        Ok(self.is_tracking()? && self.alert_rules()?.of_namespace(namespace).nth(1).is_some())
+        Ok(self.follows(ApplyRule::TrackRuns)? && self.alert_rules()?.of_namespace(namespace).nth(1).is_some())
     }
 
     /// Applies an alert operation that forwards events, updates incidents or checks a task. Returns whether it took

@@ -166,7 +166,6 @@ impl NoticeEntry {
     }
 
     /// The finding that [`Self::failing_task`] is from, which has the task's namespace.
-    #[doc(hidden)]
     pub fn failing_finding(&self) -> Option<&HealthFinding> {
         let is_failing = |finding: &&HealthFinding| finding.reason.is_some() && finding.task.is_some();
         let first = self.findings().find(is_failing)?;
@@ -180,7 +179,6 @@ impl NoticeEntry {
     }
 
     /// The namespace and the rule of a failing channel, if the chat is hearing of that channel for the first time.
-    #[doc(hidden)]
     pub fn newly_unheard_rule(&self) -> Option<(&str, &str)> {
         let channel = self
             .findings()
@@ -337,7 +335,6 @@ impl NoticeEntry {
 }
 
 /// Whether the text of a notice may be about other namespaces than its rule's. A notice is stored only as text.
-#[doc(hidden)]
 pub fn may_name_other_namespace(notice: &str) -> bool {
     let mut own_lines = notice.lines().filter(|line| !line.starts_with('|'));
     own_lines.any(|line| line.contains(" in namespace "))

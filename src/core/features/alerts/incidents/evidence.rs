@@ -22,9 +22,7 @@ pub struct Evidence<'a> {
     pub(super) findings: &'a [HealthFinding],
     /// The id and the address of each node that does not respond. The address is empty if gossip has forgotten it.
     pub absent_nodes: &'a [(String, String)],
-    #[doc(hidden)]
     pub successes: Option<&'a Successes>,
-    #[doc(hidden)]
     pub now_ms: u64,
 }
 

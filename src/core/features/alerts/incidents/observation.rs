@@ -266,7 +266,6 @@ impl Observations {
     }
 
     /// Like [`Self::tasks`], but has the namespace and the id of each task, in all namespaces.
-    #[doc(hidden)]
     pub fn all_tasks(&self) -> impl Iterator<Item = (&str, &str)> {
         let tasks = self
             .by_subject

@@ -1,7 +1,7 @@
 //! What edits do to runs.
 
 use super::*;
-use crate::intent::{self, Condition, Decision, Intent, Moment, Rejection, Request, Undecided, When};
+use crate::intent::{Condition, Decision, Intent, Moment, Rejection, Request, Undecided, When};
 use xcron_types::failures::OpenRuns;
 
 fn schedule(cron: &str) -> Intent {
@@ -20,9 +20,8 @@ impl Leader {
             received_ms: now_ms,
             intent,
         };
-        let op = match intent::decide(
+        let op = match self.group.decide(
             &request,
-            &self.group,
             Moment {
                 now_ms,
                 retention_ms: 1,
@@ -62,17 +61,6 @@ fn a_retry_keeps_its_id_through_every_schedule_that_has_its_due_time() {
         (second.fire_id(), second.revision, second.attempt),
         (first.fire_id(), 4, 2)
     );
-}
-
-#[test]
-fn a_group_that_does_not_track_yet_writes_nothing_new() {
-    let mut leader = recurring(Overlap::QueueOne);
-    leader.start();
-    assert_eq!(
-        crate::op::needs(&leader.ask(schedule("7 * * * *")).expect("valid")),
-        crate::release::SECOND
-    );
-    assert_eq!(hex(&leader.state().tracking), "00");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Tests period ledgers in the format that followed release 0.3.0 ("upgraded"): their packed bytes, the switch from the
-//! behaviour of release 0.3.0, and results that come after a delete.
+//! Tests period ledgers that are upgraded: their packed bytes, the switch from the old behaviour, and results that come
+//! after a delete.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -11,7 +11,7 @@ use crate::features::periods::due::open_due;
 use crate::features::periods::ledger::{ParentStatus, PeriodLedger, Ranges, RestoredLedgers, Stage, Unmet};
 use crate::features::periods::packed::PackedLedger;
 use crate::form::read;
-use crate::intent::{Condition, Decision, Intent, Moment, Request, decide};
+use crate::intent::{Condition, Decision, Intent, Moment, Request};
 use crate::op::ledger::{Action, LedgerOp};
 use crate::op::{Op, Reply, Stamp};
 use crate::secondary_index::{Facet, WITH_UNFINISHED_PERIOD, facets_of};
@@ -33,9 +33,8 @@ fn write(group: &mut MemoryGroup, intent: Intent, now_ms: u64) {
         received_ms: now_ms,
         intent,
     };
-    let Ok(Decision::Propose(op, _)) = decide(
+    let Ok(Decision::Propose(op, _)) = group.decide(
         &request,
-        group,
         Moment {
             now_ms,
             retention_ms: 1,
@@ -46,7 +45,7 @@ fn write(group: &mut MemoryGroup, intent: Intent, now_ms: u64) {
     assert_eq!(group.apply(op), Reply::Done);
 }
 
-/// Builds an in-memory Raft group that still stores period ledgers as release 0.3.0 does. Its one task has an
+/// Builds an in-memory Raft group whose period ledgers are not upgraded. Its one task has an
 /// unfinished period for each day from `first` to 2 March 2027, in a time zone with daylight saving time.
 fn catching_up(first: &str) -> MemoryGroup {
     let json = format!(
@@ -102,7 +101,7 @@ fn an_unfinished_ledger_of_a_deleted_task_expires_only_before_the_marker() {
         let mut group = catching_up("2027-03-01");
         write(&mut group, Intent::Delete(Condition::None), DUE_MS + 1);
         if has_marker {
-            group.apply(LedgerOp::start());
+            group.apply(crate::history::begin_current_rules());
         }
         group.apply(Op::Expire {
             key: key(),

@@ -62,7 +62,7 @@ impl Leader {
             generation: self.group.group.generation,
             unrecorded_to_ms: self.unrecorded_to_ms,
         };
-        decide_with(&request, &self.group, at(self.now_ms), Some(sends))
+        decide_with(&request, &self.group, at(self.now_ms), sends)
     }
 
     pub(super) fn write_as(&mut self, key: u128, intent: Intent) -> Result<Written, Rejection> {
@@ -267,14 +267,13 @@ fn a_repeated_delete_gives_the_stored_verdict() {
 }
 
 #[test]
-fn a_delete_of_the_first_release_has_no_verdict_now_or_later() {
+fn a_delete_from_an_old_log_has_no_verdict_now_or_later() {
     let mut leader = Leader::with_order();
     let old = decide(&request(Intent::Delete(Condition::None)), &leader.group, at(NOW));
-    let Ok(Decision::Propose(op, written)) = old else {
+    let Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Delete { delete, .. }), _)) = old else {
         panic!("{old:?}")
     };
-    assert_eq!((op::needs(&op), written.fired), (release::FIRST, None));
-    leader.group.apply(op);
+    leader.group.apply(Op::Delete(delete));
     for _ in 0..2 {
         assert_eq!(
             leader

@@ -75,7 +75,7 @@ fn an_update_does_not_start_the_runs_again() {
     longer.bounds.runs_max = 4;
     assert!(matches!(
         proposed(&ended, Intent::Put(longer, Condition::None)),
-        Op::Replace(replace) if replace.seen.is_none()
+        Op::ChangeSchedule(replace, _) if replace.revision == 2
     ));
 }
 

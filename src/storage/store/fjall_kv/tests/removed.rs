@@ -18,7 +18,7 @@ pub(super) fn in_steps(kv: &FjallKv, table: Table, skipped_max: usize) -> (Vec<R
 
 /// A store with one row behind so many removed ones.
 fn emptied(path: &Path, removed: u64) -> FjallKv {
-    let kv = FjallKv::open(path, 64 << 20, 100).expect("it opens");
+    let kv = FjallKv::open_sized(path, StoreMemory::of_cache(64 << 20), 100).expect("it opens");
     kv.commit((0..=removed).map(|row| write(row, Some(vec![7]))).collect())
         .expect("there is room");
     kv.flush().expect("there is room");

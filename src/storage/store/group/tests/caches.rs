@@ -6,7 +6,7 @@ use super::*;
 use crate::store::departure;
 use crate::store::testing::Failing;
 use xcron_core::apply::FacetChange;
-use xcron_core::op::tracking::TrackingOp;
+use xcron_core::history::{begin_current_rules, has_begun_current_rules};
 use xcron_core::secondary_index::Facet;
 use xcron_types::limits::TARGET_ROWS_MAX;
 
@@ -16,17 +16,9 @@ fn threads() -> Arc<dyn Blocking> {
     Arc::new(Threads::start().expect("threads"))
 }
 
-/// An operation that writes both of the [`markers`].
-fn start_tracking() -> Op<'static> {
-    Op::Tracking(Box::new(TrackingOp::Start))
-}
-
-/// Reads, and so caches, the two markers that decide how operations are applied.
-fn markers(store: &GroupStore) -> [bool; 2] {
-    [
-        store.records_runs().expect("readable"),
-        store.is_tracking().expect("readable"),
-    ]
+/// Whether the store's group applies operations by the current rules. Asking fills the store's cache.
+fn has_current_rules(store: &GroupStore) -> bool {
+    has_begun_current_rules(store).expect("readable")
 }
 
 /// Commits one batch that adds the tasks with these numbers to [`TARGET`], or removes them from it.
@@ -63,12 +55,12 @@ async fn install_five_tasks(store: GroupStore) -> Arc<GroupStore> {
 fn a_marker_that_exists_is_read_only_once() {
     let fixture = Fixture::new();
     let (store, mut meta) = fixture.open();
-    run(&store, &mut meta, &start_tracking());
+    run(&store, &mut meta, &begin_current_rules());
     let kv = Failing::new(store.kv().clone());
     let counted = GroupStore::unchecked(kv.clone(), store.groups(), store.group());
 
     for _ in 0..3 {
-        assert_eq!(markers(&counted), [true, true]);
+        assert!(has_current_rules(&counted));
     }
 
     assert_eq!(kv.rows_read.load(Ordering::SeqCst), 2);
@@ -80,38 +72,33 @@ fn a_discarded_batch_leaves_no_marker() {
     let (store, meta) = fixture.open();
 
     let mut batch = Batch::new(&store, meta.state);
-    batch.apply(&start_tracking()).expect("readable");
+    batch.apply(&begin_current_rules()).expect("readable");
     drop(batch.finish());
 
-    assert_eq!(markers(&store), [false, false]);
+    assert!(!has_current_rules(&store));
 }
 
 #[test]
 fn markers_are_found_after_a_restart() {
     let fixture = Fixture::new();
     let (store, mut meta) = fixture.open();
-    run(&store, &mut meta, &start_tracking());
+    run(&store, &mut meta, &begin_current_rules());
     drop(store);
 
     let (store, _) = fixture.open();
-    assert_eq!(markers(&store), [true, true]);
+    assert!(has_current_rules(&store));
 }
 
 #[tokio::test]
 async fn markers_that_a_snapshot_lacks_are_forgotten() {
     let fixture = Fixture::new();
     let (store, mut meta) = fixture.open();
-    let write_all_markers = Op::Tracking(Box::new(TrackingOp::KeepCauses));
-    run(&store, &mut meta, &write_all_markers);
-    assert_eq!(markers(&store), [true, true]);
-    assert!(store.has_started_ledgers());
-    assert!(store.keeps_causes());
+    run(&store, &mut meta, &begin_current_rules());
+    assert!(has_current_rules(&store));
 
     let store = install_five_tasks(store).await;
 
-    assert_eq!(markers(&store), [false, false]);
-    assert!(!store.has_started_ledgers());
-    assert!(!store.keeps_causes());
+    assert!(!has_current_rules(&store));
 }
 
 #[test]
@@ -169,9 +156,9 @@ async fn a_common_target_is_counted_again_if_it_is_rare_in_a_snapshot() {
 async fn a_new_replica_inherits_nothing_from_a_removed_one() {
     let fixture = Fixture::new();
     let (old, mut meta) = fixture.open();
-    run(&old, &mut meta, &start_tracking());
+    run(&old, &mut meta, &begin_current_rules());
     change_target(&old, 0..2, true);
-    assert_eq!(markers(&old), [true, true]);
+    assert!(has_current_rules(&old));
 
     old.close();
     departure::remove(old.kv(), old.groups(), old.group(), &threads())
@@ -180,6 +167,6 @@ async fn a_new_replica_inherits_nothing_from_a_removed_one() {
     let (store, _) = GroupStore::open(old.kv().clone(), old.groups(), old.group()).expect("undamaged");
     change_target(&store, 0..1, true);
 
-    assert_eq!(markers(&store), [false, false]);
+    assert!(!has_current_rules(&store));
     assert_eq!(stored_count(&store), 1);
 }

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::directory::{Conflict, Denied, Directory, Edit};
-use crate::release::SECOND;
 use crate::stored::{decode_directory, encode_directory};
 use xcron_types::limits::{ALERTING_BYTES_MAX, ALERTING_ENTRIES_MAX, ALERTING_ENTRIES_PER_NAMESPACE_MAX};
 
@@ -140,10 +139,7 @@ fn the_bytes_of_channels_and_rules_are_frozen() {
         b"\x0a\x03n/c".to_vec(),
     ];
     for (edit, bytes) in edits.iter().zip(frozen) {
-        assert_eq!(
-            (postcard::to_stdvec(edit).expect("it encodes"), edit.needs()),
-            (bytes, SECOND)
-        );
+        assert_eq!(postcard::to_stdvec(edit).expect("it encodes"), bytes);
     }
     let stored = [&[1, 2, 2, 9, 48, 1], channel, &[10, 32, 1], rule, &[2]].concat();
     assert_eq!(encode_directory(&after(&edits[..2])), stored);
