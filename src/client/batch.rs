@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 const FINISH_BY_FRACTION: f64 = 0.8;
 /// At this fraction of the request's timeout, the response is sent even if handlers are still running.
 const RESPOND_BY_FRACTION: f64 = 0.9;
-/// The longest timeout that a callback can have. Assumed when an older node sends no `xcron-timeout` header.
+/// The longest timeout that a callback can have. Assumed if a request has no valid `xcron-timeout` header.
 const TIMEOUT_MAX: Duration = Duration::from_mins(10);
 
 /// The result of handling one run of a batch.

@@ -44,7 +44,7 @@ pub use test_node::TestNode;
 pub use transport::{Body, Transport, TransportError};
 pub use xcron_types as types;
 
-/// Compiles the examples in the previous release's README, to catch breaking changes.
+/// Compiles the examples in the README that users last saw, to catch breaking changes.
 #[cfg(doctest)]
 #[doc = include_str!("../../tests/releases/b9174d4/examples/README.md")]
-struct PreviousReadme;
+struct PublishedReadme;

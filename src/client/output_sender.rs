@@ -16,7 +16,7 @@ const REQUEST_TIMEOUT: Duration = UPDATE_INTERVAL;
 const SKIPPED_UPDATES_MAX: u8 = 2;
 /// The pause while a job has no output. It is short, so that the first lines appear soon.
 const SILENT_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after a 4xx response, which is what a node of release 0.4.0 gives.
+/// The pause after a 4xx response.
 const REFUSED_PAUSE: Duration = Duration::from_mins(1);
 
 /// Paces the live output of one running job. [`Claim::log`](crate::Claim::log) uses it for you; you need it only if you
@@ -73,7 +73,7 @@ impl OutputSender {
         // The update has failed, so the next one goes to another node. `Reporter::client` wraps the index around.
         self.node_index = Some(node_index + 1);
         if error_status.is_some_and(|status| status.is_client_error()) {
-            // A 4xx may come from an old node that does not support live output, so trying again soon is pointless.
+            // A refusal, as of an expired report URL, is unlikely to end soon.
             sleep(REFUSED_PAUSE).await;
         }
     }

@@ -43,8 +43,6 @@ impl Http {
     /// `connect_timeout` counts as not sent.
     pub(crate) fn new(tls: ClientConfig, connect_timeout: std::time::Duration) -> reqwest::Result<Self> {
         let builder = reqwest::Client::builder()
-            // Always send a `User-Agent`. The CLI of release 0.3.0 sent none, so a node may mistake a client without
-            // one for that CLI, and apply old rules to its writes.
             .user_agent("xcron-rust")
             .connect_timeout(connect_timeout)
             // A redirect could turn a write into a GET, whose 200 would look like the write's success.

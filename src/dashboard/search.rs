@@ -21,7 +21,7 @@ use xcron_types::v1::TaskInfo;
 const ROWS: usize = 10;
 /// The task list filters that the search page combines with a search by name, one request per filter. They serve to
 /// find a transactional timer (a one-shot stored in the user's own database transaction) by its key, which is the
-/// task's name. This finds parts of keys, and the timers of SDKs before 0.5.0, which lack the key's label.
+/// task's name. This finds parts of keys, and stored timers that lack the key's label.
 ///
 /// Names have no index, but the first three filters do, so a stuck timer is found even among millions. The last filter
 /// covers healthy timers too, and scans only until the list request reaches its time limit.

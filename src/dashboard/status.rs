@@ -59,7 +59,7 @@ impl Visit {
             Health::Succeeded => Badge::new("good", self.t("Succeeded")),
             Health::Failed => Badge::new("bad", self.t("Failed")),
             Health::Skipped => Badge::new("off", self.t("Skipped")),
-            // Any other scheduled task, or a state from a later release.
+            // Any other scheduled task, or an unknown state.
             _ => Badge::new("idle", self.t("Scheduled")),
         }
     }
@@ -108,7 +108,7 @@ impl Visit {
         text.with(count(Verdict::Delivered)).with(count(Verdict::Failed)).into()
     }
 
-    /// Translates an API reason code into a readable label. An unknown code from a later release is returned unchanged.
+    /// Translates an API reason code into a readable label. An unknown code is returned unchanged.
     pub(crate) fn reason(&self, reason: &str) -> String {
         if let Some(status) = reason.strip_prefix("http_") {
             return format!("HTTP {status}");

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_of_release_0_1_0_can_be_read() {
+    fn a_stored_entry_may_lack_the_optional_fields() {
         let entry = r#"{"at":"2027-01-01T00:00:00Z","who":null,"from":null,"method":"PUT","path":"/","status":401,"request":"r"}"#;
         let log: AuditLog = serde_json::from_str(&format!(r#"{{"entries":[{entry}]}}"#)).expect("valid");
         assert_eq!((log.entries[0].status, log.omitted), (401, 0));

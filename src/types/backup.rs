@@ -72,7 +72,7 @@ pub struct RestoreRequest {
     pub number: u32,
     /// The step's data, in base64.
     pub step: String,
-    /// Marks the restore as a rehearsal. Nodes before 0.4.0 cannot enforce a rehearsal, and reject this field.
+    /// Marks the restore as a rehearsal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<bool>,
 }

@@ -76,7 +76,7 @@ impl Event {
         }
     }
 
-    /// Parses the `event` and `data` fields. Returns `None` for an event that a later release has added.
+    /// Parses the `event` and `data` fields. Returns `None` for an unknown kind of event.
     pub fn parse(name: &str, data: &str) -> Result<Option<Self>, serde_json::Error> {
         Ok(Some(match name {
             "fire" => Self::Fire(serde_json::from_str(data)?),

@@ -94,7 +94,7 @@ named_enum! {
 }
 
 named_enum! {
-    /// The kind of problem that a finding reports. Later releases may add kinds.
+    /// The kind of problem that a finding reports. More kinds may be added.
     #[derive(PartialOrd, Ord)]
     #[non_exhaustive]
     pub enum FindingKind {
@@ -123,17 +123,17 @@ named_enum! {
         /// No alert rule covers a namespace with tasks, an overdue task, or the cluster.
         NoAlertRule = "no_alert_rule",
         /// Runs that finished after their deadline, without having been reported as overdue.
-        FinishedLate = "finished_late" as 13,
+        FinishedLate = "finished_late",
         /// A task that needs a parent which is gone, or whose schedule has become coarser than its period.
         Task = "task",
         /// Creates that keep being refused.
         RefusedCreates = "refused_creates",
         /// A token that is in use, and expires soon or has expired.
         Token = "token",
-        // serde requires this variant to be last, but release 0.4.0 has fixed its discriminant.
+        // serde requires this variant to be last.
         /// A part of the report that could not be read.
         #[serde(other)]
-        Unknown = "unknown" as 12,
+        Unknown = "unknown",
     }
 }
 

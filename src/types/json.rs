@@ -1,7 +1,7 @@
 //! The strict parser of request bodies, and the scalar types that requests and responses share.
 //!
 //! Strictness belongs to [`parse`], not to the types. So one type serves both directions: a node rejects an unknown field in a request,
-//! and a client that uses `serde_json` ignores one in the response of a newer node.
+//! and a client that uses `serde_json` ignores one in a response.
 //!
 //! A request type must not use serde's `flatten`, `untagged` or `tag`. They buffer the input, which bypasses these checks and breaks
 //! [`RawJson`].

@@ -96,7 +96,7 @@ pub const APPEND_BYTES_MAX: usize = 512 << 10;
 pub const ENTRY_OVERHEAD_BYTES_MAX: usize = 4 << 10;
 /// Maximum number of operations in one log entry.
 pub const ENTRY_OPS_MAX: usize = 512;
-/// Largest request or answer between nodes that is sent as one frame, in bytes. Release 0.1.0 takes no larger one.
+/// Largest request or answer between nodes that is sent as one frame, in bytes.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// Most bytes of larger requests, or of larger answers, that wait on one connection between nodes. They are sent in parts.
 pub const PEER_PARTS_BYTES_MAX: usize = 128 << 20;

@@ -12,7 +12,7 @@ pub const MEDIA_TYPE: &str = "application/problem+json";
 
 /// Why a request failed. Branch on `code`, `certainty` and `retry`, not on the text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(from = "AnyRelease")]
+#[serde(from = "ReceivedProblem")]
 pub struct Problem {
     /// The path of a page that explains this problem.
     #[serde(rename = "type")]
@@ -21,7 +21,7 @@ pub struct Problem {
     pub title: String,
     /// The HTTP status.
     pub status: u16,
-    /// The kind of problem. Codes are stable, but a later release may add some.
+    /// The kind of problem. Codes are stable, but more may be added.
     pub code: Code,
     /// A description of the problem and how to fix it. The wording may change.
     pub detail: String,
@@ -69,10 +69,10 @@ pub struct FieldError {
     pub hint: Option<String>,
 }
 
-/// A problem document as any release may send it. `certainty` and `retry` are optional, because the first release lacks
-/// them.
+/// A problem document as a client reads it. It needs only `status` and `code`, from which the advice follows, so that a
+/// stand-in for a node can send a short one.
 #[derive(Deserialize, JsonSchema)]
-struct AnyRelease {
+struct ReceivedProblem {
     #[serde(rename = "type", default)]
     kind: String,
     #[serde(default)]
@@ -87,8 +87,8 @@ struct AnyRelease {
     errors: Vec<FieldError>,
 }
 
-impl From<AnyRelease> for Problem {
-    fn from(sent: AnyRelease) -> Self {
+impl From<ReceivedProblem> for Problem {
+    fn from(sent: ReceivedProblem) -> Self {
         Self {
             certainty: sent.certainty.unwrap_or(Certainty::of(sent.status)),
             retry: sent.retry.unwrap_or(Retry::of(sent.status, &sent.code)),

@@ -53,7 +53,7 @@ pub enum ScheduleEnd {
 }
 
 impl ScheduleEnd {
-    /// Recognises the end of a schedule in a node's response. The released API has one code for all errors in a
+    /// Recognises the end of a schedule in a node's response. The API has one code for all errors in a
     /// schedule, so only the text can tell them apart.
     pub fn of_problem(code: &Code, detail: &str) -> Option<Self> {
         if *code != Code::BadSchedule {

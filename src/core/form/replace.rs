@@ -29,7 +29,7 @@ pub fn is_response_about(id: &str, body: &str) -> bool {
 
 /// Lists the fields whose stored values must survive a request that replaces a task with `body`.
 ///
-/// For example, an old client reads a task, and writes it back without `period` because it does not know that field.
+/// For example, a client reads a task, and writes it back without `period` because it does not know that field.
 /// The task then keeps its `period`. This can happen to any of the [`LATER_FIELDS`].
 ///
 /// `parsed_body` is the result of parsing `body` by itself.
@@ -69,7 +69,7 @@ fn body_allows_keeping(field: &str, body: &str, definition: Option<&Definition>,
         // Persistent retries cannot be combined with a limit on attempts.
         "retry.persistent" => !retry::sets_max_attempts(body),
         "schedule.fixed_delay" => definition.is_some_and(fixed_delay::is_possible_for),
-        // Only an edited response keeps the field. A body written from scratch removes it, as in release 0.4.0, so
+        // Only an edited response keeps the field. A body written from scratch removes it, so
         // most writes of one-shots need not read the stored task.
         _ => is_written_back(body),
     }
@@ -98,7 +98,7 @@ pub fn excludes_period(definition: &Definition) -> bool {
 }
 
 /// Parses the `body` of a request that replaces a task, after filling in `fields` from the task's `stored` definition.
-/// Those are the fields that an old client has omitted because it does not know them (see [`fields_to_keep`]).
+/// Those are the fields that a client has omitted because it does not know them (see [`fields_to_keep`]).
 ///
 /// Returns the new definition and, if any stored value was kept, a note that tells the client so.
 pub fn keeping(

@@ -1,4 +1,4 @@
-//! Size limits of a callback that older releases did not enforce. They are checked separately from other validation, so
+//! Size limits of a callback that a stored task may exceed. They are checked separately from other validation, so
 //! that a stored task which exceeds one stays valid as long as the value does not grow.
 
 use crate::task::Callback;
@@ -7,7 +7,7 @@ use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX,
 
 /// Rejects a callback whose content type, headers or URLs exceed their size limits.
 ///
-/// Older releases allowed larger content types and headers. So that such a task can still be edited, it may keep the
+/// A stored task may have a larger content type or headers. So that it can still be edited, it may keep the
 /// content type of its `stored` callback, and headers up to their stored size.
 pub fn check(callback: &Callback, stored: Option<&Callback>) -> Result<(), Invalid> {
     let content_type = &callback.content_type;

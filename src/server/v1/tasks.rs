@@ -16,7 +16,7 @@ use crate::http::{
 use crate::v1::bursts::BurstNote;
 use crate::v1::explain::attach_calendar;
 use crate::v1::reads::read_task;
-use crate::v1::replacement::{RemovalConfirmation, Replacement};
+use crate::v1::replacement::Replacement;
 use crate::v1::writes::{
     bind_key_to_request, distant_retry_note, error_wording, error_wording_with_advice, id_from_key, location,
     notes_on_ineffective_options, patched_schedule_notes, reword_if_id_taken, write_notes,
@@ -159,14 +159,14 @@ static REPLACE: Operation = Operation {
     description: "After the response, no attempt starts with the old definition. A request that changes nothing succeeds and \
                   keeps the revision. An edited `GET` response with an unchanged schedule keeps the task's due time, and \
                   does not run a finished task again. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. \
-                  An omitted field that older clients do not know, such as `period`, may keep its stored value, which \
+                  An omitted field that a client may not know, such as `period`, may keep its stored value, which \
                   `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.",
     problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Deleted, Code::Finished]],
     examples: &[r#"{"schedule":{"after":"1h"},"callback":{"url":"http://127.0.0.1:9000/clear","body":{"day":"new"}}}"#],
     ..Operation::put("/v1/tasks/{id}")
 };
 
-/// Creates the task, or replaces its definition. Fields that an older client does not know keep their stored values.
+/// Creates the task, or replaces its definition. Fields that the client does not know keep their stored values.
 async fn replace(
     State(api): Shared,
     Conditions(sent_condition): Conditions,
@@ -184,10 +184,6 @@ async fn replace(
         &body.json.bytes,
     );
 
-    // An older `xcron apply` must confirm the removal of a field, which takes two requests:
-    // 1. Its dry run shows the removal, and returns the task's revision with a mark (a high bit) set.
-    // 2. Its real write sends that marked revision back as its condition.
-    let removal_confirmation = body.removal_confirmation();
     let keeps_run = body.was_read_from(&id);
 
     let (definition, kept_fields_note) = body.parse_keeping_unknown_fields(&api, &id).await?;
@@ -196,28 +192,12 @@ async fn replace(
         .check(&api, options.timeout, Some(&id), &definition.callback)
         .await?;
 
-    // The leader compares plain revisions, so this strips the mark from the condition.
-    let condition = condition_for_leader(&options, sent_condition, removal_confirmation);
+    let condition = tighten_create_only_condition(&options, sent_condition);
     let intent = put_mode.intent(definition, condition, keeps_run);
     let WithEtag(revision, mut response) = apply_edit(&api, options, open_runs_policy, id, intent).await?;
 
     response.body.notes.extend(kept_fields_note);
-    if let Some(dry_run_diff) = &mut response.body.diff {
-        removal_confirmation.offer_in_dry_run(dry_run_diff);
-    }
     Ok(WithEtag(revision, response))
-}
-
-/// Converts the precondition that a `PUT` has sent into the one that the task's leader checks.
-#[inline]
-fn condition_for_leader(
-    options: &WriteOptions,
-    sent_condition: Condition,
-    removal_confirmation: RemovalConfirmation,
-) -> Condition {
-    // An older `xcron apply` confirms a field's removal with a mark in the revision. The leader must not see it.
-    let condition = removal_confirmation.strip_mark(sent_condition);
-    tighten_create_only_condition(options, condition)
 }
 
 /// Tightens the precondition of a create-only `PUT` that has an idempotency key, and returns any other unchanged.

@@ -163,7 +163,7 @@ pub enum AffectedGroups {
     Directory,
 }
 
-// The schema is open, so that generated clients accept the codes of later releases.
+// The schema is open, so that generated clients accept new codes.
 impl JsonSchema for ClusterProblem {
     fn schema_name() -> Cow<'static, str> {
         "ClusterProblem".into()
@@ -176,7 +176,7 @@ impl JsonSchema for ClusterProblem {
             "properties": {
                 "code": {
                     "type": "string",
-                    "description": "The kind of problem, such as `no_leader` or `node_dead`. Later releases may add codes."
+                    "description": "The kind of problem, such as `no_leader` or `node_dead`. More codes may be added."
                 }
             },
             "required": ["code"],
@@ -185,7 +185,7 @@ impl JsonSchema for ClusterProblem {
     }
 }
 
-/// Reads a field with typed problems, and leaves it empty if a later release has sent one that this release does not
+/// Reads a field with typed problems, and leaves it empty if a node has sent one that this crate does not
 /// know. Nothing is lost, because the English messages are sent beside the field.
 pub(crate) fn if_understood<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ClusterSettings {
-    /// The settings by node id. A node is missing if it has not responded, or if its release is older than 0.4.0.
+    /// The settings by node id. A node is missing if it has not responded.
     pub nodes: BTreeMap<String, NodeSettings>,
 }
 

@@ -52,14 +52,13 @@ impl Invalid {
 
     /// The path that was probably meant, if the field is unknown.
     pub fn meant(&self) -> Option<&str> {
-        [HINT, HINT_OF_0_1].into_iter().find_map(|(start, end)| {
-            let (_, rest) = self.message.split_once(start)?;
-            rest.strip_suffix(end)
-        })
+        let (start, end) = HINT;
+        let (_, rest) = self.message.split_once(start)?;
+        rest.strip_suffix(end)
     }
 }
 
-/// An error in an entry of these fields points at the whole field, as it does in release 0.1.0.
+/// An error in an entry of these fields points at the whole field.
 const COLLECTIONS: [&str; 5] = [
     "labels",
     "callback.headers",
@@ -70,8 +69,6 @@ const COLLECTIONS: [&str; 5] = [
 
 /// What stands around the path that was probably meant.
 const HINT: (&str, &str) = ("` is an unknown field; did you mean `", "`?");
-/// The same from a node of release 0.1.0, which may be the leader during an upgrade.
-const HINT_OF_0_1: (&str, &str) = ("` is not known: is `", "` meant?");
 
 /// The error for an unknown field that resembles a known one.
 pub fn misspelt(field: &str, meant: &str) -> Invalid {

@@ -13,10 +13,8 @@ pub fn one_of(names: &[&str]) -> String {
 /// `FromStr`, serde's traits, and a JSON schema that is a plain `enum`. A derived schema would be a union of constants,
 /// from which client generators make poor types.
 ///
-/// An enum that appears in responses may end with `_ => Unknown,`. Any name that a later release adds is deserialized
+/// An enum that appears in responses may end with `_ => Unknown,`. Any other name is deserialized
 /// as that variant, which is not in `ALL` or the schema.
-///
-/// `Variant = "name" as 12` sets the discriminant, so that a released variant keeps its own when others are inserted.
 ///
 /// After the enum, `schema = Other;` gives it the JSON schema of another enum with the same variants.
 #[macro_export]
@@ -34,7 +32,7 @@ macro_rules! named_enum {
         $(#[derive($($derive:path),*)])?
         $(#[non_exhaustive $($non_exhaustive:tt)?])?
         pub enum $type:ident {
-            $($(#[$meta:meta])* $variant:ident = $name:literal $(as $discriminant:literal)?,)*
+            $($(#[$meta:meta])* $variant:ident = $name:literal,)*
             $(_ => $unknown:ident,)?
         }
         $(schema = $other:ty;)?
@@ -43,9 +41,9 @@ macro_rules! named_enum {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize $($(, $derive)*)?)]
         $(#[non_exhaustive $($non_exhaustive)?])?
         pub enum $type {
-            $($(#[$meta])* #[serde(rename = $name)] $variant $(= $discriminant)?,)*
+            $($(#[$meta])* #[serde(rename = $name)] $variant,)*
             $(
-                /// A value that a later release has added.
+                /// A value that this version of the crate does not know.
                 #[serde(other, rename = "unknown")]
                 $unknown,
             )?

@@ -102,15 +102,6 @@ fn an_unknown_field_is_rejected_with_the_one_that_was_meant() {
 }
 
 #[test]
-fn the_hint_of_release_0_1_is_understood() {
-    let error = malformed("`retry.max_attempt` is not known: is `retry.max_attempts` meant?");
-    assert_eq!(
-        (error.field(), error.meant()),
-        (Some("retry.max_attempt"), Some("retry.max_attempts"))
-    );
-}
-
-#[test]
 fn null_counts_as_absent_except_in_a_patch() {
     let request = br#"{"name":null,"enabled":null,"count":null,"body":null,"tags":null,"items":null,"limit":null}"#;
     let limit = Patch::Reset;
@@ -187,10 +178,9 @@ fn the_schema_of_a_patch_allows_null_without_nested_unions() {
 }
 
 #[test]
-fn a_variant_with_its_own_discriminant_keeps_its_name() {
+fn each_variant_keeps_its_name() {
     use crate::health::FindingKind;
 
-    assert_eq!(FindingKind::Unknown as u8, 12);
     for (name, kind) in FindingKind::ALL {
         assert_eq!(kind.name(), name);
     }

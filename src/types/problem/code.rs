@@ -20,7 +20,7 @@ macro_rules! codes {
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Code {
             $(#[doc = $explanation] $variant,)*
-            /// A code that a later release has added. This variant has no real status or title, so read `status` and
+            /// A code that this crate does not know. This variant has no real status or title, so read `status` and
             /// `title` from the problem document instead.
             Other(String),
         }
@@ -281,7 +281,7 @@ impl<'de> Deserialize<'de> for Code {
     }
 }
 
-/// The schema is a string instead of an `enum`, because generated clients would fail on codes that later releases add.
+/// The schema is a string instead of an `enum`, because generated clients would fail on new codes.
 impl JsonSchema for Code {
     fn inline_schema() -> bool {
         true

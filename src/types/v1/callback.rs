@@ -219,7 +219,7 @@ named_enum! {
 /// An HTTP status from 200 to 599, or one of the classes `2xx`, `4xx` and `5xx`. Read from a string or a number, and written as a string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
-#[allow(clippy::exhaustive_structs, reason = "released programs construct it directly")]
+#[allow(clippy::exhaustive_structs, reason = "it is only its text")]
 pub struct StatusPattern(pub String);
 
 impl From<u16> for StatusPattern {

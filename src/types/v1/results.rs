@@ -36,8 +36,7 @@ impl TaskRevision {
 pub struct TaskDeleted {
     /// Always `true`.
     pub deleted: bool,
-    /// Whether the callback was sent before the delete. Absent if the task was deleted while the cluster had to stay
-    /// compatible with release 0.1.0: treat that as `maybe`.
+    /// Whether the callback was sent before the delete. Absent if that was not recorded: treat that as `maybe`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fired: Option<Fired>,
 }

@@ -42,8 +42,7 @@ pub(super) struct WriteResponse {
 pub(super) struct TaskDeleted {
     /// Whether the task was deleted: always `true`, except in a dry run.
     pub(super) deleted: bool,
-    /// Whether the callback was sent before the delete. Absent if the task was deleted while the cluster had to stay
-    /// compatible with release 0.1.0: treat that as `maybe`.
+    /// Whether the callback was sent before the delete. Absent if that was not recorded: treat that as `maybe`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) fired: Option<Fired>,
     #[serde(flatten)]
