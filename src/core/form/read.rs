@@ -136,7 +136,7 @@ pub fn check_patch(bytes: &[u8], namespace: &str) -> Result<String, Invalid> {
     if patch.get("retry").is_some_and(json::is_object) {
         check_fields::<api::Retry>(&patch.object("retry")?, Some("retry"))?;
     }
-    Ok(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned())
+    Ok(String::from_utf8_lossy(bytes).into_owned())
 }
 
 /// Applies a merge patch (RFC 7396) to a definition. The schedule is replaced as a whole. Also returns whether the patch has one. Secret

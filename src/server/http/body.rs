@@ -4,7 +4,7 @@
 use std::pin::pin;
 
 use axum::body::{Body, HttpBody};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
 use hyper::header::{EXPECT, HeaderMap};
 
@@ -13,6 +13,7 @@ use crate::http::context::{Context, within};
 use crate::http::error::ApiError;
 use xcron_types::limits::REQUEST_BYTES_MAX;
 use xcron_types::problem::Code;
+use xcron_types::text_file::BYTE_ORDER_MARK;
 
 /// If a body is too large, up to this many of its bytes are read and dropped before the response. Without this, the connection
 /// of a client that is still sending would be reset, and the client would not see the response.
@@ -68,7 +69,13 @@ impl From<BodyError> for ApiError {
     }
 }
 
-/// Reads a whole body within the request's time limit. The caller keeps the reservation until it responds.
+/// Skips the mark with which some editors begin a UTF-8 file. RFC 8259 lets a reader of JSON ignore it.
+pub(crate) fn without_byte_order_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
+}
+
+/// Reads a whole body within the request's time limit, and skips a byte order mark. The caller keeps the reservation
+/// until it responds.
 pub(crate) async fn read_body(
     body: Body,
     headers: &HeaderMap,
@@ -83,7 +90,12 @@ pub(crate) async fn read_body(
         context.bodies.begin()
     ));
     match within(context.timeout, whole).await {
-        Some(whole) => Ok(whole?),
+        Some(whole) => {
+            let mut whole = whole?;
+            let mark_bytes = whole.bytes.len() - without_byte_order_mark(&whole.bytes).len();
+            whole.bytes.advance(mark_bytes);
+            Ok(whole)
+        }
         // The body is over the limit already. A timeout of the rest does not change that.
         None if is_too_large => Err(BodyError::TooLarge(bytes_max).into()),
         None => {

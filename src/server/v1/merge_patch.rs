@@ -36,7 +36,7 @@ pub(super) fn apply<T: DeserializeOwned>(patch: &JsonBytes<MergePatch>, stored: 
 
     let patch = String::from_utf8_lossy(&patch.bytes);
     let stored = serde_json::to_string(stored).expect("plain structs always encode");
-    parse(merge(&stored, patch.trim_start_matches('\u{feff}')).as_bytes())
+    parse(merge(&stored, &patch).as_bytes())
 }
 
 /// Repeats `read_and_write` while another edit comes between its read and its write.

@@ -8,7 +8,7 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::json::invalid::{Invalid, malformed};
-use crate::text_file::{BYTE_ORDER_MARK, is_utf16};
+use crate::text_file::is_utf16;
 
 /// Deepest nesting of arrays and objects. `serde_json` has the same limit, but it does not apply it to raw values.
 const DEPTH_MAX: usize = 128;
@@ -50,8 +50,6 @@ impl<'a> JsonMembers<'a> {
         if is_utf16(bytes) {
             return Err(malformed("the request body is UTF-16: send it as UTF-8"));
         }
-        // RFC 8259 lets a parser ignore it.
-        let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
         let text = std::str::from_utf8(bytes).map_err(|error| {
             let (line, column) = position(&bytes[..error.valid_up_to()]);
             malformed(format!("the request body is not UTF-8 at line {line} column {column}"))

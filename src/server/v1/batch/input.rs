@@ -120,7 +120,7 @@ impl Array {
         let text =
             std::str::from_utf8(&whole.bytes).map_err(|_| ApiError::malformed("the request body is not UTF-8"))?;
         // Checks the syntax of all items.
-        let lengths = serde_json::from_str::<Vec<Length>>(text.trim_start_matches('\u{feff}')).map_err(|error| {
+        let lengths = serde_json::from_str::<Vec<Length>>(text).map_err(|error| {
             ApiError::malformed(format!(
                 "the request body must be a JSON array: {error}. For NDJSON, send Content-Type: application/x-ndjson"
             ))
@@ -186,7 +186,8 @@ impl Lines {
         while items.len() < BATCH_ITEMS_AT_ONCE && at < self.tail.min(BATCH_BYTES_AT_ONCE) {
             let mut rest = &self.buffer[at..];
             let bytes = rest.skip_until(b'\n').expect("memory can be read");
-            let line = self.buffer[at..at + bytes].trim_ascii();
+            // A stream may consist of several files, so any line may begin with a mark.
+            let line = body::without_byte_order_mark(&self.buffer[at..at + bytes]).trim_ascii();
             if !line.is_empty() {
                 items.push(read_item(line, namespace, now_ms));
             }

@@ -87,6 +87,20 @@ async fn only_so_many_items_are_done_together() {
 }
 
 #[tokio::test]
+async fn a_byte_order_mark_may_begin_an_array_or_any_line() {
+    let marked = |text: String| format!("\u{feff}{text}\r\n");
+
+    let body = marked(format!("[{},{}]", delete("a"), delete("b")));
+    let whole = body::read_body(body.into(), &hyper::HeaderMap::new(), 1 << 20, &context(1 << 20)).await;
+    let array = Input::Array(Array::new(whole.expect("read")).expect("an array"));
+    let files = lines(["a", "b"].map(|id| marked(delete(id)).into_bytes()).into(), 1 << 20);
+
+    for input in [array, files] {
+        assert_eq!(all(input).await.concat(), [Ok("a".to_owned()), Ok("b".to_owned())]);
+    }
+}
+
+#[tokio::test]
 async fn without_memory_the_rest_is_refused() {
     let line = (delete("a") + "\n").into_bytes();
     let room = line.len() + 3;
