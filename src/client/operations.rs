@@ -8,6 +8,7 @@ use crate::request::Request;
 use crate::sender::Repeat;
 use crate::stream::Stream;
 use xcron_types::events::{Event, EventsQuery};
+use xcron_types::explain::ExplainQuery;
 use xcron_types::failures::{RequestQuery, ResolveRequest, ResolveResponse};
 use xcron_types::fires::{FailedFilter, FailedPage, FirePage, RedriveRequest, RedriveResponse};
 use xcron_types::forecast::Forecast;
@@ -16,7 +17,7 @@ use xcron_types::ledgers::{LedgerContent, LedgerPage, LedgerPreview, PurgeLedger
 use xcron_types::operations::{BulkPreview, BulkRequest, Operation, OperationList};
 use xcron_types::periods::{PeriodList, PeriodQuery, ResolvePeriod, RunPeriod};
 use xcron_types::tasks::{BackfillRequest, BackfillResponse, TaskDeletion};
-use xcron_types::v1::{RenderedRequest, TaskRevision};
+use xcron_types::v1::{Explanation, RenderedRequest, TaskRevision};
 
 /// Requests that act on a single task.
 impl Client {
@@ -98,6 +99,11 @@ impl Client {
     /// Queues the runs of a past time range. If the response has `next_from`, repeat the request from there.
     pub fn backfill(&self, id: &str, range: &BackfillRequest) -> Request<BackfillResponse> {
         self.task(Method::POST, id, "/backfill").body(range)
+    }
+
+    /// Explains in sentences when a task runs, or what happened to one of its runs.
+    pub fn explain_task(&self, id: &str, query: &ExplainQuery) -> Request<Explanation> {
+        self.tasks().explain(id).query(query)
     }
 
     /// Lists the past runs of a task, with their attempts.

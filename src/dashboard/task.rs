@@ -220,7 +220,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     let task_request = visit
         .in_namespace(visit.api.tasks().get(&visit.id))
         .param("describe", visit.locale.tag());
-    let explain_request = visit.in_namespace(visit.api.tasks().explain(&visit.id).query(&query));
+    let explain_request = visit.in_namespace(visit.api.explain_task(&visit.id, &query));
     let responses = try_join3(
         task_request.clone().into_future().err_into::<PageError>(),
         explain_request.into_future().err_into(),
