@@ -1339,7 +1339,7 @@ export interface paths {
         get: operations["getTask"];
         /**
          * Create or replace a task
-         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. An edited `GET` response with an unchanged schedule keeps the task's due time, and does not run a finished task again. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. An omitted field that older clients do not know, such as `period`, may keep its stored value, which `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.
+         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. An edited `GET` response with an unchanged schedule keeps the task's due time, and does not run a finished task again. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. An omitted field that a client may not know, such as `period`, may keep its stored value, which `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.
          */
         put: operations["putTask"];
         post?: never;
@@ -2418,6 +2418,7 @@ export interface components {
              * @description For `pause`: when the tasks resume automatically. By default they stay paused until they are resumed.
              */
             until?: string | null;
+            /** @description For `update`: what to change in each task. */
             update?: components["schemas"]["BulkUpdate"];
         };
         /** @description What the action `update` changes in each task. It needs `from` and `to`, or `patch`, or all three. */
@@ -2793,14 +2794,14 @@ export interface components {
         };
         /** @description A problem of the cluster. The other fields depend on `code`, and hold the values in its message. */
         ClusterProblem: {
-            /** @description The kind of problem, such as `no_leader` or `node_dead`. Later releases may add codes. */
+            /** @description The kind of problem, such as `no_leader` or `node_dead`. More codes may be added. */
             code: string;
         } & {
             [key: string]: unknown;
         };
         /** @description The settings with which the nodes run. */
         ClusterSettings: {
-            /** @description The settings by node id. A node is missing if it has not responded, or if its release is older than 0.4.0. */
+            /** @description The settings by node id. A node is missing if it has not responded. */
             nodes: {
                 [key: string]: components["schemas"]["NodeSettings"];
             };
@@ -2968,11 +2969,6 @@ export interface components {
             misfire?: components["schemas"]["Misfire"] | null;
             /** @description A display name of up to 128 characters. It need not be unique. */
             name?: string | null;
-            /**
-             * @deprecated
-             * @description If given, it must be the request's namespace.
-             */
-            namespace?: string | null;
             /** @description The tasks that must finish a period's dates before this task runs that period. Requires `period`. */
             needs?: components["schemas"]["Needs"] | null;
             /**
@@ -3184,7 +3180,7 @@ export interface components {
             sent: boolean;
             /** @description Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false. */
             stopping?: boolean;
-            /** @description The scheme, host and port of the task's callback, to which a retry goes. Absent from nodes of release 0.1.0. */
+            /** @description The scheme, host and port of the task's callback, to which a retry goes. */
             target?: string | null;
             /** @description The task's id. */
             task: string;
@@ -3308,7 +3304,7 @@ export interface components {
             target?: string | null;
         };
         /**
-         * @description The kind of problem that a finding reports. Later releases may add kinds.
+         * @description The kind of problem that a finding reports. More kinds may be added.
          * @enum {string}
          */
         FindingKind: "overdue" | "open_failures" | "expired_failures" | "retrying" | "cluster" | "node" | "backup" | "channel" | "calendar" | "blocked_target" | "flow" | "no_alert_rule" | "finished_late" | "task" | "refused_creates" | "token" | "unknown";
@@ -3419,7 +3415,7 @@ export interface components {
             activity?: components["schemas"]["FlowActivity"] | null;
             /** @description The flow's limit on concurrent callbacks. */
             concurrency: number | null;
-            /** @description True if this flow's limits and pause also apply to the flows `NAME:HANDLER`, and busy responses use up no attempts. Present only when you get the flow `timers-HASH` by its name, once every node runs 0.5.0 or later. */
+            /** @description True if this flow's limits and pause also apply to the flows `NAME:HANDLER`, and busy responses use up no attempts. Present only when you get the flow `timers-HASH` by its name. */
             handler_flows?: boolean | null;
             /** @description The limits inferred from the target's responses. Present only in a list with `activity=true`, for a target that has responded recently. */
             learned?: components["schemas"]["LearnedLimits"] | null;
@@ -3767,7 +3763,7 @@ export interface components {
         };
         /** @description A namespace's quota and usage. */
         NamespaceStatus: {
-            /** @description The limits in effect: `quota`, with unset limits taken from the default quota. Release 0.1.0 omits this field. */
+            /** @description The limits in effect: `quota`, with unset limits taken from the default quota. */
             effective?: components["schemas"]["Quota"] | null;
             /** @description The namespace's name. */
             name: string;
@@ -4403,7 +4399,7 @@ export interface components {
             /** @description `not_done`: the request had no effect. `unknown`: it may have had one. */
             certainty: components["schemas"]["Certainty"];
             /**
-             * @description The kind of problem. Codes are stable, but a later release may add some.
+             * @description The kind of problem. Codes are stable, but more may be added.
              * @example task_not_found
              */
             code: string;
@@ -4677,7 +4673,7 @@ export interface components {
         RestoreRequest: {
             /** @description The number of the step, from 0. A repeated step changes nothing. */
             number: number;
-            /** @description Marks the restore as a rehearsal. Nodes before 0.4.0 cannot enforce a rehearsal, and reject this field. */
+            /** @description Marks the restore as a rehearsal. */
             rehearsal?: boolean | null;
             /** @description A random number that all steps of one restore share. */
             restore: number;
@@ -4708,7 +4704,7 @@ export interface components {
             http_status: number | null;
             /** @description The namespace of the task. */
             namespace: string;
-            /** @description The label of the run's period, if its task has `period`. */
+            /** @description The label of the run's period, if the task has `period`. */
             period?: string | null;
             /** @description The reason for the verdict, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
@@ -5300,7 +5296,7 @@ export interface components {
             delivery?: components["schemas"]["Delivery"] | null;
             /** @description The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target. */
             flow?: string | null;
-            /** @description How the task is doing. Absent from nodes of release 0.1.0. */
+            /** @description How the task is doing. */
             health: components["schemas"]["Health"];
             /** @description How much run history the task keeps. */
             history?: components["schemas"]["History"] | null;
@@ -5388,7 +5384,7 @@ export interface components {
         TaskDeleted: {
             /** @description Whether the task was deleted: always `true`, except in a dry run. */
             deleted: boolean;
-            /** @description Whether the callback was sent before the delete. Absent if the task was deleted while the cluster had to stay compatible with release 0.1.0: treat that as `maybe`. */
+            /** @description Whether the callback was sent before the delete. Absent if that was not recorded: treat that as `maybe`. */
             fired?: components["schemas"]["Fired"] | null;
             /** @description In a dry run: the consequences of the write, in sentences. */
             notes?: string[];
@@ -5402,7 +5398,7 @@ export interface components {
              * @description When the task was deleted.
              */
             deleted_at: string;
-            /** @description Whether the callback was sent before the delete. Absent if release 0.1.0 deleted the task. */
+            /** @description Whether the callback was sent before the delete. Absent if that was not recorded. */
             fired?: components["schemas"]["Fired"] | null;
         };
         /** @description How a write would change a task. */

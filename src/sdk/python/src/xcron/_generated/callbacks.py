@@ -119,7 +119,7 @@ class ResultNotification(TypedDict):
     namespace: str
     """The namespace of the task."""
     period: NotRequired[str | None]
-    """The label of the run's period, if its task has `period`."""
+    """The label of the run's period, if the task has `period`."""
     reason: str
     """The reason for the verdict, such as `http_200`, `timeout` or `misfire`."""
     revision: int

@@ -391,8 +391,6 @@ class Definition(TypedDict):
     """How to handle runs that were missed, for example while the cluster was down."""
     name: NotRequired[str | None]
     """A display name of up to 128 characters. It need not be unique."""
-    namespace: NotRequired[str | None]
-    """If given, it must be the request's namespace."""
     needs: NotRequired[Needs | None]
     """The tasks that must finish a period's dates before this task runs that period. Requires `period`."""
     overdue_after: NotRequired[str | timedelta | None]

@@ -212,7 +212,7 @@ class Flow(TypedDict):
     """The flow's limit on concurrent callbacks."""
     handler_flows: NotRequired[bool | None]
     """True if this flow's limits and pause also apply to the flows `NAME:HANDLER`, and busy responses use up no
-    attempts. Present only when you get the flow `timers-HASH` by its name, once every node runs 0.5.0 or later."""
+    attempts. Present only when you get the flow `timers-HASH` by its name."""
     learned: NotRequired[LearnedLimits | None]
     """The limits inferred from the target's responses. Present only in a list with `activity=true`, for a target
     that has responded recently."""

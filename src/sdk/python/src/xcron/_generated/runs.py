@@ -311,7 +311,7 @@ class FailedFire(TypedDict):
     stopping: NotRequired[bool]
     """Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false."""
     target: NotRequired[str | None]
-    """The scheme, host and port of the task's callback, to which a retry goes. Absent from nodes of release 0.1.0."""
+    """The scheme, host and port of the task's callback, to which a retry goes."""
     task: str
     """The task's id."""
     trigger: Trigger

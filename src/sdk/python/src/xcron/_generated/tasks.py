@@ -267,8 +267,7 @@ class TaskDeleted(TypedDict):
     deleted: bool
     """Whether the task was deleted: always `true`, except in a dry run."""
     fired: NotRequired[Fired | None]
-    """Whether the callback was sent before the delete. Absent if the task was deleted while the cluster had to stay
-    compatible with release 0.1.0: treat that as `maybe`."""
+    """Whether the callback was sent before the delete. Absent if that was not recorded: treat that as `maybe`."""
     notes: NotRequired[list[str]]
     """In a dry run: the consequences of the write, in sentences."""
     periods: NotRequired[LedgerEffect | None]
@@ -316,7 +315,7 @@ class Problem(TypedDict):
     certainty: Certainty
     """`not_done`: the request had no effect. `unknown`: it may have had one."""
     code: str
-    """The kind of problem. Codes are stable, but a later release may add some."""
+    """The kind of problem. Codes are stable, but more may be added."""
     detail: str
     """A description of the problem and how to fix it. The wording may change."""
     errors: NotRequired[list[FieldError]]
@@ -486,7 +485,7 @@ class Task(TypedDict):
     """The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the
     callback's target."""
     health: Health
-    """How the task is doing. Absent from nodes of release 0.1.0."""
+    """How the task is doing."""
     history: NotRequired[History | None]
     """How much run history the task keeps."""
     id: str
